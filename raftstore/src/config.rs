@@ -126,12 +126,12 @@ impl Default for Limits {
 }
 
 /// The maximum size of one proposal's batch, in bytes: a quarter of the largest gRPC message.
-pub const PROPOSAL_BYTES_AT_MOST: usize = 16 << 20;
+pub const MAX_PROPOSAL_BYTES: usize = 16 << 20;
 /// The target size of a Raft log entry, in bytes. Queued proposals are batched into one entry until it reaches this
 /// size.
-pub const ENTRY_BYTES_ABOUT: usize = 1 << 20;
+pub const TARGET_ENTRY_BYTES: usize = 1 << 20;
 /// The maximum number of proposals that are batched into one Raft log entry.
-pub const ENTRY_PROPOSALS_AT_MOST: usize = 512;
+pub const MAX_PROPOSALS_PER_ENTRY: usize = 512;
 
 /// Bugs that can be injected (planted) on purpose, to check that the simulator finds them. Each breaks one invariant of
 /// this crate.

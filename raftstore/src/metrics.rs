@@ -19,7 +19,7 @@ const REGION_COUNT_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128
 const SIZE_BUCKETS: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
 
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
-const REGION_CLASSES: [&str; 2] = ["meta", "user"];
+const REGION_CLASS_LABELS: [&str; 2] = ["meta", "user"];
 
 fn region_class_index(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
@@ -73,7 +73,7 @@ pub struct Metrics {
     pub(crate) log_write_seconds: Histogram,
     pub(crate) regions_per_log_write: Histogram,
     pub(crate) log_write_bytes: Histogram,
-    pub(crate) slow_score: IntGauge,
+    pub(crate) disk_slow_score: IntGauge,
     pub(crate) compaction_debt: IntGauge,
     pub(crate) disk_space_level: IntGauge,
     pub(crate) apply_seconds: Histogram,
@@ -124,7 +124,7 @@ impl Metrics {
         };
 
         Metrics {
-            proposals: REGION_CLASSES.map(proposal_metrics),
+            proposals: REGION_CLASS_LABELS.map(proposal_metrics),
             log_write_seconds: factory.histogram(
                 "log_write_seconds",
                 "One write of the Raft log, with its sync.",
@@ -140,7 +140,8 @@ impl Metrics {
                 "Bytes of entries in one write of the Raft log.",
                 SIZE_BUCKETS,
             ),
-            slow_score: factory.gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
+            disk_slow_score: factory
+                .gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
             compaction_debt: factory
                 .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
             disk_space_level: factory.gauge(
@@ -152,7 +153,7 @@ impl Metrics {
                 "One round of applying, of all regions with work.",
                 DURATION_BUCKETS,
             ),
-            applied_entries: REGION_CLASSES.map(|class| entries.with_label_values(&[class])),
+            applied_entries: REGION_CLASS_LABELS.map(|class| entries.with_label_values(&[class])),
             snapshots_sent: transfers("sent"),
             snapshots_received: transfers("received"),
             replica_gauges: ReplicaGauges {
@@ -185,7 +186,7 @@ impl Metrics {
             unapplied_entries: unapplied,
             queue_lengths: lengths,
         } = &self.replica_gauges;
-        for (class_index, name) in REGION_CLASSES.iter().enumerate() {
+        for (class_index, name) in REGION_CLASS_LABELS.iter().enumerate() {
             let samples = || replicas.iter().filter(|replica| region_class_index(replica.region) == class_index);
             let set = |gauge: &IntGaugeVec, value: u64| gauge.with_label_values(&[name]).set(value as i64);
             set(all, samples().count() as u64);
@@ -248,29 +249,29 @@ impl MetricFactory<'_> {
     }
 
     fn counter_vec(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-        self.register(IntCounterVec::new(opts(name, help), labels))
+        self.register(IntCounterVec::new(metric_options(name, help), labels))
     }
 
     fn gauge(&self, name: &str, help: &str) -> IntGauge {
-        self.register(IntGauge::with_opts(opts(name, help)))
+        self.register(IntGauge::with_opts(metric_options(name, help)))
     }
 
     fn gauge_vec(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
-        self.register(IntGaugeVec::new(opts(name, help), labels))
+        self.register(IntGaugeVec::new(metric_options(name, help), labels))
     }
 
     fn histogram_vec(&self, name: &str, help: &str, buckets: &[f64]) -> HistogramVec {
-        let opts = HistogramOpts::from(opts(name, help)).buckets(buckets.to_vec());
+        let opts = HistogramOpts::from(metric_options(name, help)).buckets(buckets.to_vec());
         self.register(HistogramVec::new(opts, &["class"]))
     }
 
     fn histogram(&self, name: &str, help: &str, buckets: &[f64]) -> Histogram {
-        let opts = HistogramOpts::from(opts(name, help)).buckets(buckets.to_vec());
+        let opts = HistogramOpts::from(metric_options(name, help)).buckets(buckets.to_vec());
         self.register(Histogram::with_opts(opts))
     }
 }
 
-fn opts(name: &str, help: &str) -> Opts {
+fn metric_options(name: &str, help: &str) -> Opts {
     Opts::new(format!("flaredb_store_{name}"), help)
 }
 

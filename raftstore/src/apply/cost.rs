@@ -13,7 +13,7 @@ const MAX_LIGHT_PROPOSAL_BYTES: usize = 32 << 10;
 // The numbers of fields in `wire::Command`, and in the messages inside it.
 const COMMAND_PROPOSALS_FIELD: u32 = 2;
 const PROPOSAL_OPS_FIELD: u32 = 3;
-const CHANGE_SPLIT_FIELD: u32 = 3;
+const REGION_CHANGE_SPLIT_FIELD: u32 = 3;
 const OP_PUT_FIELD: u32 = 1;
 const OP_DELETE_FIELD: u32 = 2;
 const OP_DELETE_RANGE_FIELD: u32 = 3;
@@ -31,13 +31,13 @@ pub fn is_heavy(entry: &Entry) -> bool {
                 )
         }
         // The command's only other length-delimited field is its region change.
-        _ => all_protobuf_fields_match(field, |number, _| number != CHANGE_SPLIT_FIELD),
+        _ => all_protobuf_fields_match(field, |number, _| number != REGION_CHANGE_SPLIT_FIELD),
     };
     entry.get_entry_type() == EntryType::EntryNormal && !all_protobuf_fields_match(&entry.data, is_light)
 }
 
 /// Like [`is_heavy`], for a proposal that is not encoded yet. `bytes` is the encoded size of its operations.
-pub(crate) fn is_heavy_proposal(proposal: &wire::Proposal, bytes: usize) -> bool {
+pub(crate) fn is_expensive_to_apply(proposal: &wire::Proposal, bytes: usize) -> bool {
     let is_light = |op: &wire::Op| {
         matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::DeleteRange(_) | Kind::Move(_) | Kind::Mark(_)))
     };
@@ -113,7 +113,7 @@ mod tests {
         ];
         for (batch, expected) in cases {
             let proposal = wire::Proposal { ops: batch.ops.clone(), ..Default::default() };
-            assert_eq!(is_heavy_proposal(&proposal, proposal.encoded_len()), expected.0);
+            assert_eq!(is_expensive_to_apply(&proposal, proposal.encoded_len()), expected.0);
             assert_eq!(cost(entry(6, 1, vec![(region().epoch, batch)])), expected);
         }
 

@@ -10,20 +10,24 @@ use crate::{
     Applier,
     engine::EngineError,
     log::Position,
-    verify::{HashTask, WAITING_AT_MOST},
+    verify::{HashTask, MAX_QUEUED_HASH_TASKS},
 };
 
 impl Applier {
     /// Returns the engine snapshots taken for replica comparison since the last call, to be hashed.
     pub fn take_marked(&self) -> Vec<HashTask> {
-        std::mem::take(&mut *self.hash_tasks.lock())
+        std::mem::take(&mut *self.consistency_hash_tasks.lock())
     }
 }
 
 impl ApplyBatch<'_> {
     /// Takes the engine snapshots that will be hashed for the consistency checks requested by the log entry at
     /// `position`. Call it after that entry is completely applied.
-    pub(super) fn take_hash_snapshots(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
+    pub(super) fn snapshot_for_consistency_checks(
+        &mut self,
+        region: &Arc<Region>,
+        position: Position,
+    ) -> Result<(), EngineError> {
         if self.consistency_check_ids.is_empty() {
             return Ok(());
         }
@@ -38,8 +42,13 @@ impl ApplyBatch<'_> {
         for id in std::mem::take(&mut self.consistency_check_ids) {
             // Limit the number of engine snapshots that wait to be hashed. Nothing collects them while the log is
             // replayed at startup, so they would pile up.
-            if self.hash_tasks.len() < WAITING_AT_MOST {
-                self.hash_tasks.push(HashTask { id, region: region.clone(), position, snapshot: snapshot.clone() });
+            if self.consistency_hash_tasks.len() < MAX_QUEUED_HASH_TASKS {
+                self.consistency_hash_tasks.push(HashTask {
+                    id,
+                    region: region.clone(),
+                    position,
+                    snapshot: snapshot.clone(),
+                });
             }
         }
         Ok(())

@@ -49,7 +49,7 @@ use crate::{
 };
 
 pub use cost::is_heavy;
-pub(crate) use cost::{is_heavy_proposal, is_one_small_write};
+pub(crate) use cost::{is_expensive_to_apply, is_one_small_write};
 pub(crate) use destroy::{destroy_replica_ops, tombstone_ops};
 pub use router::{ApplyRouter, RoutedTasks};
 
@@ -63,7 +63,7 @@ pub struct Applier {
     store_id: StoreId,
     pending_region_states: Mutex<PendingRegionStates>,
     /// The engine snapshots taken for replica comparison that have not been collected for hashing yet.
-    hash_tasks: Mutex<Vec<HashTask>>,
+    consistency_hash_tasks: Mutex<Vec<HashTask>>,
     /// The regions that were merged into a neighbour on this store. Apply tasks that still arrive for them are ignored.
     /// The set is never pruned, because it grows by only one id per merge.
     merged_away_regions: Mutex<BTreeSet<RegionId>>,
@@ -81,7 +81,7 @@ impl Applier {
             engine,
             store_id: config.store,
             pending_region_states: Mutex::default(),
-            hash_tasks: Mutex::default(),
+            consistency_hash_tasks: Mutex::default(),
             merged_away_regions: Mutex::default(),
             has_torn_apply_bug: config.has_planted_bug(Planted::TornApply),
             has_stale_epoch_bug: config.has_planted_bug(Planted::StaleEpoch),
@@ -96,7 +96,7 @@ impl Applier {
         let mut round = ApplyBatch::new(self);
         let results = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
         let ops = round.pending_ops;
-        let hash_tasks = round.hash_tasks;
+        let hash_tasks = round.consistency_hash_tasks;
 
         let mut batch = WriteBatch { ops };
         // A bug that only tests inject: metadata and data are written separately, so a crash can keep just one of them.
@@ -109,7 +109,7 @@ impl Applier {
         self.engine.write(batch)?;
 
         if !hash_tasks.is_empty() {
-            self.hash_tasks.lock().extend(hash_tasks);
+            self.consistency_hash_tasks.lock().extend(hash_tasks);
         }
 
         // Destroying a replica and splitting a region both need an engine sync.
@@ -147,16 +147,16 @@ struct ApplyBatch<'a> {
     /// (`pending_ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     pending_ops: Vec<WriteOp>,
-    /// The values written by the first `indexed_op_count` operations of `pending_ops`, so that reads see writes that
-    /// are not in the engine yet. Each read first brings this map up to date.
-    pending_values: HashMap<(Cf, Bytes), Option<Bytes>>,
-    /// The key ranges that the range deletions in `pending_ops[..indexed_op_count]` cover.
+    /// The values written by the first `ops_indexed_for_reads` operations of `pending_ops`, so that reads see writes
+    /// that are not in the engine yet. Each read first brings this map up to date.
+    pending_values_by_key: HashMap<(Cf, Bytes), Option<Bytes>>,
+    /// The key ranges that the range deletions in `pending_ops[..ops_indexed_for_reads]` cover.
     deleted_ranges: Vec<(Cf, Bytes, Bytes)>,
-    indexed_op_count: usize,
+    ops_indexed_for_reads: usize,
     /// The ids of the replica consistency checks that the log entry being applied asks for.
     consistency_check_ids: Vec<u64>,
     files_to_ingest: Vec<(Cf, wire::Ingest)>,
-    hash_tasks: Vec<HashTask>,
+    consistency_hash_tasks: Vec<HashTask>,
 }
 
 /// Builds the corruption error for an entry.
@@ -178,18 +178,18 @@ impl<'a> ApplyBatch<'a> {
             has_uncut_run_lock_bug: applier.has_uncut_run_lock_bug,
             base_snapshot: OnceLock::new(),
             pending_ops: Vec::new(),
-            pending_values: HashMap::new(),
+            pending_values_by_key: HashMap::new(),
             deleted_ranges: Vec::new(),
-            indexed_op_count: 0,
+            ops_indexed_for_reads: 0,
             consistency_check_ids: Vec::new(),
             files_to_ingest: Vec::new(),
-            hash_tasks: Vec::new(),
+            consistency_hash_tasks: Vec::new(),
         }
     }
 
     /// Adds the writes of one region's task to the batch. The task applies committed entries or destroys the replica.
     fn apply_task(&mut self, task: ApplyTask) -> Result<ApplyResult, EngineError> {
-        let mut region = self.latest_region(task.region);
+        let mut region = self.latest_region_metadata(task.region);
         let entries = match task.work {
             ApplyWork::Entries(entries) => entries,
             ApplyWork::Destroy(tombstone) => {
@@ -213,7 +213,7 @@ impl<'a> ApplyBatch<'a> {
             // Two things cannot be part of the write batch, and must be done before the next entry: ingesting this
             // entry's SST files, and taking the engine snapshots for its consistency checks.
             self.ingest_entry_files(&region, outcomes.last().map(|previous| previous.position), first_op)?;
-            self.take_hash_snapshots(&region, outcome.position)?;
+            self.snapshot_for_consistency_checks(&region, outcome.position)?;
             outcomes.push(outcome);
         }
 
@@ -235,15 +235,15 @@ impl<'a> ApplyBatch<'a> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.pending_ops) })?;
         // Later reads must see what was just written, so drop the cached state.
         self.base_snapshot = Default::default();
-        self.pending_values.clear();
+        self.pending_values_by_key.clear();
         self.deleted_ranges.clear();
-        self.indexed_op_count = 0;
+        self.ops_indexed_for_reads = 0;
         Ok(())
     }
 
     /// Returns the region's latest metadata. That is `region`, which came with the apply task, unless the applier has
     /// changed the region since.
-    fn latest_region(&mut self, region: Arc<Region>) -> Arc<Region> {
+    fn latest_region_metadata(&mut self, region: Arc<Region>) -> Arc<Region> {
         let mut pending_regions = self.pending_region_states.lock();
         match pending_regions.get(&region.id) {
             Some(pending) if pending.epoch > region.epoch => pending.clone(),
@@ -298,10 +298,10 @@ impl<'a> ApplyBatch<'a> {
 
         // A refused proposal writes nothing, and does not affect the other proposals of the entry.
         for proposal in command.proposals {
-            let verdict = self.check_proposal(region, position, &proposal);
+            let verdict = self.recheck_proposal(region, position, &proposal);
             if verdict.is_ok() {
                 for op in proposal.ops {
-                    self.apply_op(op).map_err(|e| match e {
+                    self.apply_write_op(op).map_err(|e| match e {
                         EngineError::Corrupt(reason) => corrupt_entry_error(region, position, reason),
                         other => other,
                     })?;
@@ -317,7 +317,7 @@ impl<'a> ApplyBatch<'a> {
     }
 
     /// Checks a proposal again at apply time, because the region may have changed since it was proposed.
-    fn check_proposal(
+    fn recheck_proposal(
         &self,
         region: &Region,
         position: Position,
@@ -349,7 +349,7 @@ impl<'a> ApplyBatch<'a> {
 
     /// Translates one operation of a proposal into engine writes. SST files and consistency checks are only noted here,
     /// and handled after the entry. A run is one record that stands for the locks of many keys.
-    fn apply_op(&mut self, op: wire::Op) -> Result<(), EngineError> {
+    fn apply_write_op(&mut self, op: wire::Op) -> Result<(), EngineError> {
         match op.kind {
             Some(Kind::Put(put)) => {
                 self.pending_ops.push(WriteOp::Put(decode_column_family(put.cf)?, put.key, put.value))
@@ -410,8 +410,8 @@ impl<'a> ApplyBatch<'a> {
 
     /// Returns a key's value, including the writes of this apply batch that have not reached the engine yet.
     fn read_value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
-        self.update_pending_write_index();
-        if let Some(value) = self.pending_values.get(key) {
+        self.index_pending_ops_for_reads();
+        if let Some(value) = self.pending_values_by_key.get(key) {
             return Ok(value.clone());
         }
         if self.is_range_deleted(key) {
@@ -420,21 +420,21 @@ impl<'a> ApplyBatch<'a> {
         self.base_snapshot.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
-    /// Brings `pending_values` and `deleted_ranges` up to date with `pending_ops`. Only reads call it, so a batch
-    /// without reads pays nothing.
-    fn update_pending_write_index(&mut self) {
-        for op in &self.pending_ops[self.indexed_op_count..] {
+    /// Brings `pending_values_by_key` and `deleted_ranges` up to date with `pending_ops`. Only reads call it, so a
+    /// batch without reads pays nothing.
+    fn index_pending_ops_for_reads(&mut self) {
+        for op in &self.pending_ops[self.ops_indexed_for_reads..] {
             match op {
                 WriteOp::Put(cf, key, value) => {
-                    self.pending_values.insert((*cf, key.clone()), Some(value.clone()));
+                    self.pending_values_by_key.insert((*cf, key.clone()), Some(value.clone()));
                 }
                 WriteOp::Delete(cf, key) => {
-                    self.pending_values.insert((*cf, key.clone()), None);
+                    self.pending_values_by_key.insert((*cf, key.clone()), None);
                 }
                 WriteOp::DeleteRange(cf, start, end) => {
                     // Mark this batch's earlier writes inside the range as deleted. Also remember the range, so that
                     // later reads in this batch do not find the deleted keys in the engine.
-                    for ((pending_cf, key), value) in &mut self.pending_values {
+                    for ((pending_cf, key), value) in &mut self.pending_values_by_key {
                         if pending_cf == cf && key >= start && (end.is_empty() || key < end) {
                             *value = None;
                         }
@@ -444,7 +444,7 @@ impl<'a> ApplyBatch<'a> {
             }
         }
 
-        self.indexed_op_count = self.pending_ops.len();
+        self.ops_indexed_for_reads = self.pending_ops.len();
     }
 
     /// Returns whether a range deletion in the current apply batch covers the key.

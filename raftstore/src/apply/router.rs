@@ -41,17 +41,17 @@ pub struct RoutedTasks {
 }
 
 #[derive(Default)]
-struct RegionBacklog {
+struct RegionApplyBacklog {
     background_task_count: usize,
-    waiting_tasks: Vec<ApplyTask>,
+    tasks_awaiting_background: Vec<ApplyTask>,
 }
 
 /// Divides a store's apply tasks between the store loop and the apply thread.
 #[derive(Default)]
 pub struct ApplyRouter {
     /// The region and the bytes of each unfinished background task, the oldest first.
-    background_task_sizes: VecDeque<(RegionId, usize)>,
-    backlogs_by_region: BTreeMap<RegionId, RegionBacklog>,
+    background_task_bytes: VecDeque<(RegionId, usize)>,
+    backlogs_by_region: BTreeMap<RegionId, RegionApplyBacklog>,
     backlog_bytes: usize,
     has_out_of_order_bug: bool,
 }
@@ -88,7 +88,7 @@ impl ApplyRouter {
                     self.backlogs_by_region.get_mut(&part.region.id).filter(|_| !self.has_out_of_order_bug)
                 {
                     self.backlog_bytes += task_bytes(&part);
-                    backlog.waiting_tasks.push(part);
+                    backlog.tasks_awaiting_background.push(part);
                 } else {
                     routed.inline.push(part);
                 }
@@ -102,9 +102,9 @@ impl ApplyRouter {
         self.backlog_bytes += task_bytes(&task);
         let backlog = self.backlogs_by_region.entry(task.region.id).or_default();
         // The region's waiting light entries come earlier in its log, so they go first.
-        for task in backlog.waiting_tasks.drain(..).chain([task]) {
+        for task in backlog.tasks_awaiting_background.drain(..).chain([task]) {
             backlog.background_task_count += 1;
-            self.background_task_sizes.push_back((task.region.id, task_bytes(&task)));
+            self.background_task_bytes.push_back((task.region.id, task_bytes(&task)));
             routed.background.push(task);
         }
     }
@@ -112,15 +112,15 @@ impl ApplyRouter {
     /// Records that the oldest background task is applied. The tasks that have waited for it go back to the front of
     /// `unrouted_tasks`. Panics if there is no background task.
     pub fn finish_oldest(&mut self, unrouted_tasks: &mut Vec<ApplyTask>) {
-        let (region, bytes) = self.background_task_sizes.pop_front().expect("a result has a task");
+        let (region, bytes) = self.background_task_bytes.pop_front().expect("a result has a task");
         self.backlog_bytes -= bytes;
 
         let backlog = self.backlogs_by_region.get_mut(&region).expect("a region with a task has a backlog");
         backlog.background_task_count -= 1;
         // The region has left the apply thread, so its waiting tasks can be routed again, ahead of newer ones.
         if backlog.background_task_count == 0 {
-            self.backlog_bytes -= backlog.waiting_tasks.iter().map(task_bytes).sum::<usize>();
-            unrouted_tasks.splice(..0, backlog.waiting_tasks.drain(..));
+            self.backlog_bytes -= backlog.tasks_awaiting_background.iter().map(task_bytes).sum::<usize>();
+            unrouted_tasks.splice(..0, backlog.tasks_awaiting_background.drain(..));
             self.backlogs_by_region.remove(&region);
             debug_assert!(
                 !self.is_idle() || (self.backlogs_by_region.is_empty() && self.backlog_bytes == 0),
@@ -131,13 +131,13 @@ impl ApplyRouter {
 
     /// Returns whether no background task is unfinished.
     pub fn is_idle(&self) -> bool {
-        self.background_task_sizes.is_empty()
+        self.background_task_bytes.is_empty()
     }
 
     /// Returns whether the store must wait for the apply thread before it takes more events. Nothing else limits a
     /// follower's backlog, because it acknowledges entries before it applies them.
     pub fn is_full(&self) -> bool {
-        self.backlog_bytes > MAX_BACKLOG_BYTES || self.background_task_sizes.len() > MAX_BACKLOG_TASKS
+        self.backlog_bytes > MAX_BACKLOG_BYTES || self.background_task_bytes.len() > MAX_BACKLOG_TASKS
     }
 }
 

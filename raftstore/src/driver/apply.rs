@@ -21,7 +21,7 @@ struct ApplyContext {
     applier: Applier,
     store_handle: StoreHandle,
     clock: Arc<dyn MonotonicClock>,
-    hash_queue: hasher::HashTaskQueue,
+    consistency_hash_queue: hasher::HashTaskQueue,
 }
 
 impl ApplyContext {
@@ -46,7 +46,7 @@ impl ApplyContext {
 
         // A consistency check entry leaves an engine snapshot, which is hashed in the background to compare replicas.
         for hash_task in self.applier.take_marked() {
-            self.hash_queue.push(hash_task);
+            self.consistency_hash_queue.push(hash_task);
         }
         Ok(Event::Applied(results))
     }
@@ -68,9 +68,9 @@ impl ApplyContext {
 }
 
 /// Joins a thread when it is dropped.
-struct JoinGuard(Option<JoinHandle<()>>);
+struct ThreadJoinGuard(Option<JoinHandle<()>>);
 
-impl Drop for JoinGuard {
+impl Drop for ThreadJoinGuard {
     fn drop(&mut self) {
         if let Some(thread) = self.0.take() {
             // Ignore a panic: the thread has already printed it.
@@ -87,7 +87,7 @@ pub(super) struct ApplyDriver {
     task_sender: Sender<ApplyTask>,
     result_receiver: Receiver<Result<Event, String>>,
     // This field must be declared after the channels, so that they are closed before the thread is joined.
-    _thread: JoinGuard,
+    _thread: ThreadJoinGuard,
 }
 
 impl ApplyDriver {
@@ -98,8 +98,12 @@ impl ApplyDriver {
         hasher: hasher::HashTaskQueue,
     ) -> std::io::Result<ApplyDriver> {
         let applier = Applier::new(drivers.engine.clone(), config);
-        let context =
-            Arc::new(ApplyContext { applier, store_handle: handle, clock: drivers.clock.clone(), hash_queue: hasher });
+        let context = Arc::new(ApplyContext {
+            applier,
+            store_handle: handle,
+            clock: drivers.clock.clone(),
+            consistency_hash_queue: hasher,
+        });
         let (tasks, task_receiver) = mpsc::channel();
         let (result_sender, results) = mpsc::channel();
 
@@ -111,7 +115,7 @@ impl ApplyDriver {
             router: ApplyRouter::new(config),
             task_sender: tasks,
             result_receiver: results,
-            _thread: JoinGuard(Some(thread)),
+            _thread: ThreadJoinGuard(Some(thread)),
         })
     }
 

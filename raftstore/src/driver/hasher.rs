@@ -8,11 +8,11 @@ use std::{
 
 use crate::{
     StoreHandle,
-    verify::{HashTask, WAITING_AT_MOST},
+    verify::{HashTask, MAX_QUEUED_HASH_TASKS},
 };
 
 /// Owns the hashing thread. Dropping it ends the thread after its pending work.
-pub(super) struct HashWorker {
+pub(super) struct ConsistencyHashWorker {
     thread: Option<JoinHandle<()>>,
     queue: Option<HashTaskQueue>,
 }
@@ -36,10 +36,10 @@ impl HashTaskQueue {
     }
 }
 
-impl HashWorker {
+impl ConsistencyHashWorker {
     /// Starts the low-priority thread that hashes regions, and keeps the results for comparison with other replicas.
-    pub(super) fn start(handle: StoreHandle) -> std::io::Result<HashWorker> {
-        let (sender, tasks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
+    pub(super) fn start(handle: StoreHandle) -> std::io::Result<ConsistencyHashWorker> {
+        let (sender, tasks) = mpsc::sync_channel::<HashTask>(MAX_QUEUED_HASH_TASKS);
         let thread_handle = handle.clone();
         let run = move || {
             super::time_slice::become_bulk_thread();
@@ -48,7 +48,7 @@ impl HashWorker {
             }
         };
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
-        Ok(HashWorker { thread: Some(thread), queue: Some(HashTaskQueue { sender, store_handle: handle }) })
+        Ok(ConsistencyHashWorker { thread: Some(thread), queue: Some(HashTaskQueue { sender, store_handle: handle }) })
     }
 
     pub(super) fn queue(&self) -> HashTaskQueue {
@@ -56,7 +56,7 @@ impl HashWorker {
     }
 }
 
-impl Drop for HashWorker {
+impl Drop for ConsistencyHashWorker {
     fn drop(&mut self) {
         // Closing the queue ends the thread's loop.
         self.queue = None;

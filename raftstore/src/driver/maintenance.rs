@@ -17,24 +17,24 @@ use crate::{Event, StoreHandle};
 /// disk reserve between two checks.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The space of deleted records is reclaimed at every so many checks of the disk: about every ten seconds.
-const DISK_CHECKS_PER_RECLAIM: u64 = 40;
+const DISK_CHECKS_PER_SPACE_RECLAIM: u64 = 40;
 
 /// Owns the maintenance thread. Dropping it ends the thread.
 pub(super) struct MaintenanceThread {
-    trigger: Option<MaintenanceTrigger>,
+    engine_sync_trigger: Option<EngineSyncTrigger>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// Asks the maintenance thread to sync the state engine and purge the log.
 #[derive(Clone)]
-pub(super) struct MaintenanceTrigger(SyncSender<MaintenanceCommand>);
+pub(super) struct EngineSyncTrigger(SyncSender<MaintenanceCommand>);
 
 enum MaintenanceCommand {
     SyncAndPurge,
     End,
 }
 
-impl MaintenanceTrigger {
+impl EngineSyncTrigger {
     /// Requests a sync and purge. The channel is never full, because the store requests only one at a time.
     pub(super) fn request_engine_sync(&self) {
         if self.0.try_send(MaintenanceCommand::SyncAndPurge).is_err() {
@@ -74,7 +74,7 @@ impl MaintenanceThread {
                 // A compaction needs space before it frees any.
                 let may_compact = !is_damaged && debt == 0 && handle.disk_room() == DiskRoom::Enough;
                 if may_compact
-                    && checks.is_multiple_of(DISK_CHECKS_PER_RECLAIM)
+                    && checks.is_multiple_of(DISK_CHECKS_PER_SPACE_RECLAIM)
                     && let Err(error) = engine.reclaim_space()
                 {
                     debug!(%error, "the space of deleted records was not reclaimed");
@@ -105,17 +105,17 @@ impl MaintenanceThread {
             error!(reason, "the store stops");
             failed(reason);
         })?;
-        Ok(MaintenanceThread { trigger: Some(MaintenanceTrigger(sender)), thread: Some(thread) })
+        Ok(MaintenanceThread { engine_sync_trigger: Some(EngineSyncTrigger(sender)), thread: Some(thread) })
     }
 
-    pub(super) fn trigger(&self) -> MaintenanceTrigger {
-        self.trigger.clone().expect("present until dropped")
+    pub(super) fn engine_sync_trigger(&self) -> EngineSyncTrigger {
+        self.engine_sync_trigger.clone().expect("present until dropped")
     }
 }
 
 impl Drop for MaintenanceThread {
     fn drop(&mut self) {
-        if let Some(MaintenanceTrigger(sender)) = self.trigger.take() {
+        if let Some(EngineSyncTrigger(sender)) = self.engine_sync_trigger.take() {
             // The thread may have ended already.
             let _ = sender.send(MaintenanceCommand::End);
         }

@@ -57,11 +57,11 @@ use time_slice::{DEFAULT_TIME_SLICE_NS, SHORT_TIME_SLICE_NS, set_time_slice};
 const TARGET_MESSAGE_BATCH_BYTES: usize = 4 << 20;
 
 /// A worker thread, such as a SQL session's, may process the store's events while the store loop sleeps. If that takes
-/// longer than this, for example in a write stall, workers stop doing so for `SLOW_INLINE_POLL_BACKOFF`.
-const SLOW_INLINE_POLL_THRESHOLD: Duration = Duration::from_millis(20);
+/// longer than this, for example in a write stall, workers stop doing so for `SLOW_CALLER_POLL_BACKOFF`.
+const SLOW_CALLER_POLL_THRESHOLD: Duration = Duration::from_millis(20);
 /// How long worker threads leave all events to the store loop, after one of them has exceeded
-/// `SLOW_INLINE_POLL_THRESHOLD`.
-const SLOW_INLINE_POLL_BACKOFF: Duration = Duration::from_secs(1);
+/// `SLOW_CALLER_POLL_THRESHOLD`.
+const SLOW_CALLER_POLL_BACKOFF: Duration = Duration::from_secs(1);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
@@ -106,7 +106,7 @@ pub struct RunningStore {
     store_loop_thread: Option<JoinHandle<()>>,
     maintenance_thread: Option<maintenance::MaintenanceThread>,
     snapshot_workers: Option<snapshots::SnapshotWorkers>,
-    hash_worker: Option<hasher::HashWorker>,
+    consistency_hash_worker: Option<hasher::ConsistencyHashWorker>,
 }
 
 impl RunningStore {
@@ -115,7 +115,7 @@ impl RunningStore {
         let stopping = Arc::new(AtomicBool::new(false));
         let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone())?;
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
-        let hasher = hasher::HashWorker::start(handle.clone())?;
+        let hasher = hasher::ConsistencyHashWorker::start(handle.clone())?;
 
         let failed = drivers.failed.clone();
         let store = handle.store().0;
@@ -126,12 +126,12 @@ impl RunningStore {
             log_engine: drivers.log,
             transport: drivers.transport,
             clock: drivers.clock,
-            maintenance_trigger: maintenance.trigger(),
+            engine_sync_trigger: maintenance.engine_sync_trigger(),
             snapshot_queues: snapshots.queues(),
             stop_requested: stopping.clone(),
             queued_log_writes: Vec::new(),
             deferred_apply_tasks: Vec::new(),
-            inline_poll: InlinePollState::default(),
+            caller_thread_poll: CallerThreadPollState::default(),
         };
 
         // `shared` holds the loop's state while its thread is parked, so that worker threads can borrow it.
@@ -150,7 +150,7 @@ impl RunningStore {
         // A worker handles its event itself if the store loop sleeps. Otherwise, or if work remains, it wakes the loop.
         let loop_thread = thread.thread().clone();
         handle.set_waker(move || {
-            let is_handled = IS_WORKER.get() && try_poll_store_inline(&shared);
+            let is_handled = IS_WORKER.get() && try_poll_on_caller_thread(&shared);
             if !is_handled {
                 loop_thread.unpark();
             }
@@ -161,7 +161,7 @@ impl RunningStore {
             store_loop_thread: Some(thread),
             maintenance_thread: Some(maintenance),
             snapshot_workers: Some(snapshots),
-            hash_worker: Some(hasher),
+            consistency_hash_worker: Some(hasher),
         })
     }
 
@@ -176,7 +176,7 @@ impl RunningStore {
 
         // These threads serve the store loop, so they end after it. Maintenance is last, because it syncs the engine.
         drop(self.snapshot_workers.take());
-        drop(self.hash_worker.take());
+        drop(self.consistency_hash_worker.take());
         drop(self.maintenance_thread.take());
     }
 }
@@ -199,9 +199,9 @@ fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String>
 
 /// Processes the store's events on the calling worker thread, if the store loop sleeps and no other worker does so.
 /// Returns whether no work remains.
-fn try_poll_store_inline(shared: &Mutex<Option<StoreLoop>>) -> bool {
+fn try_poll_on_caller_thread(shared: &Mutex<Option<StoreLoop>>) -> bool {
     let Some(mut sleeping_loop) = shared.try_lock() else { return false };
-    sleeping_loop.as_mut().is_some_and(StoreLoop::poll_inline)
+    sleeping_loop.as_mut().is_some_and(StoreLoop::poll_on_caller_thread)
 }
 
 /// Runs the store's event loop on its dedicated thread. Before the thread sleeps, it puts the `StoreLoop` into
@@ -218,7 +218,7 @@ fn run_store_loop(
         // Take the state back from the worker threads. A failure that one of them has hit ends the store here.
         *held_loop = shared.lock().take();
         let Some(store_loop) = held_loop else { return Ok(()) };
-        if let Some(reason) = store_loop.inline_poll.fatal_error.take() {
+        if let Some(reason) = store_loop.caller_thread_poll.fatal_error.take() {
             return Err(reason);
         }
 
@@ -231,7 +231,7 @@ fn run_store_loop(
             let now = store_loop.clock.now();
             let next_turn = store_loop.core.next_turn();
             if std::mem::take(&mut is_first) || !events.is_empty() || now >= next_turn {
-                let completed = store_loop.process_and_apply(events)?;
+                let completed = store_loop.process_events_and_apply(events)?;
                 store_loop.run_until_idle(completed)?;
             } else if !store_loop.is_idle() {
                 // A worker or an earlier iteration has left disk work behind.
@@ -242,7 +242,7 @@ fn run_store_loop(
                 };
                 store_loop.run_until_idle(completed)?;
             } else {
-                store_loop.inline_poll.loop_wakes_at = Some(next_turn);
+                store_loop.caller_thread_poll.loop_wakes_at = Some(next_turn);
                 break next_turn.since(now);
             }
         };
@@ -255,11 +255,11 @@ fn run_store_loop(
 
 /// The state that worker threads need to process the store's events while the store loop's thread is parked.
 #[derive(Default)]
-struct InlinePollState {
+struct CallerThreadPollState {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
     /// Worker threads must not process the store's events before this time. It is set when one of them took longer than
-    /// `SLOW_INLINE_POLL_THRESHOLD`.
+    /// `SLOW_CALLER_POLL_THRESHOLD`.
     backoff_until: Option<Instant>,
     fatal_error: Option<String>,
 }
@@ -272,31 +272,32 @@ struct StoreLoop {
     log_engine: Arc<dyn LogEngine>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn MonotonicClock>,
-    maintenance_trigger: maintenance::MaintenanceTrigger,
+    engine_sync_trigger: maintenance::EngineSyncTrigger,
     snapshot_queues: snapshots::SnapshotTaskQueues,
     stop_requested: Arc<AtomicBool>,
     /// The log writes that have not started yet, in order.
     queued_log_writes: Vec<LogWrite>,
     /// The apply tasks deferred to the next loop iteration, in order.
     deferred_apply_tasks: Vec<ApplyTask>,
-    inline_poll: InlinePollState,
+    caller_thread_poll: CallerThreadPollState,
 }
 
 impl StoreLoop {
     fn is_idle(&self) -> bool {
         self.queued_log_writes.is_empty()
             && self.deferred_apply_tasks.is_empty()
-            && self.inline_poll.fatal_error.is_none()
+            && self.caller_thread_poll.fatal_error.is_none()
     }
 
     /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
     /// Returns `false` if work remains, so that the caller must wake that thread.
-    fn poll_inline(&mut self) -> bool {
+    fn poll_on_caller_thread(&mut self) -> bool {
         let started_at = self.clock.now();
         // A worker has its own client to serve, so it declines after a recent slow turn, or if it could block on the
         // apply backlog.
-        let may_be_slow = Some(started_at) < self.inline_poll.backoff_until || self.apply_driver.is_backlog_full();
-        if self.inline_poll.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
+        let may_be_slow =
+            Some(started_at) < self.caller_thread_poll.backoff_until || self.apply_driver.is_backlog_full();
+        if self.caller_thread_poll.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
 
@@ -308,14 +309,14 @@ impl StoreLoop {
             }
             Ok(())
         };
-        self.inline_poll.fatal_error = catch_panic(turns).err();
+        self.caller_thread_poll.fatal_error = catch_panic(turns).err();
 
         let now = self.clock.now();
-        if now.since(started_at) > SLOW_INLINE_POLL_THRESHOLD {
-            self.inline_poll.backoff_until = Some(now + SLOW_INLINE_POLL_BACKOFF);
+        if now.since(started_at) > SLOW_CALLER_POLL_THRESHOLD {
+            self.caller_thread_poll.backoff_until = Some(now + SLOW_CALLER_POLL_BACKOFF);
         }
         // The loop must also wake if its timer is now set too late.
-        self.is_idle() && self.inline_poll.loop_wakes_at <= Some(self.core.next_turn())
+        self.is_idle() && self.caller_thread_poll.loop_wakes_at <= Some(self.core.next_turn())
     }
 
     /// Alternates event processing and log writes until no completion event or write is pending.
@@ -326,7 +327,7 @@ impl StoreLoop {
             // Handle finished work before starting the next log write, so that the replies to applied proposals do not
             // wait for the disk.
             if !completed.is_empty() {
-                completed = self.process_and_apply(completed)?;
+                completed = self.process_events_and_apply(completed)?;
             }
             if let Some(written) = self.flush_log_writes()? {
                 completed.push(written);
@@ -338,7 +339,7 @@ impl StoreLoop {
 
     /// Passes events to the state machine, and then applies the committed entries. Followers put that off until after
     /// the pending log write. Returns the events that report the applied entries.
-    fn process_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
+    fn process_events_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // Followers write their log before they apply, because the leader's commit waits only for the log write.
         let has_deferred_applies = !self.deferred_apply_tasks.is_empty();
         let is_apply_urgent = self.process_events(events)?;
@@ -361,12 +362,12 @@ impl StoreLoop {
         // Publish before sending: readers must stop using a lease before TimeoutNow leaves.
         self.handle.answer(&mut effects);
         for (store, messages) in effects.sends {
-            send_in_batches(messages, |frame| self.transport.send(store, frame));
+            send_messages_in_batches(messages, |frame| self.transport.send(store, frame));
         }
 
         self.queued_log_writes.extend(effects.log);
         if effects.maintenance {
-            self.maintenance_trigger.request_engine_sync();
+            self.engine_sync_trigger.request_engine_sync();
         }
         for task in effects.snapshots {
             self.snapshot_queues.push(task);
@@ -414,7 +415,7 @@ impl StoreLoop {
 }
 
 /// Splits the messages for one store into size-limited batches, because a peer that catches up gets very many at once.
-fn send_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
+fn send_messages_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
     let mut frame = Vec::with_capacity(messages.len());
     let mut bytes = 0;
     for message in messages {
@@ -441,7 +442,7 @@ mod tests {
         let message = |bytes: usize| RaftMessage { message: vec![7; bytes].into(), ..RaftMessage::default() };
         let mut frames = Vec::new();
         let sizes = [10, TARGET_MESSAGE_BATCH_BYTES + 1, 20, TARGET_MESSAGE_BATCH_BYTES - 20, 1];
-        send_in_batches(sizes.map(message).to_vec(), |frame| frames.push(frame.len()));
+        send_messages_in_batches(sizes.map(message).to_vec(), |frame| frames.push(frame.len()));
         assert_eq!(frames, [1, 1, 2, 1]);
     }
 }

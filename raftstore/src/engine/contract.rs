@@ -29,11 +29,11 @@ fn delete_op(key: &'static str) -> WriteOp {
     WriteOp::Delete(Cf::Data, key.into())
 }
 
-fn write(engine: &dyn Engine, ops: Vec<WriteOp>) {
+fn write_ops(engine: &dyn Engine, ops: Vec<WriteOp>) {
     engine.write(WriteBatch { ops }).unwrap();
 }
 
-fn get(snapshot: &dyn Snapshot, key: &str) -> Option<String> {
+fn read_value(snapshot: &dyn Snapshot, key: &str) -> Option<String> {
     snapshot.get(Cf::Data, key.as_bytes()).unwrap().map(|v| String::from_utf8(v.to_vec()).unwrap())
 }
 
@@ -49,30 +49,30 @@ fn collect_keys(cursor: &mut dyn Cursor) -> Vec<String> {
 }
 
 fn batches_are_atomic_and_ordered(engine: &dyn Engine) {
-    write(
+    write_ops(
         engine,
         vec![put_op("a", "1"), delete_op("a"), put_op("a", "2"), put_op("b", "1"), delete_op("b"), delete_op("none")],
     );
     let snapshot = engine.snapshot();
-    assert_eq!(get(&*snapshot, "a").as_deref(), Some("2"));
-    assert_eq!(get(&*snapshot, "b"), None);
+    assert_eq!(read_value(&*snapshot, "a").as_deref(), Some("2"));
+    assert_eq!(read_value(&*snapshot, "b"), None);
     engine.sync().unwrap();
-    assert_eq!(get(&*engine.snapshot(), "a").as_deref(), Some("2"));
+    assert_eq!(read_value(&*engine.snapshot(), "a").as_deref(), Some("2"));
 }
 
 fn snapshots_ignore_later_writes(engine: &dyn Engine) {
-    write(engine, vec![put_op("a", "1"), put_op("c", "1")]);
+    write_ops(engine, vec![put_op("a", "1"), put_op("c", "1")]);
     let before = engine.snapshot();
-    write(engine, vec![put_op("a", "2"), put_op("b", "2"), delete_op("c")]);
-    assert_eq!(get(&*before, "a").as_deref(), Some("1"));
+    write_ops(engine, vec![put_op("a", "2"), put_op("b", "2"), delete_op("c")]);
+    assert_eq!(read_value(&*before, "a").as_deref(), Some("1"));
     assert_eq!(collect_keys(&mut *before.cursor(Cf::Data, b"", b"")), ["a", "c"]);
     assert_eq!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "b"]);
 }
 
 fn column_families_are_independent(engine: &dyn Engine) {
     let op = |cf, value: &'static str| WriteOp::Put(cf, "k".into(), value.into());
-    write(engine, vec![op(Cf::Data, "d"), op(Cf::Lock, "l"), op(Cf::Meta, "m")]);
-    write(engine, vec![WriteOp::Delete(Cf::Lock, "k".into())]);
+    write_ops(engine, vec![op(Cf::Data, "d"), op(Cf::Lock, "l"), op(Cf::Meta, "m")]);
+    write_ops(engine, vec![WriteOp::Delete(Cf::Lock, "k".into())]);
     let snapshot = engine.snapshot();
     assert_eq!(snapshot.get(Cf::Data, b"k").unwrap(), Some("d".into()));
     assert_eq!(snapshot.get(Cf::Lock, b"k").unwrap(), None);
@@ -81,17 +81,17 @@ fn column_families_are_independent(engine: &dyn Engine) {
 
 fn ranges_are_deleted(engine: &dyn Engine) {
     let range = |from: &'static str, to: &'static str| WriteOp::DeleteRange(Cf::Data, from.into(), to.into());
-    write(engine, vec![put_op("a", "1"), put_op("b", "1"), put_op("c", "1"), put_op("d", "1")]);
-    write(engine, vec![range("b", "d"), put_op("c", "2")]);
+    write_ops(engine, vec![put_op("a", "1"), put_op("b", "1"), put_op("c", "1"), put_op("d", "1")]);
+    write_ops(engine, vec![range("b", "d"), put_op("c", "2")]);
     assert_eq!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a", "c", "d"]);
-    write(engine, vec![put_op("e", "1"), range("c", "")]);
+    write_ops(engine, vec![put_op("e", "1"), range("c", "")]);
     assert_eq!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")), ["a"]);
-    write(engine, vec![range("", "")]);
+    write_ops(engine, vec![range("", "")]);
     assert!(collect_keys(&mut *engine.snapshot().cursor(Cf::Data, b"", b"")).is_empty());
 }
 
 fn cursors_stay_inside_their_bounds(engine: &dyn Engine) {
-    write(engine, ["a", "b", "c", "d", "e"].map(|k| put_op(k, "v")).to_vec());
+    write_ops(engine, ["a", "b", "c", "d", "e"].map(|k| put_op(k, "v")).to_vec());
     let snapshot = engine.snapshot();
     let mut cursor = snapshot.cursor(Cf::Data, b"b", b"e");
     assert_eq!(collect_keys(&mut *cursor), ["b", "c", "d"]);
@@ -123,7 +123,7 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     let filed = ["a-00000002", "b-00000002", "b-00000004", "d-00000002", "e"];
     let file = engine.sorted_file(&|put| filed.iter().try_for_each(|key| put(key.as_bytes(), b"filed"))).unwrap();
     engine.ingest_file(Cf::Data, file).unwrap();
-    write(engine, vec![put_op("b-00000003", ""), put_op("c-00000001", ""), delete_op("d-00000002")]);
+    write_ops(engine, vec![put_op("b-00000003", ""), put_op("c-00000001", ""), delete_op("d-00000002")]);
 
     let snapshot = engine.snapshot();
     let group = |lower: &str, upper: &str| {
@@ -146,14 +146,17 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
         collect_keys(&mut *snapshot.cursor(Cf::Data, b"aa00000000", b"")),
         ["b-00000002", "b-00000003", "b-00000004", "c-00000001", "e"]
     );
-    assert_eq!([get(&*snapshot, "e"), get(&*snapshot, "b-00000004")], [Some("filed".into()), Some("filed".into())]);
+    assert_eq!(
+        [read_value(&*snapshot, "e"), read_value(&*snapshot, "b-00000004")],
+        [Some("filed".into()), Some("filed".into())]
+    );
 }
 
 fn size_estimates_grow_with_writes(engine: &dyn Engine) {
     let value = Bytes::from((0..65536u32).flat_map(|i| i.wrapping_mul(2654435761).to_le_bytes()).collect::<Vec<u8>>());
     for i in 0..40u8 {
         let key = Bytes::from(vec![b'k', i]);
-        write(engine, vec![WriteOp::Put(Cf::Data, key, value.clone())]);
+        write_ops(engine, vec![WriteOp::Put(Cf::Data, key, value.clone())]);
     }
     assert!(engine.approximate_size(b"k", b"l").unwrap() > engine.approximate_size(b"x", b"").unwrap());
 }
@@ -170,19 +173,19 @@ pub(crate) fn copy_snapshot_files(from: &dyn Engine, to: &dyn Engine, folder: &s
 
 fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     let lock = |key: &'static str| WriteOp::Put(Cf::Lock, key.into(), "locked".into());
-    write(
+    write_ops(
         source,
         vec![put_op("a", "source"), put_op("b", "source"), put_op("c", "source"), lock("c"), put_op("m", "source")],
     );
     let snapshot = source.snapshot();
-    write(source, vec![put_op("d", "later"), delete_op("b")]);
+    write_ops(source, vec![put_op("d", "later"), delete_op("b")]);
     let range = KeyRange::new("b", "m");
     let parts = source.export(&*snapshot, &range, "made").unwrap();
     assert_eq!(parts.iter().map(|p| p.cf).collect::<Vec<_>>(), PART_FAMILIES);
     check_parts(source.files(), "made", &parts).unwrap();
     copy_snapshot_files(source, target, "made", &parts);
 
-    write(
+    write_ops(
         target,
         vec![put_op("a", "target"), put_op("b", "old"), put_op("x", "target"), put_op("k", "old"), lock("l")],
     );
@@ -190,7 +193,7 @@ fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     for _attempt in 0..2 {
         for cf in PART_FAMILIES {
             let clear = WriteOp::DeleteRange(cf, range.start.clone(), range.end.clone());
-            write(target, vec![clear]);
+            write_ops(target, vec![clear]);
             target.ingest("made", &parts, cf).unwrap();
         }
     }
@@ -198,12 +201,19 @@ fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     let after = target.snapshot();
     assert_eq!(collect_keys(&mut *after.cursor(Cf::Data, b"", b"")), ["a", "b", "c", "x"]);
     assert_eq!(collect_keys(&mut *after.cursor(Cf::Lock, b"", b"")), ["c"]);
-    assert_eq!((get(&*after, "a").as_deref(), get(&*after, "b").as_deref()), (Some("target"), Some("source")));
-    assert_eq!(get(&*before, "b").as_deref(), Some("old"), "a snapshot stands still");
+    assert_eq!(
+        (read_value(&*after, "a").as_deref(), read_value(&*after, "b").as_deref()),
+        (Some("target"), Some("source"))
+    );
+    assert_eq!(read_value(&*before, "b").as_deref(), Some("old"), "a snapshot stands still");
 
-    write(target, vec![put_op("b", "newer"), delete_op("c")]);
+    write_ops(target, vec![put_op("b", "newer"), delete_op("c")]);
     let newest = target.snapshot();
-    assert_eq!((get(&*newest, "b").as_deref(), get(&*newest, "c")), (Some("newer"), None), "writes go on top");
+    assert_eq!(
+        (read_value(&*newest, "b").as_deref(), read_value(&*newest, "c")),
+        (Some("newer"), None),
+        "writes go on top"
+    );
 
     target.files().append("made", &part_name(0), b"!").unwrap();
     assert!(check_parts(target.files(), "made", &parts).is_err(), "one byte too many");
@@ -215,7 +225,7 @@ fn a_big_range_makes_several_parts(source: &dyn Engine, target: &dyn Engine) {
     let value = Bytes::from((0..65536u32).flat_map(|i| i.wrapping_mul(2654435761).to_le_bytes()).collect::<Vec<u8>>());
     let all: Vec<_> = (0..40).map(|i| format!("k{i:02}")).collect();
     for key in &all {
-        write(source, vec![WriteOp::Put(Cf::Data, key.clone().into(), value.clone())]);
+        write_ops(source, vec![WriteOp::Put(Cf::Data, key.clone().into(), value.clone())]);
     }
     let parts = source.export(&*source.snapshot(), &KeyRange::default(), "made").unwrap();
     assert_eq!(parts.len(), 2, "ten MiB");
@@ -226,13 +236,13 @@ fn a_big_range_makes_several_parts(source: &dyn Engine, target: &dyn Engine) {
 
 fn an_ingested_file_overwrites_keys(source: &dyn Engine, target: &dyn Engine) {
     let file = source.sorted_file(&|put| put(b"a", b"new").and_then(|()| put(b"c", b"new"))).unwrap();
-    assert_eq!(get(&*source.snapshot(), "a"), None, "building changes nothing");
-    write(target, vec![put_op("a", "old"), put_op("b", "old")]);
+    assert_eq!(read_value(&*source.snapshot(), "a"), None, "building changes nothing");
+    write_ops(target, vec![put_op("a", "old"), put_op("b", "old")]);
     let before = target.snapshot();
     for _ in 0..2 {
         target.ingest_file(Cf::Data, file.clone()).unwrap();
     }
-    let values = |view: &dyn Snapshot| ["a", "b", "c"].map(|key| get(view, key).unwrap_or_default());
+    let values = |view: &dyn Snapshot| ["a", "b", "c"].map(|key| read_value(view, key).unwrap_or_default());
     assert_eq!(values(&*target.snapshot()), ["new", "old", "new"]);
     assert_eq!(values(&*before), ["old", "old", ""]);
 }

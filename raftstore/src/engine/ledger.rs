@@ -192,7 +192,7 @@ impl SyncLedger {
     }
 
     /// Returns the synced part of every file in `directory`.
-    pub(crate) fn synced_files_in(&self, directory: &Path) -> Vec<FileChecksum> {
+    pub(crate) fn synced_prefixes_in(&self, directory: &Path) -> Vec<FileChecksum> {
         self.files().into_iter().filter(|file| file.path.starts_with(directory)).collect()
     }
 
@@ -224,12 +224,12 @@ impl SyncLedger {
     }
 
     /// Returns the number of the state engine's last sync.
-    pub(crate) fn state_sync_number(&self) -> u64 {
+    pub(crate) fn last_state_engine_sync(&self) -> u64 {
         self.contents.lock().last_state_engine_sync
     }
 
     /// Records the number of the state engine's last sync.
-    pub(crate) fn set_state_sync_number(&self, number: u64) -> io::Result<()> {
+    pub(crate) fn record_state_engine_sync(&self, number: u64) -> io::Result<()> {
         self.update_contents(|contents| contents.last_state_engine_sync = number)
     }
 

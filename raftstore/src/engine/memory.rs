@@ -33,13 +33,13 @@ type VersionedMap = BTreeMap<Bytes, KeyVersions>;
 
 /// The engine's current contents, and what would survive a crash.
 #[derive(Default)]
-struct State {
+struct EngineContents {
     column_families: [VersionedMap; CF_COUNT],
     /// The sequence number of the last write batch.
     last_sequence: u64,
     /// The keys that have obsolete versions, each with the sequence number at which the version became obsolete. The
     /// version is dropped once no open snapshot is older than that.
-    gc_queue: VecDeque<(u64, Cf, Bytes)>,
+    obsolete_version_queue: VecDeque<(u64, Cf, Bytes)>,
     /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
     crash_simulation: Option<CrashSimulation>,
     /// The keys of the `data` column family whose reads fail, like those of a block with a bad checksum.
@@ -73,7 +73,7 @@ impl CrashSimulation {
                 UnsyncedChange::Written(batch) => {
                     batches += 1;
                     if batches <= surviving {
-                        apply_unversioned(synced, batch);
+                        apply_ops_to_plain_map(synced, batch);
                     }
                 }
                 UnsyncedChange::Ingested(cf, records) => synced[*cf as usize].extend(records.iter().cloned()),
@@ -83,8 +83,8 @@ impl CrashSimulation {
 }
 
 #[derive(Default)]
-struct Shared {
-    state: RwLock<State>,
+struct SharedEngineState {
+    state: RwLock<EngineContents>,
     /// The number of open snapshots at each sequence number.
     snapshot_counts_by_sequence: Mutex<BTreeMap<u64, usize>>,
     damage: DamageSlot,
@@ -93,9 +93,9 @@ struct Shared {
 /// An in-memory state engine, for tests and the simulator.
 #[derive(Clone, Default)]
 pub struct MemoryEngine {
-    shared: Arc<Shared>,
+    shared: Arc<SharedEngineState>,
     snapshot_files: Arc<MemoryFiles>,
-    observer: Arc<ObserverSlot>,
+    write_observer: Arc<ObserverSlot>,
     run_lock_tracker: Arc<RunTracker>,
 }
 
@@ -141,15 +141,15 @@ impl MemoryEngine {
         let maps = synced
             .clone()
             .map(|map| map.into_iter().map(|(key, value)| (key, vec![(1, Some(value))])).collect::<VersionedMap>());
-        let state = State {
+        let state = EngineContents {
             column_families: maps,
             last_sequence: 1,
-            gc_queue: VecDeque::new(),
+            obsolete_version_queue: VecDeque::new(),
             crash_simulation: Some(CrashSimulation { synced_records: synced, unsynced_changes: VecDeque::new() }),
             simulated_corrupt_range: state.simulated_corrupt_range.clone(),
         };
 
-        let shared = Shared { state: RwLock::new(state), ..Shared::default() };
+        let shared = SharedEngineState { state: RwLock::new(state), ..SharedEngineState::default() };
         let engine = MemoryEngine {
             shared: Arc::new(shared),
             snapshot_files: Arc::new(self.snapshot_files.after_crash()),
@@ -163,7 +163,7 @@ impl MemoryEngine {
     }
 }
 
-fn apply_unversioned(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &WriteBatch) {
+fn apply_ops_to_plain_map(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &WriteBatch) {
     for op in &batch.ops {
         match op {
             WriteOp::Put(cf, key, value) => {
@@ -179,7 +179,7 @@ fn apply_unversioned(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &Writ
     }
 }
 
-impl State {
+impl EngineContents {
     /// Writes a version of `key` at the current sequence number. `None` deletes the key.
     fn put_version(&mut self, cf: Cf, key: Bytes, value: Option<Bytes>) {
         let sequence = self.last_sequence;
@@ -192,7 +192,7 @@ impl State {
         }
         // Older versions and deletion markers are dropped later, once no snapshot needs them.
         if has_older_version || is_deletion {
-            self.gc_queue.push_back((sequence, cf, key));
+            self.obsolete_version_queue.push_back((sequence, cf, key));
         }
     }
 
@@ -215,7 +215,7 @@ impl State {
 
     /// Drops versions that a snapshot at `oldest` or later can't see.
     fn collect_garbage(&mut self, oldest: u64) {
-        while let Some((_, cf, key)) = self.gc_queue.pop_front_if(|(sequence, ..)| *sequence <= oldest) {
+        while let Some((_, cf, key)) = self.obsolete_version_queue.pop_front_if(|(sequence, ..)| *sequence <= oldest) {
             let map = &mut self.column_families[cf as usize];
             let Some(versions) = map.get_mut(&key) else { continue };
 
@@ -247,7 +247,7 @@ impl Engine for MemoryEngine {
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
         // The run index may list a run that is gone, but must never miss one. So a run enters it before the write, and
         // leaves it afterwards.
-        self.observer.before_write(&batch.ops);
+        self.write_observer.before_write(&batch.ops);
         self.run_lock_tracker.before_write(&batch.ops);
 
         let mut state = self.shared.state.write();
@@ -272,7 +272,7 @@ impl Engine for MemoryEngine {
         drop(state);
 
         self.run_lock_tracker.after_write(&batch.ops);
-        self.observer.after_write(&batch.ops);
+        self.write_observer.after_write(&batch.ops);
         Ok(())
     }
 
@@ -281,7 +281,7 @@ impl Engine for MemoryEngine {
     }
 
     fn observer(&self) -> &ObserverSlot {
-        &self.observer
+        &self.write_observer
     }
 
     fn damage(&self) -> &DamageSlot {
@@ -326,7 +326,7 @@ impl Engine for MemoryEngine {
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
         let mut file = Vec::new();
         for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            file.extend_from_slice(&self.snapshot_files.read_all(folder, &part_name(index))?);
+            file.extend_from_slice(&self.snapshot_files.read_whole_file(folder, &part_name(index))?);
         }
         self.ingest_file(cf, file.into())
     }
@@ -362,7 +362,7 @@ impl Engine for MemoryEngine {
 
 impl MemoryEngine {
     /// Drops versions that no snapshot sees.
-    fn collect_garbage(&self, state: &mut State) {
+    fn collect_garbage(&self, state: &mut EngineContents) {
         let oldest =
             self.shared.snapshot_counts_by_sequence.lock().keys().next().copied().unwrap_or(state.last_sequence);
         state.collect_garbage(oldest);
@@ -405,7 +405,7 @@ fn decode_snapshot_file(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Res
 
 struct MemorySnapshot {
     run_lock_index: RunIndex,
-    shared: Arc<Shared>,
+    shared: Arc<SharedEngineState>,
     sequence: u64,
 }
 
@@ -423,7 +423,7 @@ impl Drop for MemorySnapshot {
 
 impl MemorySnapshot {
     /// Fails, and reports the damage, if `key` is in the simulated bad block.
-    fn check_simulated_corruption(&self, state: &State, cf: Cf, key: &[u8]) -> Result<(), EngineError> {
+    fn check_simulated_corruption(&self, state: &EngineContents, cf: Cf, key: &[u8]) -> Result<(), EngineError> {
         if cf != Cf::Data || !state.simulated_corrupt_range.as_ref().is_some_and(|block| block.contains(key)) {
             return Ok(());
         }
@@ -488,7 +488,7 @@ impl MemoryCursor<'_> {
                 .range((from, self.end_bound()))
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible_value(versions)?)))
         };
-        self.check_current_record(&state)
+        self.is_on_readable_record(&state)
     }
 
     /// Moves to the last key up to `to` that the snapshot sees. Returns whether there is one within the bounds.
@@ -509,11 +509,11 @@ impl MemoryCursor<'_> {
                 .rev()
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible_value(versions)?)))
         };
-        self.check_current_record(&state)
+        self.is_on_readable_record(&state)
     }
 
     /// Returns whether the cursor is on a record. Fails if that record is in the simulated bad block.
-    fn check_current_record(&self, state: &State) -> Result<bool, EngineError> {
+    fn is_on_readable_record(&self, state: &EngineContents) -> Result<bool, EngineError> {
         let Some((key, _)) = &self.current_record else { return Ok(false) };
         self.snapshot.check_simulated_corruption(state, self.cf, key)?;
         Ok(true)
@@ -611,6 +611,6 @@ mod tests {
         drop(pinned);
         engine.write(WriteBatch { ops: vec![WriteOp::Delete(Cf::Data, "a".into())] }).unwrap();
         let state = engine.shared.state.read();
-        assert!(state.column_families.iter().all(BTreeMap::is_empty) && state.gc_queue.is_empty());
+        assert!(state.column_families.iter().all(BTreeMap::is_empty) && state.obsolete_version_queue.is_empty());
     }
 }

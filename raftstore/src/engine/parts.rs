@@ -37,7 +37,7 @@ pub(super) trait PartWriter {
 }
 
 /// The writer of a new exported file, or the error from creating it.
-type PartWriterResult<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
+type ExportFileWriterResult<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
 
 /// Exports `range` of `snapshot` as sorted files. `open` creates the writer for a file name.
 pub(super) fn export_range<'w>(
@@ -45,7 +45,7 @@ pub(super) fn export_range<'w>(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
     folder: &str,
-    open: &mut dyn FnMut(&str) -> PartWriterResult<'w>,
+    open: &mut dyn FnMut(&str) -> ExportFileWriterResult<'w>,
 ) -> Result<Vec<Part>, EngineError> {
     let mut parts = Vec::new();
     for cf in PART_FAMILIES {

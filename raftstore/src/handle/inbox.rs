@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 
 use crate::{config::Limits, effect::Event};
 
-type Waker = Arc<dyn Fn() + Send + Sync>;
+type StoreLoopWaker = Arc<dyn Fn() + Send + Sync>;
 
 thread_local! {
     /// The store wake-ups that this thread has deferred until the enclosing [`together`] call ends; `None` outside such
     /// a call.
-    static DEFERRED_WAKERS: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
+    static DEFERRED_WAKERS: RefCell<Option<Vec<StoreLoopWaker>>> = const { RefCell::new(None) };
 }
 
 /// Runs the closure `send`, and postpones waking any store loop until it returns. The requests that it queues for
@@ -63,7 +63,7 @@ pub(crate) enum InboxRejection {
 }
 
 #[derive(Default)]
-struct Queue {
+struct EventQueue {
     events: Vec<Event>,
     request_count: usize,
     raft_message_count: usize,
@@ -72,9 +72,9 @@ struct Queue {
 
 /// The queue of events that wait for the store loop.
 pub(crate) struct Inbox {
-    queue: Mutex<Queue>,
+    queue: Mutex<EventQueue>,
     limits: Limits,
-    waker: OnceLock<Waker>,
+    waker: OnceLock<StoreLoopWaker>,
 }
 
 impl Inbox {
@@ -83,7 +83,7 @@ impl Inbox {
     }
 
     /// Sets the callback for when the queue becomes non-empty. Only the first call has an effect.
-    pub(crate) fn set_waker(&self, waker: Waker) {
+    pub(crate) fn set_waker(&self, waker: StoreLoopWaker) {
         if self.waker.set(waker).is_ok() && !self.queue.lock().events.is_empty() {
             self.wake_store_loop();
         }
@@ -150,6 +150,6 @@ impl Inbox {
     /// Discards the queued events and rejects all further ones.
     pub(crate) fn close(&self) {
         let mut queue = self.queue.lock();
-        *queue = Queue { is_closed: true, ..Queue::default() };
+        *queue = EventQueue { is_closed: true, ..EventQueue::default() };
     }
 }

@@ -33,7 +33,7 @@ use crate::{
 use inbox::InboxRejection;
 pub use inbox::{together, wake_together};
 use shared::PublishedReplica;
-pub(crate) use shared::Shared;
+pub(crate) use shared::SharedStoreState;
 pub use shared::{Leadership, Tenure};
 
 /// The backoff suggested to a caller when the store's inbox is full.
@@ -55,28 +55,28 @@ pub struct ReplicaStatus {
 /// The handle through which any thread proposes to, reads from and administers a store's regions. Cheap to clone.
 #[derive(Clone)]
 pub struct StoreHandle {
-    shared: Arc<Shared>,
+    shared: Arc<SharedStoreState>,
 }
 
 /// A guard owned by `StoreCore`, which fails all pending requests when it is dropped.
-pub(crate) struct CloseGuard(Arc<Shared>);
+pub(crate) struct FailRequestsOnDrop(Arc<SharedStoreState>);
 
-impl Drop for CloseGuard {
+impl Drop for FailRequestsOnDrop {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
 impl StoreHandle {
-    /// Creates a handle to a store with these replicas, and the `CloseGuard` for its `StoreCore`.
+    /// Creates a handle to a store with these replicas, and the `FailRequestsOnDrop` for its `StoreCore`.
     pub(crate) fn new(
         config: Arc<StoreConfig>,
         engine: Arc<dyn Engine>,
         clock: Arc<dyn MonotonicClock>,
         replicas: Vec<ReplicaObservation>,
-    ) -> (StoreHandle, CloseGuard) {
-        let shared = Arc::new(Shared::new(config, engine, clock, replicas));
-        (StoreHandle { shared: shared.clone() }, CloseGuard(shared))
+    ) -> (StoreHandle, FailRequestsOnDrop) {
+        let shared = Arc::new(SharedStoreState::new(config, engine, clock, replicas));
+        (StoreHandle { shared: shared.clone() }, FailRequestsOnDrop(shared))
     }
 
     /// The store's id.
@@ -200,12 +200,12 @@ impl StoreHandle {
 
     /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
     pub async fn settled(&self, region: RegionId) {
-        self.shared.replicas.wait_until(region, |view, _| view.leader.is_some() && !view.merging).await;
+        self.shared.replicas.wait_for_replica_state(region, |view, _| view.leader.is_some() && !view.merging).await;
     }
 
     /// Waits until the local replica has applied `index`, or until it is removed.
     pub async fn wait_applied(&self, region: RegionId, index: LogIndex) {
-        self.shared.replicas.wait_until(region, |_, applied| applied >= index).await;
+        self.shared.replicas.wait_for_replica_state(region, |_, applied| applied >= index).await;
     }
 
     /// Sends the delayed entries and the commit index of `regions` to their followers on `store` at once.
@@ -287,7 +287,7 @@ impl StoreHandle {
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
     /// `ProposeError::Region` error, the batch will never be applied on any replica.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
-        self.check_published_leader(target)?;
+        self.precheck_leadership(target)?;
 
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let target = *target;
@@ -352,7 +352,7 @@ impl StoreHandle {
     }
 
     /// Refuses a request early, by the replica's published state. The store loop checks it again.
-    fn check_published_leader(&self, target: &Target) -> Result<(), RegionError> {
+    fn precheck_leadership(&self, target: &Target) -> Result<(), RegionError> {
         let check = |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.view(), target);
         self.shared
             .replicas
@@ -362,7 +362,7 @@ impl StoreHandle {
 
     /// Sends a split, merge, membership change or leader transfer to the store loop, and waits for its result.
     async fn request_admin_change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
-        self.check_published_leader(target)?;
+        self.precheck_leadership(target)?;
 
         let target = *target;
         let reply = self.shared.submit_request(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
@@ -388,7 +388,7 @@ impl StoreHandle {
 
         let replicas = self.statuses();
         if let Err(reason) = receive::precheck_snapshot(&meta, self.shared.config.store, &replicas) {
-            if receive::is_already_applied(&meta, &replicas) {
+            if receive::is_snapshot_already_applied(&meta, &replicas) {
                 // The replica already has the snapshot's state, but the leader does not know that. Pass the message on,
                 // so that Raft's response tells the leader.
                 let _ = self.shared.inbox.push(Event::Received(vec![message]));
@@ -423,13 +423,13 @@ impl StoreHandle {
     /// Returns the local replica's hash tree for the consistency check with this `id`. Returns `None` if it is not
     /// computed yet, or was already evicted.
     pub fn verified(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
-        self.shared.recent_hashes.get(region, id)
+        self.shared.recent_merkle_trees.get(region, id)
     }
 
     /// Stores a replica's computed hash tree, so that `verified` can return it. Called by the hashing thread or the
     /// simulator.
     pub fn keep_verified(&self, verified: HashedReplica) {
-        self.shared.recent_hashes.insert(verified);
+        self.shared.recent_merkle_trees.insert(verified);
     }
 
     /// Returns the store's metrics, after updating the gauges.
@@ -456,7 +456,7 @@ impl StoreHandle {
 
     /// Returns how slow the log's disk is, from 0 (healthy) to 100.
     pub fn slow_score(&self) -> u32 {
-        self.shared.metrics.slow_score.get().clamp(0, 100) as u32
+        self.shared.metrics.disk_slow_score.get().clamp(0, 100) as u32
     }
 
     /// Returns the last reading of [`Engine::compaction_debt`]: 0 while compaction keeps up, 100 when writes begin to
@@ -562,7 +562,7 @@ impl StoreHandle {
     /// [`StoreHandle::statuses`] again. Lease renewals and changes in PD's own region do not count, because they happen
     /// constantly.
     pub fn changes(&self) -> u64 {
-        self.shared.replicas.change_count()
+        self.shared.replicas.replica_change_count()
     }
 
     /// Returns the approximate size of a key range on this store's disk, in bytes.
@@ -605,7 +605,7 @@ impl StoreHandle {
     /// lease before TimeoutNow lets another peer take over.
     pub fn answer(&self, effects: &mut Effects) {
         for observation in effects.seen.drain(..) {
-            self.shared.replicas.publish(observation, &*self.shared.clock);
+            self.shared.replicas.publish_replica_state(observation, &*self.shared.clock);
         }
 
         // Record merges before removals, so that callers are redirected to the target instead of getting
@@ -625,7 +625,7 @@ impl StoreHandle {
 
         // Publish the health of the disk and of the log.
         if let Some(score) = effects.slow_score {
-            self.shared.metrics.slow_score.set(score.into());
+            self.shared.metrics.disk_slow_score.set(score.into());
         }
         self.shared.metrics.disk_space_level.set(effects.room as i64);
         if let Some(region) = effects.lost_log {

@@ -6,7 +6,7 @@ use super::ReplicaStatus;
 use crate::snapshot::SnapshotMeta;
 
 /// Returns whether the local replica has already applied everything in the snapshot.
-pub(super) fn is_already_applied(meta: &SnapshotMeta, replicas: &[ReplicaStatus]) -> bool {
+pub(super) fn is_snapshot_already_applied(meta: &SnapshotMeta, replicas: &[ReplicaStatus]) -> bool {
     let is_same_region = |replica: &&ReplicaStatus| replica.view.region.id == meta.region.id;
     replicas.iter().find(is_same_region).is_some_and(|replica| meta.position.index <= replica.applied)
 }

@@ -26,7 +26,7 @@ use crate::{
         ReplicaView, Role,
         resolved_ts::{ResolvedTsMark, ResolvedTsState},
     },
-    verify::RecentHashes,
+    verify::RecentMerkleTrees,
 };
 
 /// A region's leader and term, as one of its replicas sees them.
@@ -156,7 +156,7 @@ impl PublishedReplica {
 
     /// Publishes the replica's state after a batch of events, before the resulting messages are sent. Returns whether
     /// anything other than the lease changed.
-    fn publish(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
+    fn publish_state(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
         let applied_changed = self.applied_index.swap(applied.0, Ordering::AcqRel) != applied.0;
         let committed_changed = self.commit_index.swap(committed.0, Ordering::AcqRel) != committed.0;
         let progress_changed = {
@@ -189,11 +189,11 @@ impl PublishedReplica {
     /// Sends the replica's current leadership to its watchers. The state is read while the channel is locked, so that
     /// concurrent calls cannot leave an older value in the channel.
     fn notify_leadership_watchers(&self, sender: &watch::Sender<Leadership>) {
-        send_leadership(sender, || Leadership::from(&*self.view()));
+        send_leadership_update(sender, || Leadership::from(&*self.view()));
     }
 }
 
-fn send_leadership(sender: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership) {
+fn send_leadership_update(sender: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership) {
     sender.send_if_modified(|current| {
         let leadership = leadership();
         std::mem::replace(current, leadership) != leadership
@@ -202,27 +202,27 @@ fn send_leadership(sender: &watch::Sender<Leadership>, leadership: impl Fn() -> 
 
 /// The number of shards of the copy-on-write map of replicas. Lookups take no lock. Adding or removing a replica copies
 /// one shard, which has about 160 entries with 10,000 regions.
-const SHARD_COUNT: usize = 64;
+const REPLICA_MAP_SHARDS: usize = 64;
 
 type ReplicaMapShard = BTreeMap<RegionId, Arc<PublishedReplica>>;
 
 /// All replicas of a store, by region.
 pub(crate) struct ReplicaRegistry {
-    shards: [ArcSwap<ReplicaMapShard>; SHARD_COUNT],
+    shards: [ArcSwap<ReplicaMapShard>; REPLICA_MAP_SHARDS],
     /// The watch channel of every region ever watched. The lock also serializes adding and removing replicas.
     leadership_watches: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
     /// Maps each region that was merged away since the store started to the region that took it over. Used to redirect
     /// requests.
     merge_targets_by_source: Mutex<BTreeMap<RegionId, RegionId>>,
     /// Incremented whenever a replica is added or removed, or changes (except in PD's region).
-    change_count: AtomicU64,
+    replica_change_count: AtomicU64,
     /// The regions that this store leads and that are not hibernating.
     awake_leader_region_ids: Mutex<BTreeSet<RegionId>>,
 }
 
 impl ReplicaRegistry {
     fn new(observations: Vec<ReplicaObservation>) -> Self {
-        let mut shards: [ReplicaMapShard; SHARD_COUNT] = std::array::from_fn(|_| ReplicaMapShard::new());
+        let mut shards: [ReplicaMapShard; REPLICA_MAP_SHARDS] = std::array::from_fn(|_| ReplicaMapShard::new());
         let mut awake_leader_region_ids = BTreeSet::new();
         for observation in observations {
             let id = observation.view.region.id;
@@ -236,7 +236,7 @@ impl ReplicaRegistry {
             shards: shards.map(ArcSwap::from_pointee),
             leadership_watches: Mutex::default(),
             merge_targets_by_source: Mutex::default(),
-            change_count: AtomicU64::new(1),
+            replica_change_count: AtomicU64::new(1),
             awake_leader_region_ids: Mutex::new(awake_leader_region_ids),
         }
     }
@@ -279,16 +279,16 @@ impl ReplicaRegistry {
     }
 
     /// Returns a counter that grows whenever a replica changes, or is added or removed.
-    pub(crate) fn change_count(&self) -> u64 {
-        self.change_count.load(Ordering::Acquire)
+    pub(crate) fn replica_change_count(&self) -> u64 {
+        self.replica_change_count.load(Ordering::Acquire)
     }
 
     fn bump_change_count(&self) {
-        self.change_count.fetch_add(1, Ordering::AcqRel);
+        self.replica_change_count.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Publishes a replica's state after a batch of events, adding the replica if it is new.
-    pub(crate) fn publish(&self, observation: ReplicaObservation, clock: &dyn MonotonicClock) {
+    pub(crate) fn publish_replica_state(&self, observation: ReplicaObservation, clock: &dyn MonotonicClock) {
         let region = observation.view.region.id;
         let Some(replica) = self.get(region) else { return self.add(observation, clock) };
 
@@ -308,7 +308,7 @@ impl ReplicaRegistry {
 
         // Background tasks rescan all replicas whenever the change counter advances. PD's region changes constantly, so
         // it must not advance the counter.
-        let has_changed = replica.publish(observation);
+        let has_changed = replica.publish_state(observation);
         if has_changed && region != PD_REGION {
             self.bump_change_count();
         }
@@ -349,7 +349,11 @@ impl ReplicaRegistry {
     }
 
     /// Waits until the local replica's view and applied index satisfy `condition`, or until it is removed.
-    pub(crate) async fn wait_until(&self, region: RegionId, condition: impl Fn(&ReplicaView, LogIndex) -> bool) {
+    pub(crate) async fn wait_for_replica_state(
+        &self,
+        region: RegionId,
+        condition: impl Fn(&ReplicaView, LogIndex) -> bool,
+    ) {
         while let Some(replica) = self.get(region) {
             // Register before the check, so that a change in between is not missed.
             let mut changed = pin!(replica.change_notifier.notified());
@@ -374,7 +378,7 @@ impl ReplicaRegistry {
             replica.change_notifier.notify_waiters();
         }
         if let Some(sender) = watches.get(&region) {
-            send_leadership(sender, || Leadership::NONE);
+            send_leadership_update(sender, || Leadership::NONE);
         }
     }
 
@@ -411,11 +415,11 @@ fn is_awake_leader(view: &ReplicaView) -> bool {
 }
 
 fn shard_index(region: RegionId) -> usize {
-    region.0 as usize % SHARD_COUNT
+    region.0 as usize % REPLICA_MAP_SHARDS
 }
 
 /// The state shared by all `StoreHandle`s of a store and its `StoreCore`.
-pub(crate) struct Shared {
+pub(crate) struct SharedStoreState {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) clock: Arc<dyn MonotonicClock>,
@@ -427,22 +431,22 @@ pub(crate) struct Shared {
     pub(crate) incoming_snapshot_count: AtomicUsize,
     pub(crate) metrics: Metrics,
     /// A cache of the Merkle trees that this store has computed for recent replica consistency checks.
-    pub(crate) recent_hashes: RecentHashes,
+    pub(crate) recent_merkle_trees: RecentMerkleTrees,
     /// The term and the time of the first recent read of each region that the engine has failed.
     pub(crate) failed_reads_by_region: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
 }
 
-impl Shared {
+impl SharedStoreState {
     pub(crate) fn new(
         config: Arc<StoreConfig>,
         engine: Arc<dyn Engine>,
         clock: Arc<dyn MonotonicClock>,
         replicas: Vec<ReplicaObservation>,
     ) -> Self {
-        Shared {
+        SharedStoreState {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
-            recent_hashes: RecentHashes::default(),
+            recent_merkle_trees: RecentMerkleTrees::default(),
             failed_reads_by_region: Mutex::default(),
             config,
             engine,

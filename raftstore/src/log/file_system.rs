@@ -29,7 +29,7 @@ pub(super) struct LogFile {
 }
 
 /// A position in a [`LogFile`], from which raft-engine reads or writes.
-pub(super) struct LogCursor {
+pub(super) struct LogFileCursor {
     file: Arc<LogFile>,
     offset: u64,
 }
@@ -48,8 +48,8 @@ impl LogFileSystem {
 
 impl FileSystem for LogFileSystem {
     type Handle = LogFile;
-    type Reader = LogCursor;
-    type Writer = LogCursor;
+    type Reader = LogFileCursor;
+    type Writer = LogFileCursor;
 
     // `create` and `rename` sync the directory, because the ledger must not name a file that a power loss can undo.
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
@@ -73,12 +73,12 @@ impl FileSystem for LogFileSystem {
         fs::remove_file(path)
     }
 
-    fn new_reader(&self, file: Arc<LogFile>) -> io::Result<LogCursor> {
-        Ok(LogCursor { file, offset: 0 })
+    fn new_reader(&self, file: Arc<LogFile>) -> io::Result<LogFileCursor> {
+        Ok(LogFileCursor { file, offset: 0 })
     }
 
-    fn new_writer(&self, file: Arc<LogFile>) -> io::Result<LogCursor> {
-        Ok(LogCursor { file, offset: 0 })
+    fn new_writer(&self, file: Arc<LogFile>) -> io::Result<LogFileCursor> {
+        Ok(LogFileCursor { file, offset: 0 })
     }
 }
 
@@ -112,7 +112,7 @@ impl Handle for LogFile {
     }
 }
 
-impl Read for LogCursor {
+impl Read for LogFileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.file.file.read_at(buffer, self.offset)?;
         self.offset += bytes as u64;
@@ -120,7 +120,7 @@ impl Read for LogCursor {
     }
 }
 
-impl Write for LogCursor {
+impl Write for LogFileCursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.file.write_all_at(bytes, self.offset)?;
         self.offset += bytes.len() as u64;
@@ -133,7 +133,7 @@ impl Write for LogCursor {
     }
 }
 
-impl Seek for LogCursor {
+impl Seek for LogFileCursor {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let offset = match to {
             SeekFrom::Start(offset) => Some(offset),
@@ -145,7 +145,7 @@ impl Seek for LogCursor {
     }
 }
 
-impl WriteExt for LogCursor {
+impl WriteExt for LogFileCursor {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
         self.file.truncate(offset)?;
         self.offset = offset as u64;
@@ -162,7 +162,7 @@ impl WriteExt for LogCursor {
 
 /// Returns the defect of the first file in `directory` that is missing or shorter than its synced length.
 pub(super) fn find_truncated_file(ledger: &SyncLedger, directory: &Path) -> io::Result<Option<String>> {
-    for expected in ledger.synced_files_in(directory) {
+    for expected in ledger.synced_prefixes_in(directory) {
         let path = expected.path.display();
         match fs::metadata(&expected.path).map(|metadata| metadata.len()) {
             Ok(bytes) if bytes >= expected.bytes => {}

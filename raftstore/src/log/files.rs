@@ -96,7 +96,7 @@ impl FileLog {
         let files = Arc::new(LogFileSystem(ledger.clone()));
         // raft-engine panics at records that do not fit together, but also at some errors of the operating system.
         let after_panic = |message: &str| {
-            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.synced_files_in(directory));
+            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.synced_prefixes_in(directory));
             let defect = synced_files.find_map(|file| file.defect(&mut |_| {}).ok()?);
             defect.map_or_else(|| LogError::Io(format!("{path}: {message}")), LogError::Corrupt)
         };
@@ -140,7 +140,7 @@ fn convert_engine_error(error: raft_engine::Error) -> LogError {
 }
 
 /// Runs a write or sync, and converts the panic of raft-engine 0.4 on a failed sync into an error.
-fn catch_sync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
+fn catch_fsync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
     match std::panic::catch_unwind(AssertUnwindSafe(write)) {
         Ok(written) => written.map(drop).map_err(convert_engine_error),
         Err(panic) => Err(LogError::Io(format!("the disk did not take it: {}", crate::driver::panic_message(&*panic)))),
@@ -241,7 +241,7 @@ impl LogEngine for FileLog {
         }
 
         if !writes.is_empty() {
-            return catch_sync_panic(|| self.engine.write(&mut writes, sync));
+            return catch_fsync_panic(|| self.engine.write(&mut writes, sync));
         }
         // An empty batch still has to make the earlier writes durable.
         if sync {
@@ -255,7 +255,7 @@ impl LogEngine for FileLog {
         // empty batch.
         let mut writes = raft_engine::LogBatch::default();
         writes.put(PLACEHOLDER_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
-        catch_sync_panic(|| self.engine.write(&mut writes, true))
+        catch_fsync_panic(|| self.engine.write(&mut writes, true))
     }
 
     fn purge(&self) -> Result<(), LogError> {

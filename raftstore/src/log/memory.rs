@@ -10,14 +10,14 @@ use raft::eraftpb::{Entry, HardState};
 use super::{LogBatch, LogEngine, LogError, LogState, Position, RegionLog};
 
 #[derive(Clone, Default)]
-struct Log {
+struct InMemoryRegionLog {
     hard_state: HardState,
     truncated_position: Position,
     entries: VecDeque<Entry>,
 }
 
-impl Log {
-    fn apply(&mut self, change: RegionLog) -> Result<(), LogError> {
+impl InMemoryRegionLog {
+    fn apply_log_write(&mut self, change: RegionLog) -> Result<(), LogError> {
         if let Some(hard_state) = change.hard_state {
             self.hard_state = hard_state;
         }
@@ -50,10 +50,10 @@ impl Log {
     }
 }
 
-type LogsByRegion = BTreeMap<RegionId, Log>;
+type LogsByRegion = BTreeMap<RegionId, InMemoryRegionLog>;
 
 #[derive(Default)]
-struct State {
+struct MemoryLogState {
     current_logs: LogsByRegion,
     /// The logs that would survive a crash; kept only when crashes are simulated.
     synced_logs: Option<LogsByRegion>,
@@ -64,7 +64,7 @@ struct State {
 /// An in-memory Raft log engine, for tests and the simulator.
 #[derive(Default)]
 pub struct MemoryLog {
-    state: Mutex<State>,
+    state: Mutex<MemoryLogState>,
 }
 
 impl MemoryLog {
@@ -75,7 +75,9 @@ impl MemoryLog {
 
     /// Creates a log that tracks unsynced batches, so that [`MemoryLog::after_crash`] can lose them.
     pub fn crashable() -> Self {
-        MemoryLog { state: Mutex::new(State { synced_logs: Some(LogsByRegion::new()), ..State::default() }) }
+        MemoryLog {
+            state: Mutex::new(MemoryLogState { synced_logs: Some(LogsByRegion::new()), ..MemoryLogState::default() }),
+        }
     }
 
     /// How many batches a crash may lose now.
@@ -94,7 +96,10 @@ impl MemoryLog {
         let state = self.state.lock();
         let Some(synced) = &state.synced_logs else {
             return MemoryLog {
-                state: Mutex::new(State { current_logs: state.current_logs.clone(), ..State::default() }),
+                state: Mutex::new(MemoryLogState {
+                    current_logs: state.current_logs.clone(),
+                    ..MemoryLogState::default()
+                }),
             };
         };
 
@@ -108,7 +113,7 @@ impl MemoryLog {
         let unsynced = VecDeque::new();
         let synced_batches = state.synced_batch_count;
         MemoryLog {
-            state: Mutex::new(State {
+            state: Mutex::new(MemoryLogState {
                 current_logs: logs.clone(),
                 synced_logs: Some(logs),
                 unsynced_batches: unsynced,
@@ -124,11 +129,14 @@ fn apply_log_batch(logs: &mut LogsByRegion, batch: LogBatch) -> Result<(), LogEr
             logs.remove(&region);
             if let Some(truncated) = change.truncated {
                 // The new log starts at `truncated`; the change's entries follow it.
-                logs.insert(region, Log { truncated_position: truncated, ..Log::default() });
+                logs.insert(
+                    region,
+                    InMemoryRegionLog { truncated_position: truncated, ..InMemoryRegionLog::default() },
+                );
             }
         }
         if change.hard_state.is_some() || change.truncated.is_some() || !change.entries.is_empty() {
-            logs.entry(region).or_default().apply(change)?;
+            logs.entry(region).or_default().apply_log_write(change)?;
         }
     }
     Ok(())

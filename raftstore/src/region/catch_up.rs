@@ -54,7 +54,7 @@ impl Replica {
         let replaces_older = self.snapshots.request_build(self.applied_position.index, &mut out.snapshot_tasks);
         // The older snapshot is being deleted, so raft-rs must no longer send it.
         if replaces_older {
-            self.raw_node.mut_store().offer_snapshot(None);
+            self.raw_node.mut_store().set_sendable_snapshot(None);
         }
     }
 
@@ -63,16 +63,16 @@ impl Replica {
         let index = result.as_ref().ok().map(|meta| meta.position.index);
         let may_send = self.snapshots.on_build_finished(id, index, &mut out.snapshot_tasks);
         match result {
-            Ok(meta) if may_send => self.raw_node.mut_store().offer_snapshot(Some(meta.to_raft())),
+            Ok(meta) if may_send => self.raw_node.mut_store().set_sendable_snapshot(Some(meta.to_raft())),
             Ok(_) => {}
-            Err(_) => self.raw_node.mut_store().offer_snapshot(None),
+            Err(_) => self.raw_node.mut_store().set_sendable_snapshot(None),
         }
     }
 
     /// Passes a MsgSnapshot to the snapshot transport, which also sends the files.
     pub(super) fn send_snapshot(&mut self, message: Message, now: Instant, out: &mut Outbox) {
         let peer = PeerId(message.to);
-        let is_sending = match self.wrap_message(message, now) {
+        let is_sending = match self.encode_envelope(message, now) {
             Some((to, envelope)) if !out.snapshot_tasks.disk_full_stores.contains(&to) => {
                 self.snapshots.send(peer, to, envelope, &mut out.snapshot_tasks)
             }
@@ -142,7 +142,7 @@ impl Replica {
         if self.has_prepared_merge() && meta.region.epoch.version == self.region.epoch.version {
             return Err("this replica waits for its end by a merge".into());
         }
-        if self.commit_merge_wait().is_some() || self.needs_merge_before_snapshot(meta.merges.absorbed) {
+        if self.commit_merge_precondition().is_some() || self.needs_merge_before_snapshot(meta.merges.absorbed) {
             return Err("this replica has a merge to apply first".into());
         }
         if self.is_leader() && message.term <= self.raw_node.raft.term {
@@ -160,10 +160,10 @@ impl Replica {
 
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Also starts that
     /// installation, once the replica's pending log writes and apply tasks have finished.
-    pub(super) fn ready_awaits_snapshot_install(&mut self, out: &mut Outbox) -> bool {
+    pub(super) fn defer_ready_for_snapshot_install(&mut self, out: &mut Outbox) -> bool {
         // A write that is still in flight would land on top of the snapshot's state.
-        let has_no_pending_writes = self.applied_position.index == self.pending_writes.applying_index
-            && self.pending_writes.last_ready_awaiting_log_write <= self.pending_writes.persisted_ready_number;
+        let has_no_pending_writes = self.applied_position.index == self.persist_and_apply.last_index_sent_to_apply
+            && self.persist_and_apply.last_ready_awaiting_log_write <= self.persist_and_apply.persisted_ready_number;
 
         // The installation deletes the data of the old range, of the new range, and of regions merged into this one.
         let hard_state = self.raw_node.raft.hard_state();
@@ -182,7 +182,7 @@ impl Replica {
             }
         };
 
-        self.snapshots.ready_awaits_install(has_no_pending_writes, install_task, &mut out.snapshot_tasks)
+        self.snapshots.defer_ready_for_install(has_no_pending_writes, install_task, &mut out.snapshot_tasks)
     }
 
     /// Records that the snapshot is installed. Returns the merged-away regions whose replicas it destroyed.
@@ -191,8 +191,8 @@ impl Replica {
     }
 
     /// Registers the merged-away local replicas to destroy when the accepted snapshot is installed.
-    pub(crate) fn destroy_on_install(&mut self, replicas: Vec<ReplicaToDestroy>) {
-        self.snapshots.destroy_on_install(replicas);
+    pub(crate) fn set_replicas_to_destroy(&mut self, replicas: Vec<ReplicaToDestroy>) {
+        self.snapshots.set_replicas_to_destroy(replicas);
     }
 
     /// Called when this replica is removed before it could install its pending snapshot. The installation would have
@@ -204,14 +204,15 @@ impl Replica {
 
     /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
     pub(crate) fn is_apply_idle(&self) -> bool {
-        self.applied_position.index == self.pending_writes.applying_index && !self.snapshots.is_installing()
+        self.applied_position.index == self.persist_and_apply.last_index_sent_to_apply
+            && !self.snapshots.is_installing()
     }
 
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
     /// metadata.
     pub(super) fn reset_log_after_snapshot(&mut self, number: u64) {
         debug_assert!(
-            self.applied_position.index == self.pending_writes.applying_index,
+            self.applied_position.index == self.persist_and_apply.last_index_sent_to_apply,
             "no apply task lands on top of a snapshot"
         );
 
@@ -240,7 +241,7 @@ impl Replica {
                 "a snapshot never takes the applied index back"
             );
             self.applied_position = position;
-            self.pending_writes.applying_index = position.index;
+            self.persist_and_apply.last_index_sent_to_apply = position.index;
             self.raw_node.advance_apply_to(position.index.0);
         }
     }
@@ -257,16 +258,16 @@ impl Replica {
         let last = self.raw_node.store().last_position().index;
         let active_peers = progress.iter().filter(|(id, peer)| peer.recent_active || **id == self.peer.id.0);
         let matched_by_active = LogIndex(active_peers.map(|(_, peer)| peer.matched).min().unwrap_or(0));
-        let needed_by_active = matched_by_active.min(self.snapshots.log_needed_from().unwrap_or(last));
+        let needed_by_active = matched_by_active.min(self.snapshots.first_log_index_to_keep().unwrap_or(last));
 
         // An oversized log loses the entries that only absent peers need. A far larger one loses its older half, even
         // if an active peer then needs a snapshot.
         let normal_limit_factor = 1;
         let past_absent_peers = self
             .log_truncation
-            .midpoint_if_oversized(last, normal_limit_factor)
+            .middle_index_if_log_oversized(last, normal_limit_factor)
             .map(|middle| middle.min(needed_by_active));
-        let past_all_peers = self.log_truncation.midpoint_if_oversized(last, CATCH_UP_LOG_LIMIT_FACTOR);
+        let past_all_peers = self.log_truncation.middle_index_if_log_oversized(last, CATCH_UP_LOG_LIMIT_FACTOR);
         [past_absent_peers, past_all_peers].into_iter().flatten().fold(matched_by_all, Ord::max)
     }
 
@@ -288,8 +289,8 @@ impl Replica {
     }
 
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
-    pub(crate) fn installing_region(&self) -> Option<&proto::Region> {
-        self.snapshots.installing_region()
+    pub(crate) fn incoming_snapshot_region(&self) -> Option<&proto::Region> {
+        self.snapshots.incoming_snapshot_region()
     }
 
     /// Returns whether a snapshot is being installed. The replica cannot be destroyed until that is done.

@@ -33,13 +33,13 @@ const MAX_CAUGHT_UP_LAG_ENTRIES: u64 = 1024;
 /// A region's split, merge, membership change or leader transfer in progress, and the regions last split off it.
 #[derive(Default)]
 pub(super) struct PendingAdminChanges {
-    pending_change: Option<PendingChange>,
+    pending_change: Option<PendingRegionChange>,
     leader_transfer: Option<PendingLeaderTransfer>,
     split_off_regions: Arc<[Arc<Region>]>,
     pub(super) merge_progress: MergeProgress,
 }
 
-enum PendingChange {
+enum PendingRegionChange {
     Split {
         ticket: RequestId,
         position: Position,
@@ -62,22 +62,24 @@ enum PendingChange {
     },
 }
 
-impl PendingChange {
+impl PendingRegionChange {
     fn request_id(&self) -> Option<RequestId> {
         match self {
-            PendingChange::Split { ticket, .. }
-            | PendingChange::Peers { ticket, .. }
-            | PendingChange::Merge { ticket, .. } => Some(*ticket),
-            PendingChange::MergeDecision { .. } => None,
+            PendingRegionChange::Split { ticket, .. }
+            | PendingRegionChange::Peers { ticket, .. }
+            | PendingRegionChange::Merge { ticket, .. } => Some(*ticket),
+            PendingRegionChange::MergeDecision { .. } => None,
         }
     }
 
     /// Returns the position of the log entry that this split or merge waits to see applied; `None` if there is none.
     fn entry_position(&self) -> Option<Position> {
         match self {
-            PendingChange::Split { position, .. } | PendingChange::MergeDecision { position } => Some(*position),
-            PendingChange::Merge { position, .. } => *position,
-            PendingChange::Peers { .. } => None,
+            PendingRegionChange::Split { position, .. } | PendingRegionChange::MergeDecision { position } => {
+                Some(*position)
+            }
+            PendingRegionChange::Merge { position, .. } => *position,
+            PendingRegionChange::Peers { .. } => None,
         }
     }
 }
@@ -99,8 +101,8 @@ impl PendingAdminChanges {
     /// because another store may soon lead some of the region's keys.
     pub(super) fn has_unapplied_range_change(&self, applied: LogIndex, committed: LogIndex) -> bool {
         let position = match &self.pending_change {
-            Some(PendingChange::Split { position, .. }) => Some(*position),
-            Some(PendingChange::Merge { position, .. }) => *position,
+            Some(PendingRegionChange::Split { position, .. }) => Some(*position),
+            Some(PendingRegionChange::Merge { position, .. }) => *position,
             _ => None,
         };
         position.is_some_and(|position| applied < position.index && position.index <= committed)
@@ -108,26 +110,26 @@ impl PendingAdminChanges {
 
     pub(super) fn set_pending_merge(&mut self, ticket: RequestId, into: Box<Region>) {
         debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
-        self.pending_change = Some(PendingChange::Merge { ticket, into, position: None });
+        self.pending_change = Some(PendingRegionChange::Merge { ticket, into, position: None });
     }
 
     /// Returns the target region of a requested merge whose PrepareMerge entry is not proposed yet.
     pub(super) fn unproposed_merge_target(&self) -> Option<&Region> {
         match &self.pending_change {
-            Some(PendingChange::Merge { into, position: None, .. }) => Some(into),
+            Some(PendingRegionChange::Merge { into, position: None, .. }) => Some(into),
             _ => None,
         }
     }
 
     pub(super) fn mark_merge_proposed(&mut self, entry_position: Position) {
-        if let Some(PendingChange::Merge { position, .. }) = &mut self.pending_change {
+        if let Some(PendingRegionChange::Merge { position, .. }) = &mut self.pending_change {
             *position = Some(entry_position);
         }
     }
 
     /// Answers the caller that waits for this region's merge, if there is one.
-    pub(super) fn finish_merge(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingChange::Merge { ticket, .. }) = self.pending_change {
+    pub(super) fn answer_merge_request(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
+        if let Some(PendingRegionChange::Merge { ticket, .. }) = self.pending_change {
             self.pending_change = None;
             reply_to_admin_request(&mut out.replies, ticket, result);
         }
@@ -135,12 +137,12 @@ impl PendingAdminChanges {
 
     pub(super) fn set_pending_commit_or_abandon(&mut self, position: Position) {
         debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
-        self.pending_change = Some(PendingChange::MergeDecision { position });
+        self.pending_change = Some(PendingRegionChange::MergeDecision { position });
     }
 
     /// Returns whether a CommitMerge or AbandonMerge of this region is proposed and not yet applied.
     pub(super) fn is_committing_merge(&self) -> bool {
-        matches!(self.pending_change, Some(PendingChange::MergeDecision { .. }))
+        matches!(self.pending_change, Some(PendingRegionChange::MergeDecision { .. }))
     }
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
@@ -178,7 +180,7 @@ impl PendingAdminChanges {
 impl Replica {
     /// Starts a requested split, merge, membership change or leader transfer, or answers with a refusal. For a merge,
     /// `neighbour` is the region to merge into, as its replica on this store knows it.
-    pub(crate) fn handle_admin(
+    pub(crate) fn handle_admin_request(
         &mut self,
         now: Instant,
         request: AdminRequest,
@@ -245,7 +247,7 @@ impl Replica {
             parts = new_regions.len() + 1,
             "a split is proposed"
         );
-        self.admin_changes.pending_change = Some(PendingChange::Split { ticket, position });
+        self.admin_changes.pending_change = Some(PendingRegionChange::Split { ticket, position });
 
         // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
         self.raw_node.skip_bcast_commit(false);
@@ -275,7 +277,7 @@ impl Replica {
         }
 
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
-        self.admin_changes.pending_change = Some(PendingChange::Peers { ticket, steps });
+        self.admin_changes.pending_change = Some(PendingRegionChange::Peers { ticket, steps });
         Ok(())
     }
 
@@ -346,7 +348,7 @@ impl Replica {
             return;
         }
 
-        let Some(PendingChange::Peers { steps, .. }) = &self.admin_changes.pending_change else { return };
+        let Some(PendingRegionChange::Peers { steps, .. }) = &self.admin_changes.pending_change else { return };
         let Some(step) = steps.front().cloned() else {
             return self.finish_membership_change(Ok(vec![Region::clone(&self.region)]), out);
         };
@@ -365,7 +367,7 @@ impl Replica {
         }
 
         if self.propose_conf_change(step.peers_after(&self.region), step.to_conf_change())
-            && let Some(PendingChange::Peers { steps, .. }) = &mut self.admin_changes.pending_change
+            && let Some(PendingRegionChange::Peers { steps, .. }) = &mut self.admin_changes.pending_change
         {
             steps.pop_front();
         }
@@ -389,7 +391,7 @@ impl Replica {
     }
 
     fn finish_membership_change(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingChange::Peers { ticket, .. }) = self.admin_changes.pending_change {
+        if let Some(PendingRegionChange::Peers { ticket, .. }) = self.admin_changes.pending_change {
             self.admin_changes.pending_change = None;
             reply_to_admin_request(&mut out.replies, ticket, result);
         }
@@ -417,7 +419,7 @@ impl Replica {
                 self.answer_pending_split_or_merge(position, Err(error.clone().into()), out);
                 // A refused step ends a membership change, unless the region still has to leave its joint
                 // configuration.
-                if let Some(PendingChange::Peers { steps, .. }) = &self.admin_changes.pending_change
+                if let Some(PendingRegionChange::Peers { steps, .. }) = &self.admin_changes.pending_change
                     && !membership::is_joint(&self.region)
                 {
                     debug!(region = self.region.id.0, steps = steps.len(), %error, "a change of the membership was refused");
@@ -457,7 +459,8 @@ impl Replica {
         result: Result<Vec<Region>, AdminError>,
         out: &mut Outbox,
     ) {
-        let Some(position) = self.admin_changes.pending_change.as_ref().and_then(PendingChange::entry_position) else {
+        let Some(position) = self.admin_changes.pending_change.as_ref().and_then(PendingRegionChange::entry_position)
+        else {
             return;
         };
         if position.index != applied.index {
@@ -476,12 +479,12 @@ impl Replica {
     /// Updates the replica's metadata and merge state for an applied merge entry. `Prepared` and `RolledBack` happen
     /// in the merge's source, `Absorbed` (committed) and `Abandoned` in its target.
     fn on_merge_step_applied(&mut self, position: Position, region: Arc<Region>, step: MergeStep, out: &mut Outbox) {
-        let mut record = self.admin_changes.merge_progress.applied_state.clone();
+        let mut record = self.admin_changes.merge_progress.persisted_merge_state.clone();
         match step {
             MergeStep::Prepared { into } => {
                 record.prepared = Some(Box::new(PreparedMerge { into, at: position }));
                 self.set_region(region);
-                self.admin_changes.merge_progress.set_applied_state(record);
+                self.admin_changes.merge_progress.set_persisted_merge_state(record);
                 // Fail pending reads, because a region that is being merged away serves none.
                 let error = self.epoch_mismatch_error();
                 self.read_index_queue.fail_all(&error, &mut out.replies);
@@ -491,14 +494,14 @@ impl Replica {
             MergeStep::RolledBack => {
                 record.prepared = None;
                 self.set_region(region);
-                self.admin_changes.merge_progress.set_applied_state(record);
+                self.admin_changes.merge_progress.set_persisted_merge_state(record);
                 let reason = "the target had changed, or too few peers were there in time: all is as before";
-                self.admin_changes.finish_merge(Err(admin_refusal_error(reason)), out);
+                self.admin_changes.answer_merge_request(Err(admin_refusal_error(reason)), out);
             }
             MergeStep::Absorbed { .. } => {
                 record.absorbed = position;
                 self.set_region(region.clone());
-                self.admin_changes.merge_progress.set_applied_state(record);
+                self.admin_changes.merge_progress.set_persisted_merge_state(record);
                 self.answer_pending_split_or_merge(position, Ok(Vec::new()), out);
             }
             MergeStep::Abandoned => {
@@ -518,7 +521,7 @@ impl Replica {
         }
         if region.epoch.version != self.region.epoch.version {
             self.snapshots.mark_outdated();
-            self.raw_node.mut_store().offer_snapshot(None);
+            self.raw_node.mut_store().set_sendable_snapshot(None);
         }
         self.region = region;
     }

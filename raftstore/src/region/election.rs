@@ -20,7 +20,7 @@ use crate::keys::INITIAL;
 
 /// The period over which the voters' campaigns are staggered, in tenths of an election timeout. Each voter has its own
 /// time slot in it, so that they do not split the vote.
-const CAMPAIGN_STAGGER_TENTHS: u32 = 6;
+const STAGGER_TENTHS_OF_TIMEOUT: u32 = 6;
 
 /// The Raft state that determines when a replica campaigns, relative to the other voters.
 #[derive(Clone, Copy, PartialEq)]
@@ -32,12 +32,12 @@ pub(super) struct ElectionTimeoutInputs {
 }
 
 /// The state that decides when a replica campaigns and whether it may vote.
-pub(super) struct Election {
-    election_ticks: u32,
+pub(super) struct ElectionState {
+    base_timeout_ticks: u32,
     /// The state of a seeded random generator, so that runs are repeatable.
     rng_state: u64,
     timeout_ticks: usize,
-    timeout_cache_key: Option<(ElectionTimeoutInputs, Epoch)>,
+    last_timeout_inputs: Option<(ElectionTimeoutInputs, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     vote_delay_ticks: u32,
     /// Whether this replica campaigns at every tick, without waiting for a timeout. Set only in a new cluster, for the
@@ -46,34 +46,34 @@ pub(super) struct Election {
     /// The number of consecutive ticks for which the replica has postponed its campaign.
     campaign_postponed_ticks: u32,
     /// The last observed leadership state: (is leader, term).
-    pub(super) last_leadership: (bool, Term),
+    pub(super) last_is_leader_and_term: (bool, Term),
     /// Whether the replica stepped down as leader because it lost its quorum, and has heard of no new leader since.
     pub(super) has_lost_quorum: bool,
 }
 
-impl Election {
+impl ElectionState {
     /// Creates the election state; `ticks` is the election timeout. Unless it is `fresh` (it never had a leader), the
     /// replica does not vote during its first timeout. Before a restart it may have acknowledged a heartbeat on which a
     /// leader's lease still rests.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let vote_delay_ticks = if fresh { 0 } else { ticks };
         let leadership = (false, Term::default());
-        Election {
-            election_ticks: ticks,
+        ElectionState {
+            base_timeout_ticks: ticks,
             rng_state: seed,
             timeout_ticks: 0,
-            timeout_cache_key: None,
+            last_timeout_inputs: None,
             vote_delay_ticks,
             is_bootstrap_candidate: eager,
             campaign_postponed_ticks: 0,
-            last_leadership: leadership,
+            last_is_leader_and_term: leadership,
             has_lost_quorum: false,
         }
     }
 
     /// Starts the period without votes again, as after a restart.
-    pub(super) fn restart_vote_delay(&mut self) {
-        self.vote_delay_ticks = self.election_ticks;
+    pub(super) fn reset_vote_delay(&mut self) {
+        self.vote_delay_ticks = self.base_timeout_ticks;
     }
 
     /// Counts down the period after a restart in which the replica must not vote.
@@ -89,7 +89,7 @@ impl Election {
 
     /// Returns whether to campaign at once, without waiting for an election timeout. In a new cluster, the designated
     /// first leader of each region does so until the region has a leader.
-    pub(super) fn campaigns_immediately(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
+    pub(super) fn should_campaign_now(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
         self.is_bootstrap_candidate &= term <= INITIAL.term && !leader_known;
         self.is_bootstrap_candidate && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
@@ -97,9 +97,9 @@ impl Election {
     /// Returns whether a replica on a full or hanging disk should postpone its campaign for another tick, so that a
     /// healthier voter can win. `due` tells whether its election timer has expired. It postpones for at most one
     /// election timeout.
-    pub(super) fn postpones_campaign(&mut self, due: bool) -> bool {
+    pub(super) fn should_postpone_campaign(&mut self, due: bool) -> bool {
         self.campaign_postponed_ticks = if due { self.campaign_postponed_ticks + 1 } else { 0 };
-        due && self.campaign_postponed_ticks <= self.election_ticks
+        due && self.campaign_postponed_ticks <= self.base_timeout_ticks
     }
 
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
@@ -111,12 +111,12 @@ impl Election {
         state: ElectionTimeoutInputs,
     ) -> usize {
         // Choose a new timeout only when the term, role, leader or epoch has changed.
-        if self.timeout_cache_key != Some((state, region.epoch)) {
-            self.timeout_cache_key = Some((state, region.epoch));
+        if self.last_timeout_inputs != Some((state, region.epoch)) {
+            self.last_timeout_inputs = Some((state, region.epoch));
             self.rng_state = splitmix64_finalize(self.rng_state.wrapping_add(state.term.0));
-            let delay = campaign_delay_ticks(region, own_peer_id, state, self.election_ticks, self.rng_state);
+            let delay = campaign_delay_ticks(region, own_peer_id, state, self.base_timeout_ticks, self.rng_state);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
-            self.timeout_ticks = (self.election_ticks + 1 + delay).min(2 * self.election_ticks - 1) as usize;
+            self.timeout_ticks = (self.base_timeout_ticks + 1 + delay).min(2 * self.base_timeout_ticks - 1) as usize;
         }
         self.timeout_ticks
     }
@@ -141,7 +141,7 @@ fn campaign_delay_ticks(
         voters().filter(|peer| (sort_key(*peer), peer.0) < (sort_key(own_peer_id), own_peer_id.0)).count() as u32;
 
     let voter_count = voters().count().max(1) as u32;
-    let slot_ticks = (ticks * CAMPAIGN_STAGGER_TENTHS / 10).div_ceil(voter_count);
+    let slot_ticks = (ticks * STAGGER_TENTHS_OF_TIMEOUT / 10).div_ceil(voter_count);
 
     // Add jitter within the slot, so that a store with thousands of regions does not start all their campaigns in one
     // tick.
@@ -178,7 +178,7 @@ mod tests {
         let state = ElectionTimeoutInputs { term: Term(term), role: StateRole::Follower, leader };
         let others = region.peers.iter().filter(|peer| Some(peer.id) != leader);
         let timeout = |peer: &Peer| {
-            Election::new(ticks, peer.id.0 ^ term, true, false).staggered_timeout_ticks(region, peer.id, state)
+            ElectionState::new(ticks, peer.id.0 ^ term, true, false).staggered_timeout_ticks(region, peer.id, state)
         };
         others.map(timeout).collect()
     }
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn a_timeout_holds_until_what_it_depends_on_changes() {
         let region = region(4, 3);
-        let mut election = Election::new(TICKS, 1, true, false);
+        let mut election = ElectionState::new(TICKS, 1, true, false);
         let mut draw = |term, role| {
             election.staggered_timeout_ticks(
                 &region,
@@ -248,12 +248,12 @@ mod tests {
 
     #[test]
     fn silence_lasts_one_election_timeout() {
-        let mut election = Election::new(3, 1, false, false);
+        let mut election = ElectionState::new(3, 1, false, false);
         for _ in 0..3 {
             assert!(election.is_in_restart_vote_delay());
             election.tick();
         }
         assert!(!election.is_in_restart_vote_delay());
-        assert!(!Election::new(3, 1, true, false).is_in_restart_vote_delay());
+        assert!(!ElectionState::new(3, 1, true, false).is_in_restart_vote_delay());
     }
 }

@@ -101,13 +101,13 @@ impl Replica {
     }
 
     /// Returns whether the replica has applied its whole log and has no pending work.
-    fn is_idle(&self) -> bool {
+    fn has_no_pending_work(&self) -> bool {
         let log = &self.raw_node.raft.raft_log;
         let last = log.last_index();
         let applied = self.applied_position.index.0;
         let is_log_settled = log.committed == last
             && applied == last
-            && self.pending_writes.last_ready_awaiting_log_write <= self.pending_writes.persisted_ready_number;
+            && self.persist_and_apply.last_ready_awaiting_log_write <= self.persist_and_apply.persisted_ready_number;
         let has_requests = self.proposals.has_pending()
             || self.read_index_queue.len() > 0
             || self.admin_changes.has_pending_change_or_transfer();
@@ -116,7 +116,7 @@ impl Replica {
         is_log_settled
             && !has_requests
             && !is_changing
-            && self.snapshots.is_idle()
+            && self.snapshots.has_no_snapshot()
             && self.is_initialised()
             // PD's region must keep its lease, under which timestamps are served.
             && self.region.id != PD_REGION
@@ -130,11 +130,15 @@ impl Replica {
 
     /// Counts one more tick for which this leader has been idle. The leader hibernates once it has been idle long
     /// enough and all other peers have agreed to hibernate.
-    pub(super) fn tick_idle(&mut self) {
+    pub(super) fn tick_hibernation_timer(&mut self) {
         self.hibernation.post_wake_grace_ticks = self.hibernation.post_wake_grace_ticks.saturating_sub(1);
         self.hibernation.stay_awake_ticks = self.hibernation.stay_awake_ticks.saturating_sub(1);
 
-        if !self.config.hibernates || !self.is_leader() || !self.is_idle() || !self.are_all_peers_caught_up() {
+        if !self.config.hibernates
+            || !self.is_leader()
+            || !self.has_no_pending_work()
+            || !self.are_all_peers_caught_up()
+        {
             self.hibernation.wake_up();
             return;
         }
@@ -158,7 +162,7 @@ impl Replica {
 
     /// Returns whether to set the `sleeps` flag on an outgoing message of this type. On a heartbeat the flag asks the
     /// follower to hibernate, and on the response it confirms that.
-    pub(super) fn needs_hibernate_flag(&self, kind: MessageType) -> bool {
+    pub(super) fn should_set_hibernate_flag(&self, kind: MessageType) -> bool {
         match kind {
             MessageType::MsgHeartbeat => self.is_leader() && self.wants_to_hibernate(),
             MessageType::MsgHeartbeatResponse => self.is_hibernating(),
@@ -193,7 +197,7 @@ impl Replica {
         let is_follower = !self.is_leader()
             && self.raw_node.raft.leader_id != raft::INVALID_ID
             && !self.election.is_in_restart_vote_delay();
-        let is_caught_up = self.raw_node.raft.raft_log.last_index() == commit && self.is_idle();
+        let is_caught_up = self.raw_node.raft.raft_log.last_index() == commit && self.has_no_pending_work();
 
         if self.config.hibernates && is_follower && is_caught_up {
             self.hibernation.is_hibernating = true;
@@ -208,7 +212,12 @@ impl Replica {
     ///
     /// A follower wakes if its leader was on that store. A leader wakes if most of its voters' stores are dead
     /// according to `is_alive`, so that it can find out whether it still leads.
-    pub(crate) fn on_store_lost(&mut self, now: Instant, store: StoreId, is_alive: impl Fn(StoreId) -> bool) -> bool {
+    pub(crate) fn wake_for_lost_store(
+        &mut self,
+        now: Instant,
+        store: StoreId,
+        is_alive: impl Fn(StoreId) -> bool,
+    ) -> bool {
         let Some(leader) = self.leader() else { return false };
         if self.is_leader() {
             return self.wake_if_quorum_lost(is_alive);

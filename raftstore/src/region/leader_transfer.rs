@@ -60,7 +60,7 @@ impl Replica {
 
     /// Transfers the leadership to a voter if this leader is a learner, which happens when it is elected during its own
     /// demotion. A learner must not stay leader, because it could not campaign again after losing its quorum.
-    pub(super) fn resign_as_learner(&mut self, now: Instant) {
+    pub(super) fn transfer_leader_if_learner(&mut self, now: Instant) {
         let is_learner = self.is_leader() && self.peer.role == PeerRole::Learner;
         if !is_learner || self.raw_node.raft.lead_transferee.is_some() || self.admin_changes.has_pending_region_change()
         {
@@ -106,7 +106,7 @@ impl Replica {
         let may_postpone = !self.is_leader() && !self.is_sole_voter();
         let raft = &mut self.raw_node.raft;
         let due = may_postpone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-        if self.election.postpones_campaign(due) {
+        if self.election.should_postpone_campaign(due) {
             // Take back the tick that would make the timer expire.
             raft.election_elapsed = raft.election_elapsed.saturating_sub(1);
         }

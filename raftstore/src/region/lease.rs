@@ -35,7 +35,7 @@ pub(super) fn prepend_send_time(sent: Instant, context: &[u8]) -> Bytes {
 }
 
 /// Splits the send time off a response's context; `None` if it has none.
-pub(super) fn split_send_time(mut context: Bytes) -> Option<(Instant, Bytes)> {
+pub(super) fn strip_send_time(mut context: Bytes) -> Option<(Instant, Bytes)> {
     if context.len() < SEND_TIME_BYTES {
         return None;
     }
@@ -50,8 +50,8 @@ pub(super) struct Lease {
     term: Term,
     leader_since: Instant,
     /// The send time of the latest heartbeat that each peer has acknowledged.
-    acked_send_times: BTreeMap<PeerId, Instant>,
-    timeout_now_sent: bool,
+    acked_heartbeat_send_times: BTreeMap<PeerId, Instant>,
+    is_revoked_by_transfer: bool,
 }
 
 impl Lease {
@@ -60,8 +60,8 @@ impl Lease {
             duration,
             term: Term(0),
             leader_since: Instant::default(),
-            acked_send_times: BTreeMap::new(),
-            timeout_now_sent: false,
+            acked_heartbeat_send_times: BTreeMap::new(),
+            is_revoked_by_transfer: false,
         }
     }
 
@@ -75,24 +75,24 @@ impl Lease {
     /// future, or is from before this replica became leader.
     pub(super) fn record_heartbeat_ack(&mut self, peer: PeerId, sent: Instant, now: Instant) {
         if self.leader_since <= sent && sent <= now {
-            let latest = self.acked_send_times.entry(peer).or_default();
+            let latest = self.acked_heartbeat_send_times.entry(peer).or_default();
             *latest = (*latest).max(sent);
         }
     }
 
     /// Returns whether the peer has acknowledged a heartbeat that was sent at most `within` ago.
     pub(super) fn has_acked_within(&self, peer: PeerId, now: Instant, within: Duration) -> bool {
-        self.acked_send_times.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
+        self.acked_heartbeat_send_times.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
     }
 
     /// Gives up the lease for the rest of the term, because after TimeoutNow another peer may be elected at any time.
     pub(super) fn revoke_for_term(&mut self) {
-        self.timeout_now_sent = true;
+        self.is_revoked_by_transfer = true;
     }
 
     /// Returns when the leader lease ends, or `None` if this leader has no lease.
     pub(super) fn expiry(&self, region: &Region, own_peer_id: PeerId, term: Term, now: Instant) -> Option<Instant> {
-        if self.timeout_now_sent || self.term != term {
+        if self.is_revoked_by_transfer || self.term != term {
             return None;
         }
 
@@ -117,7 +117,9 @@ impl Lease {
             .peers
             .iter()
             .filter(|peer| counts(peer.role))
-            .map(|peer| if peer.id == own_peer_id { Some(now) } else { self.acked_send_times.get(&peer.id).copied() })
+            .map(|peer| {
+                if peer.id == own_peer_id { Some(now) } else { self.acked_heartbeat_send_times.get(&peer.id).copied() }
+            })
             .collect();
 
         // Newest first, and peers without an acknowledgement last. The middle element then completes a majority.
@@ -185,7 +187,7 @@ mod tests {
     #[test]
     fn stamps_travel_in_front_of_the_context() {
         let stamped = prepend_send_time(at(1234), b"read");
-        assert_eq!(split_send_time(stamped), Some((at(1234), Bytes::from_static(b"read"))));
-        assert_eq!(split_send_time(Bytes::from_static(b"short")), None);
+        assert_eq!(strip_send_time(stamped), Some((at(1234), Bytes::from_static(b"read"))));
+        assert_eq!(strip_send_time(Bytes::from_static(b"short")), None);
     }
 }

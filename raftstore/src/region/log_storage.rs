@@ -40,7 +40,7 @@ pub(crate) struct LogStorage {
     cache_bytes: usize,
     max_cache_bytes: usize,
     /// The snapshot that raft-rs may send to peers that need truncated entries.
-    offered_snapshot: Option<Snapshot>,
+    sendable_snapshot: Option<Snapshot>,
     /// The peers for which raft-rs asked for a snapshot while no suitable one was built.
     peers_needing_snapshot: RefCell<Vec<PeerId>>,
 }
@@ -66,7 +66,7 @@ impl LogStorage {
             entry_cache: VecDeque::new(),
             cache_bytes: 0,
             max_cache_bytes: cache_bytes_max,
-            offered_snapshot: None,
+            sendable_snapshot: None,
             peers_needing_snapshot: RefCell::default(),
         }
     }
@@ -93,8 +93,8 @@ impl LogStorage {
     }
 
     /// Sets or withdraws the snapshot that raft-rs gets when it asks for one to send to a peer.
-    pub(crate) fn offer_snapshot(&mut self, snapshot: Option<Snapshot>) {
-        self.offered_snapshot = snapshot;
+    pub(crate) fn set_sendable_snapshot(&mut self, snapshot: Option<Snapshot>) {
+        self.sendable_snapshot = snapshot;
     }
 
     /// Restarts the log, empty, after a snapshot at `position`. The log engine has already been reset.
@@ -258,7 +258,7 @@ impl Storage for LogStorage {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         if let Some(offered) =
-            self.offered_snapshot.as_ref().filter(|offered| self.is_snapshot_usable(offered, request_index, to))
+            self.sendable_snapshot.as_ref().filter(|offered| self.is_snapshot_usable(offered, request_index, to))
         {
             return Ok(offered.clone());
         }

@@ -86,7 +86,7 @@ pub(crate) fn plan_conf_change_steps(
         }
     }
 
-    let stores: BTreeSet<StoreId> = changes.iter().filter_map(added_store).collect();
+    let stores: BTreeSet<StoreId> = changes.iter().filter_map(store_of_added_peer).collect();
     if stores.len() < adds.len() {
         return Err("two peers are to be added on one store".into());
     }
@@ -103,7 +103,7 @@ pub(crate) fn plan_conf_change_steps(
     Ok(steps)
 }
 
-fn added_store(change: &PeerChange) -> Option<StoreId> {
+fn store_of_added_peer(change: &PeerChange) -> Option<StoreId> {
     match change {
         PeerChange::AddLearner(peer) => Some(peer.store),
         _ => None,

@@ -93,11 +93,11 @@ impl MergeState {
     }
 }
 
-/// A replica's in-memory merge state, with the persisted `applied_state` and any committed entries whose apply must
-/// wait.
+/// A replica's in-memory merge state, with the persisted `persisted_merge_state` and any committed entries whose apply
+/// must wait.
 #[derive(Default)]
 pub(super) struct MergeProgress {
-    pub(super) applied_state: MergeState,
+    pub(super) persisted_merge_state: MergeState,
     /// The ticks since the merge was prepared or the leadership last changed.
     elapsed_ticks: u32,
     /// The ticks until the source's leader may again ask the target region to commit or abandon the merge.
@@ -106,14 +106,14 @@ pub(super) struct MergeProgress {
     is_rejected_by_target: bool,
     /// The term in which a rollback was proposed, if one was.
     rollback_proposed_term: Option<Term>,
-    deferred_entries: Option<DeferredEntries>,
+    deferred_entries: Option<EntriesAwaitingMergeSource>,
     /// Set if this region is known to have been merged into a neighbour: that neighbour's id, and its epoch version
     /// after the merge.
     merged_into: Option<(RegionId, u64)>,
 }
 
 /// Committed entries, starting with a CommitMerge, that wait for the source's local replica to catch up.
-struct DeferredEntries {
+struct EntriesAwaitingMergeSource {
     entries: Vec<Entry>,
     region_change: wire::RegionChange,
     commit_merge: wire::CommitMerge,
@@ -133,11 +133,11 @@ pub(crate) enum CommitMergePrecondition {
 
 impl MergeProgress {
     /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
-    pub(super) fn set_applied_state(&mut self, record: MergeState) {
+    pub(super) fn set_persisted_merge_state(&mut self, record: MergeState) {
         let deferred_entries = self.deferred_entries.take();
         let merged_away = self.merged_into;
         *self = MergeProgress {
-            applied_state: record,
+            persisted_merge_state: record,
             deferred_entries,
             merged_into: merged_away,
             ..MergeProgress::default()
@@ -152,7 +152,7 @@ impl MergeProgress {
     }
 
     pub(super) fn is_prepared(&self) -> bool {
-        self.applied_state.prepared.is_some()
+        self.persisted_merge_state.prepared.is_some()
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -174,7 +174,7 @@ pub(crate) fn check_mergeable(source: &Region, into: &Region) -> Result<(), Stri
     if [source.id, into.id].contains(&PD_REGION) {
         return Err(format!("{PD_REGION} is PD's own and is never merged"));
     }
-    if adjacent_union(&source.range, &into.range).is_none() {
+    if join_adjacent_ranges(&source.range, &into.range).is_none() {
         return Err(format!("{} and {} are no neighbours", source.id, into.id));
     }
 
@@ -190,7 +190,7 @@ pub(crate) fn check_mergeable(source: &Region, into: &Region) -> Result<(), Stri
 }
 
 /// Returns the union of two ranges, if they are adjacent.
-fn adjacent_union(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
+fn join_adjacent_ranges(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
     let touch = |left: &KeyRange, right: &KeyRange| !left.end.is_empty() && left.end == right.start;
     if touch(a, b) {
         Some(KeyRange::new(a.start.clone(), b.end.clone()))
@@ -209,7 +209,7 @@ pub(crate) fn with_next_epoch_version(region: &Region) -> Region {
 
 /// Returns the merged region, whose epoch version is above both inputs'. `None` if the regions are not adjacent.
 pub(crate) fn merged_region(target: &Region, source: &Region) -> Option<Region> {
-    let range = adjacent_union(&target.range, &source.range)?;
+    let range = join_adjacent_ranges(&target.range, &source.range)?;
     let version = target.epoch.version.max(source.epoch.version) + 1;
     Some(Region { range, epoch: Epoch { version, ..target.epoch }, ..target.clone() })
 }
@@ -226,19 +226,19 @@ fn decode_commit_merge(entry: &Entry) -> Option<(wire::RegionChange, wire::Commi
     }
 }
 
-fn has_entry(log: &RaftLog<LogStorage>, position: Position) -> bool {
+fn log_has_entry(log: &RaftLog<LogStorage>, position: Position) -> bool {
     log.last_index() >= position.index.0 && log.term(position.index.0).is_ok_and(|term| term == position.term.0)
 }
 
 impl Replica {
     /// Sets the merge state, as loaded from disk or from a snapshot.
     pub(crate) fn restore_merge_state(&mut self, record: MergeState) {
-        self.admin_changes.merge_progress.set_applied_state(record);
+        self.admin_changes.merge_progress.set_persisted_merge_state(record);
     }
 
     /// Returns this region's pending merge into a neighbour, if it has applied a PrepareMerge entry.
     pub(crate) fn prepared_merge(&self) -> Option<&PreparedMerge> {
-        self.admin_changes.merge_progress.applied_state.prepared.as_deref()
+        self.admin_changes.merge_progress.persisted_merge_state.prepared.as_deref()
     }
 
     /// Returns whether the region serves no requests, because it has applied PrepareMerge and waits to be merged away.
@@ -312,7 +312,7 @@ impl Replica {
             return;
         }
         if let Err(error) = peers_check.and_then(|()| self.check_local_merge_target(into, local_target)) {
-            return self.admin_changes.finish_merge(Err(error), out);
+            return self.admin_changes.answer_merge_request(Err(error), out);
         }
 
         // Queued proposals were accepted in the old epoch, so propose them before PrepareMerge ends it.
@@ -505,13 +505,13 @@ impl Replica {
         let Some((offset, (change, commit))) = first_merge else { return committed };
         let entries = committed.split_off(offset);
         self.admin_changes.merge_progress.deferred_entries =
-            Some(DeferredEntries { entries, region_change: change, commit_merge: commit });
-        out.deferred_merges.push(self.region.id);
+            Some(EntriesAwaitingMergeSource { entries, region_change: change, commit_merge: commit });
+        out.regions_awaiting_merge_source.push(self.region.id);
         committed
     }
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
-    pub(crate) fn commit_merge_wait(&self) -> Option<CommitMergePrecondition> {
+    pub(crate) fn commit_merge_precondition(&self) -> Option<CommitMergePrecondition> {
         let deferred = self.admin_changes.merge_progress.deferred_entries.as_ref()?;
         let first = &deferred.entries[0];
 
@@ -536,7 +536,8 @@ impl Replica {
     /// Releases a CommitMerge entry for apply, after it was held back until the merge's source had caught up. Later
     /// entries are released too, up to the next CommitMerge.
     pub(crate) fn release_deferred_entries(&mut self, out: &mut Outbox) {
-        let Some(DeferredEntries { mut entries, .. }) = self.admin_changes.merge_progress.deferred_entries.take()
+        let Some(EntriesAwaitingMergeSource { mut entries, .. }) =
+            self.admin_changes.merge_progress.deferred_entries.take()
         else {
             return;
         };
@@ -555,7 +556,7 @@ impl Replica {
     /// Returns whether this replica of a merge's source is ready to be taken over. It must have applied the
     /// PrepareMerge entry at `position`, have this `epoch`, and be quiescent: another thread could otherwise write its
     /// apply state after its tombstone.
-    pub(crate) fn is_ready_merge_source(&self, position: Position, epoch: Epoch) -> bool {
+    pub(crate) fn is_caught_up_merge_source(&self, position: Position, epoch: Epoch) -> bool {
         self.applied_position.index >= position.index && self.region.epoch == epoch && self.is_apply_idle()
     }
 
@@ -563,7 +564,7 @@ impl Replica {
     /// the entry is committed. Returns whether the commit index changed.
     pub(crate) fn advance_commit_index_to(&mut self, position: Position) -> bool {
         let log = &mut self.raw_node.raft.raft_log;
-        let advances = log.committed < position.index.0 && has_entry(log, position);
+        let advances = log.committed < position.index.0 && log_has_entry(log, position);
         if advances {
             debug!(region = self.region.id.0, index = position.index.0, "a merge says what is committed");
             log.commit_to(position.index.0);
@@ -573,7 +574,7 @@ impl Replica {
 
     /// Returns the position of the region's last CommitMerge entry.
     pub(super) fn last_commit_merge_position(&self) -> Position {
-        self.admin_changes.merge_progress.applied_state.absorbed
+        self.admin_changes.merge_progress.persisted_merge_state.absorbed
     }
 
     /// Handles the leader's notice that the CommitMerge entry at `absorbed` is committed. If the local log has that
@@ -590,7 +591,7 @@ impl Replica {
     pub(super) fn needs_merge_before_snapshot(&mut self, absorbed: Position) -> bool {
         let is_unapplied = self.is_initialised() && absorbed.index > self.applied_position.index;
         self.on_merge_committed(absorbed);
-        is_unapplied && has_entry(&self.raw_node.raft.raft_log, absorbed)
+        is_unapplied && log_has_entry(&self.raw_node.raft.raft_log, absorbed)
     }
 
     /// Returns whether a merge of this region may be in progress. If so, the log must keep every entry that some peer
@@ -602,11 +603,11 @@ impl Replica {
     }
 
     /// Answers this region's pending requests after it has been merged into `target`.
-    pub(crate) fn on_merged_into(&mut self, target: &Region, out: &mut Outbox) {
+    pub(crate) fn answer_requests_after_merge(&mut self, target: &Region, out: &mut Outbox) {
         let error = self.epoch_mismatch_error();
         // Any proposal that is still pending comes after PrepareMerge in the log, so it will never be applied.
         self.proposals.fail_all(&error, &mut out.replies);
-        self.admin_changes.finish_merge(Ok(vec![target.clone()]), out);
+        self.admin_changes.answer_merge_request(Ok(vec![target.clone()]), out);
     }
 }
 

@@ -13,7 +13,7 @@ use tracing::debug;
 use crate::{log::Position, snapshot::SnapshotMeta};
 
 /// Terms and indexes from this value on are rejected, because arithmetic on them could overflow.
-const TERM_AND_INDEX_LIMIT: u64 = 1 << 62;
+const TERM_AND_INDEX_UPPER_BOUND: u64 = 1 << 62;
 
 /// The field number of `eraftpb.Message.entries`, the only repeated sub-message.
 const ENTRIES_FIELD_NUMBER: u64 = 7;
@@ -36,7 +36,7 @@ const WIRE_FIXED_32: u64 = 5;
 pub(crate) struct DropReason(pub(crate) &'static str);
 
 /// Decodes and validates the raft-rs message inside `envelope`.
-pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason> {
+pub(crate) fn decode_raft_message(envelope: &wire::RaftMessage) -> Result<Message, DropReason> {
     // The protobuf parser recurses into nested groups without a limit, so scan for them before parsing.
     reject_protobuf_groups(&envelope.message, &|field| match field {
         ENTRIES_FIELD_NUMBER => Some(&[]),
@@ -47,7 +47,7 @@ pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason
     let mut message = Message::default();
     let mut input = CodedInputStream::from_carllerche_bytes(&envelope.message);
     message.merge_from(&mut input).map_err(|_| DropReason("it does not decode"))?;
-    check_invariants(&message)?;
+    check_message_invariants(&message)?;
     Ok(message)
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn is_append(envelope: &wire::RaftMessage) -> bool {
 
 /// Returns whether the message has at least one entry.
 pub(crate) fn carries_entries(envelope: &wire::RaftMessage) -> bool {
-    decode(envelope).is_ok_and(|message| !message.entries.is_empty())
+    decode_raft_message(envelope).is_ok_and(|message| !message.entries.is_empty())
 }
 
 /// Decodes the data of a membership change entry.
@@ -73,7 +73,7 @@ pub(crate) fn decode_conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, D
 
 /// Decodes the MsgSnapshot that precedes a snapshot's files.
 pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, SnapshotMeta), DropReason> {
-    let message = decode(envelope)?;
+    let message = decode_raft_message(envelope)?;
     if message.get_msg_type() != MessageType::MsgSnapshot {
         return Err(DropReason("it carries no snapshot"));
     }
@@ -138,9 +138,9 @@ fn read_varint(bytes: &mut &[u8]) -> Result<u64, DropReason> {
 }
 
 /// Checks the invariants of a message that do not depend on the local log.
-fn check_invariants(message: &Message) -> Result<(), DropReason> {
+fn check_message_invariants(message: &Message) -> Result<(), DropReason> {
     let counters = [message.term, message.log_term, message.index, message.commit, message.commit_term];
-    if counters.iter().chain([&message.reject_hint]).any(|&c| c >= TERM_AND_INDEX_LIMIT) {
+    if counters.iter().chain([&message.reject_hint]).any(|&c| c >= TERM_AND_INDEX_UPPER_BOUND) {
         return Err(DropReason("a term or index is out of range"));
     }
 
@@ -159,7 +159,7 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
         }
         MessageType::MsgSnapshot => {
             let position = message.get_snapshot().get_metadata();
-            if [position.index, position.term].iter().any(|&c| c >= TERM_AND_INDEX_LIMIT)
+            if [position.index, position.term].iter().any(|&c| c >= TERM_AND_INDEX_UPPER_BOUND)
                 || position.term > message.term
             {
                 return Err(DropReason("a term or index of its snapshot is out of range"));
@@ -240,16 +240,16 @@ mod tests {
     #[test]
     fn a_message_survives() {
         let message = append();
-        assert_eq!(decode(&envelope(message.write_to_bytes().unwrap())).unwrap(), message);
+        assert_eq!(decode_raft_message(&envelope(message.write_to_bytes().unwrap())).unwrap(), message);
     }
 
     #[test]
     fn groups_are_refused_at_every_depth_that_is_parsed() {
         let group = vec![0xfb, 0x01]; // field 31, start of group
-        assert_eq!(decode(&envelope(group.repeat(100_000))), Err(DropReason("it holds a protobuf group")));
+        assert_eq!(decode_raft_message(&envelope(group.repeat(100_000))), Err(DropReason("it holds a protobuf group")));
         let inside = |field: u8, body: &[u8]| [&[field << 3 | 2, body.len() as u8], body].concat();
         for bytes in [inside(7, &group), inside(9, &inside(2, &group)), inside(9, &inside(2, &inside(1, &group)))] {
-            assert_eq!(decode(&envelope(bytes)), Err(DropReason("it holds a protobuf group")));
+            assert_eq!(decode_raft_message(&envelope(bytes)), Err(DropReason("it holds a protobuf group")));
         }
     }
 
@@ -257,19 +257,19 @@ mod tests {
     fn holes_and_forwarded_requests_are_refused() {
         let mut message = append();
         message.entries[1].index = 9;
-        assert!(decode(&envelope(message.write_to_bytes().unwrap())).is_err());
+        assert!(decode_raft_message(&envelope(message.write_to_bytes().unwrap())).is_err());
         let mut message = append();
         message.set_msg_type(MessageType::MsgPropose);
-        assert!(decode(&envelope(message.write_to_bytes().unwrap())).is_err());
+        assert!(decode_raft_message(&envelope(message.write_to_bytes().unwrap())).is_err());
         let mut message = append();
         message.term = u64::MAX;
-        assert!(decode(&envelope(message.write_to_bytes().unwrap())).is_err());
+        assert!(decode_raft_message(&envelope(message.write_to_bytes().unwrap())).is_err());
     }
 
     proptest! {
         #[test]
         fn random_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = decode(&envelope(bytes));
+            let _ = decode_raft_message(&envelope(bytes));
         }
 
         #[test]
@@ -277,7 +277,7 @@ mod tests {
             let mut bytes = append().write_to_bytes().unwrap();
             let at = at % bytes.len();
             bytes[at] = byte;
-            let _ = decode(&envelope(bytes));
+            let _ = decode_raft_message(&envelope(bytes));
         }
     }
 }

@@ -50,13 +50,13 @@ use tracing::{debug, info, warn};
 use crate::{
     api::Target,
     clock::Instant,
-    config::{PROPOSAL_BYTES_AT_MOST, Planted, StoreConfig},
+    config::{MAX_PROPOSAL_BYTES, Planted, StoreConfig},
     effect::{EntryOutcome, ProposeRequest, ReplicaObservation, RequestId, RequestOutcome},
     keys::INITIAL,
     log::Position,
     region::{
         change::PendingAdminChanges,
-        election::{Election, ElectionTimeoutInputs},
+        election::{ElectionState, ElectionTimeoutInputs},
         hibernate::Hibernation,
         lease::Lease,
         log_storage::LogStorage,
@@ -64,7 +64,7 @@ use crate::{
         propose::PendingProposals,
         read::ReadIndexQueue,
         snapshot::ReplicaSnapshots,
-        stale_peer::UnknownPeers,
+        stale_peer::NonMemberSenders,
         truncate::LogTruncation,
     },
 };
@@ -90,30 +90,30 @@ pub(crate) struct Replica {
     region: Arc<Region>,
     peer: Peer,
     raw_node: RawNode<LogStorage>,
-    election: Election,
+    election: ElectionState,
     lease: Lease,
     proposals: PendingProposals,
     read_index_queue: ReadIndexQueue,
     admin_changes: PendingAdminChanges,
-    unknown_peers: UnknownPeers,
+    non_member_senders: NonMemberSenders,
     log_truncation: LogTruncation,
     snapshots: ReplicaSnapshots,
     applied_position: Position,
     hibernation: Hibernation,
-    pending_writes: PendingWrites,
+    persist_and_apply: PersistAndApplyProgress,
 }
 
 /// The replica's log writes and apply tasks in flight.
 #[derive(Default)]
-struct PendingWrites {
+struct PersistAndApplyProgress {
     /// The number of the last raft-rs `Ready` whose messages are held back until a log write completes.
     last_ready_awaiting_log_write: u64,
     /// The number of the last raft-rs `Ready` known to be written to the log.
     persisted_ready_number: u64,
     /// The number of the last raft-rs `Ready` that changed the term or vote.
-    vote_ready_number: u64,
+    last_vote_change_ready: u64,
     /// The index of the last committed entry that was taken from raft-rs to be applied.
-    applying_index: LogIndex,
+    last_index_sent_to_apply: LogIndex,
 }
 
 impl Replica {
@@ -159,8 +159,12 @@ impl Replica {
         let is_founding_region = region.epoch == Epoch { conf_ver: 1, version: 1 };
         let is_first_leader = is_founding_region && region.peers.first().is_some_and(|first| first.id == peer.id);
         let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
-        let election =
-            Election::new(config.election_ticks, seed, skips_vote_delay || is_only_peer, never_led && is_first_leader);
+        let election = ElectionState::new(
+            config.election_ticks,
+            seed,
+            skips_vote_delay || is_only_peer,
+            never_led && is_first_leader,
+        );
 
         let mut replica = Replica {
             election,
@@ -168,12 +172,15 @@ impl Replica {
             proposals: PendingProposals::default(),
             read_index_queue: ReadIndexQueue::default(),
             admin_changes: PendingAdminChanges::default(),
-            unknown_peers: UnknownPeers::default(),
+            non_member_senders: NonMemberSenders::default(),
             log_truncation: truncation,
             snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_RETENTION_ELECTION_TIMEOUTS),
             applied_position: applied,
             hibernation: Hibernation::default(),
-            pending_writes: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
+            persist_and_apply: PersistAndApplyProgress {
+                last_index_sent_to_apply: applied.index,
+                ..PersistAndApplyProgress::default()
+            },
             config,
             region,
             peer,
@@ -233,7 +240,7 @@ impl Replica {
     pub(crate) fn inherit_vote(&mut self, hard_state: &raft::eraftpb::HardState) {
         self.raw_node.raft.become_follower(hard_state.term, raft::INVALID_ID);
         self.raw_node.raft.vote = hard_state.vote;
-        self.election.restart_vote_delay();
+        self.election.reset_vote_delay();
     }
 
     fn term(&self) -> Term {
@@ -261,7 +268,7 @@ impl Replica {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshot_tasks) {
             // The outgoing snapshot was discarded, so raft-rs must not send it.
-            self.raw_node.mut_store().offer_snapshot(None);
+            self.raw_node.mut_store().set_sendable_snapshot(None);
         }
 
         // Ticking raft-rs could start an election, so it is skipped while the replica must not campaign.
@@ -283,7 +290,7 @@ impl Replica {
         // In a new cluster, each region's first peer campaigns without waiting for an election timeout.
         let role = self.raw_node.raft.state;
         let leader_known = self.leader().is_some();
-        if may_lead && self.election.campaigns_immediately(self.term(), role, leader_known) {
+        if may_lead && self.election.should_campaign_now(self.term(), role, leader_known) {
             // Ignore the error: campaigning fails only while a membership change is not yet applied.
             let _ = self.raw_node.campaign();
         }
@@ -297,9 +304,9 @@ impl Replica {
         // Time out a leader transfer, hand over if this leader was demoted, ask whether a long leaderless replica is
         // still a member, and count towards hibernation.
         self.tick_leader_transfer(out);
-        self.resign_as_learner(now);
+        self.transfer_leader_if_learner(now);
         self.ask_peers_if_still_member(out);
-        self.tick_idle();
+        self.tick_hibernation_timer();
 
         has_work || self.is_hibernating() || self.raw_node.has_ready()
     }
@@ -332,7 +339,7 @@ impl Replica {
         envelope: &wire::RaftMessage,
         out: &mut Outbox,
     ) -> Result<(), message::DropReason> {
-        let mut message = message::decode(envelope)?;
+        let mut message = message::decode_raft_message(envelope)?;
         if message.to != self.peer.id.0 {
             return Err(message::DropReason("it is for another peer"));
         }
@@ -362,7 +369,7 @@ impl Replica {
             self.wake();
         }
 
-        self.intercept_message(now, envelope, from, &mut message, out)?;
+        self.handle_message_extensions(now, envelope, from, &mut message, out)?;
         let commit = message.commit;
         // Ignore the error: raft-rs refuses only messages from non-members here.
         self.raw_node.step(message).unwrap_or_default();
@@ -376,7 +383,7 @@ impl Replica {
 
     /// Handles the parts of a message that raft-rs does not know, such as a heartbeat's send time, before raft-rs gets
     /// the message. Fails if raft-rs must not get it.
-    fn intercept_message(
+    fn handle_message_extensions(
         &mut self,
         now: Instant,
         envelope: &wire::RaftMessage,
@@ -403,7 +410,7 @@ impl Replica {
                 return Err(message::DropReason("it hands over to a replica that is taking a snapshot"));
             }
             MessageType::MsgHeartbeatResponse => {
-                if let Some((send_time, context)) = lease::split_send_time(message.take_context()) {
+                if let Some((send_time, context)) = lease::strip_send_time(message.take_context()) {
                     // Do not renew the lease while a split or merge is committed but not applied here. Another store
                     // may soon lead some of the region's keys.
                     let committed = LogIndex(self.raw_node.raft.raft_log.committed);
@@ -421,7 +428,7 @@ impl Replica {
                 if is_current_term && !message.reject && self.is_ack_needed_for_quorum(from, message.index) =>
             {
                 // This follower helped to complete a quorum, so appends to its store must not be delayed for batching.
-                out.quorum_completing_stores.push(from.store);
+                out.stores_needed_for_quorum.push(from.store);
             }
             MessageType::MsgRequestVoteResponse
                 if is_current_term && message.reject && role == StateRole::Candidate =>
@@ -460,9 +467,9 @@ impl Replica {
             return Err(RegionError::merging(self.region.id));
         }
 
-        if request.bytes > PROPOSAL_BYTES_AT_MOST {
+        if request.bytes > MAX_PROPOSAL_BYTES {
             let message =
-                format!("a batch of {} bytes is above the {PROPOSAL_BYTES_AT_MOST} a proposal may have", request.bytes);
+                format!("a batch of {} bytes is above the {MAX_PROPOSAL_BYTES} a proposal may have", request.bytes);
             return Err(RegionError { kind: None, message });
         }
 
@@ -494,13 +501,13 @@ impl Replica {
     /// Queues a ReadIndex request, or answers it with a refusal.
     pub(crate) fn request_read_index(&mut self, now: Instant, ticket: RequestId, target: &Target, out: &mut Outbox) {
         self.wake_for_read(now);
-        match self.check_read(target) {
+        match self.check_can_serve_read(target) {
             Ok(()) => self.read_index_queue.push(ticket, self.config.election_ticks),
             Err(refusal) => out.replies.push((ticket, RequestOutcome::Readable(Err(refusal)))),
         }
     }
 
-    fn check_read(&self, target: &Target) -> Result<(), RegionError> {
+    fn check_can_serve_read(&self, target: &Target) -> Result<(), RegionError> {
         self.check_leader_and_epoch(target)?;
         if self.read_index_queue.len() >= self.config.limits.inbox_requests {
             return Err(RegionError::server_busy("the region's queue of reads", BUSY_BACKOFF_MS));
@@ -543,7 +550,7 @@ impl Replica {
 
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
-        self.pending_writes.persisted_ready_number = self.pending_writes.persisted_ready_number.max(number);
+        self.persist_and_apply.persisted_ready_number = self.persist_and_apply.persisted_ready_number.max(number);
         self.raw_node.on_persist_ready(number);
         self.on_snapshot_persisted(number);
     }
@@ -558,7 +565,7 @@ impl Replica {
         );
 
         debug_assert!(
-            position.index <= self.pending_writes.applying_index,
+            position.index <= self.persist_and_apply.last_index_sent_to_apply,
             "only entries handed to the applier are applied"
         );
         self.applied_position = position;
@@ -613,7 +620,7 @@ impl Replica {
 
         let is_leader = self.is_leader();
         let term = self.term();
-        let (was_leader, last_term) = self.election.last_leadership;
+        let (was_leader, last_term) = self.election.last_is_leader_and_term;
         // A leader that steps down without seeing a higher term has lost its quorum.
         let stepped_down = was_leader && !is_leader && term == last_term;
         self.election.has_lost_quorum = (self.election.has_lost_quorum || stepped_down) && self.leader().is_none();
@@ -645,7 +652,7 @@ impl Replica {
             self.lease.reset_for_term(term, now);
         }
 
-        self.election.last_leadership = (is_leader, term);
+        self.election.last_is_leader_and_term = (is_leader, term);
         self.admin_changes.merge_progress.on_leader_change();
     }
 
@@ -676,7 +683,7 @@ impl Replica {
         }
 
         // Nothing may be sent, written or applied while a received snapshot is being installed.
-        if self.ready_awaits_snapshot_install(out) {
+        if self.defer_ready_for_snapshot_install(out) {
             return;
         }
 
@@ -728,10 +735,10 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        if self.pending_writes.vote_ready_number > self.pending_writes.persisted_ready_number {
+        if self.persist_and_apply.last_vote_change_ready > self.persist_and_apply.persisted_ready_number {
             promises.splice(..0, messages);
         } else {
-            out.messages.extend(self.wrap_messages(messages, now));
+            out.messages.extend(self.encode_envelopes(messages, now));
         }
 
         if self.config.has_planted_bug(Planted::AckBeforeSync) {
@@ -739,17 +746,20 @@ impl Replica {
                 matches!(message.get_msg_type(), MessageType::MsgAppendResponse | MessageType::MsgRequestVoteResponse)
             };
             let (responses, others) = promises.into_iter().partition(is_response);
-            out.messages.extend(self.wrap_messages(responses, now));
+            out.messages.extend(self.encode_envelopes(responses, now));
             promises = others;
         }
-        let promises = self.wrap_messages(promises, now);
+        let promises = self.encode_envelopes(promises, now);
 
         let committed = ready.take_committed_entries();
         if let Some(last) = committed.last() {
-            debug_assert!(last.index > self.pending_writes.applying_index.0, "entries go to the applier in order");
+            debug_assert!(
+                last.index > self.persist_and_apply.last_index_sent_to_apply.0,
+                "entries go to the applier in order"
+            );
             debug_assert!(last.index <= self.raw_node.raft.raft_log.committed, "only committed entries are applied");
             debug_assert!(last.index <= self.raw_node.raft.raft_log.persisted, "only entries on disk are applied");
-            self.pending_writes.applying_index = LogIndex(last.index);
+            self.persist_and_apply.last_index_sent_to_apply = LogIndex(last.index);
         }
         // A CommitMerge entry, and all after it, must wait until the merge's source has caught up on this store.
         let committed = self.defer_commit_merge(committed, out);
@@ -758,14 +768,14 @@ impl Replica {
         // A `Ready` that writes nothing still waits behind an earlier write, because its messages may acknowledge the
         // entries of that write.
         let waits_for_log = ready.must_sync()
-            || self.pending_writes.last_ready_awaiting_log_write > self.pending_writes.persisted_ready_number;
+            || self.persist_and_apply.last_ready_awaiting_log_write > self.persist_and_apply.persisted_ready_number;
         self.raw_node.advance_append_async(ready);
         if waits_for_log {
-            self.pending_writes.last_ready_awaiting_log_write = number;
-            out.hold_until_persisted(self.region.id, number, promises);
+            self.persist_and_apply.last_ready_awaiting_log_write = number;
+            out.defer_messages_until_persisted(self.region.id, number, promises);
         } else {
             debug_assert!(
-                self.pending_writes.vote_ready_number <= self.pending_writes.persisted_ready_number,
+                self.persist_and_apply.last_vote_change_ready <= self.persist_and_apply.persisted_ready_number,
                 "a promise leaves only after the term and the vote are on disk"
             );
             out.messages.extend(promises);
@@ -796,7 +806,7 @@ impl Replica {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
                 debug_assert!(ready.must_sync(), "a new term or vote is synced");
-                self.pending_writes.vote_ready_number = ready.number();
+                self.persist_and_apply.last_vote_change_ready = ready.number();
             }
             storage.set_hard_state(hard_state.clone());
         }
@@ -811,21 +821,22 @@ impl Replica {
         }
     }
 
-    fn wrap_messages(
+    fn encode_envelopes(
         &mut self,
         messages: Vec<raft::eraftpb::Message>,
         now: Instant,
     ) -> Vec<(StoreId, wire::RaftMessage)> {
-        messages.into_iter().filter_map(|message| self.wrap_message(message, now)).collect()
+        messages.into_iter().filter_map(|message| self.encode_envelope(message, now)).collect()
     }
 
     /// Encodes a message in its envelope, with the store that it is for. Returns `None` if its receiver is unknown.
-    fn wrap_message(
+    fn encode_envelope(
         &mut self,
         mut message: raft::eraftpb::Message,
         now: Instant,
     ) -> Option<(StoreId, wire::RaftMessage)> {
-        let to = self.region.peer(message.to.into()).or_else(|| self.unknown_peers.find_peer(message.to.into()))?;
+        let to =
+            self.region.peer(message.to.into()).or_else(|| self.non_member_senders.find_peer(message.to.into()))?;
 
         let kind = message.get_msg_type();
         let mut truncatable_index = 0;
@@ -858,7 +869,7 @@ impl Replica {
             epoch: Some(self.region.epoch.into()),
             message: Bytes::from(bytes),
             replicated: truncatable_index,
-            sleeps: self.needs_hibernate_flag(kind),
+            sleeps: self.should_set_hibernate_flag(kind),
             range: needs_range.then(|| (&self.region.range).into()),
             absorbed_index: last_merge.index.0,
             absorbed_term: last_merge.term.0,
@@ -900,7 +911,7 @@ impl Replica {
 
     /// Returns the applied index to announce with a resolved timestamp, for follower reads. Returns `None` unless this
     /// replica leads the region in `epoch` under a valid lease.
-    pub(crate) fn resolved_ts_index(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
+    pub(crate) fn applied_index_for_resolved_ts(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
         let merging = self.merge_blocks_reads() && !self.config.has_planted_bug(Planted::ResolveMerging);
         let lease_end = self.lease.expiry(&self.region, self.peer.id, self.term(), now);
         let is_sole_server = self.has_applied_current_term() && !merging && lease_end.is_some_and(|end| now < end);

@@ -26,7 +26,7 @@ pub(crate) struct MessagesAfterPersist {
 /// The combined output of all replicas for one batch of events (one `StoreCore::turn`).
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) states_to_publish: Vec<ReplicaObservation>,
+    pub(crate) replica_states_to_publish: Vec<ReplicaObservation>,
     pub(crate) replies: Replies,
     /// New resolved timestamps of local replicas, for follower reads.
     pub(crate) resolved_ts_updates: Vec<(RegionId, ResolvedTsMark)>,
@@ -34,7 +34,7 @@ pub(crate) struct Outbox {
     pub(crate) messages: Vec<AddressedMessage>,
     pub(crate) messages_after_persist: Vec<MessagesAfterPersist>,
     /// The stores whose append response was needed to complete a quorum. Appends to them will not be delayed.
-    pub(crate) quorum_completing_stores: Vec<StoreId>,
+    pub(crate) stores_needed_for_quorum: Vec<StoreId>,
     log_batch: LogBatch,
     /// Whether the batch must be synced.
     pub(crate) needs_log_sync: bool,
@@ -49,7 +49,7 @@ pub(crate) struct Outbox {
     /// The replicas that must be removed.
     pub(crate) pending_removals: Vec<ReplicaRemoval>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
-    pub(crate) deferred_merges: Vec<RegionId>,
+    pub(crate) regions_awaiting_merge_source: Vec<RegionId>,
     /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
     pub(crate) region_with_lost_log: Option<RegionId>,
 }
@@ -74,7 +74,7 @@ impl Outbox {
 
     /// Returns the region's entry in the pending log batch, adding one if needed. Replicas add their output one after
     /// another, so an existing entry can only be the last one.
-    fn region_log_mut(&mut self, region: RegionId) -> &mut RegionLog {
+    fn region_log_write_mut(&mut self, region: RegionId) -> &mut RegionLog {
         if self.log_batch.regions.last().is_none_or(|(last, _)| *last != region) {
             let reset = self.log_resets.remove(&region).unwrap_or_default();
             self.log_batch.regions.push((region, reset));
@@ -86,7 +86,7 @@ impl Outbox {
     pub(crate) fn append_log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
         self.needs_log_sync = true;
 
-        let change = self.region_log_mut(region);
+        let change = self.region_log_write_mut(region);
         // A new leader's entries replace the pending ones from the same index on.
         if let Some(first) = entries.first() {
             change.entries.retain(|entry| entry.index < first.index);
@@ -109,12 +109,17 @@ impl Outbox {
 
     /// Adds a log truncation, which needs no sync.
     pub(crate) fn truncate_log(&mut self, region: RegionId, position: Position) {
-        self.region_log_mut(region).truncated = Some(position);
+        self.region_log_write_mut(region).truncated = Some(position);
     }
 
     /// Holds back the messages of raft-rs's `Ready` with this `number`, until the log writes issued so far have
     /// completed.
-    pub(crate) fn hold_until_persisted(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
+    pub(crate) fn defer_messages_until_persisted(
+        &mut self,
+        region: RegionId,
+        number: u64,
+        messages: Vec<AddressedMessage>,
+    ) {
         self.messages_after_persist.push(MessagesAfterPersist { region, ready_number: number, messages });
     }
 

@@ -19,8 +19,8 @@ use proto::{
 
 use crate::{
     api::ProposeError,
-    apply::is_heavy_proposal,
-    config::{ENTRY_BYTES_ABOUT, ENTRY_PROPOSALS_AT_MOST, Limits},
+    apply::is_expensive_to_apply,
+    config::{Limits, MAX_PROPOSALS_PER_ENTRY, TARGET_ENTRY_BYTES},
     effect::{EntryOutcome, RequestId, RequestOutcome},
     keys::COMMAND_FORMAT,
     log::Position,
@@ -98,7 +98,7 @@ impl PendingProposals {
 
         while let Some(next) = self.queued.front() {
             let is_full =
-                batch.bytes + next.bytes > ENTRY_BYTES_ABOUT || batch.request_ids.len() >= ENTRY_PROPOSALS_AT_MOST;
+                batch.bytes + next.bytes > TARGET_ENTRY_BYTES || batch.request_ids.len() >= MAX_PROPOSALS_PER_ENTRY;
             // A proposal that is too large for any entry gets one of its own.
             if is_full && !batch.request_ids.is_empty() {
                 break;
@@ -109,7 +109,7 @@ impl PendingProposals {
             batch.request_ids.push(next.request_id);
 
             // An entry is one engine batch, and the writes of all other regions wait while that is written.
-            let ends_entry = is_heavy_proposal(&next.proposal, next.bytes);
+            let ends_entry = is_expensive_to_apply(&next.proposal, next.bytes);
             command.proposals.push(wire::Proposal { term: term.0, ..next.proposal });
             if ends_entry {
                 break;

@@ -67,7 +67,7 @@ impl SnapshotTaskBatch {
 }
 
 /// An outgoing snapshot, being built or ready to send.
-struct RetainedSnapshot {
+struct OutgoingSnapshotState {
     id: SnapshotId,
     /// The index from which the log must be kept for the snapshot's receivers.
     keep_log_from: LogIndex,
@@ -105,7 +105,7 @@ pub(crate) struct ReplicaToDestroy {
 pub(super) struct ReplicaSnapshots {
     region: RegionId,
     retention_ticks: u32,
-    outgoing: Option<RetainedSnapshot>,
+    outgoing: Option<OutgoingSnapshotState>,
     incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots that this replica has installed since the store started.
     installed_count: u64,
@@ -129,7 +129,7 @@ impl ReplicaSnapshots {
             None => false,
         };
 
-        let new_retained = |id| RetainedSnapshot {
+        let new_retained = |id| OutgoingSnapshotState {
             id,
             keep_log_from: applied,
             is_offered_to_raft: false,
@@ -221,12 +221,12 @@ impl ReplicaSnapshots {
     }
 
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
-    pub(super) fn log_needed_from(&self) -> Option<LogIndex> {
+    pub(super) fn first_log_index_to_keep(&self) -> Option<LogIndex> {
         self.outgoing.as_ref().map(|retained| retained.keep_log_from)
     }
 
     /// Returns whether there is neither an outgoing nor an incoming snapshot.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(super) fn has_no_snapshot(&self) -> bool {
         self.outgoing.is_none() && self.incoming.is_none()
     }
 
@@ -242,7 +242,7 @@ impl ReplicaSnapshots {
     }
 
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
-    pub(super) fn installing_region(&self) -> Option<&Region> {
+    pub(super) fn incoming_snapshot_region(&self) -> Option<&Region> {
         match &self.incoming {
             Some(
                 IncomingSnapshotState::Accepted(meta, ..)
@@ -261,15 +261,15 @@ impl ReplicaSnapshots {
 
     /// Registers the local replicas to destroy when the accepted snapshot is installed. Their regions were merged into
     /// this one.
-    pub(super) fn destroy_on_install(&mut self, replicas: Vec<ReplicaToDestroy>) {
+    pub(super) fn set_replicas_to_destroy(&mut self, replicas: Vec<ReplicaToDestroy>) {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., sources)) => *sources = replicas,
             _ => debug_assert!(replicas.is_empty(), "a snapshot that is begun takes no more along"),
         }
     }
 
-    /// Takes back the replicas that `destroy_on_install` registered for destruction, so that the caller can destroy
-    /// them itself. The list is empty if the snapshot's installation has already started.
+    /// Takes back the replicas that `set_replicas_to_destroy` registered for destruction, so that the caller can
+    /// destroy them itself. The list is empty if the snapshot's installation has already started.
     pub(super) fn take_replicas_to_destroy(&mut self) -> Vec<ReplicaToDestroy> {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., sources)) => std::mem::take(sources),
@@ -279,7 +279,7 @@ impl ReplicaSnapshots {
 
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Starts a waiting
     /// installation if the replica has no log write or apply task pending.
-    pub(super) fn ready_awaits_install(
+    pub(super) fn defer_ready_for_install(
         &mut self,
         has_no_pending_writes: bool,
         task: impl FnOnce(SnapshotMeta, String, &[ReplicaToDestroy]) -> InstallTask,
@@ -370,7 +370,7 @@ mod tests {
         assert!(!snapshots.request_build(LogIndex(20), &mut batch));
         assert!(!snapshots.request_build(LogIndex(21), &mut batch), "it is being made");
         assert_eq!(
-            (batch.free_outgoing_slots, snapshots.log_needed_from()),
+            (batch.free_outgoing_slots, snapshots.first_log_index_to_keep()),
             (MAX_OUTGOING_SNAPSHOTS - 1, Some(LogIndex(20)))
         );
         let id = SnapshotId { region: REGION, number: 1 };
@@ -384,10 +384,10 @@ mod tests {
         assert!(!snapshots.request_build(LogIndex(30), &mut batch));
 
         snapshots.on_transfer_finished(id, PeerId(2));
-        assert_eq!(snapshots.log_needed_from(), Some(LogIndex(25)), "it lingers");
+        assert_eq!(snapshots.first_log_index_to_keep(), Some(LogIndex(25)), "it lingers");
         assert!(!snapshots.tick(&mut batch) && !snapshots.tick(&mut batch));
         assert!(snapshots.tick(&mut batch));
-        assert_eq!((batch.free_outgoing_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
+        assert_eq!((batch.free_outgoing_slots, snapshots.first_log_index_to_keep()), (MAX_OUTGOING_SNAPSHOTS, None));
         assert_eq!(batch.tasks.last(), Some(&SnapshotTask::Discard(id)));
     }
 
@@ -416,7 +416,7 @@ mod tests {
             !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut batch),
             "the borders moved while it was made"
         );
-        assert_eq!((batch.free_outgoing_slots, snapshots.log_needed_from()), (MAX_OUTGOING_SNAPSHOTS, None));
+        assert_eq!((batch.free_outgoing_slots, snapshots.first_log_index_to_keep()), (MAX_OUTGOING_SNAPSHOTS, None));
     }
 
     #[test]
@@ -428,13 +428,13 @@ mod tests {
         snapshots.on_build_finished(first, Some(LogIndex(20)), &mut batch);
 
         assert!(snapshots.request_build(LogIndex(90), &mut batch), "the old offer is taken back");
-        assert_eq!(snapshots.log_needed_from(), Some(LogIndex(90)));
+        assert_eq!(snapshots.first_log_index_to_keep(), Some(LogIndex(90)));
         assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut batch), "a late answer");
         assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut batch), "it failed");
         assert_eq!(batch.free_outgoing_slots, MAX_OUTGOING_SNAPSHOTS);
 
         batch.free_outgoing_slots = 0;
         snapshots.request_build(LogIndex(90), &mut batch);
-        assert_eq!(snapshots.log_needed_from(), None);
+        assert_eq!(snapshots.first_log_index_to_keep(), None);
     }
 }

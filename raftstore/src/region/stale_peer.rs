@@ -31,19 +31,19 @@ use super::{
 
 /// The maximum number of peers that a replica remembers although they are not in its copy of the membership yet. Such a
 /// peer has sent it Raft messages, and may need a response.
-const MAX_UNKNOWN_PEERS: usize = 16;
+const MAX_NON_MEMBER_SENDERS: usize = 16;
 /// After this many election timeouts without a leader, a replica asks whether it is still a member.
 const STALE_CHECK_ELECTION_TIMEOUTS: u32 = 5;
 
 /// The peers that have sent this replica messages but are not in its copy of the membership yet, newest last. Also
 /// counts the ticks for which the replica has had no leader.
 #[derive(Default)]
-pub(super) struct UnknownPeers {
+pub(super) struct NonMemberSenders {
     peers: VecDeque<Peer>,
     leaderless_ticks: u32,
 }
 
-impl UnknownPeers {
+impl NonMemberSenders {
     pub(super) fn find_peer(&self, id: PeerId) -> Option<Peer> {
         self.peers.iter().copied().find(|p| p.id == id)
     }
@@ -51,7 +51,7 @@ impl UnknownPeers {
     fn remember(&mut self, peer: Peer) {
         self.peers.retain(|p| p.id != peer.id);
         self.peers.push_back(peer);
-        if self.peers.len() > MAX_UNKNOWN_PEERS {
+        if self.peers.len() > MAX_NON_MEMBER_SENDERS {
             self.peers.pop_front();
         }
     }
@@ -85,7 +85,7 @@ impl Replica {
         }
 
         // Remember the sender's store, so that responses can be addressed to it.
-        self.unknown_peers.remember(from);
+        self.non_member_senders.remember(from);
         Ok(from)
     }
 
@@ -101,7 +101,8 @@ impl Replica {
         };
         let is_removed = self.is_initialised() && self.region.peer(from.id).is_none() && is_sender_behind;
 
-        let is_campaigning = || message::decode(envelope).is_ok_and(|m| message::is_vote_request(m.get_msg_type()));
+        let is_campaigning =
+            || message::decode_raft_message(envelope).is_ok_and(|m| message::is_vote_request(m.get_msg_type()));
         if is_removed && (envelope.asks || is_campaigning()) {
             debug!(region = self.region.id.0, from = from.id.0, "a replica that is no peer any more is told so");
             let answer = wire::RaftMessage {
@@ -145,17 +146,19 @@ impl Replica {
         let is_timer_fresh = raft.election_elapsed < self.config.election_ticks as usize;
         let hears_leader = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && is_timer_fresh;
         if raft.state == StateRole::Leader || hears_leader {
-            self.unknown_peers.leaderless_ticks = 0;
+            self.non_member_senders.leaderless_ticks = 0;
             return;
         }
 
-        self.unknown_peers.leaderless_ticks += 1;
-        if self.unknown_peers.leaderless_ticks < STALE_CHECK_ELECTION_TIMEOUTS * self.config.election_ticks {
+        self.non_member_senders.leaderless_ticks += 1;
+        if self.non_member_senders.leaderless_ticks < STALE_CHECK_ELECTION_TIMEOUTS * self.config.election_ticks {
             return;
         }
 
-        self.unknown_peers.leaderless_ticks = 0;
-        for &peer in self.region.peers.iter().chain(&self.unknown_peers.peers).filter(|peer| peer.id != self.peer.id) {
+        self.non_member_senders.leaderless_ticks = 0;
+        for &peer in
+            self.region.peers.iter().chain(&self.non_member_senders.peers).filter(|peer| peer.id != self.peer.id)
+        {
             let question = wire::RaftMessage {
                 region_id: self.region.id.0,
                 from: Some(self.peer.into()),

@@ -94,7 +94,7 @@ impl LogTruncation {
 
     /// Returns the index in the middle of the log if the log is too large, and otherwise `None`. Too large means above
     /// its entry limit or byte limit, multiplied by `times`.
-    pub(super) fn midpoint_if_oversized(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
+    pub(super) fn middle_index_if_log_oversized(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
         let entries = last.0.saturating_sub(self.truncated_index.0);
         if entries > self.log_limits.entries * times {
             return Some(LogIndex(self.truncated_index.0 + entries / 2));
@@ -188,12 +188,12 @@ mod tests {
     #[test]
     fn a_log_with_too_many_entries_loses_half_of_them() {
         let mut truncation = truncation();
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_005), 1), None);
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_007), 1), Some(LogIndex(5006)));
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_007), 4), None);
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(40_009), 4), Some(LogIndex(20_007)));
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(10_005), 1), None);
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(10_007), 1), Some(LogIndex(5006)));
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(10_007), 4), None);
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(40_009), 4), Some(LogIndex(20_007)));
         truncation.on_truncated(LogIndex(5006));
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_007), 1), None);
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(10_007), 1), None);
     }
 
     #[test]
@@ -203,14 +203,14 @@ mod tests {
         for index in 6..=645 {
             truncation.on_appended(&[entry(index)]);
         }
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(645), 1), None, "just full");
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(645), 1), None, "just full");
 
         for index in 646..=1005 {
             truncation.on_appended(&[entry(index)]);
         }
-        let half = truncation.midpoint_if_oversized(LogIndex(1005), 1).unwrap();
+        let half = truncation.middle_index_if_log_oversized(LogIndex(1005), 1).unwrap();
         assert!((500..520).contains(&half.0), "{half}");
         truncation.on_truncated(half);
-        assert_eq!(truncation.midpoint_if_oversized(LogIndex(1005), 1), None);
+        assert_eq!(truncation.middle_index_if_log_oversized(LogIndex(1005), 1), None);
     }
 }

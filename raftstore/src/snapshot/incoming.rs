@@ -8,7 +8,7 @@ use super::content::SnapshotMeta;
 use crate::{
     effect::{ArrivedSnapshot, Event},
     engine::{Engine, part_name},
-    handle::Shared,
+    handle::SharedStoreState,
 };
 
 /// The maximum number of snapshots that a store receives at once, since they compete with all writes for the disk.
@@ -17,7 +17,7 @@ pub(crate) const MAX_INCOMING_SNAPSHOTS: usize = 4;
 
 /// Receives one snapshot's blocks. If dropped before [`SnapshotReceiver::finish`], it deletes the partial files.
 pub struct SnapshotReceiver {
-    shared: Arc<Shared>,
+    shared: Arc<SharedStoreState>,
     engine: Arc<dyn Engine>,
     raft_message: wire::RaftMessage,
     meta: SnapshotMeta,
@@ -31,7 +31,7 @@ pub struct SnapshotReceiver {
 impl SnapshotReceiver {
     /// Creates the snapshot's folder. The caller enforces [`MAX_INCOMING_SNAPSHOTS`].
     pub(crate) fn begin(
-        shared: Arc<Shared>,
+        shared: Arc<SharedStoreState>,
         message: wire::RaftMessage,
         content: SnapshotMeta,
         folder: String,

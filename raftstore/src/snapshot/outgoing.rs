@@ -25,7 +25,7 @@ pub struct OutgoingSnapshot {
     file_index: usize,
     file_offset: u64,
     sent_bytes: u64,
-    on_outcome: Option<Box<dyn FnOnce(Outcome) + Send>>,
+    outcome_callback: Option<Box<dyn FnOnce(Outcome) + Send>>,
 }
 
 impl OutgoingSnapshot {
@@ -42,7 +42,7 @@ impl OutgoingSnapshot {
             file_index: 0,
             file_offset: 0,
             sent_bytes: 0,
-            on_outcome: Some(Box::new(on_outcome)),
+            outcome_callback: Some(Box::new(on_outcome)),
         }
     }
 
@@ -77,12 +77,12 @@ impl OutgoingSnapshot {
 
     /// Returns the earliest time for sending the next block under the rate limit, counted from the transfer's start.
     pub fn pace(&self) -> Duration {
-        rate_limited_duration(self.sent_bytes)
+        min_transfer_duration(self.sent_bytes)
     }
 
     /// Returns how long the whole transfer takes at the rate limit.
     pub fn pace_of_all(&self) -> Duration {
-        rate_limited_duration(self.snapshot.meta.bytes())
+        min_transfer_duration(self.snapshot.meta.bytes())
     }
 
     /// Transfers the whole snapshot to a store in the same process, without the rate limit.
@@ -104,13 +104,13 @@ impl OutgoingSnapshot {
     }
 
     fn report_outcome(&mut self, outcome: Outcome) {
-        if let Some(on_outcome) = self.on_outcome.take() {
+        if let Some(on_outcome) = self.outcome_callback.take() {
             on_outcome(outcome);
         }
     }
 }
 
-fn rate_limited_duration(bytes: u64) -> Duration {
+fn min_transfer_duration(bytes: u64) -> Duration {
     Duration::from_micros(bytes.saturating_mul(1_000_000) / MAX_TRANSFER_BYTES_PER_SECOND)
 }
 

@@ -49,7 +49,7 @@ impl DeferredAppends {
 
     /// Returns the rank of a follower's store, which decides whose appends are delayed. Rank 0 is the store whose
     /// acknowledgement most recently helped to commit an entry. A store that never did ranks last.
-    pub(super) fn quorum_rank(&self, store: StoreId) -> usize {
+    pub(super) fn quorum_recency_rank(&self, store: StoreId) -> usize {
         self.stores_by_quorum_recency.iter().position(|queued_store| *queued_store == store).unwrap_or(usize::MAX)
     }
 
@@ -65,7 +65,7 @@ impl DeferredAppends {
     }
 
     /// Makes the messages for `store` due at once, with those that are queued before the next `take_due_messages`.
-    pub(super) fn make_due_now(&mut self, store: StoreId) {
+    pub(super) fn cancel_send_delay(&mut self, store: StoreId) {
         self.queues_by_store.entry(store).or_default().deferred_until = None;
     }
 

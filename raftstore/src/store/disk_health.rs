@@ -26,7 +26,7 @@ use crate::{clock::Instant, region::membership};
 
 /// The store stops appending to its Raft log when only a quarter of `StoreConfig::disk_reserve` is free. That last part
 /// is needed to flush the memtables.
-const FLUSH_RESERVE_DIVISOR: u64 = 4;
+const LOG_STOP_RESERVE_DIVISOR: u64 = 4;
 /// A store that was short of disk space counts as recovered only once it is an eighth of its disk reserve above the
 /// threshold. This hysteresis keeps leaders from moving back and forth.
 const DISK_SPACE_HYSTERESIS_DIVISOR: u64 = 8;
@@ -40,7 +40,7 @@ const MAX_LEADER_TRANSFERS_PER_TICK: usize = 100;
 fn disk_space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
     let threshold =
         |limit: u64, was_below: bool| if was_below { limit + reserve / DISK_SPACE_HYSTERESIS_DIVISOR } else { limit };
-    if free < threshold(reserve / FLUSH_RESERVE_DIVISOR, before == DiskRoom::None) {
+    if free < threshold(reserve / LOG_STOP_RESERVE_DIVISOR, before == DiskRoom::None) {
         DiskRoom::None
     } else if free < threshold(reserve, before != DiskRoom::Enough) {
         DiskRoom::Reserve
@@ -137,7 +137,7 @@ impl StoreCore {
 
     /// Transfers the leadership of a region whose data this store cannot read. If all other voters are damaged too,
     /// the leadership goes to them in the order of their store ids, until it reaches one whose copy is good.
-    pub(super) fn evict_unreadable_leader(&mut self, now: Instant, region: RegionId) {
+    pub(super) fn evict_leader_if_data_damaged(&mut self, now: Instant, region: RegionId) {
         let Some(replica) = self.replicas.get(&region).filter(|replica| replica.is_leader()) else { return };
 
         let own_store = self.config.store;
@@ -147,7 +147,7 @@ impl StoreCore {
         // Healthy stores come first. Among equals, the order starts after this store's id and wraps around.
         candidates.sort_by_key(|store| (self.disk_unfit_reason(*store).is_some(), *store < own_store, *store));
 
-        let Some(replica) = self.replica_mut_marking_dirty(region) else { return };
+        let Some(replica) = self.replica_mut_noting_output(region) else { return };
         for candidate in candidates {
             if replica.resign_leadership(now, |store| store == candidate) {
                 break;
@@ -173,7 +173,7 @@ impl StoreCore {
                 break;
             }
             if replica.is_leader() && replica.resign_leadership(now, is_fit) {
-                self.dirty_regions.insert(*region);
+                self.regions_with_output.insert(*region);
                 transfers += 1;
             }
         }

@@ -713,7 +713,7 @@ fn describe_region(region: &Region) -> String {
 }
 
 fn parsed(message: &RaftMessage) -> Message {
-    message::decode(message).expect("messages of a store decode")
+    message::decode_raft_message(message).expect("messages of a store decode")
 }
 
 fn kind(message: &RaftMessage) -> String {

@@ -48,7 +48,7 @@ const MAX_BUFFERED_VOTE_REQUESTS: usize = 1024;
 
 /// State about replicas that no longer exist on this store, or do not exist yet.
 #[derive(Default)]
-pub(super) struct AbsentReplicas {
+pub(super) struct AbsentReplicaRecords {
     /// The tombstones of destroyed replicas. Each takes a few dozen bytes and is kept forever.
     pub(super) tombstones: BTreeMap<RegionId, Tombstone>,
     /// Stopped replicas whose state is still being deleted, so that their ranges are not free yet.
@@ -58,16 +58,16 @@ pub(super) struct AbsentReplicas {
     pub(super) unsynced_merge_sources: Vec<RegionId>,
     /// The merged-away regions whose Raft logs can be deleted once the running state engine sync has made their merge
     /// durable.
-    pub(super) syncing_merge_sources: Vec<RegionId>,
+    pub(super) merge_sources_in_running_sync: Vec<RegionId>,
     /// The terms and votes that uninitialised replicas had before the restart. A region's next replica inherits them.
     uninitialised_hard_states: BTreeMap<RegionId, HardState>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
     buffered_vote_requests: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
 }
 
-impl AbsentReplicas {
+impl AbsentReplicaRecords {
     pub(super) fn new(tombstones: BTreeMap<RegionId, Tombstone>, votes: BTreeMap<RegionId, HardState>) -> Self {
-        AbsentReplicas { tombstones, uninitialised_hard_states: votes, ..AbsentReplicas::default() }
+        AbsentReplicaRecords { tombstones, uninitialised_hard_states: votes, ..AbsentReplicaRecords::default() }
     }
 
     /// Advances the expiry timers of the buffered vote requests by one tick, and drops the expired requests.
@@ -120,7 +120,7 @@ impl StoreCore {
         let Some(replica) = self.replicas.get_mut(&region) else {
             return self.on_message_without_replica(now, region, to, envelope, out);
         };
-        self.dirty_regions.insert(region);
+        self.regions_with_output.insert(region);
 
         let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
         let own_id = replica.peer().id;
@@ -179,7 +179,7 @@ impl StoreCore {
         }
 
         // Only a leader's or a candidate's message creates a replica.
-        let Ok(message) = message::decode(&envelope) else { return };
+        let Ok(message) = message::decode_raft_message(&envelope) else { return };
         let kind = message.get_msg_type();
         let asks_for_vote = message::is_vote_request(kind);
         if !asks_for_vote && !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
@@ -207,7 +207,7 @@ impl StoreCore {
     /// Replicas that are still being deleted count too, and so do the ranges of snapshots that are being installed.
     pub(super) fn find_overlapping_region(&self, range: &proto::KeyRange, ignored: &[RegionId]) -> Option<RegionId> {
         let regions = self.replicas.values().map(|replica| &**replica.region());
-        let installing = self.replicas.values().filter_map(Replica::installing_region);
+        let installing = self.replicas.values().filter_map(Replica::incoming_snapshot_region);
         let live_regions = regions.chain(installing).filter(|region| !ignored.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
         live_regions
@@ -228,7 +228,7 @@ impl StoreCore {
         let storage = LogStorage::new(region, self.log_engine.clone(), state, LogIndex(0), no_members, cache_bytes);
         let replica = Replica::new_uninitialised(self.config.clone(), region, to, from, storage);
         self.replicas.insert(region, replica.expect("no membership at all is one for Raft"));
-        self.dirty_regions.insert(region);
+        self.regions_with_output.insert(region);
     }
 
     /// Creates and removes replicas according to the splits and merges that an apply task has made.
@@ -295,7 +295,7 @@ impl StoreCore {
         }
 
         self.replicas.insert(id, replica);
-        self.dirty_regions.insert(id);
+        self.regions_with_output.insert(id);
     }
 
     /// Stops the replicas that have been removed from this store (`out.pending_removals`), and schedules the deletion

@@ -213,8 +213,8 @@ impl StoreCore {
             return;
         }
         for (region, replica) in &mut self.replicas {
-            if replica.on_store_lost(now, store, |store| self.store_liveness.is_store_alive(store)) {
-                self.dirty_regions.insert(*region);
+            if replica.wake_for_lost_store(now, store, |store| self.store_liveness.is_store_alive(store)) {
+                self.regions_with_output.insert(*region);
             }
         }
     }

@@ -17,7 +17,7 @@ pub(super) struct EngineSyncSchedule {
     last_sync_at: Instant,
     unsynced_entries: u64,
     /// While a state engine sync is running: each region's applied index when it began, which that sync makes durable.
-    syncing_applied_indexes: Option<BTreeMap<RegionId, LogIndex>>,
+    applied_indexes_at_sync_start: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
 impl EngineSyncSchedule {
@@ -26,7 +26,7 @@ impl EngineSyncSchedule {
             sync_interval: interval,
             last_sync_at: now,
             unsynced_entries: 0,
-            syncing_applied_indexes: None,
+            applied_indexes_at_sync_start: None,
         }
     }
 
@@ -43,11 +43,11 @@ impl EngineSyncSchedule {
     ) -> bool {
         let is_overdue = self.unsynced_entries > 0 && now.since(self.last_sync_at) >= self.sync_interval;
         let is_due = self.unsynced_entries >= MAX_UNSYNCED_APPLIED_ENTRIES || is_overdue;
-        if self.syncing_applied_indexes.is_some() || !is_due {
+        if self.applied_indexes_at_sync_start.is_some() || !is_due {
             return false;
         }
 
-        self.syncing_applied_indexes = Some(applied());
+        self.applied_indexes_at_sync_start = Some(applied());
         self.last_sync_at = now;
         self.unsynced_entries = 0;
         true
@@ -55,6 +55,6 @@ impl EngineSyncSchedule {
 
     /// Ends the running sync, and returns the applied indexes that are now durable.
     pub(super) fn finish_sync(&mut self) -> BTreeMap<RegionId, LogIndex> {
-        self.syncing_applied_indexes.take().unwrap_or_default()
+        self.applied_indexes_at_sync_start.take().unwrap_or_default()
     }
 }

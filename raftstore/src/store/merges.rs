@@ -39,15 +39,17 @@ impl StoreCore {
 
     /// Lets each deferred CommitMerge entry be applied, once the local replica of the merge's source has caught up.
     pub(super) fn release_deferred_merges(&mut self, out: &mut Outbox) {
-        for id in std::mem::take(&mut self.deferred_merges) {
-            let Some(wait) = self.replicas.get(&id).and_then(|target| target.commit_merge_wait()) else { continue };
+        for id in std::mem::take(&mut self.regions_awaiting_merge_source) {
+            let Some(wait) = self.replicas.get(&id).and_then(|target| target.commit_merge_precondition()) else {
+                continue;
+            };
             if self.catch_up_merge_source(wait)
                 && let Some(target) = self.replicas.get_mut(&id)
             {
                 target.release_deferred_entries(out);
-                self.deferred_merges.extend(out.deferred_merges.drain(..));
+                self.regions_awaiting_merge_source.extend(out.regions_awaiting_merge_source.drain(..));
             } else {
-                self.deferred_merges.insert(id);
+                self.regions_awaiting_merge_source.insert(id);
             }
         }
     }
@@ -66,12 +68,12 @@ impl StoreCore {
             // would not notice while the apply thread has yet to delete the source's data.
             return !self.absent_replicas.regions_being_destroyed.contains_key(&source);
         };
-        if replica.is_ready_merge_source(prepare_position, epoch) {
+        if replica.is_caught_up_merge_source(prepare_position, epoch) {
             return true;
         }
 
         if replica.advance_commit_index_to(prepare_position) {
-            self.dirty_regions.insert(source);
+            self.regions_with_output.insert(source);
         }
         false
     }
@@ -102,7 +104,7 @@ impl StoreCore {
         info!(store = self.config.store.0, region = source.0, peer = peer.id.0, into = target.id.0, "merged away");
 
         // Requests that the merge decides get its answer first. Only the rest fail as after a removal.
-        replica.on_merged_into(target, out);
+        replica.answer_requests_after_merge(target, out);
         replica.fail_pending_requests(out);
 
         // The tombstone names the target and its epoch version, so that peers that missed the merge can be told.
@@ -110,14 +112,14 @@ impl StoreCore {
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
         self.in_flight_log_writes.drop_region_messages(source);
         self.absent_replicas.tombstones.insert(source, tombstone);
-        self.dirty_regions.remove(&source);
+        self.regions_with_output.remove(&source);
         out.removed_regions.push((source, Some(target.id)));
         Some(ReplicaToDestroy { region: replica.region().clone(), tombstone })
     }
 
     /// Deletes the logs of the merge sources whose merge the last engine sync made durable.
     pub(super) fn purge_merge_source_logs(&mut self, out: &mut Outbox) {
-        for source in std::mem::take(&mut self.absent_replicas.syncing_merge_sources) {
+        for source in std::mem::take(&mut self.absent_replicas.merge_sources_in_running_sync) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         }
     }
@@ -174,7 +176,7 @@ impl StoreCore {
             .replicas
             .get(&source)
             .and_then(|replica| Some((replica.region().clone(), replica.prepared_merge()?.clone())));
-        if let Some(replica) = self.replica_mut_marking_dirty(target).filter(|replica| replica.peer().id == to.id)
+        if let Some(replica) = self.replica_mut_noting_output(target).filter(|replica| replica.peer().id == to.id)
             && replica.is_leader()
             && replica.region().epoch == prepared_epoch
         {
@@ -198,7 +200,7 @@ impl StoreCore {
     /// the replica is removed, unless the local target still needs its data.
     fn on_merge_verdict(&mut self, source: RegionId, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
         let epoch = verdict.source_epoch.map(Epoch::from).unwrap_or_default();
-        let Some(replica) = self.replica_mut_marking_dirty(source).filter(|replica| replica.peer().id == to.id) else {
+        let Some(replica) = self.replica_mut_noting_output(source).filter(|replica| replica.peer().id == to.id) else {
             return;
         };
         if !verdict.absorbed {
@@ -244,7 +246,7 @@ impl StoreCore {
         let Some(own_peer) = envelope.to.and_then(|peer| Peer::try_from(peer).ok()) else { return };
 
         let is_campaigning = || {
-            let kind = message::decode(envelope).map(|m| m.get_msg_type());
+            let kind = message::decode_raft_message(envelope).map(|m| m.get_msg_type());
             matches!(kind, Ok(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote))
         };
         if envelope.asks || is_campaigning() {

@@ -49,32 +49,32 @@ use crate::{
     config::StoreConfig,
     effect::{AdminChange, AdminRequest, ApplyResult, Effects, Event, LogWrite, RequestId, RequestOutcome},
     engine::Engine,
-    handle::{CloseGuard, StoreHandle},
+    handle::{FailRequestsOnDrop, StoreHandle},
     log::LogEngine,
     region::{Replica, message, outbox::Outbox, propose},
     snapshot::install,
 };
 use deferred_append::DeferredAppends;
-use lifecycle::AbsentReplicas;
+use lifecycle::AbsentReplicaRecords;
 use liveness::StoreLiveness;
 use maintenance::EngineSyncSchedule;
 use slow_score::SlowScore;
 use snapshots::StoreSnapshots;
-use writes::InFlightWrites;
+use writes::InFlightLogWrites;
 
 /// The Raft state machine of a store: it holds all of the store's replicas, and does no I/O itself.
 pub struct StoreCore {
     config: Arc<StoreConfig>,
-    _close_guard: CloseGuard,
+    _fail_requests_on_drop: FailRequestsOnDrop,
     log_engine: Arc<dyn LogEngine>,
     replicas: BTreeMap<RegionId, Replica>,
     /// The replicas that may have output to collect after the current batch of events.
-    dirty_regions: BTreeSet<RegionId>,
+    regions_with_output: BTreeSet<RegionId>,
     /// The replicas that were not hibernating when last checked. A tick skips the hibernating ones, which may be
     /// thousands.
     awake_regions: BTreeSet<RegionId>,
-    absent_replicas: AbsentReplicas,
-    in_flight_log_writes: InFlightWrites,
+    absent_replicas: AbsentReplicaRecords,
+    in_flight_log_writes: InFlightLogWrites,
     last_tick_at: Instant,
     engine_sync_schedule: EngineSyncSchedule,
     snapshots: StoreSnapshots,
@@ -83,7 +83,7 @@ pub struct StoreCore {
     /// The level of free space on this store's disk.
     disk_space: DiskRoom,
     /// The replicas that defer a CommitMerge entry until the merge's source has caught up.
-    deferred_merges: BTreeSet<RegionId>,
+    regions_awaiting_merge_source: BTreeSet<RegionId>,
 }
 
 impl StoreCore {
@@ -100,7 +100,7 @@ impl StoreCore {
         // An interrupted snapshot installation has left its replica's state incomplete, so finish it before loading.
         install::recover_interrupted_installs(&engine, &log)?;
         let (replicas, tombstones) = boot::load_replicas(&config, &*engine, &log)?;
-        let absent = AbsentReplicas::new(tombstones, log.hard_states_without_log()?);
+        let absent = AbsentReplicaRecords::new(tombstones, log.hard_states_without_log()?);
 
         // The handle, through which other threads use the store, starts with each replica's current state.
         let observations = replicas.iter().map(|replica| replica.state_to_publish(now)).collect();
@@ -108,19 +108,19 @@ impl StoreCore {
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
         let core = StoreCore {
             engine_sync_schedule: EngineSyncSchedule::new(config.sync_every, now),
-            dirty_regions: replicas.keys().copied().collect(),
+            regions_with_output: replicas.keys().copied().collect(),
             awake_regions: BTreeSet::new(),
-            _close_guard: closer,
+            _fail_requests_on_drop: closer,
             log_engine: log,
             replicas,
             absent_replicas: absent,
-            in_flight_log_writes: InFlightWrites::new(SlowScore::new(now, config.election_timeout())),
+            in_flight_log_writes: InFlightLogWrites::new(SlowScore::new(now, config.election_timeout())),
             last_tick_at: now,
             snapshots: StoreSnapshots::default(),
             store_liveness: StoreLiveness::new(now),
             deferred_appends: DeferredAppends::default(),
             disk_space: DiskRoom::Enough,
-            deferred_merges: BTreeSet::new(),
+            regions_awaiting_merge_source: BTreeSet::new(),
             config,
         };
         Ok((core, handle))
@@ -167,32 +167,32 @@ impl StoreCore {
         // One replica's output can give another one work, such as a merge's message or entry. So repeat until none is
         // dirty.
         self.release_deferred_merges(&mut out);
-        while !self.dirty_regions.is_empty() {
-            for region in std::mem::take(&mut self.dirty_regions) {
+        while !self.regions_with_output.is_empty() {
+            for region in std::mem::take(&mut self.regions_with_output) {
                 self.collect_output(now, region, &mut out);
             }
-            self.deferred_merges.extend(out.deferred_merges.drain(..));
+            self.regions_awaiting_merge_source.extend(out.regions_awaiting_merge_source.drain(..));
             self.release_deferred_merges(&mut out);
             self.deliver_local_messages(now, &mut out);
             self.stop_removed_replicas(&mut out);
         }
 
-        Effects { slow_score, ..self.build_effects(now, out) }
+        Effects { slow_score, ..self.build_io_effects(now, out) }
     }
 
     /// Advances the Raft timers of all replicas that are not hibernating, and expires buffered vote requests.
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.is_fit_to_lead(now);
         // Only the replicas in `awake_regions` tick. Add those that have just left hibernation, which are always in
-        // `dirty_regions`.
-        self.awake_regions.extend(&self.dirty_regions);
+        // `regions_with_output`.
+        self.awake_regions.extend(&self.regions_with_output);
         for region in std::mem::take(&mut self.awake_regions) {
             let Some(replica) = self.replicas.get_mut(&region).filter(|replica| !replica.is_hibernating()) else {
                 continue;
             };
             self.awake_regions.insert(region);
             if replica.tick(now, may_lead, out) {
-                self.dirty_regions.insert(region);
+                self.regions_with_output.insert(region);
             }
         }
 
@@ -212,7 +212,7 @@ impl StoreCore {
         }
         // An uninitialised replica has only a placeholder for its region, which readers and PD must not see.
         if replica.is_initialised() {
-            out.states_to_publish.push(replica.state_to_publish(now));
+            out.replica_states_to_publish.push(replica.state_to_publish(now));
         }
     }
 
@@ -235,21 +235,21 @@ impl StoreCore {
                 if let Some(error) = self.disk_full_error(region) {
                     return refuse(error, out);
                 }
-                match self.replica_mut_marking_dirty(region) {
+                match self.replica_mut_noting_output(region) {
                     Some(replica) => replica.propose(request, out),
                     None => refuse(RegionError::region_not_found(region), out),
                 }
             }
-            Event::Read(ticket, target) => match self.replica_mut_marking_dirty(target.region) {
+            Event::Read(ticket, target) => match self.replica_mut_noting_output(target.region) {
                 Some(replica) => replica.request_read_index(now, ticket, &target, out),
                 None => out.replies.push(no_replica_read_reply(ticket, target.region)),
             },
             // `Look` asks for the replicas' current state to be published. That always happens before replies are
             // delivered, so replying is enough.
             Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
-            Event::Admin(request) => self.handle_admin(now, request, out),
+            Event::Admin(request) => self.handle_admin_request(now, request, out),
             Event::Campaign(region) => {
-                if let Some(replica) = self.replica_mut_marking_dirty(region) {
+                if let Some(replica) = self.replica_mut_noting_output(region) {
                     replica.campaign(now, out);
                 }
             }
@@ -265,18 +265,18 @@ impl StoreCore {
                 // The state engine is synced, so a restart no longer needs the entries that it had applied.
                 self.purge_merge_source_logs(out);
                 for (region, applied) in self.engine_sync_schedule.finish_sync() {
-                    if let Some(replica) = self.replica_mut_marking_dirty(region) {
+                    if let Some(replica) = self.replica_mut_noting_output(region) {
                         replica.on_engine_synced(applied);
                     }
                 }
             }
             Event::SnapshotMade(id, result) => {
-                if let Some(replica) = self.replica_mut_marking_dirty(id.region) {
+                if let Some(replica) = self.replica_mut_noting_output(id.region) {
                     replica.on_snapshot_built(id, result, out);
                 }
             }
             Event::SnapshotSent { id, peer, outcome } => {
-                if let Some(replica) = self.replica_mut_marking_dirty(id.region) {
+                if let Some(replica) = self.replica_mut_noting_output(id.region) {
                     replica.on_snapshot_sent(id, peer, outcome);
                 }
             }
@@ -285,7 +285,7 @@ impl StoreCore {
             Event::DiskFree(bytes) => self.update_disk_space(bytes),
             Event::LacksPd(lacks_pd) => self.set_pd_unreachable(lacks_pd),
             Event::Damaged => self.store_liveness.set_damaged(self.config.store, true),
-            Event::Unreadable(region) => self.evict_unreadable_leader(now, region),
+            Event::Unreadable(region) => self.evict_leader_if_data_damaged(now, region),
             Event::Resolve(ts, regions) => self.broadcast_resolved_ts(now, ts, &regions, out),
             Event::SendCommitIndex(store, regions) => self.send_commit_index(store, &regions),
         }
@@ -297,7 +297,7 @@ impl StoreCore {
             ApplyResult::Entries { region, position, outcomes } => {
                 self.engine_sync_schedule.count_applied_entries(outcomes.len());
                 self.handle_region_changes(now, region, &outcomes, out);
-                if let Some(replica) = self.replica_mut_marking_dirty(region) {
+                if let Some(replica) = self.replica_mut_noting_output(region) {
                     replica.on_applied(position, outcomes, out);
                 }
             }
@@ -306,7 +306,7 @@ impl StoreCore {
     }
 
     /// Passes a split, merge, membership change or leader transfer to its replica, or replies with a refusal.
-    fn handle_admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
+    fn handle_admin_request(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
         let ticket = request.ticket;
         let region = request.target.region;
         if let Some(reason) = self.admin_refusal_reason(&request.change) {
@@ -318,8 +318,8 @@ impl StoreCore {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
             _ => None,
         };
-        match self.replica_mut_marking_dirty(region) {
-            Some(replica) => replica.handle_admin(now, request, neighbour.as_deref(), out),
+        match self.replica_mut_noting_output(region) {
+            Some(replica) => replica.handle_admin_request(now, request, neighbour.as_deref(), out),
             None => {
                 let error = RegionError::region_not_found(region);
                 out.replies.push((ticket, RequestOutcome::Admin(Err(error.into()))));
@@ -340,17 +340,17 @@ impl StoreCore {
     }
 
     /// Returns the region's replica, and marks it dirty so that its pending messages and writes are collected.
-    fn replica_mut_marking_dirty(&mut self, region: RegionId) -> Option<&mut Replica> {
+    fn replica_mut_noting_output(&mut self, region: RegionId) -> Option<&mut Replica> {
         let replica = self.replicas.get_mut(&region)?;
-        self.dirty_regions.insert(region);
+        self.regions_with_output.insert(region);
         Some(replica)
     }
 
     /// Has the leaders of `regions` send their commit index to the followers on `store`, without batching delay.
     fn send_commit_index(&mut self, store: StoreId, regions: &[RegionId]) {
-        self.deferred_appends.make_due_now(store);
+        self.deferred_appends.cancel_send_delay(store);
         for region in regions {
-            if let Some(replica) = self.replica_mut_marking_dirty(*region) {
+            if let Some(replica) = self.replica_mut_noting_output(*region) {
                 replica.send_commit_index(store);
             }
         }
@@ -359,7 +359,7 @@ impl StoreCore {
     fn report_unreachable(&mut self, store: StoreId) {
         for (region, replica) in &mut self.replicas {
             if replica.report_unreachable(store) {
-                self.dirty_regions.insert(*region);
+                self.regions_with_output.insert(*region);
             }
         }
     }
@@ -371,7 +371,7 @@ impl StoreCore {
                 self.store_liveness.on_log_synced(now);
             }
             for messages in write.messages_after_persist {
-                if let Some(replica) = self.replica_mut_marking_dirty(messages.region) {
+                if let Some(replica) = self.replica_mut_noting_output(messages.region) {
                     replica.on_persisted(messages.ready_number);
                 }
                 out.messages.extend(messages.messages);
@@ -380,10 +380,10 @@ impl StoreCore {
     }
 
     /// Turns what the replicas have put into `out` into the I/O that the driver must perform.
-    fn build_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
+    fn build_io_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_log_batch();
         let Outbox {
-            states_to_publish: observations,
+            replica_states_to_publish: observations,
             removed_regions,
             resolved_ts_updates: resolved,
             replies,
@@ -407,12 +407,13 @@ impl StoreCore {
 
         // Followers that recently completed a quorum get their appends at once. Appends to the other, spare followers
         // are delayed and sent in batches.
-        for store in out.quorum_completing_stores {
+        for store in out.stores_needed_for_quorum {
             self.deferred_appends.mark_needed_for_quorum(store);
         }
         for (store, envelope) in out.messages {
-            let is_spare =
-                |replica: &Replica| replica.can_defer_appends(store, |store| self.deferred_appends.quorum_rank(store));
+            let is_spare = |replica: &Replica| {
+                replica.can_defer_appends(store, |store| self.deferred_appends.quorum_recency_rank(store))
+            };
             let may_wait =
                 message::is_append(&envelope) && self.replicas.get(&RegionId(envelope.region_id)).is_some_and(is_spare);
             self.deferred_appends.push(store, envelope, may_wait);
@@ -430,13 +431,13 @@ impl StoreCore {
         } else if !out.messages_after_persist.is_empty() {
             // These messages may be sent only once the log is durable. There is no new log write, so attach them to the
             // last one in flight.
-            self.in_flight_log_writes.hold_until_last_write(out.messages_after_persist);
+            self.in_flight_log_writes.defer_messages_until_last_write(out.messages_after_persist);
         }
 
         // Installing a snapshot writes the region's log too, so it waits for the log writes issued so far.
         let last_write = self.in_flight_log_writes.last_sequence();
         let oldest_write = self.in_flight_log_writes.oldest_sequence();
-        effects.snapshots = self.snapshots.take_ready_tasks(out.snapshot_tasks, last_write, oldest_write);
+        effects.snapshots = self.snapshots.take_runnable_tasks(out.snapshot_tasks, last_write, oldest_write);
         effects.maintenance = self.try_start_engine_sync(now);
         effects
     }
@@ -452,7 +453,7 @@ impl StoreCore {
         }
 
         // A merge that is applied later may miss this sync, so only these sources' logs may be deleted after it.
-        self.absent_replicas.syncing_merge_sources.append(&mut self.absent_replicas.unsynced_merge_sources);
+        self.absent_replicas.merge_sources_in_running_sync.append(&mut self.absent_replicas.unsynced_merge_sources);
         true
     }
 }

@@ -74,11 +74,11 @@ pub fn list_replicas(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<Sur
         regions.push(keys::decode_region(value)?);
         Ok(())
     })?;
-    regions.into_iter().map(|region| read_surviving_replica(&*snapshot, log, region)).collect()
+    regions.into_iter().map(|region| read_survivor_progress(&*snapshot, log, region)).collect()
 }
 
 /// Reads how far a replica's log and applied state reach, from which a recovery chooses the best survivor.
-fn read_surviving_replica(
+fn read_survivor_progress(
     snapshot: &dyn Snapshot,
     log: &dyn LogEngine,
     region: Region,

@@ -28,7 +28,7 @@ impl StoreCore {
         for (id, epoch) in regions {
             let Some(replica) = self.replicas.get(id) else { continue };
             // There is no index unless this store holds the region's leader lease.
-            let Some(index) = replica.resolved_ts_index(now, *epoch) else { continue };
+            let Some(index) = replica.applied_index_for_resolved_ts(now, *epoch) else { continue };
             out.resolved_ts_updates.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
 
             let region = wire::ResolvedRegion { region_id: id.0, epoch: Some((*epoch).into()), index: index.0 };

@@ -50,7 +50,7 @@ impl StoreSnapshots {
     /// Returns the snapshot tasks that may start now. An installation must wait for the Raft log writes issued before
     /// it. `last_write` is the sequence number of the latest log write, and `oldest_write` that of the oldest
     /// unfinished one.
-    pub(super) fn take_ready_tasks(
+    pub(super) fn take_runnable_tasks(
         &mut self,
         batch: SnapshotTaskBatch,
         last_write: u64,
@@ -87,7 +87,7 @@ impl StoreCore {
             }
         };
 
-        let Some(replica) = self.replica_mut_marking_dirty(id) else { return };
+        let Some(replica) = self.replica_mut_noting_output(id) else { return };
         if !replica.on_snapshot_received(now, arrived, out) {
             return;
         }
@@ -101,7 +101,7 @@ impl StoreCore {
             }
         }
         if let Some(replica) = self.replicas.get_mut(&id) {
-            replica.destroy_on_install(stopped_sources);
+            replica.set_replicas_to_destroy(stopped_sources);
         }
     }
 
@@ -125,7 +125,7 @@ impl StoreCore {
         out.pending_removals
             .extend(self.snapshots.deferred_removals.extract_if(.., |removal| removal.region == region));
         let destroyed_sources =
-            self.replica_mut_marking_dirty(region).map(Replica::on_snapshot_installed).unwrap_or_default();
+            self.replica_mut_noting_output(region).map(Replica::on_snapshot_installed).unwrap_or_default();
         for source in destroyed_sources {
             self.on_replica_destroyed(source, out);
         }

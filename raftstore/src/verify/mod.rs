@@ -30,11 +30,11 @@ use crate::{
     log::Position,
 };
 
-pub(crate) use recent_hashes::RecentHashes;
+pub(crate) use recent_hashes::RecentMerkleTrees;
 pub use tree::{MerkleTree, differences};
 
 /// The maximum number of regions queued for hashing. Each holds an engine snapshot, which keeps old files alive.
-pub const WAITING_AT_MOST: usize = 4;
+pub const MAX_QUEUED_HASH_TASKS: usize = 4;
 
 /// A region's state at a mark (the log entry at which all replicas are compared), to be hashed.
 pub struct HashTask {

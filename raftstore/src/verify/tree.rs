@@ -78,7 +78,7 @@ fn key_crc_trailing_zeros(key: &[u8]) -> u32 {
     crc32fast::hash(key).trailing_zeros()
 }
 
-fn hash_field(hash: &mut Sha256, bytes: &[u8]) {
+fn hash_length_prefixed(hash: &mut Sha256, bytes: &[u8]) {
     hash.update((bytes.len() as u64).to_be_bytes());
     hash.update(bytes);
 }
@@ -109,8 +109,8 @@ impl Builder {
         }
 
         self.leaf_hasher.update([cf as u8]);
-        hash_field(&mut self.leaf_hasher, key);
-        hash_field(&mut self.leaf_hasher, value);
+        hash_length_prefixed(&mut self.leaf_hasher, key);
+        hash_length_prefixed(&mut self.leaf_hasher, value);
         self.record_count += 1;
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
@@ -125,7 +125,7 @@ impl Builder {
     pub fn finish(mut self) -> MerkleTree {
         self.finish_leaf(Bytes::new());
         let mut levels = vec![Level { bits: LEAF_BOUNDARY_ZERO_BITS, nodes: self.finished_leaves }];
-        while let Some(parent) = levels.last().filter(|level| level.nodes.len() > 1).and_then(parent_level) {
+        while let Some(parent) = levels.last().filter(|level| level.nodes.len() > 1).and_then(build_parent_level) {
             levels.push(parent);
         }
         levels.reverse();
@@ -143,14 +143,14 @@ impl Builder {
 fn hash_children(children: &[Node]) -> Hash {
     let mut hash = Sha256::new();
     for child in children {
-        hash_field(&mut hash, &child.start);
+        hash_length_prefixed(&mut hash, &child.start);
         hash.update(child.hash);
     }
     hash.finalize().into()
 }
 
 /// Builds the level above `level`; `None` if that is the highest possible.
-fn parent_level(level: &Level) -> Option<Level> {
+fn build_parent_level(level: &Level) -> Option<Level> {
     let bits = level.bits + ZERO_BITS_PER_LEVEL;
     if bits > MAX_BOUNDARY_ZERO_BITS {
         return None;

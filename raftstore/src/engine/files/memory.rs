@@ -31,7 +31,7 @@ impl MemoryFiles {
     }
 
     /// Returns the whole contents of a file.
-    pub(in crate::engine) fn read_all(&self, folder: &str, file: &str) -> Result<Bytes, EngineError> {
+    pub(in crate::engine) fn read_whole_file(&self, folder: &str, file: &str) -> Result<Bytes, EngineError> {
         self.read(folder, file, 0, usize::MAX)
     }
 }

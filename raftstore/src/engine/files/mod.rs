@@ -67,12 +67,12 @@ mod contract {
     }
 
     #[test]
-    fn memory_passes() {
+    fn memory_files_meet_the_contract() {
         run_contract_tests(&MemoryFiles::default());
     }
 
     #[test]
-    fn the_disk_passes_and_finds_its_folders_again() {
+    fn disk_files_meet_the_contract_and_survive_reopening() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("snapshots");
         run_contract_tests(&DiskFiles::open(&path).unwrap());

@@ -57,7 +57,7 @@ fn is_wal(path: &Path) -> bool {
 /// before the database is opened, because RocksDB then deletes that log, and the files that its manifest does not name.
 pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
     let (wals, manifests): (Vec<_>, Vec<_>) =
-        ledger.synced_files_in(directory).into_iter().partition(|file| is_wal(&file.path));
+        ledger.synced_prefixes_in(directory).into_iter().partition(|file| is_wal(&file.path));
 
     // Only RocksDB knows whether it still needs a missing file of the log.
     for wal in wals.iter().filter(|wal| wal.path.exists()) {
@@ -87,11 +87,11 @@ impl RocksSyncRecorder {
         // Each sync writes its number into the database and then into the ledger, so the database cannot be behind.
         let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::ENGINE_SYNC_COUNTER_KEY).map_err(engine_error)?;
         let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
-        if syncs < ledger.state_sync_number() {
+        if syncs < ledger.last_state_engine_sync() {
             return Err(EngineError::Corrupt(format!(
                 "the write-ahead log in {} ends after sync {syncs} of {}",
                 db.path().display(),
-                ledger.state_sync_number()
+                ledger.last_state_engine_sync()
             )));
         }
 
@@ -109,7 +109,7 @@ impl RocksSyncRecorder {
         db.flush_wal(true).map_err(engine_error)?;
 
         // The ledger follows the sync, so that it never claims more than is on disk.
-        self.ledger.set_state_sync_number(*syncs).map_err(|e| file_error(db.path(), &e))?;
+        self.ledger.record_state_engine_sync(*syncs).map_err(|e| file_error(db.path(), &e))?;
         // `sync_and_record_files` takes the lock again.
         drop(syncs);
         self.sync_and_record_files(db)
@@ -118,7 +118,7 @@ impl RocksSyncRecorder {
     /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
     pub(super) fn sync_and_record_files(&self, db: &DB) -> Result<(), EngineError> {
         let _only_recorder = self.last_sync_number.lock();
-        match self.record_live_files(db.path()) {
+        match self.record_manifest_and_wal(db.path()) {
             // RocksDB has just replaced the manifest. The next call records the new one.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             // Until the next call succeeds, the ledger only knows less than it could.
@@ -131,7 +131,7 @@ impl RocksSyncRecorder {
     }
 
     /// Syncs the current manifest and write-ahead log files, and records their lengths and checksums in the ledger.
-    fn record_live_files(&self, directory: &Path) -> io::Result<()> {
+    fn record_manifest_and_wal(&self, directory: &Path) -> io::Result<()> {
         let Some(manifest) = current_manifest_path(directory)? else { return Ok(()) };
         self.sync_and_record_file(&manifest)?;
 
@@ -150,7 +150,7 @@ impl RocksSyncRecorder {
         }
 
         // Forget the files that RocksDB no longer uses, so that their absence is not taken for damage.
-        for file in self.ledger.synced_files_in(directory) {
+        for file in self.ledger.synced_prefixes_in(directory) {
             if !live_files.contains(&file.path) {
                 self.ledger.remove_file_entry(&file.path)?;
             }

@@ -59,7 +59,7 @@ impl Default for RocksOptions {
 
 /// The limit on all memtables together, as a multiple of the data memtable's size. Beyond it RocksDB flushes the
 /// oldest.
-const MAX_MEMTABLES: usize = 3;
+const TOTAL_MEMTABLE_SIZE_FACTOR: usize = 3;
 /// The limit on RocksDB's write-ahead log, in bytes. Beyond it the oldest memtable is flushed, so that crash recovery
 /// takes only seconds.
 const MAX_WAL_BYTES: u64 = 256 << 20;
@@ -71,18 +71,18 @@ const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const TARGET_DATA_SST_BYTES: u64 = 8 << 20;
 
 /// The size of the sliding window, in records, in which a file's deletions are counted.
-const COMPACTION_WINDOW_RECORDS: usize = 16 << 10;
-/// An SST file is compacted if any `COMPACTION_WINDOW_RECORDS` consecutive records contain this many deletions.
+const DELETION_WINDOW_RECORDS: usize = 16 << 10;
+/// An SST file is compacted if any `DELETION_WINDOW_RECORDS` consecutive records contain this many deletions.
 const COMPACTION_TRIGGER_DELETIONS: usize = 8 << 10;
 /// An SST file is marked for compaction if at least this fraction of all its records are deletions.
 const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
 
 /// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `level0_slowdown_writes_trigger`.
-const LEVEL_0_FILE_THRESHOLDS: (u64, u64) = (10, 20);
+const LEVEL_0_FILES_DEBT_RANGE: (u64, u64) = (10, 20);
 /// The pending compaction bytes that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `soft_pending_compaction_bytes_limit`.
-const PENDING_COMPACTION_THRESHOLDS: (u64, u64) = (16 << 30, 64 << 30);
+const PENDING_BYTES_DEBT_RANGE: (u64, u64) = (16 << 30, 64 << 30);
 
 /// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
 /// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
@@ -103,7 +103,7 @@ const NO_PREALLOCATION_OPTION: &str = "allow_fallocate=false";
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// RocksDB's properties that become metrics: the property, the metric's name and its help text.
-const PROPERTY_METRICS: [(&str, &str, &str); 6] = [
+const ROCKSDB_PROPERTY_METRICS: [(&str, &str, &str); 6] = [
     ("rocksdb.total-sst-files-size", "rocksdb_sst_bytes", "Size of all SST files."),
     ("rocksdb.estimate-live-data-size", "rocksdb_live_data_bytes", "Estimated size after a full compaction."),
     ("rocksdb.size-all-mem-tables", "rocksdb_memtable_bytes", "Memory of all memtables."),
@@ -118,7 +118,7 @@ pub struct RocksEngine {
     db: Arc<DB>,
     snapshot_files: Arc<DiskFiles>,
     scratch_file_counter: Arc<AtomicU64>,
-    observer: Arc<ObserverSlot>,
+    write_observer: Arc<ObserverSlot>,
     run_lock_tracker: Arc<RunTracker>,
     /// The keys whose runs could not be read at the start. Reads of their locks fail.
     unreadable_lock_range: Option<Arc<KeyRange>>,
@@ -183,7 +183,7 @@ impl RocksEngine {
             unreadable_lock_range: None,
             db: Arc::new(db),
             scratch_file_counter: Arc::default(),
-            observer: Arc::default(),
+            write_observer: Arc::default(),
             space_reclaimer: Arc::default(),
             snapshot_files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
             sync_recorder: ledger,
@@ -245,7 +245,7 @@ impl RocksEngine {
         };
         let family = self.cf_handle(cf)?;
         // A small range is deleted key by key, because RocksDB keeps each range tombstone in memory.
-        if let Some(keys) = keys_if_small_range(&self.db, family, &range)
+        if let Some(keys) = keys_for_point_deletes(&self.db, family, &range)
             && !earlier_ops.iter().any(is_put_in_range)
         {
             for key in keys {
@@ -291,7 +291,7 @@ fn database_options(options: RocksOptions) -> Options {
     // Avoid a system call per write: the WAL buffer is flushed only when full, at a memtable switch, and in `sync`.
     db.set_manual_wal_flush(true);
     db.set_max_total_wal_size(MAX_WAL_BYTES);
-    db.set_db_write_buffer_size(options.memtable_bytes * MAX_MEMTABLES);
+    db.set_db_write_buffer_size(options.memtable_bytes * TOTAL_MEMTABLE_SIZE_FACTOR);
     db.set_max_background_jobs(options.background_jobs);
 
     db.set_bytes_per_sync(1 << 20);
@@ -342,8 +342,11 @@ fn sst_file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
         table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_partition_filters(true);
         // SST files record this name, and RocksDB ignores the prefix filter of a file with another name.
-        let groups =
-            SliceTransform::create("flaredb.KeyGroup.8", key_prefix, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
+        let groups = SliceTransform::create(
+            "flaredb.KeyGroup.8",
+            bloom_filter_prefix,
+            Some(|key| key.len() >= GROUP_SUFFIX_LEN),
+        );
         options.set_prefix_extractor(groups);
     }
 
@@ -353,7 +356,7 @@ fn sst_file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     options
 }
 
-fn key_prefix(key: &[u8]) -> &[u8] {
+fn bloom_filter_prefix(key: &[u8]) -> &[u8] {
     &key[..key.len().saturating_sub(GROUP_SUFFIX_LEN)]
 }
 
@@ -367,7 +370,7 @@ fn column_family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Option
     family.set_level_compaction_dynamic_level_bytes(true);
     // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
     family.add_compact_on_deletion_collector_factory(
-        COMPACTION_WINDOW_RECORDS,
+        DELETION_WINDOW_RECORDS,
         COMPACTION_TRIGGER_DELETIONS,
         COMPACTION_TRIGGER_DELETION_RATIO,
     );
@@ -438,7 +441,7 @@ fn cf_handle(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
     db.cf_handle(name).ok_or_else(|| EngineError::Corrupt(format!("column family {name} is missing")))
 }
 
-fn int_property(db: &DB, cf: Cf, name: &str) -> Result<u64, EngineError> {
+fn rocksdb_int_property(db: &DB, cf: Cf, name: &str) -> Result<u64, EngineError> {
     Ok(db.property_int_value_cf(cf_handle(db, cf)?, name).map_err(engine_error)?.unwrap_or(0))
 }
 
@@ -446,14 +449,14 @@ fn int_property(db: &DB, cf: Cf, name: &str) -> Result<u64, EngineError> {
 ///
 /// Such a range is deleted key by key. RocksDB keeps each range tombstone in memory, outside of its caches, until a
 /// compaction drops it. Every dropped temporary table would leave two.
-fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&[u8]>) -> Option<Vec<Vec<u8>>> {
-    const MAX_SMALL_RANGE_KEYS: usize = 256;
-    const MAX_SMALL_RANGE_BYTES: usize = 256 << 10;
+fn keys_for_point_deletes(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&[u8]>) -> Option<Vec<Vec<u8>>> {
+    const MAX_POINT_DELETE_KEYS: usize = 256;
+    const MAX_POINT_DELETE_BYTES: usize = 256 << 10;
     let mut options = ReadOptions::default();
     options.set_total_order_seek(true);
     options.set_iterate_upper_bound(range.end);
     // Give up early in a range that is full of tombstones: the iterator then ends with an error status.
-    options.set_max_skippable_internal_keys(MAX_SMALL_RANGE_KEYS as u64);
+    options.set_max_skippable_internal_keys(MAX_POINT_DELETE_KEYS as u64);
     options.fill_cache(false);
 
     let mut iterator = db.raw_iterator_cf_opt(family, options);
@@ -462,7 +465,7 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
     iterator.seek(range.start);
     while let Some((key, value)) = iterator.item() {
         bytes += key.len() + value.len();
-        if keys.len() == MAX_SMALL_RANGE_KEYS || bytes > MAX_SMALL_RANGE_BYTES {
+        if keys.len() == MAX_POINT_DELETE_KEYS || bytes > MAX_POINT_DELETE_BYTES {
             return None;
         }
         keys.push(key.to_vec());
@@ -490,11 +493,11 @@ impl Engine for RocksEngine {
         }
 
         // The index may name too many runs, but never too few. So a run enters it before the write, and leaves after.
-        self.observer.before_write(&batch.ops);
+        self.write_observer.before_write(&batch.ops);
         self.run_lock_tracker.before_write(&batch.ops);
         self.db.write(writes).map_err(damage_reporting_error_mapper(&self.damage))?;
         self.run_lock_tracker.after_write(&batch.ops);
-        self.observer.after_write(&batch.ops);
+        self.write_observer.after_write(&batch.ops);
         Ok(())
     }
 
@@ -503,7 +506,7 @@ impl Engine for RocksEngine {
     }
 
     fn observer(&self) -> &ObserverSlot {
-        &self.observer
+        &self.write_observer
     }
 
     fn damage(&self) -> &DamageSlot {
@@ -533,20 +536,20 @@ impl Engine for RocksEngine {
             help: "Records that each lock many keys of a large transaction.",
             values,
         };
-        PROPERTY_METRICS.into_iter().map(statistic).chain([runs]).collect()
+        ROCKSDB_PROPERTY_METRICS.into_iter().map(statistic).chain([runs]).collect()
     }
 
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         let measures = [
-            ("rocksdb.num-files-at-level0", LEVEL_0_FILE_THRESHOLDS),
-            ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_THRESHOLDS),
+            ("rocksdb.num-files-at-level0", LEVEL_0_FILES_DEBT_RANGE),
+            ("rocksdb.estimate-pending-compaction-bytes", PENDING_BYTES_DEBT_RANGE),
         ];
 
         // Each measure is scaled to 0..=100 between its two thresholds. The worst of any column family counts.
         let mut debt = 0;
         for (cf, _) in CF_NAMES {
             for (property, (low, high)) in measures {
-                let value = int_property(&self.db, cf, property)?;
+                let value = rocksdb_int_property(&self.db, cf, property)?;
                 debt = debt.max((value.clamp(low, high) - low) * 100 / (high - low));
             }
         }
@@ -569,7 +572,7 @@ impl Engine for RocksEngine {
     }
 
     fn files_version(&self) -> u64 {
-        let version = |cf| int_property(&self.db, cf, "rocksdb.current-super-version-number").unwrap_or(0);
+        let version = |cf| rocksdb_int_property(&self.db, cf, "rocksdb.current-super-version-number").unwrap_or(0);
         version(Cf::Data) + version(Cf::Lock)
     }
 
@@ -589,7 +592,7 @@ impl Engine for RocksEngine {
         parts::export_range(&*self.snapshot_files, snapshot, range, folder, &mut |file| {
             let writer = SstFileWriter::create(&options);
             writer.open(directory.join(file)).map_err(engine_error)?;
-            Ok(Box::new(SstFile(writer)))
+            Ok(Box::new(SstExportWriter(writer)))
         })
     }
 
@@ -635,9 +638,9 @@ impl Engine for RocksEngine {
 }
 
 /// Writes one exported file in RocksDB's SST format.
-struct SstFile<'a>(SstFileWriter<'a>);
+struct SstExportWriter<'a>(SstFileWriter<'a>);
 
-impl PartWriter for SstFile<'_> {
+impl PartWriter for SstExportWriter<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
         self.0.put(key, value).map_err(engine_error)
     }

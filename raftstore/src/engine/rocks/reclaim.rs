@@ -7,7 +7,7 @@
 use parking_lot::Mutex;
 use rocksdb::{DB, FlushOptions};
 
-use super::{Cf, EngineError, cf_handle, engine_error, int_property};
+use super::{Cf, EngineError, cf_handle, engine_error, rocksdb_int_property};
 
 /// The number of tombstones that is worth a flush, by family. A record of `lock` may be a run of 64 KiB.
 const MIN_TOMBSTONES_TO_FLUSH: [(Cf, u64); 2] = [(Cf::Data, 1024), (Cf::Lock, 16)];
@@ -15,7 +15,7 @@ const MIN_TOMBSTONES_TO_FLUSH: [(Cf, u64); 2] = [(Cf::Data, 1024), (Cf::Lock, 16
 const MIN_FILE_BYTES_TO_RECLAIM: u64 = 1 << 20;
 
 #[derive(Default)]
-struct ColumnFamilyState {
+struct CfTombstoneStats {
     /// The size of the family's files at the last check.
     sst_bytes: u64,
     /// The number of tombstones in the memtable at the last check.
@@ -23,7 +23,7 @@ struct ColumnFamilyState {
     has_range_tombstone: bool,
 }
 
-impl ColumnFamilyState {
+impl CfTombstoneStats {
     /// Records the family's current numbers, and returns whether its memtable should be flushed.
     fn update_and_check_flush_due(&mut self, cf: Cf, file_bytes: u64, tombstones: u64, tombstones_min: u64) -> bool {
         // Changing files mean that flushes or compactions are under way, which may free the space anyway.
@@ -50,7 +50,7 @@ impl ColumnFamilyState {
 
 /// Decides when a memtable is flushed for the sake of its tombstones.
 #[derive(Default)]
-pub(super) struct SpaceReclaimer([Mutex<ColumnFamilyState>; 3]);
+pub(super) struct SpaceReclaimer([Mutex<CfTombstoneStats>; 3]);
 
 impl SpaceReclaimer {
     /// Records a range tombstone, which RocksDB's count of deletions leaves out.
@@ -61,8 +61,8 @@ impl SpaceReclaimer {
     /// Starts a flush of each family that has tombstones in memory, and the same files as at the last call.
     pub(super) fn flush_memtable_tombstones(&self, db: &DB) -> Result<(), EngineError> {
         for (cf, tombstones_min) in MIN_TOMBSTONES_TO_FLUSH {
-            let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
-            let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
+            let file_bytes = rocksdb_int_property(db, cf, "rocksdb.live-sst-files-size")?;
+            let tombstones = rocksdb_int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
             let is_due =
                 self.0[cf as usize].lock().update_and_check_flush_due(cf, file_bytes, tombstones, tombstones_min);
             if is_due && file_bytes >= MIN_FILE_BYTES_TO_RECLAIM {

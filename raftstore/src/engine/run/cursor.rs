@@ -8,13 +8,13 @@ use crate::engine::{Cursor, EngineError, Snapshot};
 /// Finds keys in the runs of a snapshot. It keeps the last run of each layer, so ascending keys are cheap.
 pub struct RunLookup<'a> {
     snapshot: &'a dyn Snapshot,
-    layer_positions: Vec<LayerPosition<'a>>,
-    last_key: Vec<u8>,
+    layer_positions: Vec<LayerLookupPosition<'a>>,
+    last_lookup_key: Vec<u8>,
 }
 
 /// Where the last key lies in a layer.
 #[derive(Default)]
-struct LayerPosition<'a> {
+struct LayerLookupPosition<'a> {
     /// The layer has no entry from the last key up to this one.
     gap_end_key: Vec<u8>,
     /// The first run whose key lies above the last key, if it is known.
@@ -27,8 +27,8 @@ impl<'a> RunLookup<'a> {
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
         RunLookup {
             snapshot,
-            last_key: Vec::new(),
-            layer_positions: snapshot.runs().layers().iter().map(|_| LayerPosition::default()).collect(),
+            last_lookup_key: Vec::new(),
+            layer_positions: snapshot.runs().layers().iter().map(|_| LayerLookupPosition::default()).collect(),
         }
     }
 
@@ -39,16 +39,16 @@ impl<'a> RunLookup<'a> {
         }
 
         // The positions hold only for ascending keys.
-        if *key < *self.last_key {
+        if *key < *self.last_lookup_key {
             for position in &mut self.layer_positions {
                 position.gap_end_key.clear();
                 position.next_run_bounds = None;
             }
         }
-        key.clone_into(&mut self.last_key);
+        key.clone_into(&mut self.last_lookup_key);
 
         // A layer is a set of runs that do not overlap, so at most one run of each layer can hold the key.
-        for (layer_index, LayerPosition { gap_end_key: gap_end, next_run_bounds: bounds, cached_run: run }) in
+        for (layer_index, LayerLookupPosition { gap_end_key: gap_end, next_run_bounds: bounds, cached_run: run }) in
             self.layer_positions.iter_mut().enumerate()
         {
             if *key < **gap_end {
@@ -96,8 +96,8 @@ pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -
     let layer_cursor =
         |layer| LayerCursor { snapshot, layer, current_run: None, entry_index: None, current_key: Vec::new() };
     Box::new(MergingCursor {
-        record_cursor: records,
-        is_record_cursor_valid: false,
+        single_lock_cursor: records,
+        is_single_lock_cursor_valid: false,
         layer_cursors: snapshot.runs().layers_overlapping(lower, upper).map(layer_cursor).collect(),
         lower_bound: lower.to_vec(),
         upper_bound: (!upper.is_empty()).then(|| upper.to_vec()),
@@ -144,7 +144,7 @@ impl LayerCursor<'_> {
     }
 
     /// Moves to the last entry below `key`. `None` is above all keys.
-    fn seek_below(&mut self, key: Option<&[u8]>) -> Result<(), EngineError> {
+    fn seek_before(&mut self, key: Option<&[u8]>) -> Result<(), EngineError> {
         let end = |run: &Run| key.map_or(run.entry_count(), |key| run.search(key).unwrap_or_else(|position| position));
         self.enter_first_matching_run(self.layer.runs_up_to(key), |run| end(run).checked_sub(1))
     }
@@ -159,7 +159,7 @@ impl LayerCursor<'_> {
                 run.key_into(next, &mut self.current_key);
             }
             None if is_forward => self.seek(&successor_key(&self.current_key))?,
-            None => self.seek_below(Some(&self.current_key.clone()))?,
+            None => self.seek_before(Some(&self.current_key.clone()))?,
         }
         Ok(())
     }
@@ -171,38 +171,38 @@ fn successor_key(key: &[u8]) -> Vec<u8> {
 
 /// Where the current record of a [`MergingCursor`] comes from.
 #[derive(Clone, Copy)]
-enum CursorSource {
+enum CurrentRecordSource {
     Records,
     Layer(usize),
 }
 
 /// Merges the single records with the layers. No key is in two of them.
 struct MergingCursor<'a> {
-    record_cursor: Box<dyn Cursor + 'a>,
-    is_record_cursor_valid: bool,
+    single_lock_cursor: Box<dyn Cursor + 'a>,
+    is_single_lock_cursor_valid: bool,
     layer_cursors: Vec<LayerCursor<'a>>,
     lower_bound: Vec<u8>,
     upper_bound: Option<Vec<u8>>,
     is_forward: bool,
-    current_source: Option<CursorSource>,
+    current_source: Option<CurrentRecordSource>,
     current_value: Vec<u8>,
 }
 
 impl MergingCursor<'_> {
-    /// Chooses the source with the nearest key. `record_cursor` passes a run only then, so that it reads no distant
-    /// runs.
-    fn select_nearest_source(&mut self) -> Result<bool, EngineError> {
+    /// Chooses the source with the nearest key. `single_lock_cursor` passes a run only then, so that it reads no
+    /// distant runs.
+    fn select_next_key_source(&mut self) -> Result<bool, EngineError> {
         loop {
-            self.current_source = self.nearest_source();
+            self.current_source = self.source_with_next_key();
 
             match self.current_source {
                 // A run's own record is skipped, because a layer shows its entries.
-                Some(CursorSource::Records)
-                    if user_key(self.record_cursor.key(), self.record_cursor.value()).is_some() =>
+                Some(CurrentRecordSource::Records)
+                    if user_key(self.single_lock_cursor.key(), self.single_lock_cursor.value()).is_some() =>
                 {
                     self.advance_current_source()?
                 }
-                Some(CursorSource::Layer(layer_index))
+                Some(CurrentRecordSource::Layer(layer_index))
                     if let LayerCursor { current_run: Some(run), entry_index: Some(entry), .. } =
                         &self.layer_cursors[layer_index] =>
                 {
@@ -215,7 +215,7 @@ impl MergingCursor<'_> {
     }
 
     /// Returns the source whose current key comes first in the cursor's direction.
-    fn nearest_source(&self) -> Option<CursorSource> {
+    fn source_with_next_key(&self) -> Option<CurrentRecordSource> {
         let is_inside =
             |key: &Vec<u8>| *key >= self.lower_bound && self.upper_bound.as_ref().is_none_or(|upper| key < upper);
         let layers = self
@@ -223,19 +223,21 @@ impl MergingCursor<'_> {
             .iter()
             .enumerate()
             .filter(|(_, layer)| layer.entry_index.is_some() && is_inside(&layer.current_key));
-        let record = self.is_record_cursor_valid.then(|| (CursorSource::Records, self.record_cursor.key()));
-        let heads =
-            layers.map(|(layer_index, layer)| (CursorSource::Layer(layer_index), &layer.current_key[..])).chain(record);
+        let record =
+            self.is_single_lock_cursor_valid.then(|| (CurrentRecordSource::Records, self.single_lock_cursor.key()));
+        let heads = layers
+            .map(|(layer_index, layer)| (CurrentRecordSource::Layer(layer_index), &layer.current_key[..]))
+            .chain(record);
         heads.reduce(|a, b| if (a.1 < b.1) == self.is_forward { a } else { b }).map(|(source, _)| source)
     }
 
     fn advance_current_source(&mut self) -> Result<(), EngineError> {
         match self.current_source {
-            Some(CursorSource::Layer(layer_index)) => self.layer_cursors[layer_index].step(self.is_forward)?,
-            Some(CursorSource::Records) if self.is_forward => {
-                self.is_record_cursor_valid = self.record_cursor.next()?
+            Some(CurrentRecordSource::Layer(layer_index)) => self.layer_cursors[layer_index].step(self.is_forward)?,
+            Some(CurrentRecordSource::Records) if self.is_forward => {
+                self.is_single_lock_cursor_valid = self.single_lock_cursor.next()?
             }
-            Some(CursorSource::Records) => self.is_record_cursor_valid = self.record_cursor.prev()?,
+            Some(CurrentRecordSource::Records) => self.is_single_lock_cursor_valid = self.single_lock_cursor.prev()?,
             None => {}
         }
         Ok(())
@@ -253,33 +255,33 @@ impl MergingCursor<'_> {
             }
         }
         self.advance_current_source()?;
-        self.select_nearest_source()
+        self.select_next_key_source()
     }
 
-    fn seek_layers_below(&mut self, key: Option<&[u8]>) -> Result<bool, EngineError> {
+    fn seek_layers_before(&mut self, key: Option<&[u8]>) -> Result<bool, EngineError> {
         let end = key.into_iter().chain(self.upper_bound.as_deref()).min();
         for layer in &mut self.layer_cursors {
-            layer.seek_below(end)?;
+            layer.seek_before(end)?;
         }
         self.is_forward = false;
-        self.select_nearest_source()
+        self.select_next_key_source()
     }
 }
 
 impl Cursor for MergingCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
         let key = key.max(&self.lower_bound);
-        self.is_record_cursor_valid = self.record_cursor.seek(key)?;
+        self.is_single_lock_cursor_valid = self.single_lock_cursor.seek(key)?;
         self.is_forward = true;
         for layer in &mut self.layer_cursors {
             layer.seek(key)?;
         }
-        self.select_nearest_source()
+        self.select_next_key_source()
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.is_record_cursor_valid = self.record_cursor.seek_for_prev(key)?;
-        self.seek_layers_below(Some(&successor_key(key)))
+        self.is_single_lock_cursor_valid = self.single_lock_cursor.seek_for_prev(key)?;
+        self.seek_layers_before(Some(&successor_key(key)))
     }
 
     fn seek_to_first(&mut self) -> Result<bool, EngineError> {
@@ -287,8 +289,8 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.is_record_cursor_valid = self.record_cursor.seek_to_last()?;
-        self.seek_layers_below(None)
+        self.is_single_lock_cursor_valid = self.single_lock_cursor.seek_to_last()?;
+        self.seek_layers_before(None)
     }
 
     fn next(&mut self) -> Result<bool, EngineError> {
@@ -302,18 +304,18 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn key(&self) -> &[u8] {
-        if let Some(CursorSource::Layer(layer_index)) = self.current_source {
+        if let Some(CurrentRecordSource::Layer(layer_index)) = self.current_source {
             &self.layer_cursors[layer_index].current_key
         } else {
-            self.record_cursor.key()
+            self.single_lock_cursor.key()
         }
     }
 
     fn value(&self) -> &[u8] {
-        if let Some(CursorSource::Layer(_)) = self.current_source {
+        if let Some(CurrentRecordSource::Layer(_)) = self.current_source {
             &self.current_value
         } else {
-            self.record_cursor.value()
+            self.single_lock_cursor.value()
         }
     }
 }
