@@ -401,7 +401,7 @@ async fn a_spilled_update_allows_key_share_until_its_row_is_deleted() {
     assert_eq!(large.lock_rows(&[key(1)], &nowait_lock(RowLockMode::KeyWrite)).await.err(), refusal);
     sharer.commit(CommitOptions::default()).await.unwrap();
 
-    let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait(RowLockMode::KeyWrite) };
+    let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait_lock(RowLockMode::KeyWrite) };
     assert_eq!(large.lock_rows(&[key(1)], &waiting).await.unwrap()[0].value, Some(value(10)));
     assert_eq!(lock_in_new_txn(&local, &[key(1)], RowLockMode::KeyShare).await.err(), refusal);
 
@@ -421,7 +421,7 @@ async fn a_delete_after_a_spilled_update_fails_if_its_lock_was_lost() {
 
     local.elect_again();
     let sharer = local.client.begin().await.unwrap();
-    let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait(RowLockMode::KeyShare) };
+    let waiting = RowLock { on_locked: OnLocked::Wait, ..nowait_lock(RowLockMode::KeyShare) };
     sharer.lock_rows(&[key(1)], &waiting).await.unwrap();
     sharer.commit(CommitOptions::default()).await.unwrap();
     assert_eq!(large.commit(CommitOptions::default()).await, Err(Error::Conflict { key: key(1) }));
