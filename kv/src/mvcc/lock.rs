@@ -102,6 +102,7 @@ pub struct Lock {
 
 /// A record of the `lock` column family.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "nearly all records are locks, and a box would cost each an allocation")]
 pub enum LockCfRecord {
     /// The lock of a transaction that has prewritten the key.
     Lock(Lock),

@@ -109,7 +109,7 @@ impl JoinSearch<'_> {
         let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
         let is_lateral = !self.graph.vertices[step.item].lateral.is_empty();
         let has_keys = step.on.iter().any(|at| self.graph.clauses[*at].side_of(step.item).is_some());
-        let surplus_tests = if has_keys && !lookup.is_unique { self.surplus_tests(&step) } else { 0.0 };
+        let surplus_tests = if has_keys && !lookup.is_unique { self.surplus_tests(step) } else { 0.0 };
         let rejection_cost = (outer.rows * surplus_tests - rows).max(0.0) * test_cost;
 
         let mut candidates = Vec::new();
