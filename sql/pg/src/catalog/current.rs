@@ -59,6 +59,12 @@ pub fn current() -> Arc<dyn Catalog> {
     thread_catalog.or_else(session_catalog).unwrap_or_else(MemoryCatalog::builtin)
 }
 
+/// Returns the [`Catalog::generation`] of [`current`], without touching a reference count that threads share.
+pub(crate) fn current_generation() -> u64 {
+    let thread_generation = CURRENT.with_borrow(|installed| Some(installed.as_ref()?.0.generation()));
+    thread_generation.unwrap_or_else(|| current().generation())
+}
+
 fn session_catalog() -> Option<Arc<dyn Catalog>> {
     SESSION_CATALOG.get().and_then(|session| session())
 }

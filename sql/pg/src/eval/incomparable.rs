@@ -7,7 +7,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, format_type, oid};
 
 use super::{fast_path, key_encoding::KeyEncoding};
-use crate::tree::{base_type, element_type as element};
+use crate::{
+    kernel::types::{Representation, representation},
+    tree::{base_type, element_type as element},
+};
 
 /// The built-in types without a B-tree operator class.
 const UNORDERED_TYPES: [u32; 14] = [
@@ -51,7 +54,11 @@ pub(super) fn is_unordered(type_oid: u32) -> bool {
     if type_oid == 0 || fast_path::is_comparable(type_oid) {
         return false;
     }
-    let base_oid = base_type(type_oid);
+    let base_oid = match representation(type_oid) {
+        Representation::Extension(_) | Representation::Enum | Representation::Row => return false,
+        Representation::Builtin(base_oid, _) => base_oid,
+        Representation::Array(_) | Representation::Other => base_type(type_oid),
+    };
     UNORDERED_TYPES.contains(&base_oid) || is_unordered(element(base_oid))
 }
 

@@ -14,7 +14,7 @@ use crate::{
     Runtime, catalog,
     extensions::base_type,
     functions::operators::order_class,
-    kernel::register_type,
+    kernel::types::{Representation, register_type, representation},
     values::{keys, stored},
 };
 
@@ -135,19 +135,27 @@ impl KeyEncoding {
             oid::XID8 | oid::PG_LSN | oid::MACADDR8 => KeyEncoding::Unsigned,
             oid::JSONB => KeyEncoding::Jsonb,
             oid::OIDVECTOR => KeyEncoding::OidVector,
-            _ if base_type::find_by_oid(type_oid).is_some() => KeyEncoding::Extension(type_oid),
-            _ => {
-                register_type(type_oid);
-                let inner = match builtin::type_by_oid(type_oid).map(|row| (row.kind, row)) {
-                    Some((b'e', _)) => return KeyEncoding::Enum,
-                    Some((b'd', row)) => Some(row.base),
-                    Some((b'r', _)) => builtin::range_subtype(type_oid),
-                    Some((b'm', _)) => builtin::multirange_range(type_oid),
-                    other => other.map(|(_, row)| row.elem).filter(|element| *element != 0),
-                };
-                inner.map_or(KeyEncoding::Plain, KeyEncoding::of)
-            }
+            // This runs for each field of each row value, so the common cases must not search the catalog.
+            _ => match representation(type_oid) {
+                Representation::Builtin(base_oid, _) if base_oid != type_oid => KeyEncoding::of(base_oid),
+                Representation::Enum => KeyEncoding::Enum,
+                Representation::Row => KeyEncoding::Plain,
+                _ if base_type::find_by_oid(type_oid).is_some() => KeyEncoding::Extension(type_oid),
+                _ => KeyEncoding::of_inner_type(type_oid),
+            },
         }
+    }
+
+    /// Returns the encoding of the base type, bounds or elements of a registered type.
+    fn of_inner_type(type_oid: u32) -> Self {
+        let inner = match builtin::type_by_oid(type_oid).map(|row| (row.kind, row)) {
+            Some((b'e', _)) => return KeyEncoding::Enum,
+            Some((b'd', row)) => Some(row.base),
+            Some((b'r', _)) => builtin::range_subtype(type_oid),
+            Some((b'm', _)) => builtin::multirange_range(type_oid),
+            other => other.map(|(_, row)| row.elem).filter(|element| *element != 0),
+        };
+        inner.map_or(KeyEncoding::Plain, KeyEncoding::of)
     }
 
     /// Appends the encoding of a non-NULL value.

@@ -16,10 +16,14 @@ use rupg_pgcatalog::builtin::{
 };
 use rupg_types::{Value, oid};
 
-use super::FIRST_OTHER_TYPE;
+use super::{
+    FIRST_OTHER_TYPE,
+    base_type::{BaseType, find_by_oid},
+};
 use crate::{
     catalog::{self, Relation, Type, TypeKind},
     node::{Query, visit_all},
+    oids::FIRST_USER,
 };
 
 /// The number of types at which the list is started anew between statements.
@@ -27,12 +31,29 @@ const IDLE_LIMIT: usize = 48;
 /// The number of types at which the list is started anew within a statement, such as a procedure that makes tables.
 const RUNNING_LIMIT: usize = 1024;
 
+/// What the values of a type are, below all domains.
+#[derive(Clone, Copy)]
+pub(crate) enum Representation {
+    /// A built-in type, with the modifier that a domain gives it, or -1.
+    Builtin(u32, i32),
+    /// An extension's base type without a modifier.
+    Extension(&'static BaseType),
+    Enum,
+    Row,
+    /// An array of this user-defined type, without a modifier.
+    Array(u32),
+    /// Any other type, or an unknown one.
+    Other,
+}
+
 #[derive(Default)]
 struct Registry {
     /// The generations of the thread's catalog and of the visible types under which those in `checked` were found to be
     /// current. A thread may keep the catalog of an earlier statement.
     generation: (u64, u64),
     checked: BTreeSet<u32>,
+    /// The results of [`representation`] for types in `checked`.
+    representations: BTreeMap<u32, Representation>,
     /// The registered types, each after those that it is made of.
     entries: Vec<(u32, SessionType)>,
     /// The fields of the registered composite types, by the oid of their relation.
@@ -109,11 +130,59 @@ pub fn register_type(type_oid: u32) {
     }
 }
 
+fn catalog_generations() -> (u64, u64) {
+    (catalog::current_generation(), catalog::type_generation())
+}
+
+/// Registers a type and returns its representation. The catalog is searched only once until it changes, so this is
+/// cheap enough to do for each value.
+pub(crate) fn representation(type_oid: u32) -> Representation {
+    if type_oid < FIRST_OTHER_TYPE {
+        return Representation::Builtin(type_oid, -1);
+    }
+
+    let generation = catalog_generations();
+    let cached_representation = REGISTRY.with_borrow(|registry| {
+        registry.representations.get(&type_oid).copied().filter(|_| registry.generation == generation)
+    });
+    if let Some(representation) = cached_representation {
+        return representation;
+    }
+
+    register_user_type(type_oid);
+    let representation = look_up_representation(type_oid);
+    REGISTRY.with_borrow_mut(|registry| {
+        // A look-up may have analysed a definition under another catalog.
+        if registry.generation == generation && registry.checked.contains(&type_oid) {
+            registry.representations.insert(type_oid, representation);
+        }
+    });
+    representation
+}
+
+fn look_up_representation(type_oid: u32) -> Representation {
+    let (base_oid, typmod) = catalog::base_type(type_oid, -1);
+    if base_oid < FIRST_OTHER_TYPE {
+        return Representation::Builtin(base_oid, typmod);
+    }
+
+    let Some(row) = catalog::type_of(base_oid) else { return Representation::Other };
+    match &row.kind {
+        _ if base_oid < FIRST_USER || typmod >= 0 => Representation::Other,
+        TypeKind::Base if row.is_array() => Representation::Array(row.element),
+        TypeKind::Base => find_by_oid(base_oid).map_or(Representation::Other, Representation::Extension),
+        TypeKind::Enum(_) => Representation::Enum,
+        TypeKind::Composite(_) => Representation::Row,
+        _ => Representation::Other,
+    }
+}
+
 fn register_user_type(type_oid: u32) {
-    let generation = (catalog::current().generation(), catalog::type_generation());
+    let generation = catalog_generations();
     let is_known = REGISTRY.with_borrow_mut(|registry| {
         if std::mem::replace(&mut registry.generation, generation) != generation {
             registry.checked.clear();
+            registry.representations.clear();
         }
         let is_known = registry.checked.contains(&type_oid);
         if !is_known {

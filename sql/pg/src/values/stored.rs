@@ -7,13 +7,17 @@ use std::borrow::Cow;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, TypeRow};
-use rupg_types::Value;
+use rupg_types::{Array, Record, Recv, Value, oid};
 
 use super::{
     binary_parts::{BinaryLayout, ScalarConversion, layout, malformed_error},
     io,
 };
-use crate::{SessionSnapshot, catalog, oids::FIRST_USER};
+use crate::{
+    SessionSnapshot, catalog,
+    kernel::types::{Representation, representation},
+    oids::FIRST_USER,
+};
 
 /// Where the values of a type can have enum labels.
 #[derive(PartialEq, Eq)]
@@ -29,6 +33,12 @@ fn labels_in(type_oid: u32) -> Result<Labels> {
     if type_oid < FIRST_USER {
         return Ok(Labels::Nowhere);
     }
+    match representation(type_oid) {
+        Representation::Extension(_) => return Ok(Labels::Nowhere),
+        Representation::Enum => return Ok(Labels::Whole),
+        _ => {}
+    }
+
     Ok(match layout(type_oid)? {
         BinaryLayout::Scalar(scalar_type) if scalar_type.kind == b'e' => Labels::Whole,
         BinaryLayout::Scalar(_) => Labels::Nowhere,
@@ -98,12 +108,98 @@ pub fn encode(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
 pub fn decode(type_oid: u32, stored: &[u8]) -> Result<Value> {
     thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
 
+    if let Some(value) = decode_directly(type_oid, stored) {
+        return Ok(value);
+    }
+
     let binary = match labels_in(type_oid)? {
         Labels::Nowhere => Cow::Borrowed(stored),
         Labels::Whole => return read_label(stored).map(Value::Oid),
         Labels::Inside => Cow::Owned(with_label_names(type_oid, stored)?),
     };
     DEFAULT_SNAPSHOT.with(|session_snapshot| io::receive(type_oid, -1, &binary, session_snapshot))
+}
+
+/// The fast path of [`decode`], which needs no runtime and no search of the catalog. It knows common scalars, and rows
+/// and arrays of them. Returns `None` for any other value and for malformed bytes.
+fn decode_directly(type_oid: u32, stored: &[u8]) -> Option<Value> {
+    match representation(type_oid) {
+        Representation::Enum => read_label(stored).ok().map(Value::Oid),
+        Representation::Row => decode_row(stored),
+        Representation::Array(element) => decode_array(element, stored),
+        Representation::Builtin(oid::INT2VECTOR | oid::OIDVECTOR, _) => None,
+        scalar @ Representation::Builtin(base_oid, -1) => decode_scalar(scalar, stored).or_else(|| {
+            let array_type = builtin::type_by_oid(base_oid).filter(|row| row.category == b'A')?;
+            decode_array(array_type.elem, stored)
+        }),
+        scalar => decode_scalar(scalar, stored),
+    }
+}
+
+fn decode_row(stored: &[u8]) -> Option<Value> {
+    let mut reader = Recv::new(stored);
+    let mut types = Vec::new();
+    let mut values = Vec::new();
+    for _ in 0..reader.u32().ok()? {
+        let field_type = reader.u32().ok()?;
+        types.push(field_type);
+        values.push(match reader.i32().ok()? {
+            -1 => Value::Null,
+            length => decode_scalar(representation(field_type), reader.bytes(usize::try_from(length).ok()?).ok()?)?,
+        });
+    }
+    (reader.remaining() == 0).then(|| Value::Record(Box::new(Record::new(types, values))))
+}
+
+fn decode_array(element_type: u32, stored: &[u8]) -> Option<Value> {
+    let element = representation(element_type);
+    if !matches!(element, Representation::Builtin(_, -1) | Representation::Extension(_)) {
+        return None;
+    }
+
+    let mut reader = Recv::new(stored);
+    let items = rupg_types::array_recv(&mut reader, element_type, |item| Ok(item.rest())).ok()?;
+    let mut values = Vec::with_capacity(items.values.len());
+    for item in items.values {
+        values.push(match item {
+            Some(bytes) => Some(decode_scalar(element, bytes)?),
+            None => None,
+        });
+    }
+    (reader.remaining() == 0).then(|| Value::Array(Box::new(Array { dims: items.dims, values })))
+}
+
+fn decode_scalar(scalar: Representation, stored: &[u8]) -> Option<Value> {
+    let mut reader = Recv::new(stored);
+    let value = match scalar {
+        Representation::Builtin(type_oid, typmod) => read_builtin(type_oid, typmod, &mut reader)?,
+        Representation::Extension(base) => Value::Text((base.receive)(&mut reader).ok()?),
+        _ => return None,
+    };
+    (reader.remaining() == 0).then_some(value)
+}
+
+fn read_builtin(type_oid: u32, typmod: i32, reader: &mut Recv<'_>) -> Option<Value> {
+    Some(match type_oid {
+        oid::BOOL => Value::Bool(reader.bool().ok()?),
+        oid::INT2 => Value::Int2(reader.i16().ok()?),
+        oid::INT4 => Value::Int4(reader.i32().ok()?),
+        oid::INT8 | oid::MONEY | oid::PG_LSN => Value::Int8(reader.i64().ok()?),
+        oid::FLOAT4 => Value::Float4(reader.f32().ok()?),
+        oid::FLOAT8 => Value::Float8(reader.f64().ok()?),
+        oid::NUMERIC => Value::Numeric(rupg_types::numeric_recv(reader, typmod).ok()?),
+        oid::TEXT => Value::text(reader.text().ok()?),
+        oid::VARCHAR => Value::text(rupg_types::varchar_in(reader.text().ok()?, typmod).ok()?),
+        oid::UUID => Value::Uuid(reader.uuid().ok()?),
+        oid::INET | oid::CIDR => Value::Inet(rupg_types::inet_recv(reader, type_oid == oid::CIDR).ok()?),
+        oid::MACADDR => Value::Int8(rupg_types::macaddr_recv(reader).ok()?.cast_signed()),
+        oid::DATE => Value::Date(rupg_types::date_recv(reader).ok()?),
+        oid::TIME => Value::Time(rupg_types::time_recv(reader, typmod).ok()?),
+        oid::TIMESTAMP => Value::Timestamp(rupg_types::timestamp_recv(reader, typmod).ok()?),
+        oid::TIMESTAMPTZ => Value::TimestampTz(rupg_types::timestamp_recv(reader, typmod).ok()?),
+        oid::INTERVAL => Value::Interval(rupg_types::interval_recv(reader, typmod).ok()?),
+        _ => return None,
+    })
 }
 
 /// Converts a stored form to the binary form that a client gets. Fails with 22P03 for malformed bytes.
