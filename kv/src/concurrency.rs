@@ -58,21 +58,21 @@ pub struct ConcurrencyManager {
     memory_locks: Mutex<MemoryLockTable>,
     /// For each region, the leadership period for which `max_ts` was last raised to a new timestamp from PD. This is
     /// needed once per period, so that `max_ts` also covers the reads that earlier leaders have served.
-    max_ts_synced_periods: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
+    max_ts_synced_leaderships: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
 #[derive(Default)]
 struct MemoryLockTable {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
-    last_commit_sequence: u64,
+    chosen_commit_ts_count: u64,
     /// The lowest timestamp that a commit may still demand. Below it, the commit could change rows that a serializable
     /// 1PC has already validated as unchanged, or that the change feed has already read.
     min_allowed_commit_ts: Timestamp,
 }
 
-/// The value of `MemoryLock::commit_sequence` for a write that has not chosen its commit timestamp yet.
-const NO_COMMIT_SEQUENCE: u64 = u64::MAX;
+/// The value of `MemoryLock::commit_order_number` for a write that has not chosen its commit timestamp yet.
+const UNASSIGNED_COMMIT_SEQUENCE: u64 = u64::MAX;
 
 /// A period in which a region has had the same leader term and the same key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,8 +87,9 @@ struct MemoryLock {
     start_ts: Timestamp,
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// A sequence number, assigned when the write chooses its commit timestamp. `NO_COMMIT_SEQUENCE` until then.
-    commit_sequence: u64,
+    /// A sequence number, assigned when the write chooses its commit timestamp. `UNASSIGNED_COMMIT_SEQUENCE` until
+    /// then.
+    commit_order_number: u64,
     /// Closes when the write is done, because its sender is dropped.
     done_receiver: watch::Receiver<()>,
 }
@@ -152,7 +153,7 @@ impl ConcurrencyManager {
     /// timestamp first, and has chosen an equal or lower one.
     pub fn in_flight_before(&self, chosen: ChosenCommitTs, range: &KeyRange) -> Option<InFlight> {
         self.find_in_flight_write(range, |lock| {
-            lock.commit_sequence < chosen.commit_sequence && lock.commit_ts <= chosen.commit_ts
+            lock.commit_order_number < chosen.commit_sequence_number && lock.commit_ts <= chosen.commit_ts
         })
     }
 
@@ -202,7 +203,7 @@ impl ConcurrencyManager {
             let lock = MemoryLock {
                 start_ts,
                 commit_ts: Timestamp::ZERO,
-                commit_sequence: NO_COMMIT_SEQUENCE,
+                commit_order_number: UNASSIGNED_COMMIT_SEQUENCE,
                 done_receiver: done.clone(),
             };
             let previous_lock = locks.by_key.insert(key.clone(), lock);
@@ -215,7 +216,7 @@ impl ConcurrencyManager {
     /// Returns whether `sync` was called for this leadership period of the region. If so, `max_ts` also covers the
     /// reads that earlier leaders have served.
     pub fn is_synced(&self, region: RegionId, leadership: LeadershipPeriod) -> bool {
-        self.max_ts_synced_periods.lock().get(&region) == Some(&leadership)
+        self.max_ts_synced_leaderships.lock().get(&region) == Some(&leadership)
     }
 
     /// Raises `max_ts` to the timestamp `fresh`, so that it covers the reads that the region's earlier leaders have
@@ -224,7 +225,7 @@ impl ConcurrencyManager {
         self.raise(fresh);
         // Reads without a timestamp are numbered per process. The first sync provides that process's unique id.
         self.newest_read_tracker.init_process_id(fresh);
-        let mut synced = self.max_ts_synced_periods.lock();
+        let mut synced = self.max_ts_synced_leaderships.lock();
         // A late call for an older period must not undo a newer one.
         let synced_state = synced.entry(region).or_default();
         *synced_state = (*synced_state).max(leadership);
@@ -246,7 +247,7 @@ impl MemoryLock {
 pub struct ChosenCommitTs {
     /// The timestamp at which the write commits.
     pub commit_ts: Timestamp,
-    commit_sequence: u64,
+    commit_sequence_number: u64,
 }
 
 /// The in-memory locks of an in-flight write. Until the guard is dropped, reads that might see the write wait for it.
@@ -284,7 +285,7 @@ impl MemoryLockGuard {
 
         let commit_ts = read_ts.next();
         locks.min_allowed_commit_ts = locks.min_allowed_commit_ts.max(commit_ts);
-        ChosenCommitTs { commit_ts, commit_sequence: self.publish_commit_ts(&mut locks, commit_ts) }
+        ChosenCommitTs { commit_ts, commit_sequence_number: self.publish_commit_ts(&mut locks, commit_ts) }
     }
 
     /// Tries to commit at exactly `commit_ts`, at which this transaction has validated its reads. Returns `false` if
@@ -303,16 +304,16 @@ impl MemoryLockGuard {
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
         debug_assert!(commit_ts >= locks.min_allowed_commit_ts, "no commit changes what was validated or closed");
 
-        locks.last_commit_sequence += 1;
-        let sequence = locks.last_commit_sequence;
+        locks.chosen_commit_ts_count += 1;
+        let sequence = locks.chosen_commit_ts_count;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
             debug_assert!(
-                lock.commit_sequence == NO_COMMIT_SEQUENCE,
+                lock.commit_order_number == UNASSIGNED_COMMIT_SEQUENCE,
                 "a commit timestamp that readers may have seen is final"
             );
             lock.commit_ts = commit_ts;
-            lock.commit_sequence = sequence;
+            lock.commit_order_number = sequence;
         }
         sequence
     }

@@ -34,7 +34,7 @@ use crate::row_locks::WaitEdge;
 /// intervals.
 pub const REPORT_EVERY: Duration = Duration::from_millis(40);
 /// A report expires after this time: the store is presumed down, and its waits are dropped.
-const REPORT_TTL: Duration = Duration::from_millis(1_000);
+const WAIT_REPORT_TTL: Duration = Duration::from_millis(1_000);
 /// Maximum number of waits taken from one report. Further waits are considered once some of these have ended.
 pub const MAX_WAITS: usize = 10_000;
 
@@ -42,8 +42,8 @@ pub const MAX_WAITS: usize = 10_000;
 /// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
     /// Every 100 waits in a report add one [`REPORT_EVERY`] to the pause before the next report.
-    const WAITS_PER_REPORT_INTERVAL: usize = 100;
-    (REPORT_EVERY * (1 + waits / WAITS_PER_REPORT_INTERVAL) as u32).min(REPORT_TTL / 2)
+    const WAITS_PER_BACKOFF_STEP: usize = 100;
+    (REPORT_EVERY * (1 + waits / WAITS_PER_BACKOFF_STEP) as u32).min(WAIT_REPORT_TTL / 2)
 }
 
 /// A cycle of waits and its victim.
@@ -75,17 +75,17 @@ pub struct Detector {
 #[derive(Debug)]
 struct WaitReport {
     received_at: Instant,
-    waits: BTreeMap<WaitEdge, ReportNumberRange>,
+    waits: BTreeMap<WaitEdge, WaitReportSequenceRange>,
 }
 
 /// The sequence numbers of the first and the last report that listed a given lock wait.
 #[derive(Clone, Copy, Debug)]
-struct ReportNumberRange {
-    first: u64,
-    last: u64,
+struct WaitReportSequenceRange {
+    first_report_number: u64,
+    last_report_number: u64,
 }
 
-type ReportedWaitEdge<'a> = (&'a WaitEdge, ReportNumberRange);
+type ReportedWaitEdge<'a> = (&'a WaitEdge, WaitReportSequenceRange);
 
 impl Detector {
     /// Replaces a store's waits with `waits`. Returns the deadlocks whose victim waits at that store.
@@ -94,15 +94,15 @@ impl Detector {
         let count = self.report_count;
         let previous_waits = self.reports_by_store.remove(&store).map(|report| report.waits).unwrap_or_default();
         // A store that has stopped reporting is presumed down, so its waits no longer count.
-        self.reports_by_store.retain(|_, report| now.since(report.received_at) < REPORT_TTL);
+        self.reports_by_store.retain(|_, report| now.since(report.received_at) < WAIT_REPORT_TTL);
         if waits.is_empty() {
             return Vec::new();
         }
 
         // A wait that the store has reported before keeps the number of its first report.
-        let span_of = |wait: &WaitEdge| ReportNumberRange {
-            first: previous_waits.get(wait).map_or(count, |span| span.first),
-            last: count,
+        let span_of = |wait: &WaitEdge| WaitReportSequenceRange {
+            first_report_number: previous_waits.get(wait).map_or(count, |span| span.first_report_number),
+            last_report_number: count,
         };
         let waits = waits.into_iter().take(MAX_WAITS).map(|wait| (wait.clone(), span_of(&wait))).collect();
         self.reports_by_store.insert(store, WaitReport { received_at: now, waits });
@@ -224,8 +224,8 @@ fn cycle_to_deadlock(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
 
 /// Returns whether all waits of the cycle existed at the same time.
 fn are_waits_simultaneous(cycle: &[ReportedWaitEdge<'_>]) -> bool {
-    let completed_in = cycle.iter().map(|(_, span)| span.first).max();
-    let confirmed_until = cycle.iter().map(|(_, span)| span.last).min();
+    let completed_in = cycle.iter().map(|(_, span)| span.first_report_number).max();
+    let confirmed_until = cycle.iter().map(|(_, span)| span.last_report_number).min();
     completed_in <= confirmed_until
 }
 

@@ -123,13 +123,13 @@ impl From<KeyError> for KeyErrorClass {
             }
             Some(Kind::TooMuchKept(excess)) => Error::TooLarge(format!(
                 "what savepoints keep of the row with key {} has at most {} bytes",
-                abbreviate_key(&excess.key),
+                format_key_ids(&excess.key),
                 excess.limit
             )),
             Some(Kind::Corrupt(damage)) if damage.key.is_empty() => Error::Corrupt(damage.reason),
             Some(Kind::Corrupt(damage)) => {
                 tracing::error!(key = hex(&damage.key), reason = damage.reason, "a stored record is damaged");
-                Error::Corrupt(format!("key {}: {}", abbreviate_key(&damage.key), damage.reason))
+                Error::Corrupt(format!("key {}: {}", format_key_ids(&damage.key), damage.reason))
             }
             None => Error::Corrupt("an empty error came over the wire".into()),
         })
@@ -138,7 +138,7 @@ impl From<KeyError> for KeyErrorClass {
 
 /// Formats the ids at the start of a key, for an error whose text reaches a client. The client may have no right to
 /// read the values that follow them.
-pub(crate) fn abbreviate_key(key: &[u8]) -> String {
+pub(crate) fn format_key_ids(key: &[u8]) -> String {
     match key.split_at_checked(proto::keyspace::PREFIX_LEN) {
         Some((ids, [_, ..])) => format!("{}…", hex(ids)),
         _ => hex(key),

@@ -30,24 +30,24 @@ const FOLLOWER_LAG_THRESHOLD_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_TRACKED_REGIONS: usize = 1024;
 /// Bulk work is paced for this long after another transaction has committed.
-const PACING_PERIOD_AFTER_COMMIT: Duration = Duration::from_millis(200);
+const BULK_PACING_AFTER_FOREIGN_COMMIT: Duration = Duration::from_millis(200);
 
 /// Work of a large transaction that gives way to short ones.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum BulkWork {
+pub(crate) enum ThrottledWorkKind {
     /// Storing locks. A client waits for it.
     Spill,
     /// Turning locks into versions after the commit.
     Resolve,
 }
 
-impl BulkWork {
+impl ThrottledWorkKind {
     /// Returns the pause after this work on `keys` keys, which took `duration`. The limit for each key keeps a slow
     /// network from starving the work: pauses alone never hold it below 250,000 and 50,000 keys a second.
     fn pause_duration(self, duration: Duration, keys: usize) -> Duration {
         let (factor, max_per_key) = match self {
-            BulkWork::Spill => (1, Duration::from_micros(4)),
-            BulkWork::Resolve => (3, Duration::from_micros(20)),
+            ThrottledWorkKind::Spill => (1, Duration::from_micros(4)),
+            ThrottledWorkKind::Resolve => (3, Duration::from_micros(20)),
         };
         (duration * factor).min(max_per_key * keys as u32)
     }
@@ -71,9 +71,9 @@ pub(crate) struct FlowControl {
     next_large_write_at: Instant,
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
     /// the write, and the write's size in bytes.
-    unreplicated_writes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
+    unreplicated_write_sizes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
     /// The store's highest commit timestamp when bulk work last looked, and when that was seen to rise.
-    last_observed_commit: (Timestamp, Option<Instant>),
+    last_commit_ts_and_seen_at: (Timestamp, Option<Instant>),
     /// The time at which the latest pause after bulk work ends.
     pause_ends_at: Instant,
 }
@@ -83,17 +83,17 @@ impl FlowControl {
     /// timestamp. Commits up to `own_ts`, the transaction's start or commit timestamp, do not count.
     pub(crate) fn must_pace_bulk_work(&mut self, now: Instant, newest_commit: Timestamp, own_ts: Timestamp) -> bool {
         // A new commit shows that other transactions are active. Pacing lasts for a while after the latest one.
-        if newest_commit > self.last_observed_commit.0.max(own_ts) {
-            self.last_observed_commit = (newest_commit, Some(now));
+        if newest_commit > self.last_commit_ts_and_seen_at.0.max(own_ts) {
+            self.last_commit_ts_and_seen_at = (newest_commit, Some(now));
         }
-        self.last_observed_commit.1.is_some_and(|time| now.since(time) < PACING_PERIOD_AFTER_COMMIT)
+        self.last_commit_ts_and_seen_at.1.is_some_and(|time| now.since(time) < BULK_PACING_AFTER_FOREIGN_COMMIT)
     }
 
     /// Returns how long to pause after paced `work` on `keys` keys, which took `duration`.
-    pub(crate) fn pause_after_bulk_work(
+    pub(crate) fn pause_duration_after_bulk_work(
         &mut self,
         now: Instant,
-        work: BulkWork,
+        work: ThrottledWorkKind,
         duration: Duration,
         keys: usize,
     ) -> Duration {
@@ -115,11 +115,11 @@ impl FlowControl {
         compaction_debt: u32,
         (region, log): (RegionId, Replication),
     ) -> Duration {
-        if self.unreplicated_writes.len() >= MAX_TRACKED_REGIONS {
-            self.unreplicated_writes.clear();
+        if self.unreplicated_write_sizes.len() >= MAX_TRACKED_REGIONS {
+            self.unreplicated_write_sizes.clear();
         }
 
-        let writes = self.unreplicated_writes.entry(region).or_default();
+        let writes = self.unreplicated_write_sizes.entry(region).or_default();
         let (low, high) = FOLLOWER_LAG_THRESHOLD_BYTES;
         // Forget the writes that all followers have.
         writes.retain(|(after, _)| *after >= log.replicated);
@@ -193,7 +193,7 @@ mod tests {
         let delays = Vec::from_iter((0..200).map(|index| control.large_write_delay(at(index), MIB, 0, log(index, 0))));
         assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
         assert_eq!(delays[199], Duration::from_millis(250));
-        assert!(control.unreplicated_writes[&REGION].len() < 70);
+        assert!(control.unreplicated_write_sizes[&REGION].len() < 70);
         assert_eq!(control.small_write_delay(at(199), 1000, 0), Duration::ZERO);
         assert_eq!(control.large_write_delay(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
     }
@@ -213,7 +213,8 @@ mod tests {
         let mut control = FlowControl::default();
         let now = Instant::default();
         let duration = Duration::from_millis(1);
-        let mut pause = |duration, keys| control.pause_after_bulk_work(now, BulkWork::Resolve, duration, keys);
+        let mut pause =
+            |duration, keys| control.pause_duration_after_bulk_work(now, ThrottledWorkKind::Resolve, duration, keys);
         let first = pause(duration, 1000);
         assert!(first > duration && pause(duration, 1000) == 2 * first);
         assert!(pause(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");

@@ -29,7 +29,7 @@ use crate::Clock;
 const PAUSE_TO_WORK_RATIO: u32 = 2;
 /// After a batch has run this long, other jobs may run their batches concurrently. So a job that is stuck on an
 /// unavailable region does not block the others.
-const MAX_EXCLUSIVE_BATCH_TIME: Duration = Duration::from_millis(500);
+const BATCH_EXCLUSIVITY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest pause that timers support. Shorter pauses are added up until they reach this length.
 const MIN_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before a failed batch is retried.
@@ -87,7 +87,7 @@ impl JobScheduler {
 
 /// Returns whether the job `other` makes `new_job` unnecessary. That takes the same work on another node, which
 /// has begun first, or has succeeded less than `interval` ago.
-pub(crate) fn makes_job_redundant(other: &JobStatus, new_job: &JobStatus, interval: Duration) -> bool {
+pub(crate) fn supersedes_new_job(other: &JobStatus, new_job: &JobStatus, interval: Duration) -> bool {
     if other.store_id == new_job.store_id || other.kind != new_job.kind || other.key != new_job.key {
         return false;
     }
@@ -135,12 +135,12 @@ impl Job {
         });
         let started_at = clock.now();
         let work = pin!(work);
-        let timeout = clock.sleep(MAX_EXCLUSIVE_BATCH_TIME);
+        let timeout = clock.sleep(BATCH_EXCLUSIVITY_TIMEOUT);
         let outcome = select(work, timeout).await;
 
         // A batch that is still running gives up the gate too, and goes on beside the next ones.
         let now = clock.now();
-        *permit = (pause + now.since(started_at).min(MAX_EXCLUSIVE_BATCH_TIME) * PAUSE_TO_WORK_RATIO, now);
+        *permit = (pause + now.since(started_at).min(BATCH_EXCLUSIVITY_TIMEOUT) * PAUSE_TO_WORK_RATIO, now);
         drop(permit);
 
         match outcome {
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn of_two_nodes_with_the_same_job_one_gives_way() {
         let job = |store_id, started_us| JobStatus { store_id, started_us, ..JobStatus::default() };
-        let gives_way = |other: JobStatus| makes_job_redundant(&other, &job(2, 100), Duration::from_micros(50));
+        let gives_way = |other: JobStatus| supersedes_new_job(&other, &job(2, 100), Duration::from_micros(50));
         assert!(gives_way(job(3, 99)) && gives_way(job(1, 100)));
         assert!(!gives_way(job(1, 101)) && !gives_way(job(3, 100)) && !gives_way(job(2, 99)));
         assert!(gives_way(JobStatus { batches: 1, ..job(1, 101) }), "its clock is ahead");

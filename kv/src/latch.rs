@@ -30,9 +30,9 @@ pub type CommandId = u64;
 pub struct Latches {
     /// The queue of commands for each key hash. No queue is empty.
     queues_by_key_hash: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
-    commands: BTreeMap<CommandId, Command>,
+    queued_commands: BTreeMap<CommandId, Command>,
     /// The commands that are in no queue, with their keys. `None` stands for all keys.
-    bulk_commands: Vec<(CommandId, Option<KeySet>)>,
+    unqueued_bulk_commands: Vec<(CommandId, Option<KeySet>)>,
 }
 
 /// The keys of a command that has many.
@@ -107,9 +107,9 @@ impl Latches {
         }
 
         // Bulk commands are in no queue, so each is compared with the keys.
-        for (bulk_id, bulk_keys) in &self.bulk_commands {
+        for (bulk_id, bulk_keys) in &self.unqueued_bulk_commands {
             if bulk_keys.as_ref().is_none_or(|keys| keys.contains_any(&hashes)) {
-                self.commands.get_mut(bulk_id).expect("a bulk command is a command").waiting_commands.push(id);
+                self.queued_commands.get_mut(bulk_id).expect("a bulk command is a command").waiting_commands.push(id);
                 blocker_count += 1;
             }
         }
@@ -119,9 +119,10 @@ impl Latches {
     /// Like [`Latches::acquire`], for many keys. `None` stands for all keys, as needed to change a whole range at once.
     pub fn acquire_bulk(&mut self, id: CommandId, keys: Option<KeySet>) -> bool {
         let mut blocker_count = 0;
-        for (earlier_id, earlier) in &mut self.commands {
+        for (earlier_id, earlier) in &mut self.queued_commands {
             // A command for all keys conflicts with every other. Otherwise the two must share a key.
-            let conflicts = match (&keys, self.bulk_commands.iter().find(|(bulk_id, _)| bulk_id == earlier_id)) {
+            let conflicts = match (&keys, self.unqueued_bulk_commands.iter().find(|(bulk_id, _)| bulk_id == earlier_id))
+            {
                 (None, _) | (_, Some((_, None))) => true,
                 (Some(keys), Some((_, Some(earlier_keys)))) => keys.intersects(earlier_keys),
                 (Some(keys), None) => keys.contains_any(&earlier.key_hashes),
@@ -132,29 +133,31 @@ impl Latches {
             }
         }
 
-        self.bulk_commands.push((id, keys));
+        self.unqueued_bulk_commands.push((id, keys));
         self.add_command(id, Vec::new(), blocker_count)
     }
 
     /// Returns the lowest id of the commands that run or wait.
     pub fn oldest_command(&self) -> Option<CommandId> {
-        self.commands.keys().next().copied()
+        self.queued_commands.keys().next().copied()
     }
 
     fn add_command(&mut self, id: CommandId, hashes: Vec<u64>, blocker_count: usize) -> bool {
-        let previous =
-            self.commands.insert(id, Command { blocker_count, key_hashes: hashes, waiting_commands: Vec::new() });
+        let previous = self
+            .queued_commands
+            .insert(id, Command { blocker_count, key_hashes: hashes, waiting_commands: Vec::new() });
         assert!(previous.is_none(), "command {id} takes latches twice");
         blocker_count == 0
     }
 
     /// Removes a command from all queues, whether it ran or gave up waiting. Returns the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
-        let Some(Command { key_hashes: hashes, waiting_commands: mut successors, .. }) = self.commands.remove(&id)
+        let Some(Command { key_hashes: hashes, waiting_commands: mut successors, .. }) =
+            self.queued_commands.remove(&id)
         else {
             return Vec::new();
         };
-        self.bulk_commands.retain(|(bulk_id, _)| *bulk_id != id);
+        self.unqueued_bulk_commands.retain(|(bulk_id, _)| *bulk_id != id);
 
         for hash in hashes {
             let Entry::Occupied(mut entry) = self.queues_by_key_hash.entry(hash) else { continue };
@@ -172,11 +175,14 @@ impl Latches {
             }
         }
 
-        debug_assert!(!self.commands.is_empty() || self.queues_by_key_hash.is_empty(), "no latch outlives its command");
+        debug_assert!(
+            !self.queued_commands.is_empty() || self.queues_by_key_hash.is_empty(),
+            "no latch outlives its command"
+        );
 
         // Each successor loses one blocker for each time that it is listed. Those with none left may run.
         successors.retain(|id| {
-            let Some(command) = self.commands.get_mut(id) else { return false };
+            let Some(command) = self.queued_commands.get_mut(id) else { return false };
             command.blocker_count -= 1;
             command.blocker_count == 0
         });
@@ -185,12 +191,12 @@ impl Latches {
 
     /// Returns the number of commands that hold or wait for latches.
     pub fn len(&self) -> usize {
-        self.commands.len()
+        self.queued_commands.len()
     }
 
     /// Returns whether no command holds or waits for a latch.
     pub fn is_empty(&self) -> bool {
-        self.commands.is_empty()
+        self.queued_commands.is_empty()
     }
 }
 

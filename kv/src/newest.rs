@@ -42,13 +42,17 @@ pub(crate) struct NewestReadTracker {
     /// The number of reads recorded so far, which is also the sequence number of the last one.
     read_count: AtomicU64,
     /// A hash table of keys. Each slot has the sequence number of the last read of any key that hashes to it.
-    last_read_by_hash: Box<[AtomicU64]>,
+    last_read_sequence_by_key_hash: Box<[AtomicU64]>,
 }
 
 impl Default for NewestReadTracker {
     fn default() -> Self {
         let last_read_by_hash = (0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect();
-        NewestReadTracker { process_id: AtomicU64::new(0), read_count: AtomicU64::new(0), last_read_by_hash }
+        NewestReadTracker {
+            process_id: AtomicU64::new(0),
+            read_count: AtomicU64::new(0),
+            last_read_sequence_by_key_hash: last_read_by_hash,
+        }
     }
 }
 
@@ -62,7 +66,7 @@ impl NewestReadTracker {
     /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
     pub(crate) fn record_read_of_all_keys(&self) {
         let number = self.read_count.fetch_add(1, Ordering::SeqCst) + 1;
-        for slot in &self.last_read_by_hash {
+        for slot in &self.last_read_sequence_by_key_hash {
             slot.fetch_max(number, Ordering::SeqCst);
         }
     }
@@ -74,7 +78,7 @@ impl NewestReadTracker {
 
     /// Returns the id of this store process and its count of reads so far. Responses carry them, and clients send them
     /// back with their commits. Returns `None` until the id is set.
-    pub(crate) fn read_counter(&self) -> Option<wire::NewestReads> {
+    pub(crate) fn process_id_and_read_count(&self) -> Option<wire::NewestReads> {
         let process_id = self.process_id.load(Ordering::SeqCst);
         (process_id != 0).then(|| wire::NewestReads { life: process_id, count: self.read_count.load(Ordering::SeqCst) })
     }
@@ -88,7 +92,7 @@ impl NewestReadTracker {
     }
 
     fn slot_of(&self, key: &[u8]) -> &AtomicU64 {
-        &self.last_read_by_hash[latch::hash_key(key) as usize & (KEY_HASH_SLOTS - 1)]
+        &self.last_read_sequence_by_key_hash[latch::hash_key(key) as usize & (KEY_HASH_SLOTS - 1)]
     }
 }
 
@@ -101,18 +105,18 @@ mod tests {
         let reads = NewestReadTracker::default();
         let keys = [Bytes::from("a"), Bytes::from("b")];
         reads.record_read(b"a");
-        assert_eq!(reads.read_counter(), None, "this life has no name yet");
+        assert_eq!(reads.process_id_and_read_count(), None, "this life has no name yet");
         assert!(reads.was_any_read_since(None, &keys));
 
         reads.init_process_id(Timestamp(7));
         reads.init_process_id(Timestamp(9));
-        let newest_reads = reads.read_counter();
+        let newest_reads = reads.process_id_and_read_count();
         assert_eq!(newest_reads, Some(wire::NewestReads { life: 7, count: 1 }));
         assert!(!reads.was_any_read_since(newest_reads, &keys));
 
         reads.record_read(b"b");
         assert!(reads.was_any_read_since(newest_reads, &keys) && !reads.was_any_read_since(newest_reads, &keys[..1]));
-        assert!(!reads.was_any_read_since(reads.read_counter(), &keys));
+        assert!(!reads.was_any_read_since(reads.process_id_and_read_count(), &keys));
     }
 
     #[test]

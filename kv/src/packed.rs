@@ -12,7 +12,7 @@ pub(crate) const HEADER_LEN: usize = 8;
 
 /// Appends a row. Key and value have less than 4 GiB each.
 #[inline]
-pub(crate) fn push(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+pub(crate) fn append_row(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     assert!(u32::try_from(key.len() | value.len()).is_ok(), "a length fits into the row's header");
 
     out.reserve(HEADER_LEN + key.len() + value.len());
@@ -23,7 +23,7 @@ pub(crate) fn push(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 
 /// Takes the first row off `buffer`, as key and value. Returns `None`, and takes nothing, if no whole row is left.
 #[inline]
-pub(crate) fn take_row<'a>(buffer: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+pub(crate) fn pop_first_row<'a>(buffer: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (key_len, rest) = buffer.split_first_chunk()?;
     let (value_len, rest) = rest.split_first_chunk()?;
     let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
@@ -33,21 +33,21 @@ pub(crate) fn take_row<'a>(buffer: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])
 }
 
 /// Iterates over the whole rows in `buffer`, as key and value.
-pub(crate) fn rows(mut buffer: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    std::iter::from_fn(move || take_row(&mut buffer))
+pub(crate) fn iter_packed_rows(mut buffer: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || pop_first_row(&mut buffer))
 }
 
 /// The rows (keys and values) of a scan response, in scan order, packed into one buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PackedRows {
     buffer: Bytes,
-    len: usize,
+    row_count: usize,
 }
 
 impl<'a> FromIterator<(&'a [u8], &'a [u8])> for PackedRows {
     fn from_iter<I: IntoIterator<Item = (&'a [u8], &'a [u8])>>(rows: I) -> Self {
         let mut buffer = Vec::new();
-        let len = rows.into_iter().map(|(key, value)| push(&mut buffer, key, value)).count();
+        let len = rows.into_iter().map(|(key, value)| append_row(&mut buffer, key, value)).count();
         PackedRows::new(buffer, len)
     }
 }
@@ -55,27 +55,27 @@ impl<'a> FromIterator<(&'a [u8], &'a [u8])> for PackedRows {
 impl PackedRows {
     /// Parses packed rows. Returns `None` if the last row is truncated.
     pub(crate) fn parse(buffer: Bytes) -> Option<Self> {
-        let mut rows = PackedRows { buffer, len: 0 };
+        let mut rows = PackedRows { buffer, row_count: 0 };
         let mut offset = 0;
         while rows.read(&mut offset).is_some() {
-            rows.len += 1;
+            rows.row_count += 1;
         }
         (offset == rows.buffer.len()).then_some(rows)
     }
 
-    /// Wraps a buffer with `len` rows that [`push`] has written.
+    /// Wraps a buffer with `len` rows that [`append_row`] has written.
     pub(crate) fn new(buffer: Vec<u8>, len: usize) -> Self {
-        PackedRows { buffer: buffer.into(), len }
+        PackedRows { buffer: buffer.into(), row_count: len }
     }
 
     /// The number of rows.
     pub fn len(&self) -> usize {
-        self.len
+        self.row_count
     }
 
     /// Returns whether there are no rows.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.row_count == 0
     }
 
     /// The buffer that keys and values are slices of.
@@ -88,14 +88,14 @@ impl PackedRows {
     #[inline]
     pub fn read(&self, offset: &mut usize) -> Option<(&[u8], &[u8])> {
         let mut rest = self.buffer.get(*offset..)?;
-        let (key, value) = take_row(&mut rest)?;
+        let (key, value) = pop_first_row(&mut rest)?;
         *offset += HEADER_LEN + key.len() + value.len();
         Some((key, value))
     }
 
     /// Iterates over the rows, as key and value.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        rows(&self.buffer)
+        iter_packed_rows(&self.buffer)
     }
 
     /// A copy of the rows whose keys pass a test.
@@ -122,7 +122,7 @@ mod tests {
         #[test]
         fn rows_come_back_and_a_cut_row_is_refused(rows: Vec<(Vec<u8>, Vec<u8>)>) {
             let mut buffer = Vec::new();
-            rows.iter().for_each(|(key, value)| push(&mut buffer, key, value));
+            rows.iter().for_each(|(key, value)| append_row(&mut buffer, key, value));
             let packed = PackedRows::parse(buffer.clone().into()).unwrap();
             prop_assert!(packed.len() == rows.len() && packed.iter().eq(rows.iter().map(|(key, value)| (&key[..], &value[..]))));
             prop_assert!(buffer.pop().is_none() || PackedRows::parse(buffer.into()).is_none());

@@ -165,7 +165,7 @@ impl PlantedSlot {
 
     /// If `bug` is planted, replaces `snapshot` by a copy without the locks that this bug overlooks.
     #[inline]
-    pub(crate) fn hide_locks(self, bug: Planted, snapshot: &mut Arc<dyn Snapshot>) {
+    pub(crate) fn hide_locks_if_bug_injected(self, bug: Planted, snapshot: &mut Arc<dyn Snapshot>) {
         if self.has(bug) {
             let keeps_runs = bug == Planted::LateRunReplacesWrite;
             *snapshot = copy_without_some_locks(&**snapshot, keeps_runs).expect("the engine of a test does not fail");

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::{
     Error,
-    packed::{self, HEADER_LEN, rows, take_row},
+    packed::{self, HEADER_LEN, iter_packed_rows, pop_first_row},
 };
 
 /// Rows in key order, packed into one buffer. Cheap to clone.
@@ -26,7 +26,7 @@ impl SortedRun {
         let mut rest = &packed[..];
         let mut previous_key = &[][..];
         while !rest.is_empty() {
-            let (key, _) = take_row(&mut rest).ok_or("a sorted run ends inside of a row")?;
+            let (key, _) = pop_first_row(&mut rest).ok_or("a sorted run ends inside of a row")?;
             if key <= previous_key {
                 return Err("the keys of a sorted run do not ascend");
             }
@@ -42,7 +42,7 @@ impl SortedRun {
 
     /// Keys and values in key order.
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        rows(&self.0)
+        iter_packed_rows(&self.0)
     }
 
     /// The first key; `None` for an empty run.
@@ -52,7 +52,7 @@ impl SortedRun {
 
     /// Returns the first key of an encoded run, without validating the rest.
     pub fn peek_first_key(packed: &[u8]) -> Option<&[u8]> {
-        rows(packed).next().map(|(key, _)| key)
+        iter_packed_rows(packed).next().map(|(key, _)| key)
     }
 
     /// The last key, found by a walk over all rows.
@@ -87,7 +87,7 @@ impl SortedRunBuilder {
             // The smallest first key so far, with the index of its run and the size of its row.
             let mut smallest: Option<(&[u8], usize, usize)> = None;
             for (run_index, mut rest) in rests.iter().copied().enumerate() {
-                let Some((key, value)) = take_row(&mut rest) else { continue };
+                let Some((key, value)) = pop_first_row(&mut rest) else { continue };
                 match smallest.map_or(Ordering::Less, |(smallest_key, ..)| key.cmp(smallest_key)) {
                     Ordering::Less => smallest = Some((key, run_index, HEADER_LEN + key.len() + value.len())),
                     Ordering::Equal => return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) }),
@@ -111,7 +111,7 @@ impl SortedRunBuilder {
     /// Adds a row. The key is not empty; key and value have less than 4 GiB each.
     #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
-        packed::push(&mut self.0, key, value);
+        packed::append_row(&mut self.0, key, value);
     }
 
     /// Makes room for about `bytes` in all, so that the buffer is not copied as it grows.
@@ -134,16 +134,16 @@ impl SortedRunBuilder {
 
     /// Sorts the rows by key. Fails with [`Error::AlreadyExists`] if a key occurs twice.
     pub fn sort(self) -> Result<SortedRun, Error> {
-        if rows(&self.0).is_sorted_by(|a, b| a.0 < b.0) {
+        if iter_packed_rows(&self.0).is_sorted_by(|a, b| a.0 < b.0) {
             return Ok(SortedRun(self.0.into()));
         }
 
-        let row_at = |start: usize| take_row(&mut &self.0[start..]).expect("a row starts here");
+        let row_at = |start: usize| pop_first_row(&mut &self.0[start..]).expect("a row starts here");
         // The prefix that all keys share decides no comparison.
         let (first_key, _) = row_at(0);
         let mut row_count = 0;
         let mut prefix_len = first_key.len();
-        for (key, _) in rows(&self.0) {
+        for (key, _) in iter_packed_rows(&self.0) {
             row_count += 1;
             prefix_len = common_prefix_len(&first_key[..prefix_len], key);
         }
@@ -151,7 +151,7 @@ impl SortedRunBuilder {
         // Sort the rows' offsets by their abbreviated keys. Only a tie needs the whole keys.
         let mut order = Vec::with_capacity(row_count);
         let mut start = 0;
-        for (key, value) in rows(&self.0) {
+        for (key, value) in iter_packed_rows(&self.0) {
             // As bytes, the number needs no padding.
             order.push((abbreviated_key(&key[prefix_len..]).to_ne_bytes(), start));
             start += HEADER_LEN + key.len() + value.len();

@@ -28,8 +28,8 @@ pub struct Block {
 }
 
 /// The sources of a [`Slice`].
-const SLICE_FROM_BLOCK: usize = 0;
-const SLICE_FROM_DELTA: usize = 1;
+const SLICE_SOURCE_BLOCK: usize = 0;
+const SLICE_SOURCE_DELTA: usize = 1;
 
 impl Block {
     /// Builds a column block from the first rows of `range`. Also returns the keys for which the block may be outdated,
@@ -69,9 +69,9 @@ impl Block {
         let range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
         let spec = Bytes::from(spec.to_vec());
 
-        let keys = keys.into_compressed(common_prefix_len(&range.start, &range.end));
+        let keys = keys.strip_common_prefix(common_prefix_len(&range.start, &range.end));
         let columns = read.scan.compress(&columns).map_err(MvccError::Pushdown)?;
-        let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
+        let bytes = read.scan.bytes(&columns) + keys.memory_bytes() + spec.len();
         let statistics = read.scan.statistics(&columns, &spec).map_err(MvccError::Pushdown)?;
         Ok(Block { range, ts, spec, bytes, keys, columns, column_bounds: statistics })
     }
@@ -97,15 +97,15 @@ impl Block {
     ) -> Result<(ScanChunk, u64), MvccError> {
         // The slices of the whole range are the same for every scan, so the layer keeps them.
         let mut slices = if *part == self.range {
-            delta.merged_row_slices.get_or_init(|| self.row_slices_in(part, delta)).clone()
+            delta.merged_row_order.get_or_init(|| self.row_slices_in(part, delta)).clone()
         } else {
             self.row_slices_in(part, delta)
         };
         if self.rules_out(intervals) {
-            slices.retain(|(source, _)| *source == SLICE_FROM_DELTA);
+            slices.retain(|(source, _)| *source == SLICE_SOURCE_DELTA);
         }
 
-        let chunk = self.assemble_columns(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
+        let chunk = self.columns_from_row_slices(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
         Ok((chunk, slices.iter().map(|(_, rows)| rows.len() as u64).sum()))
     }
 
@@ -126,7 +126,7 @@ impl Block {
         let mut keys = PrefixCompressedKeys::new(self.keys.prefix_len());
         let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
         for (source, rows) in &slices {
-            if *source == SLICE_FROM_BLOCK {
+            if *source == SLICE_SOURCE_BLOCK {
                 for row in rows.clone() {
                     keys.push_suffix(self.keys.suffix(row));
                 }
@@ -137,7 +137,8 @@ impl Block {
             }
         }
 
-        let columns = self.assemble_columns(read.scan, &self.spec, delta, &slices).map_err(MvccError::Pushdown)?;
+        let columns =
+            self.columns_from_row_slices(read.scan, &self.spec, delta, &slices).map_err(MvccError::Pushdown)?;
         let block =
             Block::new(read, self.range.clone(), self.ts.max(delta.max_commit_ts), self.spec.clone(), keys, columns)?;
         Ok((block, delta.locked_or_newer_keys.clone()))
@@ -165,19 +166,19 @@ impl Block {
             next_delta_row = delta_rows.end;
             if part.contains(key) {
                 let replaced_rows = self.keys.find_from_row(next_block_row, key);
-                push(SLICE_FROM_BLOCK, next_block_row..replaced_rows.start);
-                push(SLICE_FROM_DELTA, delta_rows);
+                push(SLICE_SOURCE_BLOCK, next_block_row..replaced_rows.start);
+                push(SLICE_SOURCE_DELTA, delta_rows);
                 next_block_row = replaced_rows.end;
             }
         }
 
         let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
-        push(SLICE_FROM_BLOCK, next_block_row..end);
+        push(SLICE_SOURCE_BLOCK, next_block_row..end);
         slices
     }
 
     /// Builds the columns that the scan `spec` needs from `slices`, which are row ranges of this block and of `delta`.
-    fn assemble_columns(
+    fn columns_from_row_slices(
         &self,
         scan: &dyn StoreScan,
         spec: &Bytes,
@@ -185,7 +186,7 @@ impl Block {
         slices: &[RowSlice],
     ) -> Result<ScanChunk, String> {
         let block_rows = scan.project(&self.columns, &self.spec, spec)?;
-        if slices == [(SLICE_FROM_BLOCK, 0..self.keys.len())] {
+        if slices == [(SLICE_SOURCE_BLOCK, 0..self.keys.len())] {
             return Ok(block_rows);
         }
 

@@ -21,7 +21,7 @@ use crate::{codec, mvcc::lock};
 /// blocks before their next use.
 const EVICTION_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// A block counts as in use for this long after a query has scanned it.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const IN_USE_PERIOD_AFTER_SCAN: Duration = Duration::from_secs(300);
 /// Memory overhead of marking one key of a cached block as outdated, in bytes, in addition to the key itself.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
@@ -61,14 +61,14 @@ pub struct BlockCache {
     blocks_by_start: BTreeMap<Bytes, CachedBlock>,
     used_bytes: usize,
     /// The part of the memory limit that the graphs of vector indexes use.
-    bytes_lent_to_graphs: usize,
+    vector_graph_bytes: usize,
     /// The watches by id. A watch collects the keys written in a range during a scan, and is removed if they are too
     /// many.
     write_watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch_id: u64,
 }
 
-fn bounds_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+fn key_range_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }
 
@@ -93,13 +93,13 @@ impl BlockCache {
     }
 
     fn capacity_bytes(&self) -> usize {
-        self.limits.memory_bytes.saturating_sub(self.bytes_lent_to_graphs)
+        self.limits.memory_bytes.saturating_sub(self.vector_graph_bytes)
     }
 
     /// Leaves `bytes` of the memory limit to the graphs of vector indexes. Evicts the least recently used blocks until
     /// the others fit into the rest.
     pub fn lend(&mut self, bytes: usize) {
-        self.bytes_lent_to_graphs = bytes;
+        self.vector_graph_bytes = bytes;
         while self.used_bytes > self.capacity_bytes() {
             let oldest = self.blocks_by_start.iter().min_by_key(|(_, entry)| entry.last_used_at);
             let Some(start) = oldest.map(|(start, _)| start.clone()) else { break };
@@ -123,7 +123,7 @@ impl BlockCache {
     }
 
     fn entry_containing(&mut self, key: &[u8]) -> Option<&mut CachedBlock> {
-        let (_, entry) = self.blocks_by_start.range_mut::<[u8], _>(bounds_up_to(key)).next_back()?;
+        let (_, entry) = self.blocks_by_start.range_mut::<[u8], _>(key_range_up_to(key)).next_back()?;
         entry.block.range.contains(key).then_some(entry)
     }
 
@@ -147,7 +147,7 @@ impl BlockCache {
     /// sets of keys are marked as outdated in the block: `outdated_keys`, and those written during the build, as
     /// recorded under the id `watch`.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, outdated_keys: &[Bytes], now: Instant) {
-        let Some(written_keys) = self.finish_write_watch(watch, block) else { return };
+        let Some(written_keys) = self.take_watched_written_keys(watch, block) else { return };
         // The new block replaces the overlapping ones. They go even if the new one is not kept.
         self.remove_in(&block.range);
         if !block.has_cacheable_size(self.limits) || !self.evict_to_fit(block.bytes, now) {
@@ -173,7 +173,7 @@ impl BlockCache {
     /// Replaces the delta layer of `block`, if that block is still cached and there is memory for it. `delta` must
     /// cover the block's whole range, and come from a snapshot that was taken after the start of `watch`.
     pub fn offer_delta(&mut self, watch: u64, block: &Arc<Block>, delta: &Arc<DeltaLayer>, now: Instant) {
-        let Some(written_keys) = self.finish_write_watch(watch, block) else { return };
+        let Some(written_keys) = self.take_watched_written_keys(watch, block) else { return };
         let Some(entry) = self.blocks_by_start.get(&block.range.start).filter(|entry| Arc::ptr_eq(&entry.block, block))
         else {
             return;
@@ -195,7 +195,7 @@ impl BlockCache {
     }
 
     /// Ends `watch` and returns the keys that it has recorded. Returns `None` if it may have missed a key of `block`.
-    fn finish_write_watch(&mut self, watch: u64, block: &Block) -> Option<Vec<Bytes>> {
+    fn take_watched_written_keys(&mut self, watch: u64, block: &Block) -> Option<Vec<Bytes>> {
         self.write_watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)).map(|(_, keys)| keys)
     }
 
@@ -203,7 +203,7 @@ impl BlockCache {
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let end = self
             .blocks_by_start
-            .range::<[u8], _>(bounds_up_to(last))
+            .range::<[u8], _>(key_range_up_to(last))
             .next_back()
             .map(|(_, entry)| &entry.block.range.end);
         !self.write_watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
@@ -298,7 +298,8 @@ impl BlockCache {
         let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty() && entry.delta.rows.is_empty());
         entries
             .filter(|entry| {
-                is_unchanged || entry.last_scanned_at.is_some_and(|last_scan| now.since(last_scan) < IDLE_TIMEOUT)
+                is_unchanged
+                    || entry.last_scanned_at.is_some_and(|last_scan| now.since(last_scan) < IN_USE_PERIOD_AFTER_SCAN)
             })
             .map(|entry| Arc::clone(&entry.block))
             .collect()

@@ -29,7 +29,7 @@ pub struct DeltaLayer {
     /// The layer's memory use, in bytes.
     pub(super) bytes: usize,
     /// The rows of the block's whole range, in key order. The first scan computes them.
-    pub(super) merged_row_slices: OnceLock<Vec<RowSlice>>,
+    pub(super) merged_row_order: OnceLock<Vec<RowSlice>>,
 }
 
 /// Consecutive rows of a page: their source (0 for the block, 1 for its delta layer), and their positions in it.
@@ -101,12 +101,12 @@ impl DeltaLayer {
             layer.rows.insert(key, row);
         }
 
-        layer.compute_derived_fields(read, spec).map_err(MvccError::Pushdown)?;
+        layer.rebuild_columns_from_rows(read, spec).map_err(MvccError::Pushdown)?;
         Ok(DeltaRead::Layer(Arc::new(layer)))
     }
 
     /// Computes `columns`, `max_commit_ts` and `bytes` from `rows`.
-    fn compute_derived_fields(&mut self, read: &BlockRead<'_>, spec: &Bytes) -> Result<(), String> {
+    fn rebuild_columns_from_rows(&mut self, read: &BlockRead<'_>, spec: &Bytes) -> Result<(), String> {
         let mut sink = read.scan.start(spec)?;
         for (key, row) in &self.rows {
             if let Some(value) = &row.value {

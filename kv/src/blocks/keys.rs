@@ -26,7 +26,7 @@ impl PrefixCompressedKeys {
     }
 
     /// Returns the memory used by the keys, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.suffixes.len() + size_of_val(&self.suffix_ends[..])
     }
 
@@ -60,7 +60,7 @@ impl PrefixCompressedKeys {
 
     /// Shrinks the list's memory: strips the first `prefix_len` bytes, which all keys must have in common, and frees
     /// spare capacity.
-    pub(super) fn into_compressed(mut self, prefix_len: usize) -> PrefixCompressedKeys {
+    pub(super) fn strip_common_prefix(mut self, prefix_len: usize) -> PrefixCompressedKeys {
         if prefix_len > self.prefix_len {
             let mut shorter = PrefixCompressedKeys::new(prefix_len);
             for row in 0..self.count {
@@ -105,9 +105,9 @@ mod tests {
             for key in all {
                 keys.push(key.as_bytes());
             }
-            let keys = keys.into_compressed(2);
+            let keys = keys.strip_common_prefix(2);
             assert_eq!(Vec::from_iter(all.iter().map(|key| keys.find(key.as_bytes()))), [0..1, 1..2, 2..3]);
-            assert_eq!((keys.find(b"tac"), keys.find(b"taz"), keys.bytes()), (2..2, 3..3, bytes));
+            assert_eq!((keys.find(b"tac"), keys.find(b"taz"), keys.memory_bytes()), (2..2, 3..3, bytes));
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct Backoff {
 pub(crate) const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the timeout of an attempt that follows `unanswered_attempts` others.
-pub(crate) fn attempt_timeout_after(unanswered_attempts: u32) -> Duration {
+pub(crate) fn timeout_for_attempt(unanswered_attempts: u32) -> Duration {
     FIRST_ATTEMPT_TIMEOUT * (1 << unanswered_attempts.min(5))
 }
 
@@ -52,7 +52,7 @@ pub(crate) const LARGE_WRITE_KEYS: usize = 512;
 /// slow.
 pub(crate) fn write_timeout(keys: usize, usual: Duration) -> Duration {
     // A large write starts with the timeout of a third attempt, four times that of a first one.
-    if keys >= LARGE_WRITE_KEYS { usual.max(attempt_timeout_after(2)) } else { usual }
+    if keys >= LARGE_WRITE_KEYS { usual.max(timeout_for_attempt(2)) } else { usual }
 }
 
 impl Backoff {
@@ -65,7 +65,7 @@ impl Backoff {
 
     /// Returns the timeout of the next attempt.
     pub(crate) fn attempt_timeout(&self) -> Duration {
-        attempt_timeout_after(self.unanswered_attempts)
+        timeout_for_attempt(self.unanswered_attempts)
     }
 
     /// Returns the number of unanswered attempts.

@@ -19,7 +19,7 @@ use proto::{
 };
 
 use super::{
-    commit::history::WriteHistoryLog,
+    commit::history::BufferedWriteHistory,
     undo_marks::{UndoMark, UndoMarks},
 };
 use crate::{Error, mvcc::history};
@@ -38,8 +38,8 @@ const WRITE_OVERHEAD_BYTES: usize = 128;
 pub(crate) const NEWEST_GENERATION: u64 = u64::MAX;
 
 /// A placeholder for `Mutation::seen_ts` (the timestamp of the write conflict check) in writes of index entries; see
-/// `Txn::put_covered`. `set_covered_check_ts` fills in a real timestamp before the writes are sent.
-const COVERED_CHECK_TS_PLACEHOLDER: u64 = u64::MAX - 1;
+/// `Txn::put_covered`. `set_index_conflict_check_ts` fills in a real timestamp before the writes are sent.
+const INDEX_CONFLICT_TS_PLACEHOLDER: u64 = u64::MAX - 1;
 
 /// One key's pending change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub(crate) enum BufferLookup {
 
 impl Write {
     /// Returns the value that the transaction itself reads after this write.
-    pub(crate) fn to_lookup(&self) -> BufferLookup {
+    pub(crate) fn value_after_write(&self) -> BufferLookup {
         match self {
             Write::Put(value) | Write::Insert(value) => BufferLookup::Value(value.clone()),
             Write::Delete | Write::Undone => BufferLookup::Gone,
@@ -89,7 +89,7 @@ impl Write {
         }
     }
 
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         match self {
             Write::Put(value) | Write::Insert(value) => value.len(),
             Write::Delete | Write::Undone | Write::Lock => 0,
@@ -118,7 +118,7 @@ struct BufferedWrite {
     move_history: Option<Box<RowMoveHistory>>,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
     /// [`Buffer::write_without_conflict_check`]. A key that no other transaction can write counts as covered too.
-    is_covered_by_row_check: bool,
+    relies_on_row_conflict_check: bool,
 }
 
 /// The history of a key whose row has changed its primary key, or was deleted and inserted again. A transaction that
@@ -127,7 +127,7 @@ struct BufferedWrite {
 struct RowMoveHistory {
     /// How the transaction has removed the row that this key originally held, if it has: by a delete or by a primary
     /// key change. The number is the sequence number (generation) of that write.
-    removal: Option<(RowRemoval, u64)>,
+    original_row_removal: Option<(RowRemoval, u64)>,
     /// If the transaction has moved a row to this key: the key that the row had before the transaction.
     original_key: Option<Bytes>,
 }
@@ -147,11 +147,11 @@ impl BufferedWrite {
     /// Returns the write's `Mutation::seen_ts`: a placeholder for the timestamp of its conflict check, or zero for the
     /// transaction's default.
     fn conflict_check_ts(&self) -> u64 {
-        if self.is_covered_by_row_check { COVERED_CHECK_TS_PLACEHOLDER } else { 0 }
+        if self.relies_on_row_conflict_check { INDEX_CONFLICT_TS_PLACEHOLDER } else { 0 }
     }
 
-    fn row_removal(&self) -> Option<(RowRemoval, u64)> {
-        self.move_history.as_ref()?.removal
+    fn removal_kind_and_generation(&self) -> Option<(RowRemoval, u64)> {
+        self.move_history.as_ref()?.original_row_removal
     }
 
     fn original_row_key(&self) -> Option<&Bytes> {
@@ -159,12 +159,12 @@ impl BufferedWrite {
     }
 
     /// Returns the key's history of row moves and deletes, as it will be once `write` has overwritten `self`.
-    fn move_history_after(&self, write: &Write) -> Option<Box<RowMoveHistory>> {
+    fn move_history_after_overwrite(&self, write: &Write) -> Option<Box<RowMoveHistory>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         // A row that is written over a delete is a new row. Waiters must still learn that the old one was deleted.
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
         let move_history = RowMoveHistory {
-            removal: self.row_removal().or(replaced),
+            original_row_removal: self.removal_kind_and_generation().or(replaced),
             original_key: self.original_row_key().filter(|_| has_row).cloned(),
         };
         (move_history != RowMoveHistory::default()).then(|| Box::new(move_history))
@@ -180,14 +180,14 @@ impl BufferedWrite {
 
     /// Returns the writes of this key that running statements can still see. A statement sees the newest write whose
     /// sequence number (generation) is at most its entry in the sorted list `views`.
-    fn versions_visible_to(&self, views: &[u64]) -> Vec<(u64, Write)> {
+    fn versions_visible_to_statements(&self, views: &[u64]) -> Vec<(u64, Write)> {
         let mut versions = Vec::from_iter(views.iter().filter_map(|view| self.write_as_of(*view)));
         versions.dedup_by_key(|(generation, _)| *generation);
         versions.into_iter().map(|(generation, write)| (generation, write.clone())).collect()
     }
 
     fn bytes(&self) -> usize {
-        self.write.bytes() + self.older_versions.iter().map(|(_, write)| write.bytes()).sum::<usize>()
+        self.write.size_bytes() + self.older_versions.iter().map(|(_, write)| write.size_bytes()).sum::<usize>()
     }
 }
 
@@ -200,7 +200,7 @@ pub(crate) struct Buffer {
     undo_log: VecDeque<(Bytes, Option<BufferedWrite>)>,
     /// The number of records that were removed from the front of `undo_log`: no savepoint needed them, or their writes
     /// were already sent to the stores.
-    discarded_undo_records: usize,
+    discarded_undo_record_count: usize,
     undo_bytes: usize,
     /// The points in the transaction's sequence of writes that savepoints or running reads still refer to.
     undo_marks: UndoMarks,
@@ -212,9 +212,9 @@ pub(crate) struct Buffer {
     /// Rows whose key is being changed: they are deleted under the old key, but not yet written under the new one. Maps
     /// the new key to the row's original key and the generation (sequence number) of the delete.
     pending_row_moves: BTreeMap<Bytes, (Bytes, u64)>,
-    history_log: WriteHistoryLog,
-    /// Set during [`Buffer::write_private_keys`].
-    is_writing_private_keys: bool,
+    write_history_log: BufferedWriteHistory,
+    /// Set during [`Buffer::with_txn_private_writes`].
+    is_writing_txn_private_keys: bool,
 }
 
 impl Buffer {
@@ -222,8 +222,8 @@ impl Buffer {
     pub(crate) fn savepoint(&mut self) -> BufferSavepoint {
         self.discard_undo_log_if_unused();
         BufferSavepoint {
-            undo_log_position: self.discarded_undo_records + self.undo_log.len(),
-            mark: self.savepoint_marks.create_mark_in_both(&self.undo_marks),
+            undo_log_position: self.discarded_undo_record_count + self.undo_log.len(),
+            mark: self.savepoint_marks.create_mark_in_both_sets(&self.undo_marks),
         }
     }
 
@@ -235,7 +235,7 @@ impl Buffer {
     /// Takes a snapshot of the transaction's own writes for a statement. Until the result is dropped, the current
     /// values stay readable even if they are overwritten.
     pub(crate) fn create_statement_mark(&self) -> UndoMark {
-        self.statement_marks.create_mark_in_both(&self.undo_marks)
+        self.statement_marks.create_mark_in_both_sets(&self.undo_marks)
     }
 
     /// Records that `statement` makes the next write. If another statement made the previous write, this increments the
@@ -252,13 +252,13 @@ impl Buffer {
         }
         self.last_writing_statement = (self.undo_marks.next_generation(), writer);
         if let Some(statement) = statement {
-            statement.record_own_generation(self.last_writing_statement.0);
+            statement.record_statement_write(self.last_writing_statement.0);
         }
     }
 
     /// Returns the write generations that savepoints or readers still refer to, sorted.
-    pub(crate) fn live_generations(&self) -> Vec<u64> {
-        self.undo_marks.live_generations()
+    pub(crate) fn referenced_write_generations(&self) -> Vec<u64> {
+        self.undo_marks.live_mark_generations()
     }
 
     /// Returns the generation (sequence number) of the next write. It is above the generations of all existing
@@ -270,30 +270,30 @@ impl Buffer {
     /// Undoes the writes since `savepoint`, which invalidates later savepoints. Writes that were spilled meanwhile are
     /// not undone here.
     pub(crate) fn roll_back_to(&mut self, savepoint: &BufferSavepoint) {
-        while self.discarded_undo_records + self.undo_log.len() > savepoint.undo_log_position {
+        while self.discarded_undo_record_count + self.undo_log.len() > savepoint.undo_log_position {
             let Some((key, old)) = self.undo_log.pop_back() else { break };
             self.undo_bytes -= undo_record_bytes(&key, old.as_ref());
             let key_bytes = key.len();
             let undone_write = match old {
                 Some(old) => {
-                    self.bytes += key_bytes + old.bytes();
+                    self.bytes += key_bytes + old.size_bytes();
                     self.writes.insert(key, old)
                 }
                 None => self.writes.remove(&key),
             };
-            self.bytes -= undone_write.map_or(0, |undone_write| key_bytes + undone_write.bytes());
+            self.bytes -= undone_write.map_or(0, |undone_write| key_bytes + undone_write.size_bytes());
         }
 
         // Key changes and change feed entries from after the savepoint go too. Later writes get a new generation.
         self.pending_row_moves.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
-        self.history_log.roll_back_to(savepoint.mark.generation());
+        self.write_history_log.roll_back_to(savepoint.mark.generation());
         self.undo_marks.advance_generation();
     }
 
     /// Discards the undo log if no savepoint is held.
     fn discard_undo_log_if_unused(&mut self) {
         if !self.undo_log.is_empty() && self.savepoint_marks.is_empty() {
-            self.discarded_undo_records += self.undo_log.len();
+            self.discarded_undo_record_count += self.undo_log.len();
             self.undo_log.clear();
             self.undo_bytes = 0;
         }
@@ -303,17 +303,17 @@ impl Buffer {
     pub(crate) fn memory_bytes(&self) -> usize {
         let overhead = WRITE_OVERHEAD_BYTES * (self.writes.len() + self.undo_log.len());
         let bytes = self.bytes + self.undo_bytes;
-        bytes + overhead + self.history_log.memory_bytes(bytes)
+        bytes + overhead + self.write_history_log.memory_bytes(bytes)
     }
 
     /// Appends `entry` to the write history of `key`, in the current generation.
-    pub(crate) fn record_history(&mut self, key: Bytes, entry: history::Entry) {
-        self.history_log.push(key, history::Entry { generation: self.undo_marks.next_generation(), ..entry });
+    pub(crate) fn append_write_history(&mut self, key: Bytes, entry: history::Entry) {
+        self.write_history_log.push(key, history::Entry { generation: self.undo_marks.next_generation(), ..entry });
     }
 
     /// Returns whether the buffer has nothing to send to the stores.
     pub(crate) fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.history_log.is_empty()
+        self.writes.is_empty() && self.write_history_log.is_empty()
     }
 
     /// Moves all writes into a new buffer and returns it, so that they can be spilled (sent to the stores before the
@@ -321,7 +321,7 @@ impl Buffer {
     pub(crate) fn take_for_spill(&mut self) -> Buffer {
         self.discard_undo_log_if_unused();
         let empty_buffer = Buffer {
-            discarded_undo_records: self.discarded_undo_records + self.undo_log.len(),
+            discarded_undo_record_count: self.discarded_undo_record_count + self.undo_log.len(),
             undo_marks: self.undo_marks.clone(),
             savepoint_marks: self.savepoint_marks.clone(),
             statement_marks: self.statement_marks.clone(),
@@ -353,7 +353,7 @@ impl Buffer {
             let earlier = earlier.range(..buffered.generation).map(earlier_write).collect();
             // If the row's primary key was changed, do not send its new key to the store. The transaction may change
             // the key again later, and the stored one would then be wrong.
-            let row_end = buffered.row_removal().map(|(removal, generation)| {
+            let row_end = buffered.removal_kind_and_generation().map(|(removal, generation)| {
                 Box::new(RowEnd { moved: removal != RowRemoval::Deleted, new_key: Bytes::new(), generation })
             });
             Mutation {
@@ -369,7 +369,7 @@ impl Buffer {
         };
 
         let mut mutations = Vec::from_iter(self.writes.iter().map(mutation));
-        self.history_log.attach_to_mutations(&mut mutations);
+        self.write_history_log.attach_to_mutations(&mut mutations);
         mutations
     }
 
@@ -416,10 +416,10 @@ impl Buffer {
 
     /// Runs `change`, which writes only keys that no other transaction can write. As with covered keys, their earlier
     /// versions cause no conflict.
-    pub(crate) fn write_private_keys<T>(&mut self, change: impl FnOnce(&mut Buffer) -> T) -> T {
-        self.is_writing_private_keys = true;
+    pub(crate) fn with_txn_private_writes<T>(&mut self, change: impl FnOnce(&mut Buffer) -> T) -> T {
+        self.is_writing_txn_private_keys = true;
         let result = change(self);
-        self.is_writing_private_keys = false;
+        self.is_writing_txn_private_keys = false;
         result
     }
 
@@ -434,11 +434,11 @@ impl Buffer {
     }
 
     pub(crate) fn has_row_checked_writes(&self) -> bool {
-        self.writes.values().any(|buffered| buffered.is_covered_by_row_check)
+        self.writes.values().any(|buffered| buffered.relies_on_row_conflict_check)
     }
 
     /// Deletes `key` because its row's primary key is being changed. The caller then writes the row under `new_key`.
-    pub(crate) fn delete_moved(&mut self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
+    pub(crate) fn delete_for_primary_key_change(&mut self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
         // A committed row starts its moves at this key. A row that has moved here before keeps its first key as origin.
         let old = self.writes.get(&key);
         let is_stored_row =
@@ -449,7 +449,7 @@ impl Buffer {
         self.delete(key.clone())?;
         if is_stored_row && let Some(buffered) = self.writes.get_mut(&key) {
             let removal = if new_key.is_some() { RowRemoval::Moved } else { RowRemoval::Untraceable };
-            buffered.move_history.get_or_insert_default().removal = Some((removal, buffered.generation));
+            buffered.move_history.get_or_insert_default().original_row_removal = Some((removal, buffered.generation));
         }
 
         // The write under the new key takes the origin from there.
@@ -462,7 +462,7 @@ impl Buffer {
     /// Returns the generation (sequence number) of the write that has deleted or moved the row that `key` originally
     /// held, if the row has moved or another one has taken its key.
     pub(crate) fn row_removal_generation(&self, key: &[u8]) -> Option<u64> {
-        self.writes.get(key)?.row_removal().map(|(_, generation)| generation)
+        self.writes.get(key)?.removal_kind_and_generation().map(|(_, generation)| generation)
     }
 
     pub(crate) fn lock(&mut self, key: Bytes) -> Result<(), Error> {
@@ -493,7 +493,7 @@ impl Buffer {
             change(old.map(|old| &old.write)).ok_or_else(|| Error::AlreadyExists { key: entry.key().clone() })?;
 
         // All checks come before the first change, so that a refused write leaves the buffer as it was.
-        let added_bytes = key_bytes + write.bytes();
+        let added_bytes = key_bytes + write.size_bytes();
         if added_bytes > MAX_ROW_BYTES {
             return Err(Error::TooLarge(format!("a key with its value has at most {MAX_ROW_BYTES} bytes")));
         }
@@ -505,7 +505,7 @@ impl Buffer {
         }
 
         // A write that completes a move records which key its row has come from.
-        let mut move_history = old.filter(|_| !is_covered).and_then(|old| old.move_history_after(&write));
+        let mut move_history = old.filter(|_| !is_covered).and_then(|old| old.move_history_after_overwrite(&write));
         if matches!(write, Write::Put(_) | Write::Insert(_))
             && let Some((origin, _)) = self.pending_row_moves.remove(entry.key())
         {
@@ -514,7 +514,7 @@ impl Buffer {
 
         // Running statements still read the overwritten values.
         let older_versions = match old {
-            Some(old) => old.versions_visible_to(&self.statement_marks.live_generations()),
+            Some(old) => old.versions_visible_to_statements(&self.statement_marks.live_mark_generations()),
             None => Vec::new(),
         };
         let new = BufferedWrite {
@@ -522,7 +522,7 @@ impl Buffer {
             write,
             older_versions,
             move_history,
-            is_covered_by_row_check: is_covered || self.is_writing_private_keys,
+            relies_on_row_conflict_check: is_covered || self.is_writing_txn_private_keys,
         };
         self.bytes += key_bytes + new.bytes();
 
@@ -536,7 +536,7 @@ impl Buffer {
             }
         };
 
-        self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.bytes());
+        self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.size_bytes());
         match undo_key {
             Some(key) => {
                 self.undo_bytes += undo_record_bytes(&key, old.as_ref());
@@ -550,7 +550,7 @@ impl Buffer {
     /// Returns the generation (sequence number) of the key's last buffered write, and the resulting value.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         let buffered = self.writes.get(key)?;
-        match buffered.write.to_lookup() {
+        match buffered.write.value_after_write() {
             BufferLookup::Value(value) => Some((buffered.generation, Some(value))),
             BufferLookup::Gone => Some((buffered.generation, None)),
             BufferLookup::Unknown => None,
@@ -562,14 +562,14 @@ impl Buffer {
         self.writes
             .get(key)
             .and_then(|buffered| buffered.write_as_of(generation))
-            .map_or(BufferLookup::Unknown, |(_, write)| write.to_lookup())
+            .map_or(BufferLookup::Unknown, |(_, write)| write.value_after_write())
     }
 
     pub(crate) fn len(&self) -> usize {
         self.writes.len()
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -584,7 +584,7 @@ impl Buffer {
         let bounds = (Bound::Included(range.start.as_ref()), upper);
         let writes = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
         writes.filter_map(move |(key, buffered)| {
-            buffered.write_as_of(generation).map(|(_, write)| (key.clone(), write.to_lookup()))
+            buffered.write_as_of(generation).map(|(_, write)| (key.clone(), write.value_after_write()))
         })
     }
 
@@ -593,7 +593,7 @@ impl Buffer {
         let writes = std::mem::take(&mut self.writes);
         self.bytes = 0;
         self.undo_log = VecDeque::new();
-        self.discarded_undo_records = 0;
+        self.discarded_undo_record_count = 0;
         self.undo_bytes = 0;
         self.pending_row_moves.clear();
 
@@ -603,7 +603,7 @@ impl Buffer {
         let mut new_keys = BTreeMap::from_iter(moves);
 
         let mutation = |(key, buffered): (Bytes, BufferedWrite)| {
-            let row_end = buffered.row_removal().map(|(removal, _)| {
+            let row_end = buffered.removal_kind_and_generation().map(|(removal, _)| {
                 let new_key = new_keys.remove(&key);
                 let moved = new_key.is_some() || removal == RowRemoval::Untraceable;
                 Box::new(RowEnd { moved, new_key: new_key.unwrap_or_default(), generation: 0 })
@@ -619,8 +619,8 @@ impl Buffer {
         };
 
         let mut mutations = Vec::from_iter(writes.into_iter().map(mutation));
-        if !self.history_log.is_empty() {
-            std::mem::take(&mut self.history_log).attach_to_mutations(&mut mutations);
+        if !self.write_history_log.is_empty() {
+            std::mem::take(&mut self.write_history_log).attach_to_mutations(&mut mutations);
             // A change feed skips lock-only versions, so a key that was inserted and deleted again becomes a delete.
             for mutation in &mut mutations {
                 if mutation.kind() == MutationKind::Lock && !mutation.history.is_empty() {
@@ -634,14 +634,14 @@ impl Buffer {
 
 /// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see
 /// `write_without_conflict_check`). Only versions committed after `ts` conflict with these mutations.
-pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
-    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED_CHECK_TS_PLACEHOLDER) {
+pub(crate) fn set_index_conflict_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
+    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == INDEX_CONFLICT_TS_PLACEHOLDER) {
         mutation.seen_ts = ts.0;
     }
 }
 
 /// Sets the timestamp of the write conflict check to `ts` for the mutations that would use the start timestamp.
-pub(crate) fn set_default_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
+pub(crate) fn set_default_conflict_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
     for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == 0) {
         mutation.seen_ts = ts.0;
     }
@@ -665,7 +665,7 @@ mod tests {
         buffer.insert(b("a"), b("1")).unwrap();
         assert_eq!(buffer.insert(b("a"), b("2")), Err(Error::AlreadyExists { key: b("a") }));
         buffer.put(b("a"), b("22")).unwrap();
-        assert_eq!((buffer.lookup(b"a", NEWEST_GENERATION), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
+        assert_eq!((buffer.lookup(b"a", NEWEST_GENERATION), buffer.size_bytes()), (BufferLookup::Value(b("22")), 3));
 
         buffer.insert(b("b"), b("1")).unwrap();
         buffer.delete(b("b")).unwrap();
@@ -676,19 +676,19 @@ mod tests {
 
         let kinds: Vec<_> = buffer.take_mutations().iter().map(|m| m.kind()).collect();
         assert_eq!(kinds, [MutationKind::Insert, MutationKind::Lock]);
-        assert_eq!((buffer.len(), buffer.bytes()), (0, 0));
+        assert_eq!((buffer.len(), buffer.size_bytes()), (0, 0));
     }
 
     #[test]
     fn going_back_to_a_savepoint_leaves_the_buffer_as_it_was() {
         let mut buffer = Buffer::default();
         buffer.put(b("a"), b("1")).unwrap();
-        let before = (buffer.writes.clone(), buffer.bytes());
+        let before = (buffer.writes.clone(), buffer.size_bytes());
 
         let first = buffer.savepoint();
         buffer.put(b("a"), b("22")).unwrap();
         buffer.insert(b("b"), b("1")).unwrap();
-        let middle = (buffer.writes.clone(), buffer.bytes());
+        let middle = (buffer.writes.clone(), buffer.size_bytes());
         let second = buffer.savepoint();
         buffer.delete(b("b")).unwrap();
         buffer.delete(b("a")).unwrap();
@@ -696,15 +696,15 @@ mod tests {
         buffer.put(b("a"), b("333")).unwrap();
 
         buffer.roll_back_to(&second);
-        assert_eq!((buffer.writes.clone(), buffer.bytes()), middle);
+        assert_eq!((buffer.writes.clone(), buffer.size_bytes()), middle);
 
         // A savepoint stays valid after a rollback to it.
         buffer.put(b("d"), b("4")).unwrap();
         buffer.roll_back_to(&second);
-        assert_eq!((buffer.writes.clone(), buffer.bytes()), middle);
+        assert_eq!((buffer.writes.clone(), buffer.size_bytes()), middle);
 
         buffer.roll_back_to(&first);
-        assert_eq!((buffer.writes.clone(), buffer.bytes()), before);
+        assert_eq!((buffer.writes.clone(), buffer.size_bytes()), before);
         assert_eq!((buffer.undo_log.len(), buffer.undo_bytes), (0, 0));
     }
 
@@ -718,7 +718,7 @@ mod tests {
         buffer.delete(b("b")).unwrap();
 
         let mut spilled = buffer.take_for_spill();
-        assert_eq!((buffer.len(), spilled.live_generations()), (0, vec![place.mark.generation()]));
+        assert_eq!((buffer.len(), spilled.referenced_write_generations()), (0, vec![place.mark.generation()]));
         let mutations = spilled.to_spill_mutations();
         let [a, _] = &mutations[..] else { panic!("{mutations:?}") };
         let earlier: Vec<_> = a.earlier.iter().map(|earlier| (earlier.generation, earlier.kind())).collect();
@@ -734,7 +734,7 @@ mod tests {
 
         drop((place, spilled.take_mutations()));
         buffer.put(b("c"), b("1")).unwrap();
-        assert!(buffer.undo_log.is_empty() && buffer.live_generations().is_empty());
+        assert!(buffer.undo_log.is_empty() && buffer.referenced_write_generations().is_empty());
     }
 
     #[test]
@@ -747,12 +747,12 @@ mod tests {
         buffer.put(b("b"), b("1")).unwrap();
 
         let lookups = [b"a", b"b"].map(|key| buffer.lookup(key, view.generation()));
-        assert_eq!((lookups, buffer.bytes()), ([BufferLookup::Value(b("1")), BufferLookup::Unknown], 4));
+        assert_eq!((lookups, buffer.size_bytes()), ([BufferLookup::Value(b("1")), BufferLookup::Unknown], 4));
         assert_eq!(buffer.to_spill_mutations()[0].earlier[0].value, b("1"));
 
         drop(view);
         buffer.delete(b("a")).unwrap();
-        assert_eq!(buffer.bytes(), 3);
+        assert_eq!(buffer.size_bytes(), 3);
     }
 
     #[test]

@@ -31,10 +31,10 @@ struct LockScan<F> {
     remaining_range: KeyRange,
     request: FindLocksRequest,
     /// A predicate that returns whether a lock found by the scan must be resolved.
-    must_resolve: F,
+    should_resolve_lock: F,
     resolve_state: LockResolveState,
     /// The start timestamps of the prepared transactions that were pushed above the GC safe point.
-    bypassed_txns: Vec<u64>,
+    pushed_prepared_txns: Vec<u64>,
 }
 
 impl<F> LockScan<F> {
@@ -42,9 +42,9 @@ impl<F> LockScan<F> {
         LockScan {
             remaining_range,
             request,
-            must_resolve,
+            should_resolve_lock: must_resolve,
             resolve_state: LockResolveState::for_range(),
-            bypassed_txns: Vec::new(),
+            pushed_prepared_txns: Vec::new(),
         }
     }
 
@@ -103,7 +103,7 @@ impl Client {
             for _ in 0..PAGES_PER_HIBERNATION_CHECK {
                 // Skip the hibernating regions at the scan's position, so that they are not woken.
                 let has_more =
-                    match hibernated_regions::contiguous_end_key(&lock_free_ranges, &scan.remaining_range.start) {
+                    match hibernated_regions::end_of_adjoining_ranges(&lock_free_ranges, &scan.remaining_range.start) {
                         Some(end) => scan.resume_at(end),
                         None => true,
                     };
@@ -142,7 +142,13 @@ impl Client {
             |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..request.clone() });
         let reverse = false;
         let (part, reply) = self
-            .call_first_region_of_range(&scan.remaining_range, reverse, ReadSource::Leader, self.deadline(), body)
+            .call_first_region_of_range(
+                &scan.remaining_range,
+                reverse,
+                ReadSource::Leader,
+                self.new_operation_deadline(),
+                body,
+            )
             .await?;
         let Some(kv_response::Body::FindLocks(response)) = reply.response.body else {
             return Err(unexpected_response_error("find locks"));
@@ -155,7 +161,7 @@ impl Client {
         // on later keys.
         let mut first_locks = BTreeMap::new();
         for lock in &response.locks {
-            if (scan.must_resolve)(lock) && !scan.bypassed_txns.contains(&lock.start_ts) {
+            if (scan.should_resolve_lock)(lock) && !scan.pushed_prepared_txns.contains(&lock.start_ts) {
                 first_locks.entry(lock.start_ts).or_insert(lock);
             }
         }
@@ -167,10 +173,12 @@ impl Client {
         // point) does not wait with it, but forces it to commit above the safe point, and then ignores its locks.
         let safe_point = Timestamp(scan.request.started_before);
         for lock in first_locks.into_values() {
-            if safe_point != Timestamp::ZERO && self.push_commit_if_prepared(lock, safe_point, self.deadline()).await? {
-                scan.bypassed_txns.push(lock.start_ts);
+            if safe_point != Timestamp::ZERO
+                && self.push_prepared_txn_commit_ts(lock, safe_point, self.new_operation_deadline()).await?
+            {
+                scan.pushed_prepared_txns.push(lock.start_ts);
             } else {
-                self.resolve_lock_or_wait(lock, &mut scan.resolve_state, self.deadline()).await?;
+                self.resolve_lock_or_wait(lock, &mut scan.resolve_state, self.new_operation_deadline()).await?;
             }
         }
         Ok(None)
@@ -188,7 +196,14 @@ impl Client {
             let reverse = false;
             loop {
                 let delete = async {
-                    self.call_first_region_of_range(&rest, reverse, ReadSource::Leader, self.deadline(), body).await
+                    self.call_first_region_of_range(
+                        &rest,
+                        reverse,
+                        ReadSource::Leader,
+                        self.new_operation_deadline(),
+                        body,
+                    )
+                    .await
                 };
                 match job.batch(delete).await {
                     Ok((part, _)) if hibernated_regions::is_at_or_past_end(&part.end, range) => return,

@@ -49,14 +49,14 @@ const MAX_REGIONS_RESOLVED_PER_TXN: usize = 4;
 pub struct ChangeScan {
     client: Client,
     /// The step between two rounds; `None` during a round.
-    idle_reader: Option<Box<ChangeIntervalReader>>,
+    reader_between_fetches: Option<Box<ChangeIntervalReader>>,
     /// The running round, which hands the step back.
-    running_fetch: Option<oneshot::Receiver<FinishedFetch>>,
+    running_fetch: Option<oneshot::Receiver<ReaderWithFetchResult>>,
     _ts_guard: Option<TimestampGuard>,
 }
 
 /// A step after one of its rounds, with that round's outcome.
-type FinishedFetch = (Box<ChangeIntervalReader>, Result<(), Error>);
+type ReaderWithFetchResult = (Box<ChangeIntervalReader>, Result<(), Error>);
 
 struct ChangeIntervalReader {
     client: Client,
@@ -67,7 +67,7 @@ struct ChangeIntervalReader {
     /// Whether the last round has completed some keys.
     has_made_progress: bool,
     /// When all stores were last asked, if they had no more to give.
-    all_stores_drained_at: Option<Instant>,
+    last_caught_up_at: Option<Instant>,
     backoff: Backoff,
 }
 
@@ -84,18 +84,23 @@ impl Client {
             client: self.clone(),
             remaining_query: FeedQuery {
                 ranges,
-                since,
-                until,
+                since_ts: since,
+                until_commit_ts: until,
                 wants_old_values: old_values,
                 bypassed_txns: Vec::new(),
             },
             buffered_changes: Vec::new(),
             has_made_progress: false,
-            all_stores_drained_at: None,
+            last_caught_up_at: None,
             backoff: Backoff::LOCK,
         };
         let in_use = (since != Timestamp::ZERO).then(|| self.inner.active_timestamps.register(since));
-        ChangeScan { client: self.clone(), idle_reader: Some(Box::new(step)), running_fetch: None, _ts_guard: in_use }
+        ChangeScan {
+            client: self.clone(),
+            reader_between_fetches: Some(Box::new(step)),
+            running_fetch: None,
+            _ts_guard: in_use,
+        }
     }
 
     /// Sends a request for all regions that `store` leads. The result is `None` if the store does not answer.
@@ -146,22 +151,25 @@ impl ChangeScan {
     /// `until` is in the future, and with [`Error::Unavailable`] if the step has made no progress for the client's
     /// operation timeout. No change is lost if the call fails or is cancelled, so it may be repeated.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Change>>, Error> {
-        let mut deadline = self.client.deadline();
+        let mut deadline = self.client.new_operation_deadline();
         loop {
             if let Some(round) = &mut self.running_fetch {
                 let (step, outcome) = round.await.map_err(|_| Error::Unavailable("this node is stopping".into()))?;
                 if step.has_made_progress {
-                    deadline = self.client.deadline();
+                    deadline = self.client.new_operation_deadline();
                 }
-                self.idle_reader = Some(step);
+                self.reader_between_fetches = Some(step);
                 self.running_fetch = None;
                 outcome?;
             }
 
-            let changes =
-                self.idle_reader.as_mut().map(|step| std::mem::take(&mut step.buffered_changes)).unwrap_or_default();
+            let changes = self
+                .reader_between_fetches
+                .as_mut()
+                .map(|step| std::mem::take(&mut step.buffered_changes))
+                .unwrap_or_default();
             // The next round runs while the caller consumes these changes.
-            if let Some(step) = self.idle_reader.take_if(|step| !step.remaining_query.ranges.is_empty()) {
+            if let Some(step) = self.reader_between_fetches.take_if(|step| !step.remaining_query.ranges.is_empty()) {
                 self.start_fetch(step, deadline);
             }
 
@@ -197,7 +205,7 @@ impl ChangeIntervalReader {
         let mut round = FetchedChanges::default();
         // Once the stores have no more to give, the remaining keys are read region by region for a while.
         let broadcasts = self
-            .all_stores_drained_at
+            .last_caught_up_at
             .is_none_or(|stores_exhausted_at| now.since(stores_exhausted_at) >= REBROADCAST_INTERVAL);
         let outcome = if broadcasts {
             self.read_from_stores(&mut round).await
@@ -210,7 +218,7 @@ impl ChangeIntervalReader {
 
         if broadcasts {
             let has_more = round.has_more && (round.has_made_progress || !round.blocking_locks_by_txn.is_empty());
-            self.all_stores_drained_at = (!has_more).then(|| self.client.inner.clock.now());
+            self.last_caught_up_at = (!has_more).then(|| self.client.inner.clock.now());
         }
 
         let is_cleared = self.resolve_blocking_locks(&round, deadline).await?;
@@ -228,7 +236,7 @@ impl ChangeIntervalReader {
 
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
     async fn reject_future_end_ts(&self) -> Result<(), Error> {
-        let until = self.remaining_query.until;
+        let until = self.remaining_query.until_commit_ts;
         let recent = self.client.inner.last_pd_timestamp.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         if until > now {
@@ -286,7 +294,7 @@ impl ChangeIntervalReader {
     /// Gets the round's blocking locks out of the way, unless their transactions are still committing. Returns whether
     /// that has succeeded for any of them.
     async fn resolve_blocking_locks(&mut self, round: &FetchedChanges, deadline: Deadline) -> Result<bool, Error> {
-        let until = self.remaining_query.until;
+        let until = self.remaining_query.until_commit_ts;
         let mut requests = Vec::new();
         for locks in round.blocking_locks_by_txn.values().take(MAX_BLOCKING_TXNS_PER_ROUND) {
             requests.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());

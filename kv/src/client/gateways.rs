@@ -16,7 +16,7 @@ use proto::{
 use super::{Client, read::unexpected_response_error};
 use crate::{
     Error,
-    jobs::{Job, makes_job_redundant},
+    jobs::{Job, supersedes_new_job},
 };
 
 /// A store that has not answered within this time is treated as down.
@@ -34,7 +34,7 @@ fn into_gateway_responses(answers: Vec<(StoreId, kv_response::Body)>) -> Result<
     answers.into_iter().map(answer).collect()
 }
 
-fn is_restart_ack(answer: &kv_response::Body) -> bool {
+fn is_gateway_restart_ack(answer: &kv_response::Body) -> bool {
     matches!(answer, kv_response::Body::Outlive(_))
 }
 
@@ -105,7 +105,7 @@ impl Client {
 
         let answers = self.broadcast_to_stores(kv_request::Body::Outlive(OutliveRequest {})).await?;
         let reports_outlived =
-            |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_restart_ack(answer));
+            |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_gateway_restart_ack(answer));
         Ok(members.iter().all(reports_outlived))
     }
 
@@ -148,7 +148,7 @@ impl Client {
         let status = JobStatus { store_id: self.local_store().map_or(0, |store| store.0), ..job.status() };
 
         let answers = self.ask_gateways(gateway_request::Body::ListJobs(ListJobsRequest {})).await.unwrap_or_default();
-        if answers.iter().flat_map(|answer| &answer.jobs).any(|other| makes_job_redundant(other, &status, interval)) {
+        if answers.iter().flat_map(|answer| &answer.jobs).any(|other| supersedes_new_job(other, &status, interval)) {
             job.remove_without_history();
             return None;
         }

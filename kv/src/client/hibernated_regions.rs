@@ -49,7 +49,7 @@ fn quorum_confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRa
 
 /// Finds the range that contains `key` in the sorted `ranges`, and extends it over all adjoining ones. Returns the end
 /// key of the result (empty means unbounded), or `None` if no range contains `key`.
-pub(super) fn contiguous_end_key(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
+pub(super) fn end_of_adjoining_ranges(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
     let mut index = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
     if !ranges[index].contains(key) {
         return None;
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn ranges_are_walked_over_as_far_as_they_follow_each_other() {
         let ranges = [range("b", "c"), range("c", "e"), range("f", "")];
-        let behind = |key: &'static str| contiguous_end_key(&ranges, &Bytes::from_static(key.as_bytes()));
+        let behind = |key: &'static str| end_of_adjoining_ranges(&ranges, &Bytes::from_static(key.as_bytes()));
         assert_eq!(behind("a"), None);
         assert_eq!(behind("b"), Some("e".into()));
         assert_eq!(behind("d"), Some("e".into()));

@@ -60,13 +60,13 @@ impl Client {
 
     /// Runs [`SortedRunBuilder::sort`] in a background task.
     pub fn sort_in_background(&self, rows: SortedRunBuilder) -> BoxFuture<'static, Result<SortedRun, Error>> {
-        self.run_in_background(async move { rows.sort() })
+        self.spawn_background_task(async move { rows.sort() })
     }
 
     /// Sorts and loads `rows` in a background task, at a fresh timestamp. Dropping the result does not stop the task.
     pub fn load_in_background(&self, rows: SortedRunBuilder, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
-        self.run_in_background(async move {
+        self.spawn_background_task(async move {
             let run = rows.sort()?;
             // Fetch and discard one timestamp, so that the load is newer than all earlier commits. A 1PC chooses its
             // own commit timestamp, which can be one above the last that PD has issued.
@@ -84,7 +84,7 @@ impl Client {
         pushdown: Bytes,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
-        self.run_in_background(async move {
+        self.spawn_background_task(async move {
             let reader = client.begin().await?;
             let pushdown = Some(pushdown);
             let mut scan = reader.scan(ScanOptions { range, pushdown, keys_only: true, ..ScanOptions::default() });
@@ -122,7 +122,7 @@ impl Client {
         loop {
             let search = NearestSearch { index: index.clone(), ..NearestSearch::default() };
             let scan = reader.scan(ScanOptions { range: range.clone(), ..ScanOptions::default() });
-            if !scan.nearest(search).start_graph_builds().await? {
+            if !scan.nearest(search).start_vector_index_builds().await? {
                 return Ok(());
             }
             self.inner.clock.sleep(VECTOR_GRAPH_POLL_INTERVAL).await;
@@ -154,7 +154,7 @@ impl Client {
         scan: ScanRequest,
     ) -> Result<ScanResponse, Error> {
         let mut backoff = Backoff::ROUTING;
-        let deadline = self.deadline();
+        let deadline = self.new_operation_deadline();
         let route = Route { region: Arc::clone(region), store, known_leader: false };
         loop {
             let request =
@@ -175,7 +175,7 @@ impl Client {
         }
     }
 
-    fn run_in_background<T: Send + 'static>(
+    fn spawn_background_task<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, Error>> {
@@ -189,8 +189,8 @@ impl Client {
     /// Loads `run` with one request to each region that it has keys in.
     async fn load_sorted_run(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
-        let mut deadline = self.deadline();
-        let mut lock_wait = LockResolveState::for_keys();
+        let mut deadline = self.new_operation_deadline();
+        let mut lock_wait = LockResolveState::one_lock_at_a_time();
         while let Some(first) = run.first_key() {
             let route = self.locate(first, deadline).await?;
             let (region_rows, rest) = run.split(|key, _| route.region.range.contains(key));
@@ -214,7 +214,7 @@ impl Client {
                 None => {
                     run = rest;
                     backoff = Backoff::ROUTING;
-                    deadline = self.deadline();
+                    deadline = self.new_operation_deadline();
                 }
                 Some(KeyErrorClass::Locked(lock)) => self.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Some(refusal) => return Err(unexpected_key_error(refusal)),

@@ -60,7 +60,7 @@ pub use self::read::barrier::ReadBarrier;
 pub use self::read::scan::{Page, Scan, ScanOptions};
 pub use self::read::spans::{SpanOptions, SpanPage};
 pub use self::read::substitute::SubstituteSnapshot;
-pub(crate) use buffer::set_covered_check_ts;
+pub(crate) use buffer::set_index_conflict_check_ts;
 pub use commit::spill::prepared::{PreparedState, PreparedTxn, PreparingTxn};
 pub use commit::spill::sorted::{LockOrder, SortedPart};
 pub use feed::ChangeScan;
@@ -110,7 +110,7 @@ pub struct ClientConfig {
 impl ClientConfig {
     /// Returns the lock TTL for a transaction with `keys` keys. It is longer for a large transaction, whose heartbeats
     /// queue behind its own writes, and which has more work to lose.
-    fn lock_ttl_for(&self, keys: usize) -> Duration {
+    fn lock_ttl_for_key_count(&self, keys: usize) -> Duration {
         const KEYS_PER_LOCK_TTL_EXTENSION: usize = 500;
         self.lock_ttl * (keys / KEYS_PER_LOCK_TTL_EXTENSION).clamp(1, 5) as u32
     }
@@ -137,12 +137,12 @@ impl Default for ClientConfig {
 
 /// For each store, how many latest-version reads it had served when it last responded. Such reads have no timestamp, so
 /// the store uses this count to order a commit after them (`newest.rs`).
-type LatestReadCounts = BTreeMap<StoreId, wire::NewestReads>;
+type UntimestampedReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 
 /// What the stores have last reported in their responses, for use in later prewrites and reads.
 #[derive(Default)]
 struct StoreReports {
-    read_counts: Mutex<Arc<LatestReadCounts>>,
+    untimestamped_read_counts: Mutex<Arc<UntimestampedReadCounts>>,
     clock_readings: Mutex<locks::lock_leases::StoreClockReadings>,
     speculation_history: Mutex<speculation::SpeculationHistory>,
     read_leases: read::leases::ReadLeases,
@@ -221,7 +221,7 @@ impl Client {
         Client { inner: Arc::new(inner), round_trips: None }
     }
 
-    pub(crate) fn serializable_conflicts(&self) -> &Arc<ConflictTracker> {
+    pub(crate) fn conflict_tracker(&self) -> &Arc<ConflictTracker> {
         &self.inner.serializable_conflicts
     }
 
@@ -236,7 +236,7 @@ impl Client {
     /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
         // The counts come first: all reads that they include are then older than the start timestamp.
-        let known_read_counts = self.latest_read_counts();
+        let known_read_counts = self.untimestamped_read_counts_by_store();
         Ok(Txn::new(self.clone(), self.timestamp().await?, known_read_counts))
     }
 
@@ -245,7 +245,7 @@ impl Client {
     /// from PD, as with [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
-        Some(Txn::new(self.clone(), start_ts, self.latest_read_counts()).at_fresh_snapshot())
+        Some(Txn::new(self.clone(), start_ts, self.untimestamped_read_counts_by_store()).at_fresh_snapshot())
     }
 
     /// Like [`Client::begin`], but does not wait for a remote PD if a prefetched timestamp can identify the transaction.
@@ -256,7 +256,7 @@ impl Client {
         let spare_ts = if pd.is_remote() { pd.spare_timestamp() } else { None };
         let Some(start_ts) = spare_ts else { return self.begin().await };
 
-        let mut txn = Txn::new(self.clone(), start_ts, self.latest_read_counts());
+        let mut txn = Txn::new(self.clone(), start_ts, self.untimestamped_read_counts_by_store());
         txn.snapshot = read::snapshot::LazyReadTs::prefetch(self);
         txn.inner.state.lock().start_snapshot = Some(txn.snapshot.clone());
         Ok(txn)
@@ -271,7 +271,7 @@ impl Client {
             let txn = self.begin().await?;
             // The registration fails if the conflict tracker has already evicted concurrent writes. A newer start
             // timestamp avoids that.
-            if let Some(reads) = serializable::tracked_reads::TrackedReads::register(self.clone(), txn.start_ts()) {
+            if let Some(reads) = serializable::tracked_reads::TrackedReads::register_txn(self.clone(), txn.start_ts()) {
                 txn.inner.state.lock().tracked_reads = Some(reads);
                 return Ok(txn);
             }
@@ -281,7 +281,7 @@ impl Client {
     /// Begins a transaction that imports the snapshot `ts` of another transaction. The snapshot is older than the start
     /// timestamp, so the caller must lock each row that it writes, to detect changes in between.
     pub async fn begin_with_snapshot(&self, ts: Timestamp) -> Result<Txn, Error> {
-        Ok(self.begin().await?.with_snapshot(ts))
+        Ok(self.begin().await?.with_imported_snapshot(ts))
     }
 
     /// A read-only transaction at a timestamp that PD has issued before.
@@ -298,7 +298,7 @@ impl Client {
     /// Returns the regions that overlap `range`, in key order, each with its part of `range`. The parts never overlap.
     /// The regions themselves may, if the cache is outdated after a merge.
     pub async fn regions(&self, range: &KeyRange) -> Result<Vec<RegionRoute>, Error> {
-        let deadline = self.deadline();
+        let deadline = self.new_operation_deadline();
         let mut routes = Vec::new();
         let mut key = range.start.clone();
         loop {
@@ -324,9 +324,12 @@ impl Client {
 
     /// Returns whether one of the first few cached routes of `range` leads to another node's store.
     pub fn is_partly_remote(&self, range: &KeyRange) -> bool {
-        const MAX_ROUTES: usize = 16;
+        const MAX_ROUTES_TO_CHECK: usize = 16;
         let regions = self.inner.region_map.read();
-        regions.routes_in(range).take(MAX_ROUTES).any(|route| Some(route.store) != self.inner.rpc.local_store())
+        regions
+            .routes_in(range)
+            .take(MAX_ROUTES_TO_CHECK)
+            .any(|route| Some(route.store) != self.inner.rpc.local_store())
     }
 
     /// The oldest timestamp that a transaction of this client reads or writes at.
@@ -341,8 +344,8 @@ impl Client {
 
     /// Returns how many latest-version reads each store has reported. The prewrites carry these counts, so that a store
     /// can order the commit after newer reads (`newest.rs`). Call this before fetching the commit's timestamp from PD.
-    pub(crate) fn latest_read_counts(&self) -> Arc<LatestReadCounts> {
-        self.inner.store_reports.read_counts.lock().clone()
+    pub(crate) fn untimestamped_read_counts_by_store(&self) -> Arc<UntimestampedReadCounts> {
+        self.inner.store_reports.untimestamped_read_counts.lock().clone()
     }
 
     /// Returns a timestamp above every one that PD issued before the call.
@@ -353,7 +356,7 @@ impl Client {
         let mut recent = self.inner.last_pd_timestamp.lock();
         // After a restart, the first timestamp tells the conflict tracker how recent its forgotten reads can be.
         if recent.0 == Timestamp::ZERO {
-            self.inner.serializable_conflicts.note_first_timestamp(ts);
+            self.inner.serializable_conflicts.record_first_ts_since_start(ts);
         }
         if ts > recent.0 {
             *recent = (ts, requested_at);

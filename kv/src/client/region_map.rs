@@ -88,7 +88,7 @@ impl CachedRegion {
 /// After a store has failed to answer, followers may still name it as the leader in `NotLeader` errors. This many of
 /// those hints are ignored before the store is tried again, which takes about a third of a second. That is short if
 /// only a message was lost, and avoids most timeouts if the store is down.
-const LEADER_HINTS_TO_IGNORE: usize = 8;
+const MAX_IGNORED_LEADER_HINTS: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.
 const PEER_PASSES_BEFORE_PD_LOOKUP: usize = 2;
@@ -175,7 +175,7 @@ impl RegionMap {
 
     /// Records a successful response: the store of `route` is the leader.
     pub fn on_answer(&mut self, route: &Route) {
-        if let Some(entry) = self.entry_of(route) {
+        if let Some(entry) = self.cached_region_for_route(route) {
             entry.leader = Some(route.store);
             entry.failed_leader_attempts = 0;
             if entry.unresponsive_store.as_ref().is_some_and(|s| s.store == route.store) {
@@ -186,9 +186,9 @@ impl RegionMap {
 
     /// Records that the store of `route` did not answer, so that another peer is tried next.
     pub fn on_silence(&mut self, route: &Route) {
-        if let Some(entry) = self.entry_of(route) {
+        if let Some(entry) = self.cached_region_for_route(route) {
             entry.unresponsive_store =
-                Some(UnresponsiveStore { store: route.store, hints_to_ignore: LEADER_HINTS_TO_IGNORE });
+                Some(UnresponsiveStore { store: route.store, hints_to_ignore: MAX_IGNORED_LEADER_HINTS });
         }
         self.record_leader_miss(route);
     }
@@ -247,14 +247,14 @@ impl RegionMap {
         self.regions_by_start.values().map(|e| (&e.region, e.leader, e.term))
     }
 
-    fn entry_of(&mut self, route: &Route) -> Option<&mut CachedRegion> {
+    fn cached_region_for_route(&mut self, route: &Route) -> Option<&mut CachedRegion> {
         self.regions_by_start.get_mut(&route.region.range.start).filter(|e| e.region.id == route.region.id)
     }
 
     /// Follows the hint of the store of `route` that `leader` leads in `term`, unless the hint cannot be trusted.
     fn follow_leader_hint(&mut self, route: &Route, leader: StoreId, term: Term) -> RetryDecision {
         let asked_store = route.store;
-        let Some(entry) = self.entry_of(route) else { return RetryDecision::Retry };
+        let Some(entry) = self.cached_region_for_route(route) else { return RetryDecision::Retry };
         // A lagging follower may name a former leader, so ignore hints from older terms.
         if term < entry.term || leader == asked_store || entry.region.peer_on(leader).is_none() {
             self.record_leader_miss(route);
@@ -282,7 +282,7 @@ impl RegionMap {
 
     /// Records that the store of `route` did not serve as the leader, so that the next voter is tried.
     fn record_leader_miss(&mut self, route: &Route) {
-        let Some(entry) = self.entry_of(route) else { return };
+        let Some(entry) = self.cached_region_for_route(route) else { return };
         // Keep the cached leader if another request has meanwhile found a different one.
         if entry.leader.is_some_and(|l| l != route.store) {
             return;
@@ -302,7 +302,7 @@ impl RegionMap {
     }
 
     fn invalidate_region(&mut self, route: &Route) {
-        if self.entry_of(route).is_some() {
+        if self.cached_region_for_route(route).is_some() {
             self.regions_by_start.remove(&route.region.range.start);
         }
     }

@@ -32,7 +32,7 @@ impl ReinsertedKeys {
         self.keys.contains_key(key)
     }
 
-    fn snapshot_rows_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (Bytes, Timestamp, Bytes)> {
+    fn rows_before_delete_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (Bytes, Timestamp, Bytes)> {
         let keys = self.keys.range(range.start.clone()..).take_while(|(key, _)| range.contains(key));
         keys.filter_map(|(key, (deleted_at, value))| Some((key.clone(), *deleted_at, value.clone()?)))
     }
@@ -102,7 +102,7 @@ impl Txn {
     /// Returns the keys in `range` that this transaction has inserted after a concurrent transaction deleted them, in
     /// ascending order. Lists only those whose old row is still visible in the snapshot.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
-        let keys = Vec::from_iter(self.state()?.reinserted_keys.snapshot_rows_in(range));
+        let keys = Vec::from_iter(self.state()?.reinserted_keys.rows_before_delete_in(range));
         let mut reinserted = Vec::new();
         for (key, deleted_at, deleted) in keys {
             let own_value = match self.own(&key) {

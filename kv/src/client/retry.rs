@@ -16,7 +16,7 @@ pub(crate) struct TxnRetryState {
 impl Client {
     /// Returns the retry state for a transaction that begins now.
     pub(crate) fn new_retry_state(&self) -> TxnRetryState {
-        TxnRetryState { client: self.clone(), backoff: Backoff::LOCK, deadline: self.deadline() }
+        TxnRetryState { client: self.clone(), backoff: Backoff::LOCK, deadline: self.new_operation_deadline() }
     }
 }
 

@@ -10,7 +10,7 @@ use proto::RegionId;
 pub struct RoundTrips(Arc<Mutex<(usize, BTreeSet<RegionId>)>>);
 
 impl RoundTrips {
-    pub(super) fn add(&self, region: RegionId) {
+    pub(super) fn record_request(&self, region: RegionId) {
         let (requests, regions) = &mut *self.0.lock();
         *requests += 1;
         regions.insert(region);

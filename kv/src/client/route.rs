@@ -17,7 +17,7 @@ use crate::{Error, Reply, RpcError};
 pub(crate) struct Deadline(pub(crate) Instant);
 
 /// No request is sent with less than this time left before the deadline: the response would come too late.
-const MIN_TIME_BEFORE_DEADLINE: Duration = Duration::from_millis(1);
+const MIN_TIME_LEFT_TO_SEND: Duration = Duration::from_millis(1);
 
 /// The result of one attempt to send a request.
 // The large `Reply` is not boxed: on the hot path, moving it twice is cheaper than an allocation.
@@ -39,7 +39,7 @@ pub(crate) enum AttemptOutcome {
 }
 
 impl Client {
-    pub(crate) fn deadline(&self) -> Deadline {
+    pub(crate) fn new_operation_deadline(&self) -> Deadline {
         Deadline(self.inner.clock.now() + self.inner.config.operation_timeout)
     }
 
@@ -48,7 +48,7 @@ impl Client {
     }
 
     pub(crate) fn is_past_deadline(&self, deadline: Deadline) -> bool {
-        self.time_until(deadline) < MIN_TIME_BEFORE_DEADLINE
+        self.time_until(deadline) < MIN_TIME_LEFT_TO_SEND
     }
 
     /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would
@@ -100,7 +100,7 @@ impl Client {
                 return Ok(route);
             }
 
-            self.cache_regions_of(range, &mut backoff, deadline).await?;
+            self.fetch_regions_in_range(range, &mut backoff, deadline).await?;
 
             if self.inner.region_map.read().locate_before(&range.end).is_none() {
                 self.back_off(&mut backoff, Duration::ZERO, deadline, "PD knows no region for the range").await?;
@@ -109,7 +109,12 @@ impl Client {
     }
 
     /// Fetches all regions of `range` from PD into the region map. PD lists regions only in key order.
-    async fn cache_regions_of(&self, range: &KeyRange, backoff: &mut Backoff, deadline: Deadline) -> Result<(), Error> {
+    async fn fetch_regions_in_range(
+        &self,
+        range: &KeyRange,
+        backoff: &mut Backoff,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
         const REGIONS_PER_PD_LOOKUP: u32 = 128;
 
         let mut rest = range.clone();
@@ -187,7 +192,7 @@ impl Client {
         deadline: Deadline,
     ) -> AttemptOutcome {
         let remaining = self.time_until(deadline).min(timeout);
-        if remaining < MIN_TIME_BEFORE_DEADLINE {
+        if remaining < MIN_TIME_LEFT_TO_SEND {
             return AttemptOutcome::Failed(Error::Unavailable(format!(
                 "no time left to ask region {}",
                 route.region.id
@@ -199,7 +204,7 @@ impl Client {
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {
                 None => {
-                    self.record_reply_metadata(route, &mut reply);
+                    self.update_store_and_region_info(route, &mut reply);
                     AttemptOutcome::Answer(reply)
                 }
                 Some(error) => self.on_region_error(route, error),
@@ -219,16 +224,16 @@ impl Client {
     /// Counts a request for EXPLAIN ANALYZE, if this clone of the client counts them.
     pub(super) fn count_round_trip(&self, route: &Route) {
         if let Some(trips) = &self.round_trips {
-            trips.add(route.region.id);
+            trips.record_request(route.region.id);
         }
     }
 
     /// Records what a successful reply reports about its store and its region.
-    fn record_reply_metadata(&self, route: &Route, reply: &mut Reply) {
+    fn update_store_and_region_info(&self, route: &Route, reply: &mut Reply) {
         // Two reports serve later commits: the store's count of reads without a timestamp, which a commit must follow,
         // and its clock, on which the end of a lock lease is expressed.
         if let Some(newest_reads) = reply.response.newest_reads.take() {
-            self.record_read_count(route.store, newest_reads);
+            self.record_untimestamped_read_count(route.store, newest_reads);
         }
         self.record_store_time(route.store, reply);
 
@@ -251,8 +256,8 @@ impl Client {
         }
     }
 
-    fn record_read_count(&self, store: StoreId, newest_reads: NewestReads) {
-        let mut known_read_counts = self.inner.store_reports.read_counts.lock();
+    fn record_untimestamped_read_count(&self, store: StoreId, newest_reads: NewestReads) {
+        let mut known_read_counts = self.inner.store_reports.untimestamped_read_counts.lock();
         if known_read_counts.get(&store) != Some(&newest_reads) {
             Arc::make_mut(&mut known_read_counts).insert(store, newest_reads);
         }
@@ -358,7 +363,7 @@ impl Client {
     pub(crate) fn renew_deadline(&self, deadline: Deadline, attempt: &AttemptOutcome, backoff: &Backoff) -> Deadline {
         const MAX_DEADLINE_RENEWALS: u32 = 3;
         if matches!(attempt, AttemptOutcome::Lost(_)) && backoff.unanswered_attempts() < MAX_DEADLINE_RENEWALS {
-            self.deadline()
+            self.new_operation_deadline()
         } else {
             deadline
         }

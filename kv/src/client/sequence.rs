@@ -18,7 +18,7 @@ impl Client {
     /// then uses a transaction.
     pub fn call_sequence(&self, request: SequenceRequest) -> BoxFuture<'_, Result<Option<SequenceState>, Error>> {
         Box::pin(async move {
-            let deadline = self.deadline();
+            let deadline = self.new_operation_deadline();
             let mut backoff = Backoff::ROUTING;
             loop {
                 let (_, reply) = self.call(&request.key, deadline, || Body::Sequence(request.clone())).await?;
@@ -48,7 +48,13 @@ impl Client {
             let reverse = false;
             loop {
                 let (part, _) = self
-                    .call_first_region_of_range(&range, reverse, ReadSource::Leader, self.deadline(), request)
+                    .call_first_region_of_range(
+                        &range,
+                        reverse,
+                        ReadSource::Leader,
+                        self.new_operation_deadline(),
+                        request,
+                    )
                     .await?;
                 if part.end == range.end {
                     break;

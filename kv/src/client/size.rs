@@ -36,8 +36,9 @@ impl Client {
     async fn size_in_first_region(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
         let reverse = false;
-        let (part, reply) =
-            self.call_first_region_of_range(range, reverse, ReadSource::Leader, self.deadline(), request).await?;
+        let (part, reply) = self
+            .call_first_region_of_range(range, reverse, ReadSource::Leader, self.new_operation_deadline(), request)
+            .await?;
 
         let Some(kv_response::Body::Size(size)) = reply.response.body else {
             return Err(unexpected_response_error("size"));

@@ -39,8 +39,8 @@ impl Txn {
     /// stores. Use [`Txn::lock_rows`] in that case.
     pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
         let state = self.inner.state.lock();
-        match state.newest_write(key) {
-            Some((generation, _)) => Some(self.classify_own_change(generation)),
+        match state.newest_write_of_key(key) {
+            Some((generation, _)) => Some(self.classify_write_by_statement(generation)),
             None => state.spill_state.is_none().then_some(OwnChange::None),
         }
     }
@@ -49,15 +49,15 @@ impl Txn {
     /// another key or replaced it with another row. Writes that were already sent to the stores are not seen.
     pub fn has_displaced(&self, key: &[u8]) -> bool {
         let removal = self.inner.state.lock().buffer.row_removal_generation(key);
-        removal.is_some_and(|generation| self.classify_own_change(generation) != OwnChange::None)
+        removal.is_some_and(|generation| self.classify_write_by_statement(generation) != OwnChange::None)
     }
 
     /// Returns whether a write was made before the current statement (`OwnChange::None`), by it, or by a later
     /// statement. `generation` is the write's sequence number.
-    pub(crate) fn classify_own_change(&self, generation: u64) -> OwnChange {
+    pub(crate) fn classify_write_by_statement(&self, generation: u64) -> OwnChange {
         match self.statement_start.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,
-            Some(statement) if statement.owns_generation(generation) => OwnChange::ThisStatement,
+            Some(statement) if statement.is_statement_write(generation) => OwnChange::ThisStatement,
             Some(_) => OwnChange::LaterStatement,
         }
     }

@@ -17,7 +17,7 @@ use proto::{KeyRange, StoreId, Timestamp};
 use raftstore::Instant;
 
 use super::{
-    Client, LatestReadCounts, RoundTrips,
+    Client, RoundTrips, UntimestampedReadCounts,
     active_timestamps::TimestampGuard,
     buffer::{self, Buffer, BufferLookup, NEWEST_GENERATION},
     commit::spill::{SpillState, VisibleSpilledWrites},
@@ -100,7 +100,7 @@ impl PairedTxnId {
         self.0.store(start_ts.0, Ordering::Relaxed);
     }
 
-    fn get(&self) -> Timestamp {
+    fn start_ts(&self) -> Timestamp {
         Timestamp(self.0.load(Ordering::Relaxed))
     }
 }
@@ -142,15 +142,15 @@ pub(crate) struct SharedTxnState {
     pub(crate) start_ts: Timestamp,
     /// The timestamp of the transaction's first snapshot. It is `start_ts`, unless the snapshot was imported from
     /// another transaction or taken by [`Txn::with_late_snapshot`].
-    first_snapshot: AtomicU64,
+    first_snapshot_ts: AtomicU64,
     /// See [`Txn::writer_id`].
     writer_id: AtomicU64,
     /// The number of results of [`Txn::new_writer_id`] so far.
     issued_writer_ids: AtomicU64,
-    pub(super) latest_read_counts: Arc<LatestReadCounts>,
+    pub(super) untimestamped_read_counts_by_store: Arc<UntimestampedReadCounts>,
     pub(crate) started_at: Instant,
     read_only: bool,
-    pub(super) read_source: ReadSource,
+    pub(super) replica_read_mode: ReadSource,
     /// Whether the transaction may have read at a later snapshot than its first.
     pub(super) has_renewed_snapshot: AtomicBool,
     pub(crate) state: Mutex<MutableTxnState>,
@@ -158,9 +158,9 @@ pub(crate) struct SharedTxnState {
     pub(crate) spill_mutex: tokio::sync::Mutex<()>,
     /// The other transaction of the same session, which runs a helper transaction for its advisory locks. Deadlock
     /// detection needs it, because neither transaction can release its locks while the other waits.
-    paired_txn: OnceLock<PairedTxnId>,
+    same_session_txn: OnceLock<PairedTxnId>,
     /// See [`Txn::attach`].
-    pub(super) attachment: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
+    pub(super) caller_data: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _ts_guard: TimestampGuard,
 }
@@ -185,7 +185,7 @@ pub(crate) struct MutableTxnState {
     pub(crate) has_unlocked_inserts: bool,
     pub(crate) speculative_read: Option<SpeculativeRead>,
     /// Set while a statement runs speculatively.
-    pub(super) speculation_log: Option<Box<SpeculationLog>>,
+    pub(super) speculative_statement_log: Option<Box<SpeculationLog>>,
     /// The snapshot of [`Client::begin_without_waiting`], or the timestamp from [`super::Speculation::validate`]. It
     /// takes the place of the start timestamp in conflict checks, and as the lower bound of the commit timestamp.
     pub(crate) start_snapshot: Option<LazyReadTs>,
@@ -197,13 +197,13 @@ pub(crate) struct MutableTxnState {
 impl MutableTxnState {
     /// Returns the number of lock requests so far, with those that a speculation has deferred.
     fn lock_request_count(&self) -> usize {
-        self.locks.request_count() + self.speculation_log.as_ref().map_or(0, |log| log.deferred_locks.len())
+        self.locks.request_count() + self.speculative_statement_log.as_ref().map_or(0, |log| log.deferred_locks.len())
     }
 
     /// Looks `key` up in the transaction's in-memory writes. Ignores writes with a sequence number above `generation`.
     pub(crate) fn lookup_own_write(&self, key: &[u8], generation: u64) -> BufferLookup {
         match (self.buffer.lookup(key, generation), &self.spill_state) {
-            (BufferLookup::Unknown, Some(spilled)) => spilled.lookup_in_flight(key, generation),
+            (BufferLookup::Unknown, Some(spilled)) => spilled.lookup_in_flight_write(key, generation),
             (own_write, _) => own_write,
         }
     }
@@ -222,7 +222,7 @@ impl MutableTxnState {
     }
 
     /// Returns the generation (sequence number) and value of the key's last write, if that write is still in memory.
-    pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
+    pub(crate) fn newest_write_of_key(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         self.buffer.newest_write(key).or_else(|| self.spill_state.as_ref()?.batch_in_flight()?.newest_write(key))
     }
 
@@ -246,7 +246,7 @@ impl SharedTxnState {
     pub(crate) fn lock_ttl(&self) -> Duration {
         let state = self.state.lock();
         let spilled_keys = state.spill_state.as_ref().map_or(0, SpillState::spilled_key_count);
-        self.client.inner.config.lock_ttl_for(state.locks.request_count() + spilled_keys)
+        self.client.inner.config.lock_ttl_for_key_count(state.locks.request_count() + spilled_keys)
     }
 
     /// Returns the stores that hold the transaction's row locks.
@@ -264,9 +264,10 @@ impl SharedTxnState {
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `read_counts` must be the result of a `Client::latest_read_counts` call made
-    /// before `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
-    pub(crate) fn new(client: Client, start_ts: Timestamp, read_counts: Arc<LatestReadCounts>) -> Self {
+    /// Creates a read-write transaction. `read_counts` must be the result of a
+    /// `Client::untimestamped_read_counts_by_store` call made before `start_ts` was requested. The commit needs it to
+    /// be ordered after latest-version reads (`newest.rs`).
+    pub(crate) fn new(client: Client, start_ts: Timestamp, read_counts: Arc<UntimestampedReadCounts>) -> Self {
         Self::with_start_ts(client, start_ts, Some(read_counts), ReadSource::Leader)
     }
 
@@ -279,7 +280,7 @@ impl Txn {
     fn with_start_ts(
         client: Client,
         start_ts: Timestamp,
-        read_counts: Option<Arc<LatestReadCounts>>,
+        read_counts: Option<Arc<UntimestampedReadCounts>>,
         read_source: ReadSource,
     ) -> Self {
         let started_at = client.inner.clock.now();
@@ -287,18 +288,18 @@ impl Txn {
         let inner = Arc::new(SharedTxnState {
             client,
             start_ts,
-            first_snapshot: start_ts.0.into(),
+            first_snapshot_ts: start_ts.0.into(),
             writer_id: start_ts.0.into(),
             issued_writer_ids: AtomicU64::new(0),
             read_only: read_counts.is_none(),
-            latest_read_counts: read_counts.unwrap_or_default(),
+            untimestamped_read_counts_by_store: read_counts.unwrap_or_default(),
             started_at,
-            read_source,
+            replica_read_mode: read_source,
             has_renewed_snapshot: AtomicBool::new(false),
             state: Mutex::default(),
             spill_mutex: tokio::sync::Mutex::default(),
-            paired_txn: OnceLock::new(),
-            attachment: OnceLock::new(),
+            same_session_txn: OnceLock::new(),
+            caller_data: OnceLock::new(),
             _ts_guard: in_use,
         });
 
@@ -314,9 +315,9 @@ impl Txn {
     }
 
     /// Makes a newly created transaction read at the older timestamp `ts`, to import another transaction's snapshot.
-    pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
+    pub(crate) fn with_imported_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
-            inner.first_snapshot = ts.0.into();
+            inner.first_snapshot_ts = ts.0.into();
             inner._ts_guard = inner.client.inner.active_timestamps.register(ts);
         }
         Txn { snapshot: LazyReadTs::at(ts), ..self }
@@ -326,8 +327,8 @@ impl Txn {
     /// snapshot was imported, taken late (`with_late_snapshot`), or replaced (`with_substitute`).
     pub fn first_snapshot(&self) -> Timestamp {
         match &self.substitute_snapshot {
-            Some(substitute) => substitute.ts,
-            None => Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)),
+            Some(substitute) => substitute.substitute_read_ts,
+            None => Timestamp(self.inner.first_snapshot_ts.load(Ordering::Relaxed)),
         }
     }
 
@@ -338,7 +339,7 @@ impl Txn {
         loop {
             let txn = Txn { snapshot: LazyReadTs::deferred(), ..self.clone() };
             let ts = txn.read_ts().await?;
-            self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
+            self.inner.first_snapshot_ts.store(ts.0, Ordering::Relaxed);
             // A serializable transaction tries again if the conflict tracker has already evicted writes concurrent with
             // `ts`.
             if self.inner.state.lock().tracked_reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
@@ -370,12 +371,12 @@ impl Txn {
     /// Links this transaction to `paired_txn`, another transaction of the same session. Deadlock detection then knows
     /// that `paired_txn` cannot release its locks while this transaction waits. Only the first call has an effect.
     pub fn pair_with(&self, paired_txn: &PairedTxnId) {
-        let _ = self.inner.paired_txn.set(paired_txn.clone());
+        let _ = self.inner.same_session_txn.set(paired_txn.clone());
     }
 
     /// Returns the start timestamp of the same session's other transaction (see `pair_with`), or zero if there is none.
-    pub(crate) fn paired_start_ts(&self) -> Timestamp {
-        self.inner.paired_txn.get().map(PairedTxnId::get).unwrap_or_default()
+    pub(crate) fn same_session_txn_start_ts(&self) -> Timestamp {
+        self.inner.same_session_txn.get().map(PairedTxnId::start_ts).unwrap_or_default()
     }
 
     /// Returns the transaction's client.
@@ -390,11 +391,11 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
-        let snapshot = match &mut self.inner.state.lock().speculation_log {
+        let snapshot = match &mut self.inner.state.lock().speculative_statement_log {
             // A speculative statement reads the newest versions, without a timestamp. Its validation has to know
             // whether those reads follow a lock.
             Some(log) => {
-                log.has_new_snapshot_after_lock |= !log.deferred_locks.is_empty();
+                log.wants_new_snapshot_after_lock |= !log.deferred_locks.is_empty();
                 LazyReadTs::at(NEWEST_TS)
             }
             None => LazyReadTs::deferred(),
@@ -488,12 +489,12 @@ impl Txn {
     /// Returns the options for a read at `ts` through this handle.
     pub(super) fn point_read_options(&self, ts: Timestamp) -> PointReadOptions<'_> {
         // A read barrier lets this node's followers answer, but only at the snapshot for which it was obtained.
-        let barrier = self.usable_barrier(&self.inner.state.lock()).filter(|_| self.read_ts_taken() == Some(ts));
+        let barrier = self.follower_read_barrier(&self.inner.state.lock()).filter(|_| self.read_ts_taken() == Some(ts));
         PointReadOptions {
             ts,
-            source: self.inner.read_source,
+            source: self.inner.replica_read_mode,
             barrier,
-            own_spilled_writes: self.own_writes(),
+            own_spilled_writes: self.spilled_writes_filter(),
             speculating_txn: self.is_speculating().then_some(self),
         }
     }
@@ -557,7 +558,7 @@ impl Txn {
 
         let serializable_txn = is_serializable.then(|| self.inner.clone());
         let spill_view = VisibleSpilledWrites::new(self.inner.clone(), mark);
-        let snapshot = (self.snapshot.clone(), self.inner.read_source);
+        let snapshot = (self.snapshot.clone(), self.inner.replica_read_mode);
         let client = self.round_trip_counting_client().into_owned();
         Scan::new(client, snapshot, options, own_writes, serializable_txn, spill_view).with_speculation(self)
     }
@@ -565,7 +566,7 @@ impl Txn {
     /// Returns whether another node can scan on behalf of this transaction, with [`Client::begin_at`]. It cannot if the
     /// transaction reads from the nearest replicas, or speculates.
     pub fn can_delegate_scans(&self) -> bool {
-        self.inner.read_source == ReadSource::Leader && !self.is_speculating()
+        self.inner.replica_read_mode == ReadSource::Leader && !self.is_speculating()
     }
 
     /// Prepares for another node to scan `range` at [`Txn::read_ts`]: takes the snapshot, and adds `range` to a
@@ -580,7 +581,7 @@ impl Txn {
     /// Keep `earlier` open during the scan, so that garbage collection does not remove the delete markers.
     pub async fn changed_since(&self, earlier: &Txn, range: KeyRange) -> Result<Scan, Error> {
         let scan = self.scan(ScanOptions { range, keys_only: true, ..ScanOptions::default() });
-        Ok(scan.changed_after(earlier.read_ts().await?))
+        Ok(scan.only_keys_changed_after(earlier.read_ts().await?))
     }
 
     /// Returns whether the transaction has writes to `range` in memory. A pushed-down scan would miss them, so the
@@ -594,7 +595,7 @@ impl Txn {
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
         state.has_own_writes_in(range, NEWEST_GENERATION)
-            || state.spill_state.as_ref().is_some_and(|spilled| spilled.may_overlap(range))
+            || state.spill_state.as_ref().is_some_and(|spilled| spilled.may_have_spilled_in(range))
     }
 
     /// Sets a key's value. The write is buffered until the commit.
@@ -660,7 +661,11 @@ impl Txn {
         // Each write is attributed to its statement, so that a statement can tell its own changes from those of nested
         // ones.
         state.buffer.record_writing_statement(self.statement_start.as_ref());
-        if self.is_for_private_keys() { state.buffer.write_private_keys(change) } else { change(&mut state.buffer) }
+        if self.is_for_private_keys() {
+            state.buffer.with_txn_private_writes(change)
+        } else {
+            change(&mut state.buffer)
+        }
     }
 
     /// Makes the commit verify that the row locks on `keys` were held until all writes were prewritten. The commit
@@ -697,7 +702,11 @@ impl Txn {
     /// result is dropped or their TTL expires. The commit does not verify them, so no write may rely on them.
     pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
         let rows = self.inner.state.lock().locks.take_keys_requested_since(keys, 0);
-        DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, keys_by_store: rows }
+        DetachedRows {
+            lock_release_client: self.inner.client.clone(),
+            start_ts: self.inner.start_ts,
+            locked_keys_by_store: rows,
+        }
     }
 
     /// Returns a marker that separates the row locks taken so far from later ones, for [`Txn::unlock_rows`]. Unlike a
@@ -753,7 +762,7 @@ impl Txn {
             let mut state = self.inner.state.lock();
             // The locks that a speculative statement has only noted are counted after the requested ones.
             let deferred_count = place.0.saturating_sub(state.locks.request_count());
-            if let Some(log) = &mut state.speculation_log {
+            if let Some(log) = &mut state.speculative_statement_log {
                 log.deferred_locks.truncate(deferred_count);
             }
 
@@ -776,19 +785,20 @@ impl Txn {
     /// Returns the bytes of keys and values in the write buffer. Writes already sent to the stores (spilled) do not
     /// count.
     pub fn write_bytes(&self) -> usize {
-        self.inner.state.lock().buffer.bytes()
+        self.inner.state.lock().buffer.size_bytes()
     }
 }
 
 /// Row locks that were taken out of their transaction, and may outlive it. Dropping this value releases them.
 pub struct DetachedRows {
-    client: Client,
+    lock_release_client: Client,
     start_ts: Timestamp,
-    keys_by_store: BTreeMap<StoreId, Vec<Bytes>>,
+    locked_keys_by_store: BTreeMap<StoreId, Vec<Bytes>>,
 }
 
 impl Drop for DetachedRows {
     fn drop(&mut self) {
-        self.client.release_rows_in_background(self.start_ts, std::mem::take(&mut self.keys_by_store));
+        self.lock_release_client
+            .release_rows_in_background(self.start_ts, std::mem::take(&mut self.locked_keys_by_store));
     }
 }

@@ -28,10 +28,10 @@ pub(crate) struct UndoMark(Arc<MarkRegistration>);
 #[derive(Debug)]
 struct MarkRegistration {
     generation: u64,
-    registered_in: [Option<UndoMarks>; 2],
+    containing_mark_sets: [Option<UndoMarks>; 2],
     /// For a mark at the start of a statement: which later writes that statement made itself, as opposed to statements
     /// nested in it. Bit `n` of this bitmap stands for the write sequence number `generation + n`.
-    own_generations: Mutex<Vec<u64>>,
+    statement_write_bitmap: Mutex<Vec<u64>>,
 }
 
 impl UndoMarks {
@@ -52,7 +52,7 @@ impl UndoMarks {
 
     /// Creates a mark for the current point in the transaction's writes, and adds it to both this set and `main`.
     /// `main` is the set of all marks, which owns the write counter.
-    pub(crate) fn create_mark_in_both(&self, main: &UndoMarks) -> UndoMark {
+    pub(crate) fn create_mark_in_both_sets(&self, main: &UndoMarks) -> UndoMark {
         main.register_mark(Some(self.clone()))
     }
 
@@ -62,11 +62,15 @@ impl UndoMarks {
         for marks in registered_in.iter().flatten() {
             *marks.mark_count_by_generation.lock().entry(generation).or_default() += 1;
         }
-        UndoMark(Arc::new(MarkRegistration { generation, registered_in, own_generations: Mutex::default() }))
+        UndoMark(Arc::new(MarkRegistration {
+            generation,
+            containing_mark_sets: registered_in,
+            statement_write_bitmap: Mutex::default(),
+        }))
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
-    pub(crate) fn live_generations(&self) -> Vec<u64> {
+    pub(crate) fn live_mark_generations(&self) -> Vec<u64> {
         self.mark_count_by_generation.lock().keys().copied().collect()
     }
 
@@ -83,9 +87,9 @@ impl UndoMark {
     }
 
     /// Records that the writes with the sequence number `generation` belong to the statement that began at this mark.
-    pub(crate) fn record_own_generation(&self, generation: u64) {
+    pub(crate) fn record_statement_write(&self, generation: u64) {
         let bit = generation.saturating_sub(self.0.generation) as usize;
-        let mut bitmap = self.0.own_generations.lock();
+        let mut bitmap = self.0.statement_write_bitmap.lock();
         if bitmap.len() <= bit / 64 {
             bitmap.resize(bit / 64 + 1, 0);
         }
@@ -94,15 +98,15 @@ impl UndoMark {
 
     /// Returns whether the writes with the sequence number `generation` belong to the statement that began at this
     /// mark.
-    pub(crate) fn owns_generation(&self, generation: u64) -> bool {
+    pub(crate) fn is_statement_write(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
-        self.0.own_generations.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
+        self.0.statement_write_bitmap.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
 }
 
 impl Drop for MarkRegistration {
     fn drop(&mut self) {
-        for marks in self.registered_in.iter().flatten() {
+        for marks in self.containing_mark_sets.iter().flatten() {
             let mut generations = marks.mark_count_by_generation.lock();
             if let Some(count) = generations.get_mut(&self.generation) {
                 *count -= 1;

@@ -8,14 +8,14 @@ use raftstore::{Instant, engine::WriteOp};
 use super::{
     FeedLimits, FeedQuery,
     lock_index::LockIndex,
-    version_log::{VersionLocations, VersionLog},
+    version_log::{IntervalVersionLocations, VersionLog},
 };
 
 /// How long after the last request of a feed the index stays at its full size. It outlasts a reader's restart.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// While no feed is read, the version log keeps this fraction of its memory. The log then reaches back to the `until`
 /// of a new reader's first step, so that the second step needs no catch-up scan.
-const IDLE_MEMORY_DIVISOR: usize = 16;
+const IDLE_VERSION_LOG_SIZE_DIVISOR: usize = 16;
 
 /// A store's index of recent versions and of locks.
 pub(crate) struct FeedIndex {
@@ -39,7 +39,7 @@ impl FeedIndex {
     /// Creates an idle index that knows nothing of what the engine has already.
     pub(crate) fn new(limits: FeedLimits) -> Self {
         let mut versions = VersionLog::new(limits.memory_bytes);
-        versions.set_limit(limits.memory_bytes / IDLE_MEMORY_DIVISOR);
+        versions.set_memory_limit(limits.memory_bytes / IDLE_VERSION_LOG_SIZE_DIVISOR);
         FeedIndex {
             limits,
             version_log: versions,
@@ -54,15 +54,15 @@ impl FeedIndex {
     }
 
     /// Records a request of a feed. From now on, the index tracks locks and has its full memory.
-    pub(crate) fn activate(&mut self, now: Instant) {
+    pub(crate) fn record_feed_request(&mut self, now: Instant) {
         self.last_request_at = Some(now);
-        self.version_log.set_limit(self.limits.memory_bytes);
+        self.version_log.set_memory_limit(self.limits.memory_bytes);
     }
 
     /// Makes the index idle if no feed has been read for a long time.
     pub(crate) fn deactivate_if_idle(&mut self, now: Instant) {
         if self.last_request_at.take_if(|last| now.since(*last) >= IDLE_TIMEOUT).is_some() {
-            self.version_log.set_limit(self.limits.memory_bytes / IDLE_MEMORY_DIVISOR);
+            self.version_log.set_memory_limit(self.limits.memory_bytes / IDLE_VERSION_LOG_SIZE_DIVISOR);
             self.lock_index = LockIndex::new(self.limits.listed_locks, self.lock_index.last_revision());
         }
     }
@@ -85,22 +85,22 @@ impl FeedIndex {
         self.lock_index.mark_range_unknown(range);
     }
 
-    /// Returns a token for [`FeedIndex::fill_unknown_max_ts`] if the engine has versions whose age is unknown.
-    pub(crate) fn unknown_max_ts_token(&self) -> Option<u64> {
-        self.version_log.zone_map.unknown_max_ts_token()
+    /// Returns a token for [`FeedIndex::finish_max_ts_sync`] if the engine has versions whose age is unknown.
+    pub(crate) fn begin_max_ts_sync(&self) -> Option<u64> {
+        self.version_log.zone_map.begin_max_ts_sync()
     }
 
     /// Records that the versions of unknown age are no newer than `fresh`, which PD has issued after `token` was taken.
-    pub(crate) fn fill_unknown_max_ts(&mut self, token: u64, fresh: Timestamp) {
-        self.version_log.zone_map.fill_unknown_max_ts(token, fresh);
+    pub(crate) fn finish_max_ts_sync(&mut self, token: u64, fresh: Timestamp) {
+        self.version_log.zone_map.finish_max_ts_sync(token, fresh);
     }
 
     /// Lets catch-up scans skip the rest of a table if only the region with this range is written.
-    pub(crate) fn split_zones_at(&mut self, region: &KeyRange) {
-        self.version_log.zone_map.split_zones_at(region);
+    pub(crate) fn split_zone_map_at_region(&mut self, region: &KeyRange) {
+        self.version_log.zone_map.split_at_region_if_room(region);
     }
 
-    pub(crate) fn lock_index(&mut self) -> &mut LockIndex {
+    pub(crate) fn lock_index_mut(&mut self) -> &mut LockIndex {
         &mut self.lock_index
     }
 
@@ -110,12 +110,12 @@ impl FeedIndex {
     }
 
     /// Like [`FeedIndex::version_locations`], but `None` if ingested files may have versions in the interval too.
-    pub(crate) fn complete_version_locations(&self, query: &FeedQuery) -> Option<VersionLocations> {
-        (self.max_ingested_ts <= query.since).then(|| self.version_log.version_locations(query))
+    pub(crate) fn version_locations_if_complete(&self, query: &FeedQuery) -> Option<IntervalVersionLocations> {
+        (self.max_ingested_ts <= query.since_ts).then(|| self.version_log.version_locations(query))
     }
 
     /// Returns where the versions of `query` can be, in an engine snapshot that was taken before this call.
-    pub(crate) fn version_locations(&self, query: &FeedQuery) -> VersionLocations {
+    pub(crate) fn version_locations(&self, query: &FeedQuery) -> IntervalVersionLocations {
         self.version_log.version_locations(query)
     }
 }

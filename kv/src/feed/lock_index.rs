@@ -60,7 +60,7 @@ fn extend_consecutive_locks(runs: &mut Vec<ConsecutiveLocks>, owner: Timestamp, 
 
 /// The locks of a store's engine, as far as they can block a step of the feed.
 pub(crate) struct LockIndex {
-    listed_locks: BTreeMap<Bytes, PendingChange>,
+    individual_locks_by_key: BTreeMap<Bytes, PendingChange>,
     max_listed_locks: usize,
     lock_ranges_by_txn: BTreeMap<Timestamp, TxnLockRanges>,
     last_revision: u64,
@@ -70,7 +70,7 @@ impl LockIndex {
     /// Creates an index that knows nothing yet. Its revisions are above `last_revision`.
     pub(super) fn new(max_listed_locks: usize, last_revision: u64) -> Self {
         let mut index = LockIndex {
-            listed_locks: BTreeMap::new(),
+            individual_locks_by_key: BTreeMap::new(),
             max_listed_locks,
             lock_ranges_by_txn: BTreeMap::new(),
             last_revision,
@@ -103,16 +103,16 @@ impl LockIndex {
                 }
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
                     // Spilled locks, and any beyond the list's limit, are tracked by key range.
-                    Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed_locks => {
+                    Some(lock) if lock.is_spilled || self.individual_locks_by_key.len() >= self.max_listed_locks => {
                         extend_consecutive_locks(&mut runs, lock.start_ts, key);
                     }
-                    Some(lock) => _ = self.listed_locks.insert(Bytes::copy_from_slice(key), lock),
+                    Some(lock) => _ = self.individual_locks_by_key.insert(Bytes::copy_from_slice(key), lock),
                     None => {}
                 },
-                WriteOp::Delete(Cf::Lock, key) => _ = self.listed_locks.remove(key),
+                WriteOp::Delete(Cf::Lock, key) => _ = self.individual_locks_by_key.remove(key),
                 WriteOp::DeleteRange(Cf::Lock, start, end) => {
                     let range = KeyRange::new(start.clone(), end.clone());
-                    self.listed_locks.retain(|key, _| !range.contains(key));
+                    self.individual_locks_by_key.retain(|key, _| !range.contains(key));
                 }
                 WriteOp::Put(..) | WriteOp::Delete(..) | WriteOp::DeleteRange(..) => {}
             }
@@ -144,7 +144,9 @@ impl LockIndex {
     pub(crate) fn narrow_lock_ranges(&mut self, mut scans: Vec<ScannedLockRange>) {
         // A scan proves nothing about an extent that has grown since.
         scans.retain(|scan| {
-            self.lock_ranges_by_txn.get(&scan.owner).is_some_and(|extent| extent.revision == scan.revision)
+            self.lock_ranges_by_txn
+                .get(&scan.owner)
+                .is_some_and(|extent| extent.revision == scan.ranges_revision_at_scan)
         });
         for scan in &scans {
             if let Some(extent) = self.lock_ranges_by_txn.get_mut(&scan.owner) {
@@ -154,13 +156,13 @@ impl LockIndex {
         self.lock_ranges_by_txn.retain(|_, extent| !extent.ranges.is_empty());
 
         // The locks that the scans have found are still there, so their ranges come back.
-        for run in scans.into_iter().flat_map(|scan| scan.found_consecutive_locks) {
+        for run in scans.into_iter().flat_map(|scan| scan.found_lock_groups) {
             self.add_consecutive_locks(run);
         }
     }
 
     fn blocking_keys(&self, query: &FeedQuery) -> impl Iterator<Item = &Bytes> {
-        let locks = self.listed_locks.iter();
+        let locks = self.individual_locks_by_key.iter();
         locks
             .filter(move |(_, lock)| query.must_wait_for_txn(lock.start_ts, lock.earliest_commit_ts))
             .map(|(key, _)| key)
@@ -175,7 +177,7 @@ impl LockIndex {
         let index = keyspace::split_prefix(&first).map(|(space, table, id, _)| keyspace::index_range(space, table, id));
         // The zero byte makes the range's exclusive end the key just after `last`.
         last.push(0);
-        self.add_txn_range(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
+        self.add_txn_range(owner, KeyRange::new(first, last)).merge_ranges_within(&index.unwrap_or_default());
 
         // Too many transactions are tracked. Keep the oldest one's ranges, but no longer under its name.
         if self.lock_ranges_by_txn.len() > MAX_TRACKED_TXNS
@@ -196,7 +198,7 @@ impl LockIndex {
         let ranges = Arc::make_mut(&mut extent.ranges);
         ranges.insert(range);
         if ranges.len() > MAX_RANGES_PER_TXN {
-            ranges.fill_gaps(&KeyRange::default());
+            ranges.merge_ranges_within(&KeyRange::default());
         }
         ranges
     }
@@ -211,12 +213,12 @@ pub(crate) struct PossibleLockLocations {
 }
 
 /// The result of scanning a part of an extent: the transaction has no locks in `range` except those in
-/// `found_consecutive_locks`.
+/// `found_lock_groups`.
 pub(crate) struct ScannedLockRange {
     owner: Timestamp,
-    revision: u64,
+    ranges_revision_at_scan: u64,
     range: KeyRange,
-    found_consecutive_locks: Vec<ConsecutiveLocks>,
+    found_lock_groups: Vec<ConsecutiveLocks>,
 }
 
 /// The key at which a page must end.
@@ -230,7 +232,7 @@ pub(super) struct PageEnd {
 pub(super) struct BlockingLockSearch<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
     pub(super) query: &'a FeedQuery,
-    pub(super) hints: &'a PossibleLockLocations,
+    pub(super) possible_lock_locations: &'a PossibleLockLocations,
     /// Maximum number of records that one scan examines.
     pub(super) max_records: usize,
     /// The number of records that scans have examined.
@@ -241,12 +243,12 @@ pub(super) struct BlockingLockSearch<'a> {
 impl BlockingLockSearch<'_> {
     /// Returns the first key of `part` that is not known to be free of blocking locks.
     pub(super) fn first_possibly_blocked_key(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
-        let hints = self.hints;
+        let hints = self.possible_lock_locations;
         let mut page_end = None;
         // First try the locks that are listed by key. They are sorted, so the first that blocks is the earliest.
         let listed_keys = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
         for key in listed_keys.iter().take_while(|key| part.contains(key)) {
-            page_end = self.blocking_lock(key)?;
+            page_end = self.page_end_if_key_blocked(key)?;
             if page_end.is_some() {
                 break;
             }
@@ -262,9 +264,9 @@ impl BlockingLockSearch<'_> {
                 }
                 let scan = ScannedLockRange {
                     owner: *owner,
-                    revision: extent.revision,
+                    ranges_revision_at_scan: extent.revision,
                     range,
-                    found_consecutive_locks: Vec::new(),
+                    found_lock_groups: Vec::new(),
                 };
                 page_end = self.scan_lock_range(scan)?.or(page_end);
             }
@@ -272,9 +274,9 @@ impl BlockingLockSearch<'_> {
         Ok(page_end)
     }
 
-    fn blocking_lock(&self, key: &[u8]) -> Result<Option<PageEnd>, MvccError> {
+    fn page_end_if_key_blocked(&self, key: &[u8]) -> Result<Option<PageEnd>, MvccError> {
         let Some(lock) = Reader::new(self.snapshot).lock(key)? else { return Ok(None) };
-        if !lock.blocks_read_at(self.query.until) || self.query.bypassed_txns.contains(&lock.start_ts.0) {
+        if !lock.blocks_read_at(self.query.until_commit_ts) || self.query.bypassed_txns.contains(&lock.start_ts.0) {
             return Ok(None);
         }
         let lock = lock.to_wire(key);
@@ -301,11 +303,11 @@ impl BlockingLockSearch<'_> {
             // A lock that may commit in the feed's interval ends the page. Others are noted, to keep them in the index.
             if let Some(lock) = lock::pending_change(record) {
                 if self.query.must_wait_for_txn(lock.start_ts, lock.earliest_commit_ts) {
-                    page_end = self.blocking_lock(key)?;
+                    page_end = self.page_end_if_key_blocked(key)?;
                     break;
                 }
                 if scan.owner == UNKNOWN_OWNER || scan.owner == lock.start_ts {
-                    extend_consecutive_locks(&mut scan.found_consecutive_locks, lock.start_ts, key);
+                    extend_consecutive_locks(&mut scan.found_lock_groups, lock.start_ts, key);
                 }
             }
             is_valid = cursor.next()?;

@@ -116,22 +116,22 @@ impl Default for FeedLimits {
 pub(crate) struct FeedQuery {
     /// Ranges of engine keys. A page may end between two versions of a key, so a range may start there.
     pub(crate) ranges: RangeSet,
-    pub(crate) since: Timestamp,
-    pub(crate) until: Timestamp,
+    pub(crate) since_ts: Timestamp,
+    pub(crate) until_commit_ts: Timestamp,
     pub(crate) wants_old_values: bool,
-    /// The start timestamps of transactions that cannot commit at or below `until`. Their locks are ignored.
+    /// The start timestamps of transactions that cannot commit at or below `until_commit_ts`. Their locks are ignored.
     pub(crate) bypassed_txns: Vec<u64>,
 }
 
 impl FeedQuery {
     /// Returns whether a commit at `commit_ts` lies in the step's interval.
     fn includes_commit_ts(&self, commit_ts: Timestamp) -> bool {
-        self.since < commit_ts && commit_ts <= self.until
+        self.since_ts < commit_ts && commit_ts <= self.until_commit_ts
     }
 
     /// Returns whether the transaction `owner`, which cannot commit below `earliest`, may still commit in the interval.
     fn must_wait_for_txn(&self, owner: Timestamp, earliest: Timestamp) -> bool {
-        earliest <= self.until && !self.bypassed_txns.contains(&owner.0)
+        earliest <= self.until_commit_ts && !self.bypassed_txns.contains(&owner.0)
     }
 }
 
@@ -140,8 +140,8 @@ impl From<FeedRequest> for FeedQuery {
         let ranges = ranges.into_iter().map(KeyRange::from).collect();
         FeedQuery {
             ranges,
-            since: Timestamp(since),
-            until: Timestamp(until),
+            since_ts: Timestamp(since),
+            until_commit_ts: Timestamp(until),
             wants_old_values: old_values,
             bypassed_txns: passed,
         }
@@ -152,8 +152,8 @@ impl From<&FeedQuery> for FeedRequest {
     fn from(query: &FeedQuery) -> Self {
         FeedRequest {
             ranges: query.ranges.iter().map(|range| (&range).into()).collect(),
-            since: query.since.0,
-            until: query.until.0,
+            since: query.since_ts.0,
+            until: query.until_commit_ts.0,
             old_values: query.wants_old_values,
             passed: query.bypassed_txns.clone(),
         }

@@ -11,7 +11,7 @@ use super::{
     FeedLimits, FeedQuery,
     lock_index::{BlockingLockSearch, PageEnd, PossibleLockLocations, ScannedLockRange},
     range_set::RangeSet,
-    version_log::{ChunkMergeCursor, VersionLocations},
+    version_log::{ChunkMergeCursor, IntervalVersionLocations},
 };
 use crate::{
     codec,
@@ -20,7 +20,7 @@ use crate::{
 
 /// The number of records that the cursor steps over on its way to a listed version, before it seeks. Listed versions
 /// are mostly either adjacent or far apart.
-const STEPS_BEFORE_SEEK_TO_LOGGED: usize = 2;
+const STEPS_BEFORE_VERSION_SEEK: usize = 2;
 /// The size of the buffers that keys and values are sliced from, so that many changes share one allocation.
 const ARENA_BYTES: usize = 16 << 10;
 
@@ -35,7 +35,7 @@ pub(crate) struct PageReader<'a> {
     /// The number of versions examined so far.
     visited_versions: usize,
     /// The size of the changes read so far, in bytes.
-    bytes: usize,
+    bytes_read: usize,
     arena: BytesMut,
 }
 
@@ -44,7 +44,7 @@ impl<'a> PageReader<'a> {
     pub(crate) fn new(
         locks: &'a PossibleLockLocations,
         snapshot: &'a dyn Snapshot,
-        versions: &'a VersionLocations,
+        versions: &'a IntervalVersionLocations,
         query: &'a FeedQuery,
         limits: FeedLimits,
     ) -> Self {
@@ -56,7 +56,7 @@ impl<'a> PageReader<'a> {
             lock_search: BlockingLockSearch {
                 snapshot,
                 query,
-                hints: locks,
+                possible_lock_locations: locks,
                 max_records,
                 visited_records: 0,
                 scanned_ranges: Vec::new(),
@@ -64,7 +64,7 @@ impl<'a> PageReader<'a> {
             logged_versions: versions.versions_in_interval(query),
             ranges_to_scan: &versions.ranges_to_scan,
             visited_versions: 0,
-            bytes: 0,
+            bytes_read: 0,
             arena: BytesMut::new(),
         }
     }
@@ -91,7 +91,7 @@ impl<'a> PageReader<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.bytes >= self.limits.page_bytes || self.visited_versions >= self.limits.page_records
+        self.bytes_read >= self.limits.page_bytes || self.visited_versions >= self.limits.page_records
     }
 
     /// Reads the changes in one of the query's ranges. Returns where the page ends, if that is before the end of
@@ -141,7 +141,7 @@ impl<'a> PageReader<'a> {
                 Some(versions) => versions,
                 none => none.insert(ForwardVersionCursor::open(self.snapshot, part, &start)?),
             };
-            versions.advance_to(&start, STEPS_BEFORE_SEEK_TO_LOGGED)?;
+            versions.advance_to(&start, STEPS_BEFORE_VERSION_SEEK)?;
             while let Some(engine_key) = versions.key().filter(|key| end.is_empty() || *key < &end[..]) {
                 if self.is_full() {
                     return Ok(Some(Bytes::copy_from_slice(engine_key)));
@@ -169,8 +169,8 @@ impl<'a> PageReader<'a> {
         if !query.includes_commit_ts(commit_ts) {
             // Skip to the key's first version in the interval, or past its older ones.
             let mut target = std::mem::take(&mut versions.seek_key_buffer);
-            if commit_ts > query.until {
-                codec::versioned_into(&mut target, key, query.until);
+            if commit_ts > query.until_commit_ts {
+                codec::versioned_into(&mut target, key, query.until_commit_ts);
             } else {
                 codec::versioned_into(&mut target, key, Timestamp::ZERO);
                 target.push(0);
@@ -187,7 +187,7 @@ impl<'a> PageReader<'a> {
             return Ok(None);
         }
 
-        self.bytes += size_of::<FeedChange>();
+        self.bytes_read += size_of::<FeedChange>();
         let mut change = FeedChange {
             key: self.copy_to_arena(key),
             commit_ts: commit_ts.0,
@@ -197,7 +197,7 @@ impl<'a> PageReader<'a> {
             row_end: version.row_end().map(|end| *end),
             history: self.copy_to_arena(version.history),
         };
-        self.bytes += change.row_end.as_ref().map_or(0, |end| end.new_key.len());
+        self.bytes_read += change.row_end.as_ref().map_or(0, |end| end.new_key.len());
 
         // The old value is that of the next older version that is a put or a delete.
         versions.step()?;
@@ -220,7 +220,7 @@ impl<'a> PageReader<'a> {
         if self.arena.capacity() < bytes.len() {
             self.arena = BytesMut::with_capacity(ARENA_BYTES.max(bytes.len()));
         }
-        self.bytes += bytes.len();
+        self.bytes_read += bytes.len();
         self.arena.extend_from_slice(bytes);
         self.arena.split().freeze()
     }

@@ -58,18 +58,19 @@ impl FetchedChanges {
 #[derive(Debug, Default)]
 pub(crate) struct HibernatedLeaderCheck {
     /// The store, region and term of each hibernating replica that was reported.
-    reported_replicas: BTreeSet<(u64, u64, u64)>,
+    reported_hibernating_replicas: BTreeSet<(u64, u64, u64)>,
     unconfirmed_pages: Vec<RegionFeedPage>,
 }
 
 impl HibernatedLeaderCheck {
     /// Adds a store's response. Returns the pages, from it or from earlier responses, that count now.
     pub(crate) fn add_response(&mut self, store: StoreId, response: FeedResponse) -> Vec<RegionFeedPage> {
-        self.reported_replicas
+        self.reported_hibernating_replicas
             .extend(response.hibernating.iter().map(|replica| (store.0, replica.region_id, replica.term)));
         // A page without voters comes from a leader with a lease, and needs no confirmation.
         let is_confirmed = |page: &RegionFeedPage| {
-            let in_term = |voter: &&u64| self.reported_replicas.contains(&(**voter, page.region_id, page.term));
+            let in_term =
+                |voter: &&u64| self.reported_hibernating_replicas.contains(&(**voter, page.region_id, page.term));
             page.voters.is_empty() || page.voters.iter().filter(in_term).count() > page.voters.len() / 2
         };
 

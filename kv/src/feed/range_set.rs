@@ -9,7 +9,7 @@ use proto::KeyRange;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RangeSet(BTreeMap<Bytes, Bytes>);
 
-fn range_of((start, end): (&Bytes, &Bytes)) -> KeyRange {
+fn key_range_from_bounds((start, end): (&Bytes, &Bytes)) -> KeyRange {
     KeyRange::new(start.clone(), end.clone())
 }
 
@@ -25,7 +25,7 @@ impl RangeSet {
 
     /// Returns the ranges in key order.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = KeyRange> {
-        self.0.iter().map(range_of)
+        self.0.iter().map(key_range_from_bounds)
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
@@ -79,7 +79,7 @@ impl RangeSet {
     }
 
     /// Adds the keys of `range` that lie between two keys of the set in `range`.
-    pub(crate) fn fill_gaps(&mut self, range: &KeyRange) {
+    pub(crate) fn merge_ranges_within(&mut self, range: &KeyRange) {
         if let Some(hull) = self.intersection_with(range).reduce(|first, last| KeyRange::new(first.start, last.end)) {
             self.insert(hull);
         }
@@ -94,7 +94,7 @@ impl RangeSet {
     fn overlap_candidates(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
         let later = self.0.range::<[u8], _>((Bound::Excluded(&range.start[..]), Bound::Unbounded));
         let inside = later.take_while(move |(start, _)| range.contains(start));
-        self.floor_range(&range.start).into_iter().chain(inside).map(range_of)
+        self.floor_range(&range.start).into_iter().chain(inside).map(key_range_from_bounds)
     }
 }
 

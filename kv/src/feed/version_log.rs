@@ -18,7 +18,7 @@ use crate::codec;
 /// The size of a full chunk, in bytes. Each request examines the whole of the newest chunk, while writers wait.
 const MAX_CHUNK_BYTES: usize = 128 << 10;
 /// The log has at least this many chunks when it is full, so that an eviction removes only a small part of it.
-const MIN_CHUNKS_IN_FULL_LOG: usize = 16;
+const MIN_CHUNKS_AT_CAPACITY: usize = 16;
 
 /// Engine keys of versions, in the order in which they were written.
 struct VersionKeyChunk {
@@ -57,7 +57,7 @@ impl VersionKeyChunk {
     }
 
     /// Returns the chunk's memory in bytes, including `sorted_positions`.
-    fn bytes(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         self.keys.len() + 2 * size_of_val(&self.key_end_offsets[..])
     }
 
@@ -70,8 +70,8 @@ impl VersionKeyChunk {
         (0..self.key_end_offsets.len() as u32).map(|position| self.key(position))
     }
 
-    fn overlaps(&self, query: &FeedQuery) -> bool {
-        self.max_commit_ts > query.since && self.min_commit_ts <= query.until
+    fn overlaps_ts_interval(&self, query: &FeedQuery) -> bool {
+        self.max_commit_ts > query.since_ts && self.min_commit_ts <= query.until_commit_ts
     }
 
     /// Returns the lowest key from `from` on whose commit timestamp lies in the interval of `query`.
@@ -96,7 +96,7 @@ pub(super) struct VersionLog {
     /// The memory of `full_chunks`, in bytes.
     bytes: usize,
     limit_bytes: usize,
-    chunk_bytes: usize,
+    max_chunk_bytes: usize,
     pub(super) zone_map: ZoneMap,
 }
 
@@ -108,12 +108,12 @@ impl VersionLog {
             full_chunks: VecDeque::new(),
             bytes: 0,
             limit_bytes: memory_bytes,
-            chunk_bytes: (memory_bytes / MIN_CHUNKS_IN_FULL_LOG).min(MAX_CHUNK_BYTES),
+            max_chunk_bytes: (memory_bytes / MIN_CHUNKS_AT_CAPACITY).min(MAX_CHUNK_BYTES),
             zone_map: ZoneMap::default(),
         }
     }
 
-    pub(super) fn set_limit(&mut self, limit_bytes: usize) {
+    pub(super) fn set_memory_limit(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes;
         self.evict();
     }
@@ -133,11 +133,11 @@ impl VersionLog {
     /// Logs one version. A chunk that becomes full is frozen, so that readers can share it.
     fn push(&mut self, version_key: &[u8]) {
         self.open_chunk.push(version_key);
-        if self.open_chunk.bytes() >= self.chunk_bytes {
+        if self.open_chunk.memory_bytes() >= self.max_chunk_bytes {
             let mut chunk = std::mem::take(&mut self.open_chunk);
             chunk.keys.shrink_to_fit();
             chunk.key_end_offsets.shrink_to_fit();
-            self.bytes += chunk.bytes();
+            self.bytes += chunk.memory_bytes();
             self.full_chunks.push_back(Arc::new(chunk));
             self.evict();
         }
@@ -148,18 +148,19 @@ impl VersionLog {
         while self.bytes > self.limit_bytes
             && let Some(chunk) = self.full_chunks.pop_front()
         {
-            self.bytes -= chunk.bytes();
+            self.bytes -= chunk.memory_bytes();
             // The zone map takes over, so that a catch-up scan still finds these versions.
             for key in chunk.iter() {
-                self.zone_map.raise_max_commit_ts(key);
+                self.zone_map.record_unlogged_version(key);
             }
         }
     }
 
     /// Returns where the versions in the interval of `query` can be.
-    pub(super) fn version_locations(&self, query: &FeedQuery) -> VersionLocations {
-        let mut chunks = Vec::from_iter(self.full_chunks.iter().filter(|chunk| chunk.overlaps(query)).cloned());
-        if self.open_chunk.overlaps(query) {
+    pub(super) fn version_locations(&self, query: &FeedQuery) -> IntervalVersionLocations {
+        let mut chunks =
+            Vec::from_iter(self.full_chunks.iter().filter(|chunk| chunk.overlaps_ts_interval(query)).cloned());
+        if self.open_chunk.overlaps_ts_interval(query) {
             // The open chunk still grows, so the reader gets a copy of its keys.
             let mut copy = VersionKeyChunk::default();
             for key in self.open_chunk.iter().filter(|key| query.includes_commit_ts(commit_ts_of(key))) {
@@ -167,18 +168,18 @@ impl VersionLog {
             }
             chunks.push(Arc::new(copy));
         }
-        VersionLocations { chunks, ranges_to_scan: self.zone_map.ranges_newer_than(query.since) }
+        IntervalVersionLocations { chunks, ranges_to_scan: self.zone_map.ranges_newer_than(query.since_ts) }
     }
 }
 
 /// Where an engine snapshot can have the versions of one interval.
-pub(crate) struct VersionLocations {
+pub(crate) struct IntervalVersionLocations {
     chunks: Vec<Arc<VersionKeyChunk>>,
     /// The engine keys that must be scanned, because the chunks may lack some of their versions.
     pub(super) ranges_to_scan: RangeSet,
 }
 
-impl VersionLocations {
+impl IntervalVersionLocations {
     /// Returns whether the engine keys `range` may have a version in the interval of `query`.
     pub(crate) fn may_have_version(&self, range: &proto::KeyRange, query: &FeedQuery) -> bool {
         let is_match = |key: &[u8]| query.includes_commit_ts(commit_ts_of(key)) && range.contains(key);
@@ -191,14 +192,14 @@ impl VersionLocations {
             Some(Reverse((chunk.first_key_from(&[], query)?, position)))
         };
         let heads = self.chunks.iter().enumerate().filter_map(head_of).collect();
-        ChunkMergeCursor { chunks: &self.chunks, query, next_key_heap: heads }
+        ChunkMergeCursor { chunks: &self.chunks, feed_query: query, next_key_heap: heads }
     }
 }
 
 /// Merges the keys of several chunks in key order.
 pub(super) struct ChunkMergeCursor<'a> {
     chunks: &'a [Arc<VersionKeyChunk>],
-    query: &'a FeedQuery,
+    feed_query: &'a FeedQuery,
     /// The next key of each chunk that has one, with the chunk's position.
     next_key_heap: BinaryHeap<Reverse<(&'a [u8], usize)>>,
 }
@@ -214,7 +215,7 @@ impl<'a> ChunkMergeCursor<'a> {
             }
             self.next_key_heap.pop();
             self.next_key_heap
-                .extend(chunks[position].first_key_from(from, self.query).map(|key| Reverse((key, position))));
+                .extend(chunks[position].first_key_from(from, self.feed_query).map(|key| Reverse((key, position))));
         }
     }
 }
@@ -233,7 +234,7 @@ mod tests {
             log.log_batch_versions(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
         }
 
-        let query = FeedQuery { since: Timestamp(998), until: Timestamp(999), ..FeedQuery::default() };
+        let query = FeedQuery { since_ts: Timestamp(998), until_commit_ts: Timestamp(999), ..FeedQuery::default() };
         assert!(log.full_chunks.len() > 1);
         assert_eq!(log.version_locations(&query).chunks.len(), 1);
     }
@@ -246,14 +247,18 @@ mod tests {
             memory_bytes in 0..4000usize,
         ) {
             let mut log = VersionLog::new(memory_bytes);
-            log.zone_map.fill_unknown_max_ts(0, Timestamp::ZERO);
+            log.zone_map.finish_max_ts_sync(0, Timestamp::ZERO);
             let keys = Vec::from_iter(versions.iter().map(|(key, ts)| codec::versioned(&[*key], Timestamp(*ts))));
             for key in &keys {
                 log.push(key);
             }
             prop_assert!(log.bytes <= memory_bytes);
 
-            let query = FeedQuery { since: Timestamp(since), until: Timestamp(since + 10), ..FeedQuery::default() };
+            let query = FeedQuery {
+                since_ts: Timestamp(since),
+                until_commit_ts: Timestamp(since + 10),
+                ..FeedQuery::default()
+            };
             let hints = log.version_locations(&query);
             let mut cursor = hints.versions_in_interval(&query);
             let mut listed = Vec::new();

@@ -17,10 +17,10 @@ use crate::codec;
 /// Maximum number of zones. Beyond it neighbours are joined, which keeps an insertion into the list cheap.
 const MAX_ZONES: usize = 8192;
 
-/// The engine keys from `start` up to the next zone.
+/// The engine keys from `start_key` up to the next zone.
 #[derive(Clone, Debug, Default)]
 struct Zone {
-    start: Bytes,
+    start_key: Bytes,
     /// No unlisted version that the store has written here is newer.
     max_commit_ts: Timestamp,
     /// Whether `max_commit_ts` also holds for the versions that the store has not written itself.
@@ -48,10 +48,11 @@ impl Default for ZoneMap {
 
 impl ZoneMap {
     /// Records that the version with the engine key `version_key` is not listed in the version log.
-    pub(super) fn raise_max_commit_ts(&mut self, version_key: &[u8]) {
+    pub(super) fn record_unlogged_version(&mut self, version_key: &[u8]) {
         let Some((key, commit_ts)) = codec::split_versioned(version_key) else { return };
         // Consecutive keys mostly lie in one zone, so search only if the key is outside the last one.
-        let starts_above = |position: usize| self.zones.get(position).is_none_or(|zone| version_key < &zone.start[..]);
+        let starts_above =
+            |position: usize| self.zones.get(position).is_none_or(|zone| version_key < &zone.start_key[..]);
         if starts_above(self.last_updated_zone_index) || !starts_above(self.last_updated_zone_index + 1) {
             self.last_updated_zone_index = self.zone_index_of(version_key);
         }
@@ -60,7 +61,7 @@ impl ZoneMap {
         if !self.zones[self.last_updated_zone_index].covers_one_index
             && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
         {
-            self.split_at_boundaries(&keyspace::index_range(keyspace, table, index));
+            self.split_zones_at_range_bounds(&keyspace::index_range(keyspace, table, index));
             self.last_updated_zone_index = self.zone_index_of(version_key);
             self.zones[self.last_updated_zone_index].covers_one_index = true;
         }
@@ -70,30 +71,30 @@ impl ZoneMap {
     }
 
     /// Gives a region its own zones while there is room, so that its writes leave the bounds of its neighbours alone.
-    pub(super) fn split_zones_at(&mut self, region: &KeyRange) {
+    pub(super) fn split_at_region_if_room(&mut self, region: &KeyRange) {
         if self.zones.len() < MAX_ZONES / 2 {
-            self.split_at_boundaries(region);
+            self.split_zones_at_range_bounds(region);
         }
     }
 
     /// Makes the bounds of `range` unknown.
     pub(super) fn mark_max_ts_unknown(&mut self, range: &KeyRange) {
-        self.split_at_boundaries(range);
-        for zone in self.zones.iter_mut().filter(|zone| range.contains(&zone.start)) {
+        self.split_zones_at_range_bounds(range);
+        for zone in self.zones.iter_mut().filter(|zone| range.contains(&zone.start_key)) {
             zone.is_max_ts_known = false;
         }
         self.reset_count += 1;
         self.has_unknown_max_ts = true;
     }
 
-    /// If some bounds are unknown, returns the token for [`ZoneMap::fill_unknown_max_ts`].
-    pub(super) fn unknown_max_ts_token(&self) -> Option<u64> {
+    /// If some bounds are unknown, returns the token for [`ZoneMap::finish_max_ts_sync`].
+    pub(super) fn begin_max_ts_sync(&self) -> Option<u64> {
         self.has_unknown_max_ts.then_some(self.reset_count)
     }
 
     /// Sets the unknown bounds to `fresh`, which PD must have issued after `token` was taken. Does nothing if more
     /// bounds have become unknown since.
-    pub(super) fn fill_unknown_max_ts(&mut self, token: u64, fresh: Timestamp) {
+    pub(super) fn finish_max_ts_sync(&mut self, token: u64, fresh: Timestamp) {
         if token != self.reset_count {
             return;
         }
@@ -106,22 +107,22 @@ impl ZoneMap {
 
     /// Returns the engine keys that may have unlisted versions above `since`.
     pub(super) fn ranges_newer_than(&self, since: Timestamp) -> RangeSet {
-        let end = |position: usize| self.zones.get(position + 1).map(|next| next.start.clone()).unwrap_or_default();
+        let end = |position: usize| self.zones.get(position + 1).map(|next| next.start_key.clone()).unwrap_or_default();
         let newer_zones =
             self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_max_ts_known || zone.max_commit_ts > since);
-        newer_zones.map(|(position, zone)| KeyRange::new(zone.start.clone(), end(position))).collect()
+        newer_zones.map(|(position, zone)| KeyRange::new(zone.start_key.clone(), end(position))).collect()
     }
 
     fn zone_index_of(&self, key: &[u8]) -> usize {
-        self.zones.partition_point(|zone| &zone.start[..] <= key) - 1
+        self.zones.partition_point(|zone| &zone.start_key[..] <= key) - 1
     }
 
     /// Makes zones start at both boundaries of `range`.
-    fn split_at_boundaries(&mut self, range: &KeyRange) {
+    fn split_zones_at_range_bounds(&mut self, range: &KeyRange) {
         // Make room by joining neighbours. That only loosens their bounds.
         if self.zones.len() + 2 > MAX_ZONES {
             let join = |pair: &[Zone]| Zone {
-                start: pair[0].start.clone(),
+                start_key: pair[0].start_key.clone(),
                 max_commit_ts: pair.iter().map(|zone| zone.max_commit_ts).max().unwrap_or_default(),
                 is_max_ts_known: pair.iter().all(|zone| zone.is_max_ts_known),
                 covers_one_index: false,
@@ -131,8 +132,8 @@ impl ZoneMap {
 
         for boundary in [&range.start, &range.end] {
             let position = self.zone_index_of(boundary);
-            if self.zones[position].start != *boundary {
-                let zone = Zone { start: Bytes::copy_from_slice(boundary), ..self.zones[position].clone() };
+            if self.zones[position].start_key != *boundary {
+                let zone = Zone { start_key: Bytes::copy_from_slice(boundary), ..self.zones[position].clone() };
                 self.zones.insert(position + 1, zone);
             }
         }
@@ -151,7 +152,7 @@ mod tests {
 
     fn bounded_at(ts: u64) -> ZoneMap {
         let mut zones = ZoneMap::default();
-        zones.fill_unknown_max_ts(zones.unknown_max_ts_token().unwrap(), Timestamp(ts));
+        zones.finish_max_ts_sync(zones.begin_max_ts_sync().unwrap(), Timestamp(ts));
         zones
     }
 
@@ -163,9 +164,9 @@ mod tests {
     fn a_write_raises_only_its_index_in_its_region() {
         let mut zones = bounded_at(10);
         let last_region = KeyRange::new(row(8, 100), index_range(1, 8, 0).end);
-        zones.split_zones_at(&last_region);
-        zones.raise_max_commit_ts(&codec::versioned(&row(5, 1), Timestamp(20)));
-        zones.raise_max_commit_ts(&codec::versioned(&row(8, 200), Timestamp(30)));
+        zones.split_at_region_if_room(&last_region);
+        zones.record_unlogged_version(&codec::versioned(&row(5, 1), Timestamp(20)));
+        zones.record_unlogged_version(&codec::versioned(&row(8, 200), Timestamp(30)));
 
         assert_eq!(newer(&zones, 9), [KeyRange::default()]);
         assert_eq!(newer(&zones, 10), [index_range(1, 5, 0), last_region.clone()]);
@@ -180,14 +181,14 @@ mod tests {
         let second = KeyRange::new("x", "");
 
         zones.mark_max_ts_unknown(&first);
-        let token = zones.unknown_max_ts_token().unwrap();
+        let token = zones.begin_max_ts_sync().unwrap();
         zones.mark_max_ts_unknown(&second);
-        zones.fill_unknown_max_ts(token, Timestamp(20));
+        zones.finish_max_ts_sync(token, Timestamp(20));
         assert_eq!(newer(&zones, 99), [first.clone(), second.clone()]);
 
-        zones.fill_unknown_max_ts(zones.unknown_max_ts_token().unwrap(), Timestamp(30));
+        zones.finish_max_ts_sync(zones.begin_max_ts_sync().unwrap(), Timestamp(30));
         assert_eq!((newer(&zones, 29), newer(&zones, 30)), (vec![first, second], vec![]));
-        assert_eq!(zones.unknown_max_ts_token(), None);
+        assert_eq!(zones.begin_max_ts_sync(), None);
     }
 
     #[test]
@@ -196,7 +197,7 @@ mod tests {
         let tables = 1..=MAX_ZONES as u32;
         let version = |table: u32| codec::versioned(&row(table, 0), Timestamp(u64::from(table)));
         for table in tables.clone() {
-            zones.raise_max_commit_ts(&version(table));
+            zones.record_unlogged_version(&version(table));
         }
 
         assert!(zones.zones.len() <= MAX_ZONES);

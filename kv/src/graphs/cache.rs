@@ -27,11 +27,11 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 const KEY_OVERHEAD_BYTES: usize = 80;
 
 /// Identifies a graph: the key prefix of its index, and a number that is higher for a newer graph.
-pub(crate) type GraphId = ([u8; PREFIX_LEN], u64);
+pub(crate) type VectorGraphId = ([u8; PREFIX_LEN], u64);
 
 /// Whether a range needs a new graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GraphBuildNeed {
+pub(crate) enum GraphBuildDecision {
     /// It has a graph, or there is no memory for one.
     Nothing,
     /// Its graph is being built, or must wait for other builds.
@@ -53,9 +53,9 @@ struct GraphEntry<G> {
     /// The description of the index, as in `NearestSearch.index`.
     index_spec: Bytes,
     /// The range that the graph was built for. A split during the build may shorten it.
-    planned_range: KeyRange,
+    build_target_range: KeyRange,
     /// The range whose writes are tracked. Once the build has ended, it ends at `built_end_key`.
-    tracked_range: KeyRange,
+    write_tracking_range: KeyRange,
     /// The key below which the build has added all entries.
     built_end_key: Bytes,
     phase: GraphPhase,
@@ -70,21 +70,21 @@ struct GraphEntry<G> {
 }
 
 /// A store's graphs. Their ranges may overlap: after a split, the old graph answers until the new ones are ready.
-pub(crate) struct GraphCache<G> {
-    memory_bytes: usize,
-    entries: BTreeMap<GraphId, GraphEntry<G>>,
+pub(crate) struct VectorGraphCache<G> {
+    memory_limit_bytes: usize,
+    entries: BTreeMap<VectorGraphId, GraphEntry<G>>,
     /// Numbers the graphs and the writes.
-    last_sequence_number: u64,
+    last_graph_or_write_number: u64,
 }
 
-impl<G> Default for GraphCache<G> {
+impl<G> Default for VectorGraphCache<G> {
     fn default() -> Self {
-        GraphCache::new(crate::blocks::BlockLimits::default().memory_bytes)
+        VectorGraphCache::new(crate::blocks::BlockLimits::default().memory_bytes)
     }
 }
 
 /// Returns the ids that the graphs of the index with this key can have.
-fn graph_ids_of_index(key: &[u8]) -> RangeInclusive<GraphId> {
+fn graph_ids_of_index(key: &[u8]) -> RangeInclusive<VectorGraphId> {
     let prefix = key.first_chunk().copied().unwrap_or_default();
     (prefix, 0)..=(prefix, u64::MAX)
 }
@@ -109,10 +109,10 @@ impl<G> GraphEntry<G> {
     }
 }
 
-impl<G> GraphCache<G> {
+impl<G> VectorGraphCache<G> {
     /// Creates an empty cache that may use `memory_bytes`.
     pub fn new(memory_bytes: usize) -> Self {
-        GraphCache { memory_bytes, entries: BTreeMap::new(), last_sequence_number: 0 }
+        VectorGraphCache { memory_limit_bytes: memory_bytes, entries: BTreeMap::new(), last_graph_or_write_number: 0 }
     }
 
     /// Memory of all graphs, in bytes.
@@ -146,12 +146,14 @@ impl<G> GraphCache<G> {
 
     /// Records a write of `key` in each graph whose range contains it. Searches then read the key from the row store.
     fn mark_changed(&mut self, key: &[u8]) {
-        self.last_sequence_number += 1;
+        self.last_graph_or_write_number += 1;
         let mut has_overflow = false;
-        for (_, entry) in
-            self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.tracked_range.contains(key))
+        for (_, entry) in self
+            .entries
+            .range_mut(graph_ids_of_index(key))
+            .filter(|(_, entry)| entry.write_tracking_range.contains(key))
         {
-            entry.mark_changed(key, self.last_sequence_number);
+            entry.mark_changed(key, self.last_graph_or_write_number);
             has_overflow |= entry.changed_keys.len() > MAX_CHANGED_KEYS;
         }
         // A graph that is this far behind is dropped, which bounds the memory for changed keys.
@@ -162,17 +164,18 @@ impl<G> GraphCache<G> {
 
     /// Drops the graphs that overlap `range`, including those being built, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
-        self.entries.retain(|_, entry| entry.tracked_range.intersect(range).is_none());
+        self.entries.retain(|_, entry| entry.write_tracking_range.intersect(range).is_none());
     }
 
     /// Drops one graph.
-    pub fn remove(&mut self, id: GraphId) {
+    pub fn remove(&mut self, id: VectorGraphId) {
         self.entries.remove(&id);
     }
 
     /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
-    pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
-        let serves = |entry: &GraphEntry<G>| entry.phase != GraphPhase::Building && entry.tracked_range.contains(key);
+    pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(VectorGraphId, &G, &KeyRange)> {
+        let serves =
+            |entry: &GraphEntry<G>| entry.phase != GraphPhase::Building && entry.write_tracking_range.contains(key);
         let mut serving_graphs = self.entries.range(graph_ids_of_index(key)).rev().filter(|(_, entry)| serves(entry));
         let id = *serving_graphs.find(|(_, entry)| *entry.index_spec == *index)?.0;
 
@@ -182,11 +185,11 @@ impl<G> GraphCache<G> {
 
         let entry = self.entries.get_mut(&id)?;
         entry.last_used = now;
-        Some((id, &entry.graph, &entry.tracked_range))
+        Some((id, &entry.graph, &entry.write_tracking_range))
     }
 
     /// Returns a graph's changed keys in `range`. `None` if the graph was dropped, or if they are too many to read.
-    pub fn changed(&self, id: GraphId, range: &KeyRange) -> Option<Vec<Bytes>> {
+    pub fn changed(&self, id: VectorGraphId, range: &KeyRange) -> Option<Vec<Bytes>> {
         let keys = self.entries.get(&id)?.changed_keys_in(range).map(|(key, _)| key.clone());
         let keys = Vec::from_iter(keys.take(MAX_KEYS_READ_OUTSIDE_GRAPH + 1));
         (keys.len() <= MAX_KEYS_READ_OUTSIDE_GRAPH).then_some(keys)
@@ -195,8 +198,9 @@ impl<G> GraphCache<G> {
     /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
     pub fn ready_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
         let ready_graphs = self.entries.iter().filter(|(_, entry)| entry.phase != GraphPhase::Building);
-        let parts = ready_graphs
-            .filter_map(|(id, entry)| Some((id.0, (entry.tracked_range.intersect(range)?, entry.index_spec.clone()))));
+        let parts = ready_graphs.filter_map(|(id, entry)| {
+            Some((id.0, (entry.write_tracking_range.intersect(range)?, entry.index_spec.clone())))
+        });
         // Of the graphs of one index, the newest comes last and replaces the others.
         BTreeMap::from_iter(parts).into_values().collect()
     }
@@ -206,62 +210,63 @@ impl<G> GraphCache<G> {
         for (_, entry) in
             self.entries.range_mut(graph_ids_of_index(key)).filter(|(_, entry)| entry.phase == GraphPhase::Building)
         {
-            if entry.built_end_key < *key && entry.planned_range.contains(key) {
-                entry.planned_range.end = key.clone();
+            if entry.built_end_key < *key && entry.build_target_range.contains(key) {
+                entry.build_target_range.end = key.clone();
             }
         }
     }
 
     /// Decides whether to build a graph for `range`, which is one region's part of an index.
-    pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphBuildNeed {
+    pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphBuildDecision {
         // The region may have been split since a build of a larger range began.
         self.truncate_builds_at_split(&range.start);
         self.truncate_builds_at_split(&range.end);
 
-        let is_own = |entry: &&GraphEntry<G>| entry.planned_range == *range && *entry.index_spec == *index;
+        let is_own = |entry: &&GraphEntry<G>| entry.build_target_range == *range && *entry.index_spec == *index;
         if let Some(entry) =
             self.entries.range(graph_ids_of_index(&range.start)).rev().map(|(_, entry)| entry).find(is_own)
         {
             if entry.phase == GraphPhase::Building {
-                return GraphBuildNeed::Wait;
+                return GraphBuildDecision::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
-            let can_grow = entry.built_end_key < entry.planned_range.end
+            let can_grow = entry.built_end_key < entry.build_target_range.end
                 && self.bytes() + 2 * entry.bytes() <= self.build_memory_limit();
             if !(entry.needs_rebuild || can_grow) || now.since(entry.created_at) < MIN_REBUILD_INTERVAL {
-                return GraphBuildNeed::Nothing;
+                return GraphBuildDecision::Nothing;
             }
         }
 
         // Each build occupies a thread, and starts only if a quarter of the memory is free.
         if self.entries.values().filter(|entry| entry.phase == GraphPhase::Building).count() >= MAX_CONCURRENT_BUILDS {
-            return GraphBuildNeed::Wait;
+            return GraphBuildDecision::Wait;
         }
-        if self.evict_idle_graphs(self.memory_bytes / 4 * 3, now) {
-            GraphBuildNeed::Build
+        if self.evict_idle_graphs(self.memory_limit_bytes / 4 * 3, now) {
+            GraphBuildDecision::Build
         } else {
-            GraphBuildNeed::Nothing
+            GraphBuildDecision::Nothing
         }
     }
 
     /// The memory that builds may fill. The rest is left for updates.
     fn build_memory_limit(&self) -> usize {
-        self.memory_bytes / 8 * 7
+        self.memory_limit_bytes / 8 * 7
     }
 
     /// Registers an empty graph for `range`, and ends the builds that overlap it. Call it before taking the snapshot
     /// that the graph is built from.
-    pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> GraphId {
-        self.entries
-            .retain(|_, entry| entry.phase != GraphPhase::Building || entry.planned_range.intersect(range).is_none());
+    pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> VectorGraphId {
+        self.entries.retain(|_, entry| {
+            entry.phase != GraphPhase::Building || entry.build_target_range.intersect(range).is_none()
+        });
 
-        self.last_sequence_number += 1;
-        let id = (graph_ids_of_index(&range.start).start().0, self.last_sequence_number);
+        self.last_graph_or_write_number += 1;
+        let id = (graph_ids_of_index(&range.start).start().0, self.last_graph_or_write_number);
         let entry = GraphEntry {
             graph,
             index_spec: Bytes::copy_from_slice(index),
-            planned_range: range.clone(),
-            tracked_range: range.clone(),
+            build_target_range: range.clone(),
+            write_tracking_range: range.clone(),
             built_end_key: range.start.clone(),
             phase: GraphPhase::Building,
             changed_keys: BTreeMap::new(),
@@ -280,51 +285,52 @@ impl<G> GraphCache<G> {
     /// the range that is left; `None` if the build must end.
     pub fn built(
         &mut self,
-        id: GraphId,
+        id: VectorGraphId,
         (built_up_to, graph_bytes): (Bytes, usize),
         locked_keys: &[Bytes],
         now: Instant,
     ) -> Option<KeyRange> {
-        self.last_sequence_number += 1;
+        self.last_graph_or_write_number += 1;
         let entry = self.entries.get_mut(&id)?;
         entry.built_end_key = built_up_to;
         entry.graph_bytes = graph_bytes;
         entry.last_used = now;
         // A locked key may get a new version, so searches must read it from the row store.
         for key in locked_keys {
-            entry.mark_changed(key, self.last_sequence_number);
+            entry.mark_changed(key, self.last_graph_or_write_number);
         }
 
-        let rest = KeyRange::new(entry.built_end_key.clone(), entry.planned_range.end.clone());
+        let rest = KeyRange::new(entry.built_end_key.clone(), entry.build_target_range.end.clone());
         let has_room = self.evict_idle_graphs(self.build_memory_limit(), now);
         (has_room && rest.start < rest.end).then_some(rest)
     }
 
     /// Records that a build has failed. Its graph serves no key, and delays the next build of its range.
-    pub fn abandon(&mut self, id: GraphId) {
+    pub fn abandon(&mut self, id: VectorGraphId) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.built_end_key = entry.tracked_range.start.clone();
+            entry.built_end_key = entry.write_tracking_range.start.clone();
         }
     }
 
     /// Makes a graph ready for the keys that its build has reached, and drops the older graphs that it covers.
-    pub fn end_build(&mut self, id: GraphId) {
+    pub fn end_build(&mut self, id: VectorGraphId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.phase = GraphPhase::Ready;
-        entry.tracked_range.end = entry.built_end_key.clone();
+        entry.write_tracking_range.end = entry.built_end_key.clone();
 
-        let planned_range = entry.planned_range.clone();
-        let range = entry.tracked_range.clone();
+        let planned_range = entry.build_target_range.clone();
+        let range = entry.write_tracking_range.clone();
         // An older graph is replaced if the new one covers its range, or if it is left from a failed build of that
         // range.
         let is_replaced = |old: &GraphEntry<G>| {
-            range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned_range)
+            range.covers(&old.write_tracking_range)
+                || (old.write_tracking_range.is_empty() && old.build_target_range == planned_range)
         };
         self.entries.retain(|other, old| other.1 >= id.1 || !is_replaced(old));
     }
 
     /// Returns whether a task should now take the changed keys in `range` into a graph. It must call `end_update`.
-    pub fn begin_update(&mut self, id: GraphId, range: &KeyRange, now: Instant) -> bool {
+    pub fn begin_update(&mut self, id: VectorGraphId, range: &KeyRange, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
         let is_due = entry.phase == GraphPhase::Ready
             && now.since(entry.last_updated) >= MIN_UPDATE_INTERVAL
@@ -338,7 +344,7 @@ impl<G> GraphCache<G> {
 
     /// Returns the first `count` changed keys in `range`, each with the number of its last write. Call it before taking
     /// the snapshot that they are read from.
-    pub fn next_changes(&self, id: GraphId, range: &KeyRange, count: usize) -> Vec<(Bytes, u64)> {
+    pub fn next_changes(&self, id: VectorGraphId, range: &KeyRange, count: usize) -> Vec<(Bytes, u64)> {
         let changes = self.entries.get(&id).into_iter().flat_map(|entry| entry.changed_keys_in(range));
         changes.take(count).map(|(key, write)| (key.clone(), *write)).collect()
     }
@@ -347,7 +353,7 @@ impl<G> GraphCache<G> {
     /// it no longer fits in memory.
     pub fn updated(
         &mut self,
-        id: GraphId,
+        id: VectorGraphId,
         changes: &[(Bytes, u64)],
         (graph_bytes, needs_rebuild): (usize, bool),
         now: Instant,
@@ -363,13 +369,13 @@ impl<G> GraphCache<G> {
             }
         }
 
-        if !self.evict_idle_graphs(self.memory_bytes, now) {
+        if !self.evict_idle_graphs(self.memory_limit_bytes, now) {
             self.remove(id);
         }
     }
 
     /// Records that the task of `begin_update` has ended.
-    pub fn end_update(&mut self, id: GraphId) {
+    pub fn end_update(&mut self, id: VectorGraphId) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.phase = GraphPhase::Ready;
         }
@@ -402,22 +408,22 @@ mod tests {
         KeyRange::new(key(start), key(end))
     }
 
-    fn write(cache: &mut GraphCache<char>, suffix: &str) {
+    fn write(cache: &mut VectorGraphCache<char>, suffix: &str) {
         cache.written(&[WriteOp::Put(Cf::Data, codec::versioned(&key(suffix), Timestamp(1)), Bytes::new())]);
     }
 
-    fn end_build(cache: &mut GraphCache<char>, id: GraphId, end: &str) {
+    fn end_build(cache: &mut VectorGraphCache<char>, id: VectorGraphId, end: &str) {
         cache.built(id, (key(end), 0), &[], Instant::default());
         cache.end_build(id);
     }
 
-    fn graph_at(cache: &mut GraphCache<char>, suffix: &str) -> Option<char> {
+    fn graph_at(cache: &mut VectorGraphCache<char>, suffix: &str) -> Option<char> {
         cache.find(b"", &key(suffix), Instant::default()).map(|(_, graph, _)| *graph)
     }
 
     #[test]
     fn a_key_that_is_written_during_an_update_stays_changed() {
-        let mut cache = GraphCache::new(1 << 20);
+        let mut cache = VectorGraphCache::new(1 << 20);
         let all = range("a", "z");
         let now = Instant::default();
         let id = cache.begin_build('g', b"", &all, now);
@@ -438,35 +444,35 @@ mod tests {
 
     #[test]
     fn the_old_graph_answers_after_a_split_until_the_new_one_is_ready() {
-        let mut cache = GraphCache::new(1 << 20);
+        let mut cache = VectorGraphCache::new(1 << 20);
         let left = range("a", "m");
         let now = Instant::default();
         let old = cache.begin_build('o', b"", &range("a", "z"), now);
         end_build(&mut cache, old, "z");
 
-        assert_eq!(cache.need(b"", &left, now), GraphBuildNeed::Build);
+        assert_eq!(cache.need(b"", &left, now), GraphBuildDecision::Build);
         let new = cache.begin_build('n', b"", &left, now);
-        assert_eq!((cache.need(b"", &left, now), graph_at(&mut cache, "a")), (GraphBuildNeed::Wait, Some('o')));
+        assert_eq!((cache.need(b"", &left, now), graph_at(&mut cache, "a")), (GraphBuildDecision::Wait, Some('o')));
 
         end_build(&mut cache, new, "m");
         assert_eq!((graph_at(&mut cache, "a"), graph_at(&mut cache, "m")), (Some('n'), Some('o')));
-        assert_eq!(cache.need(b"", &left, now), GraphBuildNeed::Nothing);
+        assert_eq!(cache.need(b"", &left, now), GraphBuildDecision::Nothing);
     }
 
     #[test]
     fn a_split_during_a_build_keeps_the_work_for_the_left_part() {
-        let mut cache = GraphCache::new(1 << 20);
+        let mut cache = VectorGraphCache::new(1 << 20);
         let now = Instant::default();
         let left = cache.begin_build('l', b"", &range("a", "z"), now);
-        assert_eq!(cache.need(b"", &range("m", "z"), now), GraphBuildNeed::Build);
+        assert_eq!(cache.need(b"", &range("m", "z"), now), GraphBuildDecision::Build);
         cache.begin_build('r', b"", &range("m", "z"), now);
-        assert_eq!(cache.need(b"", &range("a", "m"), now), GraphBuildNeed::Wait);
+        assert_eq!(cache.need(b"", &range("a", "m"), now), GraphBuildDecision::Wait);
         assert_eq!(cache.built(left, (key("c"), 0), &[], now), Some(range("c", "m")));
     }
 
     #[test]
     fn a_build_ends_when_memory_is_full_and_is_not_repeated() {
-        let mut cache = GraphCache::new(800);
+        let mut cache = VectorGraphCache::new(800);
         let all = range("a", "z");
         let now = Instant::default();
         let id = cache.begin_build('g', b"", &all, now);
@@ -476,8 +482,8 @@ mod tests {
         cache.end_build(id);
 
         assert_eq!((graph_at(&mut cache, "a"), graph_at(&mut cache, "m")), (Some('g'), None));
-        assert_eq!(cache.need(b"", &all, now + MIN_REBUILD_INTERVAL), GraphBuildNeed::Nothing);
-        assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphBuildNeed::Nothing);
-        assert_eq!(cache.need(b"", &range("z", "zz"), now + EVICTION_GRACE_PERIOD), GraphBuildNeed::Build);
+        assert_eq!(cache.need(b"", &all, now + MIN_REBUILD_INTERVAL), GraphBuildDecision::Nothing);
+        assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphBuildDecision::Nothing);
+        assert_eq!(cache.need(b"", &range("z", "zz"), now + EVICTION_GRACE_PERIOD), GraphBuildDecision::Build);
     }
 }

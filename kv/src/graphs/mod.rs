@@ -25,7 +25,7 @@
 mod cache;
 mod recent;
 
-pub(crate) use cache::{GraphBuildNeed, GraphCache, GraphId, MAX_CHANGED_KEYS};
+pub(crate) use cache::{GraphBuildDecision, MAX_CHANGED_KEYS, VectorGraphCache, VectorGraphId};
 use proto::wire::NearestSearch;
 pub(crate) use recent::RecentVersions;
 

@@ -8,7 +8,7 @@ const KEY_B: Bytes = Bytes::from_static(b"b");
 const KEY_C: Bytes = Bytes::from_static(b"c");
 
 /// Gives the store a safe point for an hour. Without a valid one, every read needs a request.
-fn grant_safe_point(local: &LocalKv, safe_point: Timestamp) {
+fn grant_safe_point_lease(local: &LocalKv, safe_point: Timestamp) {
     let grant = SafePointGrant { refuse_below: safe_point.0, collect_below: 0, lease_ms: 3_600_000 };
     local.service.safe_point_granted(local.clock.now(), &grant);
 }
@@ -16,7 +16,7 @@ fn grant_safe_point(local: &LocalKv, safe_point: Timestamp) {
 /// Starts a store whose row cache holds `KEY_A` and `KEY_B`, each with itself as its value.
 async fn start_cached_store() -> LocalKv {
     let local = LocalKv::start(&[], None);
-    grant_safe_point(&local, Timestamp::ZERO);
+    grant_safe_point_lease(&local, Timestamp::ZERO);
     let txn = local.client.begin().await.unwrap();
     txn.put(KEY_A, KEY_A).unwrap();
     txn.put(KEY_B, KEY_B).unwrap();
@@ -54,6 +54,6 @@ async fn special_and_collected_timestamps_need_a_request() {
         assert_eq!(local.client.begin_at(ts).get_cached(&[KEY_C]), None);
     }
     assert_eq!(txn.at_fresh_snapshot().get_cached(&[KEY_C]), None);
-    grant_safe_point(&local, txn.start_ts().next());
+    grant_safe_point_lease(&local, txn.start_ts().next());
     assert_eq!((txn.get_cached(&[KEY_C]), scanned_keys(&txn)), (None, None));
 }

@@ -11,7 +11,7 @@ struct FaultyRpc {
     service: Service,
     clock: Arc<dyn Clock>,
     rng_state: AtomicU64,
-    lost_messages: AtomicU32,
+    lost_message_count: AtomicU32,
 }
 
 impl FaultyRpc {
@@ -38,7 +38,7 @@ impl FaultyRpc {
 impl Rpc for FaultyRpc {
     async fn call(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let lost = || {
-            self.lost_messages.fetch_add(1, Ordering::Relaxed);
+            self.lost_message_count.fetch_add(1, Ordering::Relaxed);
             Err(RpcError::Lost(store, "on a bad wire".into()))
         };
         // Of 20 calls, one is never sent, two lose the response, two time out and arrive late, and one arrives twice.
@@ -74,7 +74,7 @@ fn account_key(n: u64) -> Bytes {
     Bytes::from(format!("{}account", ["a", "b", "c", "h", "i", "j", "t", "u", "v"][n as usize]))
 }
 
-fn receipt_key(worker: u64, n: u64) -> Bytes {
+fn transfer_receipt_key(worker: u64, n: u64) -> Bytes {
     Bytes::from(format!("{}receipt{worker}.{n:03}", ["a", "h", "t"][(n % 3) as usize]))
 }
 
@@ -116,7 +116,7 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     let service = local.service.clone();
     let clock = local.clock.clone();
     let wire =
-        Arc::new(FaultyRpc { service, clock, rng_state: AtomicU64::new(seed), lost_messages: AtomicU32::new(0) });
+        Arc::new(FaultyRpc { service, clock, rng_state: AtomicU64::new(seed), lost_message_count: AtomicU32::new(0) });
     let config = ClientConfig { seed, lock_ttl: Duration::from_millis(40), plant, ..ClientConfig::default() };
     let client = Client::with_config(wire.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
 
@@ -132,8 +132,8 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
         async move {
             let mut outcomes = Vec::new();
             for n in 0..TRANSFERS_PER_WORKER {
-                let outcome = transfer(&client, &wire, receipt_key(worker, n)).await;
-                outcomes.push((receipt_key(worker, n), outcome));
+                let outcome = transfer(&client, &wire, transfer_receipt_key(worker, n)).await;
+                outcomes.push((transfer_receipt_key(worker, n), outcome));
                 let snapshot = client.begin().await.unwrap();
                 assert_eq!(total_balance(&snapshot).await, Ok(ACCOUNT_COUNT as i64 * INITIAL_BALANCE), "seed {seed}");
             }
@@ -158,7 +158,7 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
             committed += u32::from(has_receipt);
         }
     }
-    assert!(committed > 10 && wire.lost_messages.load(Ordering::Relaxed) > 100, "seed {seed} tested too little");
+    assert!(committed > 10 && wire.lost_message_count.load(Ordering::Relaxed) > 100, "seed {seed} tested too little");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,7 +32,7 @@ async fn now(local: &LocalKv) -> Timestamp {
     local.client.timestamp().await.unwrap()
 }
 
-fn all_keys(since: Timestamp, until: Timestamp) -> FeedOptions {
+fn all_keys_feed_options(since: Timestamp, until: Timestamp) -> FeedOptions {
     FeedOptions { ranges: vec![KeyRange::default()], since, until, old_values: true }
 }
 
@@ -50,11 +50,11 @@ async fn read_feed_changes(local: &LocalKv, options: FeedOptions) -> Result<Stri
 }
 
 async fn changes_since(local: &LocalKv, since: Timestamp) -> String {
-    read_feed_changes(local, all_keys(since, now(local).await)).await.unwrap()
+    read_feed_changes(local, all_keys_feed_options(since, now(local).await)).await.unwrap()
 }
 
 async fn call_store(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
-    let (_, reply) = local.client.call(key, local.client.deadline(), || body.clone()).await.unwrap();
+    let (_, reply) = local.client.call(key, local.client.new_operation_deadline(), || body.clone()).await.unwrap();
     reply.response.body.unwrap()
 }
 
@@ -99,7 +99,7 @@ async fn a_large_transaction_is_pushed_and_comes_whole() {
         undone.make_room().await.unwrap();
         commit(&local, &[("b", "2")]).await;
         let resolved = now(&local).await;
-        assert_eq!(read_feed_changes(&local, all_keys(start, resolved)).await.unwrap(), "b:>2");
+        assert_eq!(read_feed_changes(&local, all_keys_feed_options(start, resolved)).await.unwrap(), "b:>2");
         assert_eq!(changes_since(&local, resolved).await, "");
         large.put("z", "1").unwrap();
         assert!(large.commit(CommitOptions::default()).await.unwrap() > resolved);
@@ -183,10 +183,13 @@ async fn a_step_stays_between_the_safe_point_and_the_present() {
     local.pd.set_safe_point(safe_point);
     let until = now(&local).await;
     assert_eq!(
-        read_feed_changes(&local, all_keys(old, until)).await,
+        read_feed_changes(&local, all_keys_feed_options(old, until)).await,
         Err(Error::SnapshotTooOld { ts: old, safe_point })
     );
-    assert_eq!(read_feed_changes(&local, all_keys(safe_point, until)).await, Ok(String::new()));
+    assert_eq!(read_feed_changes(&local, all_keys_feed_options(safe_point, until)).await, Ok(String::new()));
     let future = Timestamp::new(until.physical_ms() + 60_000, 0);
-    assert!(matches!(read_feed_changes(&local, all_keys(until, future)).await, Err(Error::BadTimestamp(_))));
+    assert!(matches!(
+        read_feed_changes(&local, all_keys_feed_options(until, future)).await,
+        Err(Error::BadTimestamp(_))
+    ));
 }

@@ -75,7 +75,7 @@ impl LocalKv {
 
     /// Like `start`, with the given client settings. A bug injected by `config.plant` is injected into the store too.
     pub fn start_with(boundaries: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
-        Self::start_on(Arc::default(), boundaries, scan, config)
+        Self::start_with_clock(Arc::default(), boundaries, scan, config)
     }
 
     /// Like `start_with`, on a clock that advances by a millisecond for every few turns of a single-threaded runtime.
@@ -93,11 +93,11 @@ impl LocalKv {
         }));
 
         let clock = LocalClock { virtual_time: Some(virtual_time), ..LocalClock::default() };
-        Self::start_on(Arc::new(clock), boundaries, None, config)
+        Self::start_with_clock(Arc::new(clock), boundaries, None, config)
     }
 
     /// Wires up one in-memory store, its service, a PD and a client, all on `clock`.
-    fn start_on(
+    fn start_with_clock(
         clock: Arc<LocalClock>,
         boundaries: &[Bytes],
         scan: Option<Arc<dyn StoreScan>>,
@@ -111,14 +111,14 @@ impl LocalKv {
             engine: MemoryEngine::new(),
             write_mutex: Mutex::new(()),
             term: AtomicU64::new(TERM.0),
-            leader_tenure: Mutex::default(),
+            leader_election_state: Mutex::default(),
             replication_gate: Default::default(),
             refuse_every_nth_proposal: AtomicU64::new(0),
             proposal_count: AtomicU64::new(0),
         });
 
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
-        let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_prewrite_count: AtomicU64::new(0) });
+        let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_batch_prewrite_count: AtomicU64::new(0) });
         let client = Client::with_config(rpc.clone(), pd.clone(), clock.clone(), spawn.clone(), config);
         // The service needs the client to check commits against its serializable reads.
         let is_restart = false;
@@ -128,7 +128,7 @@ impl LocalKv {
 
     /// Returns the number of requests with sorted writes that the client has sent.
     pub fn sorted_requests(&self) -> u64 {
-        self.rpc.sorted_prewrite_count.load(Ordering::SeqCst)
+        self.rpc.sorted_batch_prewrite_count.load(Ordering::SeqCst)
     }
 
     /// Makes the store refuse every `proposals`-th Raft proposal, as it would after a region split. Zero turns this
@@ -139,7 +139,7 @@ impl LocalKv {
 
     /// Moves all regions to a later term, as if another store had led them in between.
     pub fn elect_again(&self) {
-        self.store.leader_tenure.lock().elected_at = Some(self.clock.now());
+        self.store.leader_election_state.lock().elected_at = Some(self.clock.now());
         self.store.term.fetch_add(2, Ordering::SeqCst);
     }
 }
@@ -164,7 +164,7 @@ struct LocalStore {
     engine: MemoryEngine,
     write_mutex: Mutex<()>,
     term: AtomicU64,
-    leader_tenure: Mutex<raftstore::Tenure>,
+    leader_election_state: Mutex<raftstore::Tenure>,
     /// Proposals wait while a test holds this lock for writing.
     replication_gate: tokio::sync::RwLock<()>,
     /// One in this many proposals is refused; zero means none.
@@ -228,7 +228,7 @@ pub(crate) fn apply_batch(engine: &MemoryEngine, batch: Batch) -> Result<(), Eng
 #[async_trait]
 impl RegionStore for LocalStore {
     fn tenure(&self, _region: RegionId) -> raftstore::Tenure {
-        self.leader_tenure.lock().clone()
+        self.leader_election_state.lock().clone()
     }
 
     fn compaction_debt(&self) -> u32 {
@@ -332,7 +332,7 @@ impl RegionStore for LocalStore {
 
 struct LocalRpc {
     service: Service,
-    sorted_prewrite_count: AtomicU64,
+    sorted_batch_prewrite_count: AtomicU64,
 }
 
 #[async_trait]
@@ -342,7 +342,7 @@ impl Rpc for LocalRpc {
             return Err(RpcError::Unreachable(store, "there is one store only".into()));
         }
         if let Some(proto::wire::kv_request::Body::Prewrite(prewrite)) = &request.body {
-            self.sorted_prewrite_count.fetch_add(u64::from(prewrite.sorted.is_some()), Ordering::SeqCst);
+            self.sorted_batch_prewrite_count.fetch_add(u64::from(prewrite.sorted.is_some()), Ordering::SeqCst);
         }
         Ok(self.service.call(request).await)
     }
@@ -417,8 +417,8 @@ pub struct LocalPd {
     last_ts: AtomicU64,
     next_id: AtomicU64,
     catalog_leases: Mutex<CatalogLeases>,
-    published_version: tokio::sync::watch::Sender<u64>,
-    catalog_version_acknowledged: tokio::sync::Notify,
+    published_catalog_version: tokio::sync::watch::Sender<u64>,
+    catalog_ack_notify: tokio::sync::Notify,
     deadlock_detector: Mutex<Detector>,
     safe_point: AtomicU64,
     service_safe_points: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
@@ -439,8 +439,8 @@ impl LocalPd {
             last_ts: AtomicU64::new(0),
             next_id: AtomicU64::new(1000),
             catalog_leases: Mutex::default(),
-            published_version: tokio::sync::watch::Sender::new(0),
-            catalog_version_acknowledged: tokio::sync::Notify::new(),
+            published_catalog_version: tokio::sync::watch::Sender::new(0),
+            catalog_ack_notify: tokio::sync::Notify::new(),
             deadlock_detector: Mutex::default(),
             safe_point: AtomicU64::new(0),
             service_safe_points: Mutex::default(),
@@ -535,10 +535,10 @@ impl Pd for LocalPd {
         wait: Duration,
     ) -> Result<CatalogLeaseResponse, PdError> {
         // Record the gateway's version at once, and wake the publishers that wait for it.
-        let mut published = self.published_version.subscribe();
+        let mut published = self.published_catalog_version.subscribe();
         let expires = || Timestamp::new(self.now().physical_ms() + CATALOG_LEASE.as_millis() as u64, 0);
         self.catalog_leases.lock().leases_by_gateway.insert(gateway, (acknowledged, expires()));
-        self.catalog_version_acknowledged.notify_waiters();
+        self.catalog_ack_notify.notify_waiters();
 
         // Long poll: answer when a newer catalog version is published, or after `wait`.
         let newer = published.wait_for(|&version| version > acknowledged).map(|_| ());
@@ -603,10 +603,10 @@ impl Pd for LocalPd {
 
     async fn publish_catalog(&self, version: u64, _entry: Bytes) -> Result<(), PdError> {
         self.catalog_leases.lock().published_version = version;
-        self.published_version.send_replace(version);
+        self.published_catalog_version.send_replace(version);
         loop {
             // Listen before the check, so that an acknowledgement in between is not missed.
-            let acknowledgement = self.catalog_version_acknowledged.notified();
+            let acknowledgement = self.catalog_ack_notify.notified();
             let now = self.now();
             let lagging_lease_end = |&(acked_version, expires): &(u64, Timestamp)| {
                 (acked_version < version && expires > now).then_some(expires)

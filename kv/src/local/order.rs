@@ -8,18 +8,18 @@ use proto::wire::{
 use super::*;
 use crate::{CommitOptions, CommitTsFloor};
 
-fn to_bytes(s: &str) -> Bytes {
+fn str_to_bytes(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
 /// Starts a store with two regions, split at "d".
 fn start_store() -> LocalKv {
-    LocalKv::start(&[to_bytes("d")], None)
+    LocalKv::start(&[str_to_bytes("d")], None)
 }
 
 async fn write(client: &Client, key: &str, value: &str) -> Timestamp {
     let txn = client.begin().await.unwrap();
-    txn.put(to_bytes(key), to_bytes(value)).unwrap();
+    txn.put(str_to_bytes(key), str_to_bytes(value)).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap()
 }
 
@@ -33,7 +33,7 @@ async fn new_txn_sees_all_prior_commits() {
         for n in 0..9 {
             let txn = local.client.begin_serializable().await.unwrap();
             txn.get(b"a").await.unwrap();
-            txn.put(to_bytes(&format!("b{n}")), to_bytes(&round.to_string())).unwrap();
+            txn.put(str_to_bytes(&format!("b{n}")), str_to_bytes(&round.to_string())).unwrap();
             waiting.push(txn);
         }
 
@@ -46,7 +46,7 @@ async fn new_txn_sees_all_prior_commits() {
         let next = local.client.begin().await.unwrap();
         for n in (0..9).rev() {
             let value = next.get(format!("b{n}").as_bytes()).await.unwrap();
-            assert_eq!(value, Some(to_bytes(&round.to_string())), "b{n} was acknowledged");
+            assert_eq!(value, Some(str_to_bytes(&round.to_string())), "b{n} was acknowledged");
         }
     }
 }
@@ -70,19 +70,19 @@ async fn run_overtaken_1pc(is_key_read: bool, is_exact: bool) -> (Timestamp, wir
     write(&local.client, "e", "old").await;
 
     let newest_reads: Option<NewestReads> =
-        call_store(&local, Body::Get(GetRequest { keys: vec![to_bytes("e")], ..Default::default() }))
+        call_store(&local, Body::Get(GetRequest { keys: vec![str_to_bytes("e")], ..Default::default() }))
             .await
             .newest_reads;
     let start_ts = local.client.timestamp().await.unwrap().0;
     let early_ts = local.client.timestamp().await.unwrap().0;
     let other_commit_ts = write(&local.client, "a", "new").await;
     if is_key_read {
-        assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(to_bytes("old")));
+        assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(str_to_bytes("old")));
     }
 
     let request = PrewriteRequest {
-        mutations: vec![Mutation { key: to_bytes("e"), value: to_bytes("new"), ..Default::default() }],
-        primary: to_bytes("e"),
+        mutations: vec![Mutation { key: str_to_bytes("e"), value: str_to_bytes("new"), ..Default::default() }],
+        primary: str_to_bytes("e"),
         start_ts,
         min_commit_ts: if is_exact { 0 } else { early_ts },
         validated_ts: if is_exact { early_ts } else { 0 },
@@ -133,14 +133,19 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     // A read from the row cache must raise `max_ts` too: `writer` started earlier, but must commit above the read.
     let reader = local.client.begin().await.unwrap();
     let before = rows(&reader).await;
-    writer.put(to_bytes("f"), to_bytes("new")).unwrap();
+    writer.put(str_to_bytes("f"), str_to_bytes("new")).unwrap();
     writer.commit(CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() }).await.unwrap();
     assert_eq!((before.len(), rows(&reader).await), (1, before));
 
     // A lock blocks the read even if its key has no version yet, because the lock's transaction may have committed.
-    let mutations = vec![Mutation { key: to_bytes("g"), ..Default::default() }];
-    let request =
-        PrewriteRequest { mutations, primary: to_bytes("g"), start_ts: locker.0, ttl_ms: 60_000, ..Default::default() };
+    let mutations = vec![Mutation { key: str_to_bytes("g"), ..Default::default() }];
+    let request = PrewriteRequest {
+        mutations,
+        primary: str_to_bytes("g"),
+        start_ts: locker.0,
+        ttl_ms: 60_000,
+        ..Default::default()
+    };
     call_store(&local, Body::Prewrite(request)).await;
     for reverse in [false, true] {
         let spans = vec![(&KeyRange::new("g", "h")).into()];

@@ -13,8 +13,8 @@ use crate::{
     CacheLimits, CommitOptions, ReadLeaseLimits, SortedRunBuilder, planted::PlantedSlot, service::READ_LEASE_DURATION,
 };
 
-const TABLE: u32 = FIRST_USER_TABLE;
-const QUIET_PERIOD: Duration = Duration::from_millis(200);
+const TABLE_ID: u32 = FIRST_USER_TABLE;
+const WRITE_FREE_TIME_BEFORE_LEASE: Duration = Duration::from_millis(200);
 
 fn key(table: u32) -> Bytes {
     index_prefix(SQL_KEYSPACE, table, 0)
@@ -35,7 +35,7 @@ async fn gets_lease(local: &LocalKv, table: u32) -> bool {
 
 async fn gets_lease_after_quiet_period(local: &LocalKv, table: u32) -> bool {
     assert!(!gets_lease(local, table).await);
-    local.clock.sleep(QUIET_PERIOD).await;
+    local.clock.sleep(WRITE_FREE_TIME_BEFORE_LEASE).await;
     gets_lease(local, table).await
 }
 
@@ -45,13 +45,16 @@ async fn write(local: &LocalKv, table: u32) -> Timestamp {
     txn.commit(CommitOptions::default()).await.unwrap()
 }
 
-/// Starts a store that has just granted a lease on `TABLE`, and returns the end of that lease.
+/// Starts a store that has just granted a lease on `TABLE_ID`, and returns the end of that lease.
 async fn start_leased_store(plant: PlantedSlot) -> (LocalKv, Instant) {
     let local = LocalKv::start_in_virtual_time(&[], ClientConfig { plant, ..ClientConfig::default() });
-    let limits = CacheLimits { read_leases: ReadLeaseLimits { quiet_period: QUIET_PERIOD }, ..CacheLimits::default() };
+    let limits = CacheLimits {
+        read_leases: ReadLeaseLimits { quiet_period: WRITE_FREE_TIME_BEFORE_LEASE },
+        ..CacheLimits::default()
+    };
     let local = LocalKv { service: local.service.with_caches(limits), ..local };
-    write(&local, TABLE).await;
-    assert!(gets_lease_after_quiet_period(&local, TABLE).await);
+    write(&local, TABLE_ID).await;
+    assert!(gets_lease_after_quiet_period(&local, TABLE_ID).await);
     let end = local.clock.now() + READ_LEASE_DURATION;
     (local, end)
 }
@@ -59,10 +62,10 @@ async fn start_leased_store(plant: PlantedSlot) -> (LocalKv, Instant) {
 #[tokio::test]
 async fn only_a_write_of_the_leased_table_waits_and_stops_renewals() {
     let (local, end) = start_leased_store(PlantedSlot::default()).await;
-    write(&local, TABLE + 1).await;
-    assert!(local.clock.now() < end && gets_lease(&local, TABLE).await);
-    write(&local, TABLE).await;
-    assert!(local.clock.now() >= end && gets_lease_after_quiet_period(&local, TABLE).await);
+    write(&local, TABLE_ID + 1).await;
+    assert!(local.clock.now() < end && gets_lease(&local, TABLE_ID).await);
+    write(&local, TABLE_ID).await;
+    assert!(local.clock.now() >= end && gets_lease_after_quiet_period(&local, TABLE_ID).await);
     assert!(!gets_lease_after_quiet_period(&local, FIRST_USER_TABLE - 1).await);
 }
 
@@ -70,7 +73,7 @@ async fn only_a_write_of_the_leased_table_waits_and_stops_renewals() {
 #[tokio::test]
 async fn a_write_under_a_lease_is_found() {
     let (local, end) = start_leased_store(PlantedSlot::of(crate::planted::Planted::WriteUnderReadLease)).await;
-    write(&local, TABLE).await;
+    write(&local, TABLE_ID).await;
     assert!(local.clock.now() < end);
 }
 
@@ -81,11 +84,11 @@ async fn a_write_from_before_the_first_request_prevents_leases_until_it_is_appli
     let gate = local.store.replication_gate.write().await;
     let ask = async {
         local.clock.sleep(READ_LEASE_DURATION).await;
-        assert!(!gets_lease_after_quiet_period(&local, TABLE + 1).await);
+        assert!(!gets_lease_after_quiet_period(&local, TABLE_ID + 1).await);
         drop(gate);
     };
-    futures::future::join(write(&local, TABLE + 1), ask).await;
-    assert!(gets_lease(&local, TABLE + 1).await);
+    futures::future::join(write(&local, TABLE_ID + 1), ask).await;
+    assert!(gets_lease(&local, TABLE_ID + 1).await);
 }
 
 /// A one-phase commit of a leased table has timestamps from before another commit. It must commit above that one. If it
@@ -96,11 +99,11 @@ async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
         let (local, _) = start_leased_store(PlantedSlot::default()).await;
         let start_ts = local.pd.now().0;
         let early_ts = local.pd.now().0;
-        let other_commit = write(&local, TABLE + 1).await;
+        let other_commit = write(&local, TABLE_ID + 1).await;
 
         let request = PrewriteRequest {
-            mutations: vec![Mutation { key: key(TABLE), ..Default::default() }],
-            primary: key(TABLE),
+            mutations: vec![Mutation { key: key(TABLE_ID), ..Default::default() }],
+            primary: key(TABLE_ID),
             start_ts,
             validated_ts: if is_exact { early_ts } else { 0 },
             try_one_pc: true,
@@ -122,11 +125,11 @@ async fn handovers_range_deletions_and_loads_respect_a_lease() {
     let (local, end) = start_leased_store(PlantedSlot::default()).await;
     let handover = local.service.lock_lease_handover(&local.store.regions[0], TERM, Instant::default());
     assert!(Duration::from_micros(handover.remaining_us) >= READ_LEASE_DURATION);
-    let range = Some((&table_range(SQL_KEYSPACE, TABLE)).into());
+    let range = Some((&table_range(SQL_KEYSPACE, TABLE_ID)).into());
     let delete = Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range });
     assert!(call_store(&local, delete.clone()).await.region_error.is_some());
     let mut run = SortedRunBuilder::default();
-    run.push(&key(TABLE), b"value");
+    run.push(&key(TABLE_ID), b"value");
     let rejects_duplicates = false;
     local.client.load(local.pd.now(), run.sort().unwrap(), rejects_duplicates).await.unwrap();
     assert!(local.clock.now() >= end && call_store(&local, delete).await.region_error.is_none());

@@ -16,7 +16,7 @@ fn start_store() -> LocalKv {
     LocalKv::start(&[to_bytes("d"), to_bytes("m")], None)
 }
 
-fn lock(mode: RowLockMode) -> RowLock {
+fn row_lock_options(mode: RowLockMode) -> RowLock {
     RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: to_bytes("a test") }
 }
 
@@ -34,7 +34,7 @@ async fn write(client: &Client, pairs: &[(&str, &str)]) {
 
 async fn lock_for_update(txn: &Txn, keys: &[&str]) -> Result<Vec<Option<String>>, Error> {
     let keys: Vec<Bytes> = keys.iter().map(|key| to_bytes(key)).collect();
-    let rows = txn.lock_rows(&keys, &lock(RowLockMode::Update)).await?;
+    let rows = txn.lock_rows(&keys, &row_lock_options(RowLockMode::Update)).await?;
     Ok(rows.into_iter().map(|row| row.value.map(|value| String::from_utf8(value.to_vec()).unwrap())).collect())
 }
 
@@ -42,7 +42,7 @@ async fn commit(txn: &Txn) -> Result<(), Error> {
     txn.commit(CommitOptions::default()).await.map(|_| ())
 }
 
-fn single_value(value: &str) -> Vec<Option<String>> {
+fn single_value_result(value: &str) -> Vec<Option<String>> {
     vec![Some(value.into())]
 }
 
@@ -111,7 +111,7 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     assert!(matches!(commit(&other).await, Err(Error::Conflict { .. })));
     write(&local.client, &[("none", "there")]).await;
     txn.put(to_bytes("a"), to_bytes("4")).unwrap();
-    assert_eq!(lock_for_update(&txn, &["a"]).await, Ok(single_value("4")), "its own write");
+    assert_eq!(lock_for_update(&txn, &["a"]).await, Ok(single_value_result("4")), "its own write");
     commit(&txn).await.unwrap();
     write(&local.client, &[("a", "5")]).await;
 }
@@ -124,7 +124,7 @@ async fn nowait_skip_and_a_time_limit() {
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
     lock_for_update(&first, &["a"]).await.unwrap();
-    let on_locked = |on_locked| RowLock { on_locked, ..lock(RowLockMode::NoKeyUpdate) };
+    let on_locked = |on_locked| RowLock { on_locked, ..row_lock_options(RowLockMode::NoKeyUpdate) };
     let keys = [to_bytes("a"), to_bytes("b")];
     let refused = second.lock_rows(&keys, &on_locked(OnLocked::Refuse)).await;
     assert_eq!(refused, Err(Error::RowLocked { key: to_bytes("a") }));
@@ -132,10 +132,10 @@ async fn nowait_skip_and_a_time_limit() {
     assert_eq!(rows.iter().map(|row| row.skipped).collect::<Vec<_>>(), [true, false]);
     let limit = OnLocked::WaitFor(Duration::from_millis(30));
     assert_eq!(second.lock_rows(&keys, &on_locked(limit)).await, Err(Error::LockTimeout));
-    let key_share = RowLock { on_locked: OnLocked::Refuse, ..lock(RowLockMode::KeyShare) };
+    let key_share = RowLock { on_locked: OnLocked::Refuse, ..row_lock_options(RowLockMode::KeyShare) };
     assert!(second.lock_rows(&keys[..1], &key_share).await.is_err(), "UPDATE excludes even KEY SHARE");
     first.rollback();
-    assert_eq!(lock_for_update(&second, &["a"]).await, Ok(single_value("1")));
+    assert_eq!(lock_for_update(&second, &["a"]).await, Ok(single_value_result("1")));
 }
 
 /// A rollback to a savepoint releases the row locked after it ("e"), and keeps the one locked before ("a").
@@ -149,11 +149,11 @@ async fn a_savepoint_gives_up_what_was_locked_since() {
     let savepoint = first.savepoint();
     lock_for_update(&first, &["e"]).await.unwrap();
     first.roll_back_to(&savepoint).await.unwrap();
-    assert_eq!(lock_for_update(&second, &["e"]).await, Ok(single_value("2")));
+    assert_eq!(lock_for_update(&second, &["e"]).await, Ok(single_value_result("2")));
     let mut waiting = Box::pin(lock_for_update(&second, &["a"]));
     assert!(waiting.as_mut().now_or_never().is_none());
     first.rollback();
-    assert_eq!(waiting.await, Ok(single_value("1")));
+    assert_eq!(waiting.await, Ok(single_value_result("1")));
 }
 
 /// Two transactions each wait for the other's row. The younger fails with the cycle, and the older gets its row.
@@ -171,7 +171,7 @@ async fn deadlock_aborts_youngest_txn() {
         failed
     };
     let (older, younger) = futures::join!(lock_for_update(&first, &["z"]), crossed);
-    assert_eq!(older, Ok(single_value("2")));
+    assert_eq!(older, Ok(single_value_result("2")));
     let Err(Error::Deadlock(deadlock)) = younger else { panic!("{younger:?}") };
     assert_eq!((deadlock.victim, deadlock.cycle.len()), (second.start_ts(), 2));
     assert_eq!(deadlock.cycle[0].label, to_bytes("a test"));
@@ -216,7 +216,7 @@ async fn stale_waiter_hides_no_deadlock() {
     let (older, also, youngest) =
         futures::join!(lock_for_update(&first, &["b"]), lock_for_update(&second, &["e"]), crossed);
 
-    assert_eq!((older, also), (Ok(single_value("3")), Ok(single_value("4"))));
+    assert_eq!((older, also), (Ok(single_value_result("3")), Ok(single_value_result("4"))));
     let Err(Error::Deadlock(deadlock)) = youngest else { panic!("{youngest:?}") };
     assert_eq!(deadlock.cycle[0].key, "a");
 }
@@ -226,7 +226,9 @@ async fn stale_waiter_hides_no_deadlock() {
 async fn locks_without_a_write_are_proven_at_commit() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
-    let share = |txn: Txn| async move { txn.lock_rows(&[to_bytes("a")], &lock(RowLockMode::Share)).await.map(|_| ()) };
+    let share = |txn: Txn| async move {
+        txn.lock_rows(&[to_bytes("a")], &row_lock_options(RowLockMode::Share)).await.map(|_| ())
+    };
 
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
@@ -243,7 +245,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
         share(third.clone()).await.unwrap();
         local.elect_again();
         let other = local.client.begin().await.unwrap();
-        assert_eq!(lock_for_update(&other, &["a"]).await, Ok(single_value("2")));
+        assert_eq!(lock_for_update(&other, &["a"]).await, Ok(single_value_result("2")));
         other.rollback();
         if writes {
             third.put(to_bytes("e"), to_bytes("4")).unwrap();
@@ -295,10 +297,10 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
 
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
-    txn.lock_rows(&[to_bytes("a")], &lock(RowLockMode::Share)).await.unwrap();
+    txn.lock_rows(&[to_bytes("a")], &row_lock_options(RowLockMode::Share)).await.unwrap();
     // A row that was released before gets no lease, so the commit has two phases.
     txn.give_up_rows(&[to_bytes("a")]).await;
-    txn.lock_rows(&[to_bytes("a")], &lock(RowLockMode::Share)).await.unwrap();
+    txn.lock_rows(&[to_bytes("a")], &row_lock_options(RowLockMode::Share)).await.unwrap();
     txn.put(to_bytes("e"), to_bytes("3")).unwrap();
 
     let next = async {
@@ -345,7 +347,7 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     assert!(waited.is_err(), "it is still locked after many times its time to live");
     // Stop the keep-alives, as if the transaction's node had died.
     drop(first);
-    assert_eq!(lock_for_update(&second, &["a"]).await, Ok(single_value("1")));
+    assert_eq!(lock_for_update(&second, &["a"]).await, Ok(single_value_result("1")));
 }
 
 /// A transaction that stops waiting for a row and rolls back does not block later ones.
@@ -364,7 +366,7 @@ async fn cancelled_wait_leaves_no_lock() {
     first.put(to_bytes("a"), to_bytes("2")).unwrap();
     commit(&first).await.unwrap();
     let third = local.client.begin().await.unwrap();
-    assert_eq!(lock_for_update(&third, &["a"]).await, Ok(single_value("2")));
+    assert_eq!(lock_for_update(&third, &["a"]).await, Ok(single_value_result("2")));
 }
 
 /// Prewrites "a" without taking its row lock, then requests that row lock for another transaction. Returns the
@@ -450,7 +452,8 @@ async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bo
     let next = local.client.begin().await.unwrap();
     let max_wait = Duration::from_millis(100);
     let read = tokio::time::timeout(max_wait, next.get(b"a")).await == Ok(Ok(Some(to_bytes("new"))));
-    let lock = tokio::time::timeout(max_wait, lock_for_update(&next, &["a"])).await == Ok(Ok(single_value("new")));
+    let lock =
+        tokio::time::timeout(max_wait, lock_for_update(&next, &["a"])).await == Ok(Ok(single_value_result("new")));
 
     if is_decided {
         assert_eq!(earlier_reader.get(b"a").await, Ok(Some(to_bytes("old"))));
@@ -485,30 +488,30 @@ async fn a_row_is_new_only_if_its_key_was_free_since_the_start() {
     other.delete(to_bytes("deleted")).unwrap();
     commit(&other).await.unwrap();
     let keys = ["new", "deleted", "replaced", "undone", "unlocked"].map(to_bytes);
-    txn.lock_rows(&keys[..4], &RowLock { absent: true, ..lock(RowLockMode::KeyWrite) }).await.unwrap();
+    txn.lock_rows(&keys[..4], &RowLock { absent: true, ..row_lock_options(RowLockMode::KeyWrite) }).await.unwrap();
     txn.delete(to_bytes("replaced")).unwrap();
     keys.iter().for_each(|key| txn.insert(key.clone(), to_bytes("2")).unwrap());
     txn.delete(to_bytes("undone")).unwrap();
-    assert_eq!(keys.map(|key| txn.is_new_row(&key)), [true, false, false, false, false]);
+    assert_eq!(keys.map(|key| txn.is_own_fresh_insert(&key)), [true, false, false, false, false]);
 }
 
 /// Inserts a duplicate as after a look at a lagging replica. Returns whether locking the row reports it.
-async fn finds_unlocked_duplicate(plant: PlantedSlot) -> bool {
+async fn lock_detects_duplicate_key(plant: PlantedSlot) -> bool {
     let local = LocalKv::start_with(&[], None, ClientConfig { plant, ..ClientConfig::default() });
     write(&local.client, &[("a", "1")]).await;
     let txn = local.client.begin().await.unwrap();
     txn.inner.state.lock().has_unlocked_inserts = true;
     txn.insert(to_bytes("a"), to_bytes("2")).unwrap();
     txn.insert(to_bytes("b"), to_bytes("2")).unwrap();
-    assert_eq!(lock_for_update(&txn, &["b"]).await, Ok(single_value("2")));
+    assert_eq!(lock_for_update(&txn, &["b"]).await, Ok(single_value_result("2")));
     lock_for_update(&txn, &["a"]).await == Err(Error::AlreadyExists { key: to_bytes("a") })
 }
 
 #[tokio::test]
 async fn an_unlocked_duplicate_cannot_be_changed() {
-    assert!(finds_unlocked_duplicate(PlantedSlot::default()).await);
+    assert!(lock_detects_duplicate_key(PlantedSlot::default()).await);
     #[cfg(feature = "planted-bugs")]
-    assert!(!finds_unlocked_duplicate(PlantedSlot::of(crate::planted::Planted::TrustUnlockedInsert)).await);
+    assert!(!lock_detects_duplicate_key(PlantedSlot::of(crate::planted::Planted::TrustUnlockedInsert)).await);
 }
 
 /// As for SKIP LOCKED with a LIMIT, the leader passes over locked and missing rows, and stops at the requested count.
@@ -519,7 +522,7 @@ async fn the_leader_locks_the_first_free_candidates_and_no_others() {
     let holder = local.client.begin().await.unwrap();
     let txn = local.client.begin().await.unwrap();
     lock_for_update(&holder, &["h", "k"]).await.unwrap();
-    let skip = RowLock { on_locked: OnLocked::Skip, ..lock(RowLockMode::Update) };
+    let skip = RowLock { on_locked: OnLocked::Skip, ..row_lock_options(RowLockMode::Update) };
     let values = |rows: Vec<crate::LockedRow>| Vec::from_iter(rows.into_iter().map(|row| row.value));
     let rows = txn.lock_first_free(&["k", "i", "j", "h", "g", "e", "f"].map(to_bytes), 2, &skip).await.unwrap();
     assert_eq!(values(rows), [None, Some(to_bytes("i")), None, None, Some(to_bytes("g"))]);

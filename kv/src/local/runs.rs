@@ -11,23 +11,23 @@ use crate::{CommitOptions, FeedOptions, SortedRunBuilder, SortedWrite, planted::
 
 const PRIMARY: Bytes = Bytes::from_static(b"a");
 /// The keys of the run. They lie in another region than the primary.
-const KEYS: [&str; 3] = ["k", "l", "m"];
+const LOCK_RUN_KEYS: [&str; 3] = ["k", "l", "m"];
 const TTL: Duration = Duration::from_secs(60);
 
-/// Starts a store on which `KEYS` have the value "old".
+/// Starts a store on which `LOCK_RUN_KEYS` have the value "old".
 async fn start_store(plant: PlantedSlot) -> LocalKv {
     let config = ClientConfig { plant, lock_ttl: TTL, ..ClientConfig::default() };
     let local = LocalKv::start_with(&["h".into()], None, config);
     let grant = SafePointGrant { refuse_below: 0, collect_below: 0, lease_ms: 3_600_000 };
     local.service.safe_point_granted(local.clock.now(), &grant);
     let txn = local.client.begin().await.unwrap();
-    KEYS.into_iter().for_each(|key| txn.put(key, "old").unwrap());
+    LOCK_RUN_KEYS.into_iter().for_each(|key| txn.put(key, "old").unwrap());
     txn.commit(CommitOptions::default()).await.unwrap();
     local
 }
 
 async fn call_store(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
-    let (_, reply) = local.client.call(key, local.client.deadline(), || body.clone()).await.unwrap();
+    let (_, reply) = local.client.call(key, local.client.new_operation_deadline(), || body.clone()).await.unwrap();
     reply.response.body.unwrap()
 }
 
@@ -41,11 +41,11 @@ fn has_runs(local: &LocalKv) -> bool {
     !local.store.engine.snapshot().runs().is_empty()
 }
 
-/// Sets `KEYS` to "new" like a client that dies after the commit of its primary, and so leaves its run behind.
+/// Sets `LOCK_RUN_KEYS` to "new" like a client that dies after the commit of its primary, and so leaves its run behind.
 async fn commit_only_primary(local: &LocalKv) {
     let start_ts = local.pd.now();
     let put = |key| Mutation { kind: MutationKind::Put as i32, key, value: "new".into(), ..Default::default() };
-    for mutations in [vec![put(PRIMARY)], KEYS.map(Bytes::from).map(put).to_vec()] {
+    for mutations in [vec![put(PRIMARY)], LOCK_RUN_KEYS.map(Bytes::from).map(put).to_vec()] {
         let first = mutations[0].key.clone();
         call_store(local, &first, Body::Prewrite(PrewriteRequest { mutations, ..prewrite_request(start_ts) })).await;
     }
@@ -78,7 +78,7 @@ async fn the_feed_has_the_changes_of_a_run(local: LocalKv) -> bool {
         while let Some(page) = scan.next_page().await.unwrap() {
             count += page.len();
         }
-        if count != KEYS.len() {
+        if count != LOCK_RUN_KEYS.len() {
             return false;
         }
     }
@@ -108,7 +108,7 @@ async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
     let txn = local.client.begin().await.unwrap();
     let mut rows = SortedRunBuilder::default();
     let write = SortedWrite { kind: MutationKind::Put, tag: 0, value: b"late" };
-    for key in KEYS {
+    for key in LOCK_RUN_KEYS {
         rows.push(key.as_bytes(), write.encode(&mut Vec::new()));
     }
     let rows = rows.sort().unwrap();
@@ -121,7 +121,7 @@ async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
     assert_eq!(txn.finish_sorted(&part).await.unwrap().first_key(), None);
     assert!(matches!(repeat().await, kv_response::Body::Prewrite(response) if response.skipped.is_empty()));
 
-    for key in KEYS {
+    for key in LOCK_RUN_KEYS {
         txn.put(key, "new").unwrap();
     }
     txn.spill().await.unwrap();

@@ -9,12 +9,12 @@ const KEY: Bytes = Bytes::from_static(b"s");
 const SERIAL_DEFINITION: SequenceDefinition =
     SequenceDefinition { first: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
 
-fn request(definition: SequenceDefinition, count: u64) -> SequenceRequest {
+fn sequence_request(definition: SequenceDefinition, count: u64) -> SequenceRequest {
     SequenceRequest { key: KEY, definition: Some(definition), count, give_back: None }
 }
 
 async fn draw_values(local: &LocalKv, definition: SequenceDefinition, count: u64) -> SequenceState {
-    local.client.call_sequence(request(definition, count)).await.unwrap().unwrap()
+    local.client.call_sequence(sequence_request(definition, count)).await.unwrap().unwrap()
 }
 
 async fn stored_last_value(local: &LocalKv) -> i64 {
@@ -76,7 +76,7 @@ async fn only_the_last_draw_is_given_back_and_only_once() {
     let local = LocalKv::start(&[], None);
     let give_back = SequenceRequest {
         give_back: draw_values(&local, SERIAL_DEFINITION, 10).await.draw,
-        ..request(SERIAL_DEFINITION, 4)
+        ..sequence_request(SERIAL_DEFINITION, 4)
     };
     for last_value in [10, 14] {
         local.client.call_sequence(give_back.clone()).await.unwrap();

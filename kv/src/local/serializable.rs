@@ -40,7 +40,7 @@ async fn count_rows(txn: &Txn, start: &str, end: &str) -> usize {
 
 /// Reads `keys` in a new transaction and commits it. An open transaction that writes one of the keys must then come
 /// after this reader in the serial order.
-async fn commit_reader(local: &LocalKv, keys: &[&str]) {
+async fn read_keys_and_commit(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| to_bytes(key)))).await.unwrap();
     commit(&txn).await.unwrap();
@@ -55,7 +55,7 @@ async fn txn_with_stale_read(local: &LocalKv, keys: &[&str]) -> Txn {
     txn
 }
 
-fn read_conflict_on(key: &str) -> Result<(), Error> {
+fn read_conflict_error(key: &str) -> Result<(), Error> {
     Err(Error::ReadConflict { key: to_bytes(key) })
 }
 
@@ -78,7 +78,7 @@ async fn write_skew_commits_only_one() {
             second.put(to_bytes("y"), to_bytes("2")).unwrap();
         }
 
-        assert_eq!((commit(&first).await, commit(&second).await), (Ok(()), read_conflict_on(one)));
+        assert_eq!((commit(&first).await, commit(&second).await), (Ok(()), read_conflict_error(one)));
         let after = local.client.begin().await.unwrap();
         assert_eq!(after.get(two.as_bytes()).await.unwrap(), Some(to_bytes("1")));
         assert_eq!(after.get(b"y").await.unwrap(), None);
@@ -101,9 +101,9 @@ async fn absent_keys_count_as_reads() {
     assert_eq!(count_rows(&elsewhere, "a", "a2").await + count_rows(&elsewhere, "b", "").await, 2);
     elsewhere.put(to_bytes("sum3"), to_bytes("2")).unwrap();
     write(&local.client, &[("a2", "new")]).await;
-    commit_reader(&local, &["sum", "sum2", "sum3"]).await;
-    assert_eq!(commit(&keys).await, read_conflict_on("a2"));
-    assert_eq!(commit(&range).await, read_conflict_on("a2"));
+    read_keys_and_commit(&local, &["sum", "sum2", "sum3"]).await;
+    assert_eq!(commit(&keys).await, read_conflict_error("a2"));
+    assert_eq!(commit(&range).await, read_conflict_error("a2"));
     assert_eq!(commit(&elsewhere).await, Ok(()));
 }
 
@@ -131,9 +131,9 @@ async fn rows_that_were_locked_and_let_go_were_read() {
         while commit_put(&local, key).await.is_err() {
             tokio::task::yield_now().await;
         }
-        commit_reader(&local, &["d"]).await;
+        read_keys_and_commit(&local, &["d"]).await;
 
-        assert_eq!(commit(&txn).await, read_conflict_on(key));
+        assert_eq!(commit(&txn).await, read_conflict_error(key));
     }
 }
 
@@ -211,7 +211,7 @@ async fn later_reads_of_others_are_no_conflict() {
 
 /// Commits both sides of a write skew in parallel, over one to three regions. Exactly one must fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_at_the_same_time_exactly_one_commits() {
+async fn only_one_concurrent_write_skew_commits() {
     for (one, two, more) in [("a", "b", false), ("a", "e", false), ("a", "e", true)] {
         let local = start_store();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
@@ -255,12 +255,12 @@ async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_i
         assert_eq!(commit(&txn).await, Ok(()));
 
         assert_eq!(between.get(b"a").await, Ok(Some(to_bytes("new"))));
-        assert_eq!(between.get(key.as_bytes()).await.map(drop), read_conflict_on(key));
+        assert_eq!(between.get(key.as_bytes()).await.map(drop), read_conflict_error(key));
         assert_eq!((older.get(key.as_bytes()).await, commit(&older).await), (Ok(None), Ok(())));
 
         older_writer.get(key.as_bytes()).await.unwrap();
         older_writer.put(to_bytes("c"), to_bytes("1")).unwrap();
-        assert_eq!(commit(&older_writer).await, read_conflict_on(key));
+        assert_eq!(commit(&older_writer).await, read_conflict_error(key));
         assert_eq!(begin(&local).await.get(key.as_bytes()).await, Ok(Some(to_bytes("late"))));
     }
 }
@@ -270,9 +270,9 @@ async fn the_first_of_several_changes_decides_the_position() {
     let local = start_store();
     let txn = txn_with_stale_read(&local, &["e"]).await;
     txn.get_many(&[to_bytes("0"), to_bytes("z")]).await.unwrap();
-    commit_reader(&local, &["e"]).await;
+    read_keys_and_commit(&local, &["e"]).await;
     write(&local.client, &[("0", "1"), ("a", "newer"), ("z", "1")]).await;
-    assert_eq!(commit(&txn).await, read_conflict_on("a"));
+    assert_eq!(commit(&txn).await, read_conflict_error("a"));
 }
 
 /// A transaction with a stale read cannot take an earlier serial position once it has read a later commit, or once a
@@ -283,21 +283,21 @@ async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snap
     let txn = txn_with_stale_read(&local, &["e"]).await;
     write(&local.client, &[("z", "1")]).await;
     assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(to_bytes("1"))));
-    assert_eq!(commit(&txn).await, read_conflict_on("z"));
+    assert_eq!(commit(&txn).await, read_conflict_error("z"));
 
     let txn = txn_with_stale_read(&local, &["e"]).await;
     let reader = begin(&local).await;
     assert!(reader.make_snapshot_safe());
-    assert_eq!(commit(&txn).await, read_conflict_on("a"));
+    assert_eq!(commit(&txn).await, read_conflict_error("a"));
 }
 
 #[tokio::test]
 async fn a_spilled_transaction_is_reordered_by_its_ranges() {
-    for (read, outcome) in [("f", read_conflict_on("a")), ("g", Ok(()))] {
+    for (read, outcome) in [("f", read_conflict_error("a")), ("g", Ok(()))] {
         let local = start_store();
         let txn = txn_with_stale_read(&local, &["e", "f"]).await;
         txn.spill().await.unwrap();
-        commit_reader(&local, &[read]).await;
+        read_keys_and_commit(&local, &[read]).await;
         assert_eq!(commit(&txn).await, outcome);
     }
 }

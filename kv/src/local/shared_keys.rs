@@ -14,7 +14,7 @@ use crate::{
 
 const PARENT_KEY: Bytes = Bytes::from_static(b"a");
 /// The keys of two child rows. They lie in two regions other than the parent row's.
-const CHILD_KEYS: [&[u8]; 2] = [b"e", b"z"];
+const CHILD_ROW_KEYS: [&[u8]; 2] = [b"e", b"z"];
 
 /// An `Rpc` that counts the requests that verify row locks, and can delay prewrites.
 struct LockCheckCounter {
@@ -83,12 +83,12 @@ async fn lock_parent(client: &Client, mode: RowLockMode) -> Txn {
 
 async fn add_children(client: &Client, count: usize) -> Txn {
     let txn = lock_parent(client, RowLockMode::KeyShare).await;
-    CHILD_KEYS[..count].iter().for_each(|key| txn.insert(*key, "child").unwrap());
+    CHILD_ROW_KEYS[..count].iter().for_each(|key| txn.insert(*key, "child").unwrap());
     txn
 }
 
 async fn lose_lock(txn: &Txn) {
-    txn.client().release_rows_and_wait(txn.start_ts(), [(STORE, vec![PARENT_KEY])].into()).await;
+    txn.client().release_row_locks_and_wait(txn.start_ts(), [(STORE, vec![PARENT_KEY])].into()).await;
 }
 
 /// The lease of the parent row's lock proves that it is held. Only after the lease has expired is a check sent.
@@ -99,7 +99,7 @@ async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
         let child = add_children(&client, count).await;
         local.clock.sleep(age).await;
         let reader = client.begin().await.unwrap();
-        assert_eq!(reader.get(CHILD_KEYS[0]).await.unwrap(), None);
+        assert_eq!(reader.get(CHILD_ROW_KEYS[0]).await.unwrap(), None);
         assert!(commit(&child, CommitTsFloor::StartTs).await.unwrap() > reader.start_ts());
         assert_eq!(lock_checks.count.load(Ordering::Relaxed), checks);
     }
@@ -107,7 +107,7 @@ async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
 
 /// The parent's leader changes while the prewrites of `count` children take `delay`. Returns whether the children are
 /// committed, and whether the parent's next owner sees them.
-async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration) -> (bool, bool) {
+async fn race_children_with_parent_locker(plant: PlantedSlot, count: usize, delay: Duration) -> (bool, bool) {
     let (local, client, rpc) = start_store(plant).await;
     let child = add_children(&client, count).await;
     *rpc.prewrite_delay.lock() = delay;
@@ -118,7 +118,7 @@ async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration)
         client.hand_over_lock_leases(STORE, local.service.lock_lease_handover(region, term, Instant::default())).await;
     }
     let next_owner = async {
-        lock_parent(&client, RowLockMode::KeyWrite).await.at_fresh_snapshot().get(CHILD_KEYS[0]).await.unwrap()
+        lock_parent(&client, RowLockMode::KeyWrite).await.at_fresh_snapshot().get(CHILD_ROW_KEYS[0]).await.unwrap()
     };
     let (outcome, child_row) = futures::join!(commit(&child, CommitTsFloor::StartTs), next_owner);
     (outcome.is_ok(), child_row.is_some())
@@ -128,7 +128,8 @@ async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration)
 async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing() {
     for count in [1, 2] {
         for delay in [Duration::ZERO, LOCK_LEASE_DURATION / 2, LOCK_LEASE_DURATION * 2] {
-            let (is_committed, is_visible) = race_with_next_owner(PlantedSlot::default(), count, delay).await;
+            let (is_committed, is_visible) =
+                race_children_with_parent_locker(PlantedSlot::default(), count, delay).await;
             assert_eq!((is_committed, is_visible), (delay < LOCK_LEASE_DURATION, delay < LOCK_LEASE_DURATION));
         }
     }
@@ -139,7 +140,7 @@ async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing
 async fn a_broken_lock_lease_is_found() {
     use crate::planted::Planted::{CommitPastLockLease, SkipGracePeriod};
     for (bug, delay) in [(SkipGracePeriod, LOCK_LEASE_DURATION / 2), (CommitPastLockLease, LOCK_LEASE_DURATION * 2)] {
-        assert_eq!(race_with_next_owner(PlantedSlot::of(bug), 2, delay).await, (true, false), "{bug:?}");
+        assert_eq!(race_children_with_parent_locker(PlantedSlot::of(bug), 2, delay).await, (true, false), "{bug:?}");
     }
 }
 

@@ -118,14 +118,14 @@ async fn spill_matches_model() {
 }
 
 /// Starts a client that begins a background spill after every second write.
-fn start_background_spiller() -> LocalKv {
+fn start_store_with_background_spills() -> LocalKv {
     LocalKv::start_with(&[key(3), key(6)], None, ClientConfig { flush_keys: 2, ..ClientConfig::default() })
 }
 
 #[tokio::test]
 async fn background_spill_matches_model() {
     for seed in 0..150 {
-        run_random_txn(&start_background_spiller(), seed).await;
+        run_random_txn(&start_store_with_background_spills(), seed).await;
     }
 }
 
@@ -133,7 +133,7 @@ async fn background_spill_matches_model() {
 /// round's rows, and its error fails the commit.
 #[tokio::test]
 async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
-    let local = start_background_spiller();
+    let local = start_store_with_background_spills();
     for outcome in [Ok(()), Err(Error::AlreadyExists { key: key(0) })] {
         let txn = local.client.begin().await.unwrap();
         (0..2).for_each(|n| txn.insert(key(n), value(n)).unwrap());
@@ -491,7 +491,7 @@ async fn small_requests_rewrite_more_long_locks_than_one_batch_holds() {
 
 /// Pauses a large transaction after it has taken its commit timestamp, but before it commits its primary. Reads its key
 /// during that pause, and again at the same snapshot after the commit. Returns both values.
-async fn read_around_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
+async fn read_during_and_after_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
     let config = ClientConfig { spill_bytes: 0, spill_rows: 0, plant, ..ClientConfig::default() };
     let local = LocalKv::start_with(&[], None, config.clone());
     let gate = Arc::new(CommitGateRpc {
@@ -521,12 +521,12 @@ async fn read_around_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
 
 #[tokio::test]
 async fn bypassed_txn_stays_invisible() {
-    assert_eq!(read_around_commit(PlantedSlot::default()).await, [None, None]);
+    assert_eq!(read_during_and_after_commit(PlantedSlot::default()).await, [None, None]);
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn detects_bypass_without_push() {
     let plant = PlantedSlot::of(crate::planted::Planted::SkipMinCommitTsPush);
-    assert_eq!(read_around_commit(plant).await, [None, Some(value(1))]);
+    assert_eq!(read_during_and_after_commit(plant).await, [None, Some(value(1))]);
 }

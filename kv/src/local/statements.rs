@@ -4,7 +4,7 @@
 use super::*;
 use crate::{CommitOptions, LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, SpanOptions, Txn};
 
-const LOCK: RowLock =
+const ROW_LOCK_OPTIONS: RowLock =
     RowLock { mode: RowLockMode::KeyWrite, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
 
 fn key(number: u8) -> Bytes {
@@ -27,7 +27,7 @@ async fn commit(txn: Txn) {
 }
 
 async fn lock(txn: &Txn, number: u8) -> LockedRow {
-    txn.lock_rows(&[key(number)], &LOCK).await.unwrap().remove(0)
+    txn.lock_rows(&[key(number)], &ROW_LOCK_OPTIONS).await.unwrap().remove(0)
 }
 
 /// Checks that scanning many ranges, with any page size and direction, returns the same rows as reading each key.
@@ -135,7 +135,7 @@ async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
     commit(second).await;
 
     for (old, new) in [(0, Some(2)), (2, Some(27)), (4, None), (6, None), (8, Some(8))] {
-        let (final_key, row) = waiter.follow_row(key(old), lock(&waiter, old).await, &LOCK).await.unwrap();
+        let (final_key, row) = waiter.follow_row(key(old), lock(&waiter, old).await, &ROW_LOCK_OPTIONS).await.unwrap();
         assert_eq!(row.value.map(|_| final_key), new.map(key));
     }
 }
@@ -183,7 +183,9 @@ async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates(
     for key in &keys {
         txn.insert(key.clone(), "new").unwrap();
     }
-    let rows =
-        txn.lock_written(&keys, &RowLock { absent: true, on_locked: OnLocked::Skip, ..LOCK }, &[]).await.unwrap();
+    let rows = txn
+        .lock_written(&keys, &RowLock { absent: true, on_locked: OnLocked::Skip, ..ROW_LOCK_OPTIONS }, &[])
+        .await
+        .unwrap();
     assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.value)), [None, Some(key(2)), None]);
 }

@@ -31,11 +31,11 @@ const MODES_BY_NUMBER: [RowLockMode; 6] = [
 ];
 
 /// Returns the write that stores a lock on `row` when it is spilled.
-pub(crate) fn lock_mutation(row: Bytes, mode: RowLockMode) -> Mutation {
+pub(crate) fn durable_lock_mutation(row: Bytes, mode: RowLockMode) -> Mutation {
     Mutation { kind: MutationKind::Lock as i32, key: row, value: vec![mode as u8].into(), ..Mutation::default() }
 }
 
-/// Returns whether `write` is a result of [`lock_mutation`].
+/// Returns whether `write` is a result of [`durable_lock_mutation`].
 pub(crate) fn is_lock_mutation(write: &Mutation) -> bool {
     write.kind() == MutationKind::Lock && write.value.len() == 1
 }
@@ -60,7 +60,7 @@ impl Lock {
     }
 
     /// Returns the key under which this lock on `row` is stored.
-    pub(crate) fn stored_key(&self, row: &Bytes) -> Bytes {
+    pub(crate) fn lock_cf_key(&self, row: &Bytes) -> Bytes {
         if self.row_lock_mode().is_some() { record_key(row, &self.value, self.start_ts) } else { row.clone() }
     }
 }

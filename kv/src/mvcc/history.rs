@@ -42,17 +42,17 @@ pub fn decode(key: &[u8], history: &Bytes, value: Option<&Bytes>) -> Result<Vec<
 }
 
 /// Returns the flag for the kind byte of a record with this history.
-pub(super) fn kind_byte_flag(history: &[u8]) -> u8 {
+pub(super) fn history_presence_flag(history: &[u8]) -> u8 {
     if history.is_empty() { 0 } else { HAS_HISTORY_FLAG }
 }
 
 /// Returns the number of bytes that a history takes in a record.
-pub(super) fn stored_len(history: &[u8]) -> usize {
+pub(super) fn encoded_history_len(history: &[u8]) -> usize {
     if history.is_empty() { 0 } else { 4 + history.len() }
 }
 
 /// Appends a history to a record, unless it is empty.
-pub(super) fn put(history: &[u8], out: &mut impl BufMut) {
+pub(super) fn append_history(history: &[u8], out: &mut impl BufMut) {
     if !history.is_empty() {
         out.put_u32(history.len() as u32);
         out.put_slice(history);
@@ -60,7 +60,7 @@ pub(super) fn put(history: &[u8], out: &mut impl BufMut) {
 }
 
 /// Splits a history off the front of `record`.
-pub(super) fn split_off<'a>(record: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn split_off_history<'a>(record: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = record.try_get_u32().ok()? as usize;
     record.split_off(..len)
 }

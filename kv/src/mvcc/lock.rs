@@ -116,7 +116,7 @@ impl Lock {
         let async_flag = if self.secondaries.is_some() { ASYNC_COMMIT_FLAG } else { 0 };
         let spilled_flag = if self.spilled.is_some() { SPILLED_FLAG } else { 0 };
         let row_end_flag = if self.row_end.is_some() { row_end::HAS_ROW_END_FLAG } else { 0 };
-        let flags = async_flag | spilled_flag | row_end_flag | history::kind_byte_flag(&self.history);
+        let flags = async_flag | spilled_flag | row_end_flag | history::history_presence_flag(&self.history);
 
         let mut out = BytesMut::with_capacity(self.encoded_len());
         out.put_slice(&[FORMAT_VERSION, self.kind as u8 | flags]);
@@ -140,9 +140,9 @@ impl Lock {
         // The commit copies these two into the version: where the key's previous row went, for writers that wait for
         // it, and the transaction's single writes of the key, for logical replication.
         if let Some(end) = &self.row_end {
-            row_end::encode(end, &mut out);
+            row_end::encode_row_end(end, &mut out);
         }
-        history::put(&self.history, &mut out);
+        history::append_history(&self.history, &mut out);
 
         out.put_slice(&self.value);
         out.freeze()
@@ -150,7 +150,7 @@ impl Lock {
 
     /// Returns the length of the encoded lock, in bytes.
     pub fn encoded_len(&self) -> usize {
-        self.payload_offset() as usize + history::stored_len(&self.history) + self.value.len()
+        self.payload_offset() as usize + history::encoded_history_len(&self.history) + self.value.len()
     }
 
     /// Returns the value if the write is a put.
@@ -163,13 +163,13 @@ impl Lock {
         let key_list_len = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
         let secondaries_len = self.secondaries.as_ref().map_or(0, key_list_len);
         let spilled_len = self.spilled.as_ref().map_or(0, SpillHistory::encoded_len);
-        let row_end_len = self.row_end.as_deref().map_or(0, row_end::encoded_len);
+        let row_end_len = self.row_end.as_deref().map_or(0, row_end::encoded_row_end_len);
         (HEADER_LEN + self.primary.len() + secondaries_len + spilled_len + row_end_len) as u64
     }
 
     /// Returns the byte offset of the version record, if the lock is encoded as an entry of a run.
     pub fn version_offset_in_run(&self) -> u32 {
-        version_offset(self.primary.len()) as u32
+        embedded_version_offset(self.primary.len()) as u32
     }
 
     /// Converts the lock on `key` to the form that clients receive.
@@ -195,7 +195,7 @@ impl Lock {
     }
 }
 
-fn version_offset(primary_len: usize) -> usize {
+fn embedded_version_offset(primary_len: usize) -> usize {
     HEADER_LEN + primary_len + 8 + 8 + 1
 }
 
@@ -252,7 +252,7 @@ pub fn pending_change(record: &[u8]) -> Option<PendingChange> {
 
     // An entry of a run has its kind in its version record, after the format byte.
     let primary_len = header.get_u32() as usize;
-    let kind = if kind & RUN_ENTRY_FLAG == 0 { kind } else { *record.get(version_offset(primary_len) + 1)? };
+    let kind = if kind & RUN_ENTRY_FLAG == 0 { kind } else { *record.get(embedded_version_offset(primary_len) + 1)? };
     (kind & KIND_BITS != WriteKind::Lock as u8).then_some(change)
 }
 
@@ -308,7 +308,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         let spilled = is_spilled.then_some(SpillHistory { spill, generation, allows_key_share, earlier: Vec::new() });
         let Version { kind, value, history, row_end, .. } = Version::decode(&[], record).ok()?;
         let [value, history] = [value, history].map(Bytes::copy_from_slice);
-        let row_end = row_end::decode(row_end);
+        let row_end = row_end::decode_row_end(row_end);
         return Some(Lock {
             kind,
             start_ts,
@@ -332,8 +332,9 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         None
     };
     let spilled = if is_spilled { Some(SpillHistory::decode(&mut record)?) } else { None };
-    let row_end = if has_row_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
-    let history = if has_history { Bytes::copy_from_slice(history::split_off(&mut record)?) } else { Bytes::new() };
+    let row_end = if has_row_end { row_end::decode_row_end(row_end::split_off_row_end(&mut record)?) } else { None };
+    let history =
+        if has_history { Bytes::copy_from_slice(history::split_off_history(&mut record)?) } else { Bytes::new() };
     let value = Bytes::copy_from_slice(record);
     Some(Lock {
         kind,

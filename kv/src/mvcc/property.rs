@@ -35,7 +35,7 @@ enum TxnEnding {
 struct TestTxn {
     /// Maps each key to the kind and value of its mutation.
     changes: BTreeMap<u8, (MutationKind, u8)>,
-    end: TxnEnding,
+    planned_outcome: TxnEnding,
 }
 
 fn arbitrary_txn() -> impl Strategy<Value = TestTxn> {
@@ -47,7 +47,7 @@ fn arbitrary_txn() -> impl Strategy<Value = TestTxn> {
     ];
     let end = prop_oneof![8 => Just(TxnEnding::OnePc), 4 => Just(TxnEnding::Commit), 2 => Just(TxnEnding::RollBack), 1 => Just(TxnEnding::Leave)];
     let changes = proptest::collection::btree_map(0..KEY_COUNT, (kind, any::<u8>()), 1..4);
-    (changes, end).prop_map(|(changes, end)| TestTxn { changes, end })
+    (changes, end).prop_map(|(changes, end)| TestTxn { changes, planned_outcome: end })
 }
 
 fn key(k: u8) -> Bytes {
@@ -72,7 +72,7 @@ impl Model {
     }
 
     /// Whether a write that starts now, after all commits, is accepted.
-    fn accepts_txn(&self, write: &TestTxn) -> bool {
+    fn expects_write_to_succeed(&self, write: &TestTxn) -> bool {
         let now = self.state_at(u64::MAX);
         let exists = |k, kind| kind == MutationKind::Insert && now.contains_key(k);
         write.changes.iter().all(|(k, &(kind, _))| !self.locks.contains_key(k) && !exists(k, kind))
@@ -102,7 +102,7 @@ fn run_txn(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: 
     let request = PrewriteRequest { primary: keys[0].clone(), mutations, start_ts, ..Default::default() };
 
     let commit_ts = start_ts + 5;
-    let mode = if matches!(write.end, TxnEnding::OnePc) {
+    let mode = if matches!(write.planned_outcome, TxnEnding::OnePc) {
         PrewriteMode::OnePc(Timestamp(commit_ts))
     } else {
         PrewriteMode::Locks
@@ -111,7 +111,11 @@ fn run_txn(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: 
     let snapshot = engine.snapshot();
     let (batch, response) =
         txn::prewrite(&Reader::for_keys(snapshot.as_ref(), &keys), &request, mode, &|_| None).unwrap();
-    assert_eq!(response.errors.is_empty(), model.accepts_txn(write), "{write:?} at {start_ts}: {response:?}");
+    assert_eq!(
+        response.errors.is_empty(),
+        model.expects_write_to_succeed(write),
+        "{write:?} at {start_ts}: {response:?}"
+    );
     if !response.errors.is_empty() {
         return;
     }
@@ -119,7 +123,7 @@ fn run_txn(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: 
     local::apply_batch(engine, batch).unwrap();
     let snapshot = engine.snapshot();
     let reader = Reader::new(snapshot.as_ref());
-    let batch = match write.end {
+    let batch = match write.planned_outcome {
         TxnEnding::OnePc => {
             model.commit(write, commit_ts);
             return;

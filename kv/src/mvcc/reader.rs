@@ -104,7 +104,7 @@ pub struct Reader<'a> {
     single_lock_cursor: Option<RefCell<VersionCursor<'a>>>,
     run_lookup: RefCell<RunLookup<'a>>,
     /// No key of the request has a version above this timestamp, if it is known.
-    max_commit_ts: Option<Timestamp>,
+    commit_ts_upper_bound: Option<Timestamp>,
     cached_key_states: Vec<(Bytes, LatestState)>,
 }
 
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
             version_cursor: None,
             single_lock_cursor: None,
             run_lookup: RunLookup::new(snapshot).into(),
-            max_commit_ts: None,
+            commit_ts_upper_bound: None,
             cached_key_states: Vec::new(),
         }
     }
@@ -139,12 +139,12 @@ impl<'a> Reader<'a> {
 
     /// Tells the reader that no key of the request has a version above `max_commit_ts`.
     pub fn with_max_commit_ts(self, max_commit_ts: Option<Timestamp>) -> Self {
-        Reader { max_commit_ts, ..self }
+        Reader { commit_ts_upper_bound: max_commit_ts, ..self }
     }
 
     /// Returns whether it is known, without a look-up, that no key of the request has a version above `ts`.
     pub fn has_no_commit_after(&self, ts: Timestamp) -> bool {
-        self.max_commit_ts.is_some_and(|max_commit_ts| max_commit_ts <= ts)
+        self.commit_ts_upper_bound.is_some_and(|max_commit_ts| max_commit_ts <= ts)
     }
 
     /// Returns the bounds of the snapshot's run locks.
@@ -188,13 +188,15 @@ impl<'a> Reader<'a> {
             return lock::expect_lock(key, &record).map(Some);
         }
 
-        let lock = match self.single_lock_cursor.as_ref().map(RefCell::borrow_mut).filter(|cursor| cursor.covers(key)) {
-            Some(mut cursor) => cursor
-                .seek(key)?
-                .filter(|(lock_key, _)| *lock_key == key)
-                .map(|(_, record)| lock::expect_lock(key, record)),
-            None => self.snapshot.get(Cf::Lock, key)?.map(|record| lock::expect_lock(key, &record)),
-        };
+        let lock =
+            match self.single_lock_cursor.as_ref().map(RefCell::borrow_mut).filter(|cursor| cursor.range_contains(key))
+            {
+                Some(mut cursor) => cursor
+                    .seek(key)?
+                    .filter(|(lock_key, _)| *lock_key == key)
+                    .map(|(_, record)| lock::expect_lock(key, record)),
+                None => self.snapshot.get(Cf::Lock, key)?.map(|record| lock::expect_lock(key, &record)),
+            };
         lock.transpose()
     }
 
@@ -412,7 +414,7 @@ impl<'a> Reader<'a> {
 
         // A key outside the shared cursor's range gets a cursor of its own.
         let shared_cursor = self.version_cursor.as_ref().map(RefCell::borrow_mut);
-        let Some(mut shared_cursor) = shared_cursor.filter(|cursor| cursor.covers(key)) else {
+        let Some(mut shared_cursor) = shared_cursor.filter(|cursor| cursor.range_contains(key)) else {
             let mut cursor = self.snapshot.group_cursor(&lower, &upper);
             let mut is_valid = cursor.seek(&lower)?;
             while is_valid && visit_record(cursor.key(), cursor.value())? {

@@ -89,8 +89,8 @@ pub fn scan_page(
         }
 
         // Look at the locks up to the next row. An own write among them comes before that row, or replaces it.
-        let row_key = batch.key();
-        let own_write = match locks.next_lock_up_to(row_key)? {
+        let row_key = batch.next_row_key();
+        let own_write = match locks.next_blocking_or_own_lock(row_key)? {
             Some(EncounteredLock::Blocked(lock)) => {
                 return Ok(match rows {
                     0 => (PageEnd::Locked(lock), 0),
@@ -127,7 +127,7 @@ pub fn scan_page(
         let value = match &own_write {
             Some((_, OwnWrite::Value(value))) => Some(value.as_ref()),
             Some(_) => None,
-            None => batch.value(),
+            None => batch.next_row_value(),
         };
         if let Some(value) = value {
             on_row(next_key, value)?;
@@ -140,7 +140,7 @@ pub fn scan_page(
         // Move past the batch's next row if it has this key. The row was either returned, or overridden by the
         // transaction's own write.
         if row_key.is_some_and(|key| key == last_key) {
-            batch.next_row();
+            batch.advance_to_next_row();
         }
     }
 }
@@ -149,8 +149,8 @@ pub fn scan_page(
 /// covers.
 struct RowBatch {
     /// The keys and values of all rows, concatenated.
-    bytes: Vec<u8>,
-    /// For each row, the offsets in `bytes` at which its key and its value end.
+    key_value_buffer: Vec<u8>,
+    /// For each row, the offsets in `key_value_buffer` at which its key and its value end.
     row_end_offsets: Vec<(usize, usize)>,
     next_row_index: usize,
     range: KeyRange,
@@ -165,7 +165,7 @@ impl RowBatch {
     /// Creates an empty batch for a scan of `range`. `read_next_batch` loads the first rows.
     fn new(range: &KeyRange) -> Self {
         RowBatch {
-            bytes: Vec::new(),
+            key_value_buffer: Vec::new(),
             row_end_offsets: Vec::new(),
             next_row_index: 0,
             range: KeyRange::default(),
@@ -182,18 +182,18 @@ impl RowBatch {
         bytes_left: u64,
     ) -> Result<(), MvccError> {
         let Some((rest, _)) = self.remaining_range.take() else { return Ok(()) };
-        self.bytes.clear();
+        self.key_value_buffer.clear();
         self.row_end_offsets.clear();
         self.next_row_index = 0;
 
         let max_rows = rows_left.min(MAX_BATCH_ROWS);
         let max_bytes = bytes_left.min(MAX_BATCH_BYTES);
-        while versions.has_key {
+        while versions.has_current_key {
             if let Some(value) = versions.value() {
-                self.bytes.extend_from_slice(&versions.key);
-                let key_end = self.bytes.len();
-                self.bytes.extend_from_slice(value);
-                self.row_end_offsets.push((key_end, self.bytes.len()));
+                self.key_value_buffer.extend_from_slice(&versions.key);
+                let key_end = self.key_value_buffer.len();
+                self.key_value_buffer.extend_from_slice(value);
+                self.row_end_offsets.push((key_end, self.key_value_buffer.len()));
             }
             if versions.spec.reverse {
                 self.last_key.clone_from(&versions.key);
@@ -201,14 +201,14 @@ impl RowBatch {
 
             versions.advance()?;
             if self.row_end_offsets.len() as u64 >= max_rows
-                || self.bytes.len() as u64 >= max_bytes
+                || self.key_value_buffer.len() as u64 >= max_bytes
                 || versions.visited_records >= MAX_VISITED_RECORDS
             {
                 break;
             }
         }
 
-        if !versions.has_key {
+        if !versions.has_current_key {
             self.range = rest;
             return Ok(());
         }
@@ -234,17 +234,19 @@ impl RowBatch {
     }
 
     /// Returns the key of the next row.
-    fn key(&self) -> Option<&[u8]> {
-        self.row_end_offsets.get(self.next_row_index).map(|(key_end, _)| &self.bytes[self.key_offset()..*key_end])
+    fn next_row_key(&self) -> Option<&[u8]> {
+        self.row_end_offsets
+            .get(self.next_row_index)
+            .map(|(key_end, _)| &self.key_value_buffer[self.key_offset()..*key_end])
     }
 
-    fn value(&self) -> Option<&[u8]> {
-        self.row_end_offsets.get(self.next_row_index).map(|(key_end, end)| &self.bytes[*key_end..*end])
+    fn next_row_value(&self) -> Option<&[u8]> {
+        self.row_end_offsets.get(self.next_row_index).map(|(key_end, end)| &self.key_value_buffer[*key_end..*end])
     }
 
     /// The fast path for a batch without locks: passes its rows to `on_row`, and adds them to the counts `rows` and
-    /// `bytes`. Stops before the batch's last row and before any limit of `spec`. The caller handles those cases, which
-    /// need a resume key.
+    /// `key_value_buffer`. Stops before the batch's last row and before any limit of `spec`. The caller handles those
+    /// cases, which need a resume key.
     fn emit_rows(
         &mut self,
         spec: ScanSpec,
@@ -260,15 +262,15 @@ impl RowBatch {
                 break;
             }
 
-            on_row(&self.bytes[start..key_end], &self.bytes[key_end..end])?;
+            on_row(&self.key_value_buffer[start..key_end], &self.key_value_buffer[key_end..end])?;
             *rows += 1;
             *bytes = total;
-            self.next_row();
+            self.advance_to_next_row();
         }
         Ok(())
     }
 
-    fn next_row(&mut self) {
+    fn advance_to_next_row(&mut self) {
         self.next_row_index += 1;
     }
 }
@@ -282,7 +284,7 @@ struct VersionScanner<'a> {
     /// The user key that the scanner is on; empty before the first one.
     key: Vec<u8>,
     /// Whether `key` is valid. False once the scanner has passed the last key of the range.
-    has_key: bool,
+    has_current_key: bool,
     has_visible_value: bool,
     /// The offset of the value within the version record that was decoded last.
     value_start: usize,
@@ -302,7 +304,7 @@ impl<'a> VersionScanner<'a> {
             spec,
             is_valid,
             key: Vec::new(),
-            has_key: false,
+            has_current_key: false,
             has_visible_value: false,
             value_start: 0,
             value_copy: Vec::new(),
@@ -330,9 +332,9 @@ impl<'a> VersionScanner<'a> {
         // In a forward scan the cursor is still on the visible version.
         let was_visible = std::mem::take(&mut self.has_visible_value);
         if was_visible && !self.spec.reverse {
-            self.step()?;
+            self.next_record()?;
         }
-        self.has_key = if self.spec.reverse { self.advance_backward()? } else { self.advance_forward()? };
+        self.has_current_key = if self.spec.reverse { self.advance_backward()? } else { self.advance_forward()? };
         Ok(())
     }
 
@@ -352,10 +354,10 @@ impl<'a> VersionScanner<'a> {
             let commit_ts = self.version_commit_ts()?;
             if commit_ts > self.spec.read_ts {
                 steps += 1;
-                if steps > STEPS_BEFORE_SEEK { self.seek_visible_version()? } else { self.step()? }
+                if steps > STEPS_BEFORE_SEEK { self.seek_visible_version()? } else { self.next_record()? }
             } else {
                 match self.decode_write_kind()? {
-                    WriteKind::Lock => self.step()?,
+                    WriteKind::Lock => self.next_record()?,
                     kind => {
                         self.has_visible_value = match self.spec.changed_after {
                             Some(changed_after) => commit_ts > changed_after,
@@ -377,7 +379,7 @@ impl<'a> VersionScanner<'a> {
             if !self.is_on_key() {
                 return Ok(());
             }
-            self.step()?;
+            self.next_record()?;
         }
 
         // The key has many versions, so seek past its oldest possible one, which has timestamp zero.
@@ -408,11 +410,11 @@ impl<'a> VersionScanner<'a> {
                 return Ok(true);
             }
             match self.decode_write_kind()? {
-                WriteKind::Put => self.copy_value()?,
+                WriteKind::Put => self.copy_current_value()?,
                 WriteKind::Delete => self.has_visible_value = false,
                 WriteKind::Lock => {}
             }
-            self.step_back()?;
+            self.move_cursor_to_previous_record()?;
         }
 
         // Skip the remaining versions, which are newer than the snapshot.
@@ -422,7 +424,7 @@ impl<'a> VersionScanner<'a> {
                 self.visited_records += 1;
                 self.is_valid = self.cursor.seek_for_prev(&self.key)?;
             } else {
-                self.step_back()?;
+                self.move_cursor_to_previous_record()?;
             }
         }
         Ok(true)
@@ -435,15 +437,15 @@ impl<'a> VersionScanner<'a> {
         self.seek_visible_version()?;
         while self.is_on_key() {
             match self.decode_write_kind()? {
-                WriteKind::Put => return self.copy_value(),
+                WriteKind::Put => return self.copy_current_value(),
                 WriteKind::Delete => return Ok(()),
-                WriteKind::Lock => self.step()?,
+                WriteKind::Lock => self.next_record()?,
             }
         }
         Ok(())
     }
 
-    fn copy_value(&mut self) -> Result<(), MvccError> {
+    fn copy_current_value(&mut self) -> Result<(), MvccError> {
         self.has_visible_value = true;
         self.value_copy.clear();
         self.value_copy.extend_from_slice(&self.cursor.value()[self.value_start..]);
@@ -489,13 +491,13 @@ impl<'a> VersionScanner<'a> {
         Ok(())
     }
 
-    fn step(&mut self) -> Result<(), MvccError> {
+    fn next_record(&mut self) -> Result<(), MvccError> {
         self.visited_records += 1;
         self.is_valid = self.cursor.next()?;
         Ok(())
     }
 
-    fn step_back(&mut self) -> Result<(), MvccError> {
+    fn move_cursor_to_previous_record(&mut self) -> Result<(), MvccError> {
         self.visited_records += 1;
         self.is_valid = self.cursor.prev()?;
         Ok(())
@@ -545,7 +547,7 @@ impl<'a> LockScanner<'a> {
 
     /// Advances over the locks up to `key`, or over all if it is `None`. Stops at the first lock that blocks the read,
     /// or that holds a write of the reading transaction itself, and returns it.
-    fn next_lock_up_to(&mut self, key: Option<&[u8]>) -> Result<Option<EncounteredLock>, MvccError> {
+    fn next_blocking_or_own_lock(&mut self, key: Option<&[u8]>) -> Result<Option<EncounteredLock>, MvccError> {
         let mut rollbacks = 0;
         while self.is_valid {
             let record = self.cursor.value();

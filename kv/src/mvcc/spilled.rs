@@ -145,13 +145,13 @@ impl Lock {
     /// Returns the value that the lock's own transaction reads from it. Writes with a sequence number above
     /// `generation` are ignored.
     pub fn own(&self, generation: u64) -> OwnWrite {
-        let Some(spilled) = &self.spilled else { return to_own_write(self.kind, &self.value) };
+        let Some(spilled) = &self.spilled else { return to_txn_own_write(self.kind, &self.value) };
         if spilled.generation <= generation {
-            return to_own_write(self.kind, &self.value);
+            return to_txn_own_write(self.kind, &self.value);
         }
 
         let visible_write = spilled.earlier.iter().rev().find(|earlier| earlier.generation <= generation);
-        visible_write.map_or(OwnWrite::Unchanged, |earlier| to_own_write(earlier.kind, &earlier.value))
+        visible_write.map_or(OwnWrite::Unchanged, |earlier| to_txn_own_write(earlier.kind, &earlier.value))
     }
 
     /// Returns this lock as it is after a rollback to a savepoint: without the writes whose sequence number is above
@@ -187,7 +187,7 @@ impl Lock {
     }
 }
 
-fn to_own_write(kind: WriteKind, value: &Bytes) -> OwnWrite {
+fn to_txn_own_write(kind: WriteKind, value: &Bytes) -> OwnWrite {
     match kind {
         WriteKind::Put => OwnWrite::Value(value.clone()),
         WriteKind::Delete => OwnWrite::Gone,

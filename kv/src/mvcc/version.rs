@@ -43,8 +43,10 @@ impl<'a> Version<'a> {
             let (header, mut value) = record.split_first_chunk::<HEADER_LEN>()?;
             let (&[format, kind], ts) = header.split_first_chunk::<2>()?;
             let start_ts = Timestamp(u64::from_be_bytes(ts.try_into().ok()?));
-            let row_end = if kind & row_end::HAS_ROW_END_FLAG == 0 { &[] } else { row_end::split_off(&mut value)? };
-            let history = if kind & history::HAS_HISTORY_FLAG == 0 { &[] } else { history::split_off(&mut value)? };
+            let row_end =
+                if kind & row_end::HAS_ROW_END_FLAG == 0 { &[] } else { row_end::split_off_row_end(&mut value)? };
+            let history =
+                if kind & history::HAS_HISTORY_FLAG == 0 { &[] } else { history::split_off_history(&mut value)? };
             let kind = WriteKind::from_byte(kind & !(row_end::HAS_ROW_END_FLAG | history::HAS_HISTORY_FLAG))
                 .filter(|_| format == FORMAT_VERSION)?;
             Some(Version { kind, start_ts, value, history, row_end })
@@ -55,7 +57,7 @@ impl<'a> Version<'a> {
     /// Returns how this version has ended the key's previous row: by a delete, or by a move to another key. Returns
     /// `None` if the version only updates or locks the row.
     pub fn row_end(&self) -> Option<Box<RowEnd>> {
-        row_end::decode(self.row_end).or_else(|| (self.kind == WriteKind::Delete).then(Box::default))
+        row_end::decode_row_end(self.row_end).or_else(|| (self.kind == WriteKind::Delete).then(Box::default))
     }
 }
 
@@ -66,7 +68,8 @@ pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
 
 /// Encodes a version record. `history` is empty if it has none.
 pub fn full_record(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, history: &[u8], value: &[u8]) -> Bytes {
-    let len = HEADER_LEN + end.map_or(0, row_end::encoded_len) + history::stored_len(history) + value.len();
+    let len =
+        HEADER_LEN + end.map_or(0, row_end::encoded_row_end_len) + history::encoded_history_len(history) + value.len();
     let mut out = Vec::with_capacity(len);
     put_record(kind, start_ts, end, history, value, &mut out);
     out.into()
@@ -82,16 +85,16 @@ pub fn put_record(
     value: &[u8],
     out: &mut Vec<u8>,
 ) {
-    put_header(kind as u8 | history::kind_byte_flag(history), start_ts, end, out);
-    history::put(history, out);
+    encode_header(kind as u8 | history::history_presence_flag(history), start_ts, end, out);
+    history::append_history(history, out);
     out.put_slice(value);
 }
 
 /// Encodes the start of a lock's version. A commit appends the lock's bytes from [`Lock::payload_offset`] on.
 pub fn header_of(lock: &Lock) -> Bytes {
     let mut out = Vec::with_capacity(HEADER_LEN);
-    put_header(
-        lock.kind as u8 | history::kind_byte_flag(&lock.history),
+    encode_header(
+        lock.kind as u8 | history::history_presence_flag(&lock.history),
         lock.start_ts,
         lock.row_end.as_deref(),
         &mut out,
@@ -100,11 +103,11 @@ pub fn header_of(lock: &Lock) -> Bytes {
 }
 
 /// Appends the fields before the history.
-fn put_header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, out: &mut Vec<u8>) {
+fn encode_header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, out: &mut Vec<u8>) {
     out.put_slice(&[FORMAT_VERSION, kind | end.map_or(0, |_| row_end::HAS_ROW_END_FLAG)]);
     out.put_u64(start_ts.0);
     if let Some(end) = end {
-        row_end::encode(end, out);
+        row_end::encode_row_end(end, out);
     }
 }
 

@@ -10,13 +10,13 @@ use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
 /// How many `next` calls the cursor tries before a seek, once the requested keys have turned out to be far apart.
-const SPARSE_STEPS_BEFORE_SEEK: usize = 1;
+const STEPS_BEFORE_SEEK_WHEN_SPARSE: usize = 1;
 /// While the requested keys are far apart, the cursor hardly tries `next` before it seeks. Once every this many seeks
 /// it tries harder again (`STEPS_BEFORE_SEEK` calls, for three keys), to notice when the keys get closer.
-const SEEKS_PER_DENSITY_PROBE: usize = 16;
+const SEEKS_BEFORE_RETRYING_NEXT: usize = 16;
 
 /// An engine key and its value.
-type Record<'a> = (&'a [u8], &'a [u8]);
+type EngineKeyValue<'a> = (&'a [u8], &'a [u8]);
 
 /// A cursor over the versions of the keys of one range, which remembers where it is.
 pub(super) struct VersionCursor<'a> {
@@ -44,18 +44,18 @@ impl<'a> VersionCursor<'a> {
         }
     }
 
-    pub(super) fn covers(&self, key: &[u8]) -> bool {
+    pub(super) fn range_contains(&self, key: &[u8]) -> bool {
         self.range.contains(key)
     }
 
     /// Moves to the first record at or after `target`, and returns it.
-    pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
+    pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<EngineKeyValue<'_>>, EngineError> {
         // Try cheap steps before a seek. Once seeks have become the rule, most calls try only one step.
         let is_ahead = self.last_seek_key.as_deref().is_some_and(|last_seek_key| last_seek_key <= target);
-        let max_steps = if self.consecutive_seeks % SEEKS_PER_DENSITY_PROBE < 3 {
+        let max_steps = if self.consecutive_seeks % SEEKS_BEFORE_RETRYING_NEXT < 3 {
             STEPS_BEFORE_SEEK
         } else {
-            SPARSE_STEPS_BEFORE_SEEK
+            STEPS_BEFORE_SEEK_WHEN_SPARSE
         };
         let mut steps = 0;
         while is_ahead && self.is_valid && self.cursor.key() < target && steps < max_steps {
@@ -66,7 +66,7 @@ impl<'a> VersionCursor<'a> {
         if !is_ahead || (self.is_valid && self.cursor.key() < target) {
             self.is_valid = self.cursor.seek(target)?;
             self.consecutive_seeks += 1;
-        } else if steps > SPARSE_STEPS_BEFORE_SEEK {
+        } else if steps > STEPS_BEFORE_SEEK_WHEN_SPARSE {
             // Stepping has paid off, so the keys are close together.
             self.consecutive_seeks = 0;
         }

@@ -43,7 +43,7 @@ use raftstore::engine::{WriteOp, run::Run};
 use smallvec::SmallVec;
 
 pub use segment::Segment;
-use segment::{KEYS_PER_PREFETCH, PruneThresholds};
+use segment::{KEYS_PER_CPU_PREFETCH, PruneThresholds};
 
 use crate::{
     codec,
@@ -62,7 +62,7 @@ const MISSES_PER_FILL_WHEN_FULL: u64 = 32;
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
 /// After a cache miss, a scan looks this many segments ahead for a key at which it can return to the cache.
-const LOOKAHEAD_SEGMENTS: usize = 4;
+const SCAN_RESUME_LOOKAHEAD_SEGMENTS: usize = 4;
 
 /// Bounds of a store's row cache.
 #[derive(Clone, Copy, Debug)]
@@ -97,8 +97,8 @@ pub enum ScanStop {
 
 /// Tracks the writes that happen while a key range is being loaded into the cache.
 struct FillWriteWatch {
-    start: Bytes,
-    /// The lowest key from `start` on that was written since the load began.
+    start_key: Bytes,
+    /// The lowest key from `start_key` on that was written since the load began.
     lowest_written_key: Option<Vec<u8>>,
 }
 
@@ -113,7 +113,7 @@ pub struct RowCache {
     segments: BTreeMap<SegmentStartKey, Segment>,
     bytes: usize,
     /// The extra memory that the cache may use beyond its own limit, in bytes. See [`RowCache::borrow`].
-    borrowed_bytes: usize,
+    extra_capacity_bytes: usize,
     /// The hand of the CLOCK eviction.
     clock_hand: SegmentStartKey,
     miss_count_while_full: AtomicU64,
@@ -121,11 +121,11 @@ pub struct RowCache {
     last_watch_id: u64,
 }
 
-fn bounds_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+fn key_bounds_up_to_inclusive(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }
 
-fn bounds_from(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+fn bounds_starting_at(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(key), Bound::Unbounded)
 }
 
@@ -147,12 +147,12 @@ impl RowCache {
 
     /// Sets how many bytes the cache may use beyond its own limit. Evicts whatever no longer fits.
     pub fn borrow(&mut self, bytes: usize) {
-        self.borrowed_bytes = bytes;
+        self.extra_capacity_bytes = bytes;
         self.evict();
     }
 
     fn capacity_bytes(&self) -> usize {
-        self.limits.memory_bytes + self.borrowed_bytes
+        self.limits.memory_bytes + self.extra_capacity_bytes
     }
 
     /// Returns whether the cache has memory for read-ahead. An eighth of its memory is reserved for actual misses.
@@ -166,44 +166,44 @@ impl RowCache {
     }
 
     fn segment_containing(&self, key: &[u8]) -> Option<&Segment> {
-        let (_, segment) = self.segments.range::<[u8], _>(bounds_up_to(key)).next_back()?;
-        segment.is_before_end(key).then_some(segment)
+        let (_, segment) = self.segments.range::<[u8], _>(key_bounds_up_to_inclusive(key)).next_back()?;
+        segment.ends_after_key(key).then_some(segment)
     }
 
     /// Returns the newest state of a key, or `None` if the key is locked or the cache does not know it. A key without
     /// an entry is unknown if entries of deleted keys were removed from its range.
     pub fn latest(&self, key: &[u8]) -> Option<LatestState> {
-        self.segment_containing(key)?.latest_state(key)
+        self.segment_containing(key)?.newest_state_of_key(key)
     }
 
     /// Returns the newest state of each of `keys`, or `None` where the cache does not know it. See `latest`.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<LatestState>> {
-        self.pair_keys_with_segments(keys).map(|(key, segment)| segment?.latest_state(key))
+        self.pair_keys_with_segments(keys).map(|(key, segment)| segment?.newest_state_of_key(key))
     }
 
     /// Like [`RowCache::values_at`], for one key.
     pub fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
-        self.segment_containing(key)?.value_at(key, ts)
+        self.segment_containing(key)?.value_at_ts(key, ts)
     }
 
     /// Returns each key's value at `ts`: `Some(None)` if it has no row, `None` if the cache does not know.
     pub fn values_at(&self, keys: &[Bytes], ts: Timestamp) -> impl Iterator<Item = Option<Option<Bytes>>> {
-        self.pair_keys_with_segments(keys).map(move |(key, segment)| segment?.value_at(key, ts))
+        self.pair_keys_with_segments(keys).map(move |(key, segment)| segment?.value_at_ts(key, ts))
     }
 
     /// Pairs each key with the segment (cached key range) that holds it. Consecutive keys in one segment share a
     /// search.
     fn pair_keys_with_segments<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last_segment: Option<&Segment> = None;
-        keys.chunks(KEYS_PER_PREFETCH).flat_map(move |keys| {
-            let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); KEYS_PER_PREFETCH]>::new();
+        keys.chunks(KEYS_PER_CPU_PREFETCH).flat_map(move |keys| {
+            let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); KEYS_PER_CPU_PREFETCH]>::new();
             for key in keys {
                 if last_segment.is_none_or(|segment| !segment.range.contains(key)) {
                     last_segment = self.segment_containing(key);
                 }
                 group.push((key, last_segment));
             }
-            segment::prefetch(&group);
+            segment::prefetch_into_cpu_cache(&group);
             group
         })
     }
@@ -228,20 +228,23 @@ impl RowCache {
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         // Look a few segments ahead, in scan order, for the first deleted key whose entry was removed.
         let first_pruned_key = |(_, segment): (&SegmentStartKey, &Segment)| {
-            segment.first_pruned_key(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
+            segment
+                .first_pruned_deleted_key(ts, reverse)
+                .filter(|key| **key > rest.start && rest.contains(key))
+                .cloned()
         };
         if !reverse {
             return self
                 .segments
-                .range::<[u8], _>(bounds_from(&rest.start))
-                .take(LOOKAHEAD_SEGMENTS)
+                .range::<[u8], _>(bounds_starting_at(&rest.start))
+                .take(SCAN_RESUME_LOOKAHEAD_SEGMENTS)
                 .find_map(first_pruned_key);
         }
         let upper = if rest.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&rest.end[..]) };
         self.segments
             .range::<[u8], _>((Bound::Unbounded, upper))
             .rev()
-            .take(LOOKAHEAD_SEGMENTS)
+            .take(SCAN_RESUME_LOOKAHEAD_SEGMENTS)
             .find_map(first_pruned_key)
     }
 
@@ -249,19 +252,19 @@ impl RowCache {
     /// measured from `read_ts`.
     pub fn prune(&mut self, key: &[u8], read_ts: Timestamp) {
         let start = self.segment_containing(key).map(|segment| segment.range.start.clone());
-        if let Some(mut segment) = start.and_then(|start| self.remove(&start)) {
+        if let Some(mut segment) = start.and_then(|start| self.remove_segment(&start)) {
             segment.prune_tombstones(self.pruning_thresholds(read_ts));
-            self.insert(segment);
+            self.insert_segment(segment);
         }
     }
 
     /// Adds a segment (a cached key range) that overlaps no other. An empty segment directly before it is merged into
     /// it.
-    fn insert(&mut self, mut segment: Segment) {
-        let previous = self.segments.range::<[u8], _>(bounds_up_to(&segment.range.start)).next_back();
+    fn insert_segment(&mut self, mut segment: Segment) {
+        let previous = self.segments.range::<[u8], _>(key_bounds_up_to_inclusive(&segment.range.start)).next_back();
         let empty =
             previous.filter(|(_, previous)| previous.is_empty_predecessor_of(&segment)).map(|(start, _)| start.clone());
-        if let Some(empty) = empty.and_then(|start| self.remove(&start)) {
+        if let Some(empty) = empty.and_then(|start| self.remove_segment(&start)) {
             segment.merge_empty_predecessor(empty);
         }
 
@@ -278,8 +281,8 @@ impl RowCache {
 
     /// Returns the uncached range between `key` and the segment before it, if there is one.
     pub fn gap_before(&self, key: &Bytes) -> Option<KeyRange> {
-        let start = match self.segments.range::<[u8], _>(bounds_up_to(key)).next_back() {
-            Some((_, segment)) if segment.is_before_end(key) => return None,
+        let start = match self.segments.range::<[u8], _>(key_bounds_up_to_inclusive(key)).next_back() {
+            Some((_, segment)) if segment.ends_after_key(key) => return None,
             Some((_, segment)) => segment.range.end.clone(),
             None => Bytes::new(),
         };
@@ -308,9 +311,11 @@ impl RowCache {
     /// Starts to record the writes to keys from `start` on, before those keys are loaded into the cache. The load's
     /// snapshot may miss these writes. Returns the recording's id, and the uncached range that begins at `start`.
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
-        let next = self.segments.range::<[u8], _>(bounds_from(&start)).next().map(|(_, next)| next.range.start.clone());
+        let next =
+            self.segments.range::<[u8], _>(bounds_starting_at(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch_id += 1;
-        self.fill_watches.insert(self.last_watch_id, FillWriteWatch { start: start.clone(), lowest_written_key: None });
+        self.fill_watches
+            .insert(self.last_watch_id, FillWriteWatch { start_key: start.clone(), lowest_written_key: None });
         (self.last_watch_id, KeyRange::new(start, next.unwrap_or_default()))
     }
 
@@ -324,7 +329,7 @@ impl RowCache {
         let mut segment = segment?;
 
         // The segment's snapshot may lack the writes since the watch began.
-        match watch.lowest_written_key.filter(|key| segment.is_before_end(key)) {
+        match watch.lowest_written_key.filter(|key| segment.ends_after_key(key)) {
             Some(key) if *key <= *segment.range.start => return None,
             Some(key) => segment.truncate(&key),
             None => {}
@@ -337,15 +342,15 @@ impl RowCache {
 
         let end = segment.range.end.clone();
         segment.prune_tombstones(self.pruning_thresholds(read_ts));
-        self.insert(segment);
+        self.insert_segment(segment);
         self.evict();
         Some(end)
     }
 
     /// Returns whether writes to the keys between `first` and `last` may affect a cached range, or one being loaded.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
-        let previous = self.segments.range::<[u8], _>(bounds_up_to(last)).next_back();
-        !self.fill_watches.is_empty() || previous.is_some_and(|(_, segment)| segment.is_before_end(first))
+        let previous = self.segments.range::<[u8], _>(key_bounds_up_to_inclusive(last)).next_back();
+        !self.fill_watches.is_empty() || previous.is_some_and(|(_, segment)| segment.ends_after_key(first))
     }
 
     /// Updates the cache with a batch that the engine has written.
@@ -378,7 +383,7 @@ impl RowCache {
                     true
                 }),
                 WriteOp::Delete(Cf::Lock, key) => self.on_write(key, |segment| {
-                    segment.mark_unlocked(key);
+                    segment.mark_key_unlocked(key);
                     true
                 }),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
@@ -393,15 +398,15 @@ impl RowCache {
     /// Drops the segments that overlap `range`, including those being loaded, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         for start in Vec::from_iter(self.overlapping_segment_starts(range).cloned()) {
-            self.remove(&start);
+            self.remove_segment(&start);
         }
-        self.fill_watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
+        self.fill_watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start_key);
     }
 
     /// Drops the segments that start in `range`, and were not read since the previous call.
     pub fn evict_unread(&mut self, range: &KeyRange) {
         let mut unread_starts = Vec::new();
-        let segments = self.segments.range_mut::<[u8], _>(bounds_from(&range.start));
+        let segments = self.segments.range_mut::<[u8], _>(bounds_starting_at(&range.start));
         for (start, segment) in segments.take_while(|(start, _)| range.contains(start)) {
             if !segment.take_used_flag() {
                 unread_starts.push(start.clone());
@@ -409,41 +414,41 @@ impl RowCache {
         }
 
         for start in unread_starts {
-            self.remove(&start);
+            self.remove_segment(&start);
         }
     }
 
     /// Handles a write of `key`: records it for the segments that are being loaded, and applies `change` to the cached
     /// segment that holds the key. Drops that segment if `change` returns false.
     fn on_write(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
-        for watch in self.fill_watches.values_mut().filter(|watch| *watch.start <= *key) {
+        for watch in self.fill_watches.values_mut().filter(|watch| *watch.start_key <= *key) {
             if watch.lowest_written_key.as_deref().is_none_or(|first| key < first) {
                 watch.lowest_written_key = Some(key.to_vec());
             }
         }
 
-        let previous = self.segments.range_mut::<[u8], _>(bounds_up_to(key)).next_back();
-        let Some((start, segment)) = previous.filter(|(_, segment)| segment.is_before_end(key)) else { return };
+        let previous = self.segments.range_mut::<[u8], _>(key_bounds_up_to_inclusive(key)).next_back();
+        let Some((start, segment)) = previous.filter(|(_, segment)| segment.ends_after_key(key)) else { return };
 
         // The change may resize the segment, so its memory is counted again.
         self.bytes -= segment.bytes();
         let is_valid = change(segment);
-        segment.limit_rows(self.limits.rows);
+        segment.truncate_if_too_many_rows(self.limits.rows);
         self.bytes += segment.bytes();
         if !is_valid {
             let start = start.clone();
-            self.remove(&start);
+            self.remove_segment(&start);
         }
     }
 
     /// The first keys of the segments that overlap `range`.
     fn overlapping_segment_starts<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a SegmentStartKey> {
         let first = self.segment_containing(&range.start).map_or(&range.start, |segment| &segment.range.start);
-        let starts = self.segments.range::<[u8], _>(bounds_from(first)).map(|(start, _)| start);
+        let starts = self.segments.range::<[u8], _>(bounds_starting_at(first)).map(|(start, _)| start);
         starts.take_while(|start| range.end.is_empty() || start[..] < range.end[..])
     }
 
-    fn remove(&mut self, start: &[u8]) -> Option<Segment> {
+    fn remove_segment(&mut self, start: &[u8]) -> Option<Segment> {
         let segment = self.segments.remove(start)?;
         self.bytes -= segment.bytes();
         Some(segment)
@@ -454,7 +459,7 @@ impl RowCache {
     fn evict(&mut self) {
         while self.bytes > self.capacity_bytes() {
             let mut victim = None;
-            for (start, segment) in self.segments.range_mut::<[u8], _>(bounds_from(&self.clock_hand)) {
+            for (start, segment) in self.segments.range_mut::<[u8], _>(bounds_starting_at(&self.clock_hand)) {
                 if !segment.take_used_flag() {
                     victim = Some(start.clone());
                     break;
@@ -464,7 +469,7 @@ impl RowCache {
             // At the end of the key space, the hand wraps around.
             self.clock_hand = victim.clone().unwrap_or_default();
             if let Some(start) = victim {
-                self.remove(&start);
+                self.remove_segment(&start);
             }
         }
     }

@@ -20,9 +20,9 @@ use crate::{
 /// The size limit of a newly loaded segment (cached key range), in bytes of keys and values.
 const MAX_SEGMENT_BYTES: usize = 32 << 10;
 /// Maximum number of records of the lock column family that are examined when a segment is loaded.
-const MAX_LOCKS_VISITED: usize = 1024;
+const MAX_LOCKS_SCANNED_PER_LOAD: usize = 1024;
 /// The number of keys prefetched together: about as many cache misses as a CPU core can have outstanding.
-pub(super) const KEYS_PER_PREFETCH: usize = 16;
+pub(super) const KEYS_PER_CPU_PREFETCH: usize = 16;
 /// Memory overhead of a segment, in addition to its rows.
 const SEGMENT_OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
@@ -41,7 +41,7 @@ struct Row {
     update_only_period_ms: u16,
     /// Whether the newest version is a put, a delete, or no change. `None` if the key has no version, and is cached
     /// only because it was locked.
-    kind: Option<WriteKind>,
+    newest_write_kind: Option<WriteKind>,
     has_value: bool,
     is_locked: bool,
 }
@@ -61,17 +61,17 @@ impl Row {
         self.offset as usize + self.key_len as usize
     }
 
-    fn bytes(&self) -> usize {
+    fn key_and_value_len(&self) -> usize {
         self.key_len as usize + usize::from(self.value_len)
     }
 
     fn newest_write(&self) -> Option<NewestWrite> {
-        self.kind.map(|kind| NewestWrite { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
+        self.newest_write_kind.map(|kind| NewestWrite { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
     }
 
     /// Returns a timestamp above which no version has deleted or moved the row, if one is known. See
     /// [`LatestState::same_row_since`].
-    fn same_row_since(&self) -> Option<Timestamp> {
+    fn not_deleted_or_moved_since(&self) -> Option<Timestamp> {
         let since_ms = self.commit_ts.physical_ms() - u64::from(self.update_only_period_ms);
         (self.update_only_period_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
     }
@@ -103,13 +103,13 @@ fn abbreviated_key(key: &[u8], from: usize) -> u32 {
 /// A lookup has three dependent CPU cache misses: in `abbreviated_keys`, in `rows` and in `key_value_buffer`. Doing
 /// each step for all keys before the next step lets the misses overlap (group prefetching; Chen, Ailamaki, Gibbons and
 /// Mowry, ICDE 2004).
-pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
+pub(super) fn prefetch_into_cpu_cache(group: &[(&Bytes, Option<&Segment>)]) {
     let [(_, Some(first)), _, .., (_, Some(last))] = group else { return };
     if std::ptr::eq(*first, *last) {
         return;
     }
 
-    let mut positions = SmallVec::<[(&Segment, usize); KEYS_PER_PREFETCH]>::new();
+    let mut positions = SmallVec::<[(&Segment, usize); KEYS_PER_CPU_PREFETCH]>::new();
     for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
         let head = abbreviated_key(key, segment.prefix_len);
         positions.push((segment, segment.abbreviated_keys.partition_point(|stored_head| *stored_head < head)));
@@ -150,7 +150,7 @@ pub struct Segment {
     /// timestamps cannot rely on the segment.
     max_pruned_ts: Timestamp,
     /// The lowest and the highest of the deleted keys that were removed (pruned) from this segment.
-    pruned_key_bounds: Option<Box<(Bytes, Bytes)>>,
+    pruned_tombstone_bounds: Option<Box<(Bytes, Bytes)>>,
     was_recently_used: AtomicBool,
 }
 
@@ -212,11 +212,8 @@ impl Segment {
                 break;
             }
 
-            let row = Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.append_key_and_value(
-                &mut records,
-                key,
-                value,
-            );
+            let row = Row { commit_ts, start_ts, newest_write_kind: Some(kind), ..Row::default() }
+                .append_key_and_value(&mut records, key, value);
             rows.push(row);
 
             // Skip the key's older versions.
@@ -238,7 +235,7 @@ impl Segment {
         }
 
         // The segment must know every lock of its range, so it ends where the search for them has stopped.
-        let (locks, resume_key) = Reader::new(snapshot).locks_where(&range, MAX_LOCKS_VISITED, |_| true)?;
+        let (locks, resume_key) = Reader::new(snapshot).locks_where(&range, MAX_LOCKS_SCANNED_PER_LOAD, |_| true)?;
         range.end = resume_key.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
 
@@ -249,7 +246,7 @@ impl Segment {
             prefix_len: 0,
             key_value_buffer: records,
             max_pruned_ts: Timestamp::ZERO,
-            pruned_key_bounds: None,
+            pruned_tombstone_bounds: None,
             was_recently_used: true.into(),
         };
         segment.key_value_buffer.shrink_to_fit();
@@ -272,7 +269,7 @@ impl Segment {
     /// Compacts the buffer of keys and values, dropping overwritten ones. `spare` computes the extra capacity from the
     /// bytes in use.
     fn compact_buffer(&mut self, spare: impl FnOnce(usize) -> usize) {
-        let used_bytes = self.rows.iter().map(Row::bytes).sum::<usize>();
+        let used_bytes = self.rows.iter().map(Row::key_and_value_len).sum::<usize>();
         let old_records =
             std::mem::replace(&mut self.key_value_buffer, Vec::with_capacity(used_bytes + spare(used_bytes)));
         for row in &mut self.rows {
@@ -284,13 +281,13 @@ impl Segment {
     pub(super) fn truncate(&mut self, end: &[u8]) {
         self.rows.truncate(self.find(end).unwrap_or_else(|position| position));
         self.range.end = Bytes::copy_from_slice(end);
-        self.pruned_key_bounds.take_if(|bounds| *bounds.1 >= *end);
+        self.pruned_tombstone_bounds.take_if(|bounds| *bounds.1 >= *end);
         self.compact_buffer(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
     /// Truncates the segment to its first `max_rows` rows, if it has more than twice that many.
-    pub(super) fn limit_rows(&mut self, max_rows: usize) {
+    pub(super) fn truncate_if_too_many_rows(&mut self, max_rows: usize) {
         if self.rows.len() > 2 * max_rows {
             let end = self.rows[max_rows].key(&self.key_value_buffer).to_vec();
             self.truncate(&end);
@@ -310,23 +307,23 @@ impl Segment {
         let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.key_value_buffer));
         let keys = tombstones().next().map(key_of).zip(tombstones().next_back().map(key_of));
         self.max_pruned_ts = tombstones().map(|row| row.commit_ts).fold(self.max_pruned_ts, Timestamp::max);
-        self.extend_pruned_bounds(keys);
+        self.extend_pruned_delete_range(keys);
 
         self.rows.retain(|row| !row.is_tombstone_before(before));
         self.compact_buffer(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
-    fn extend_pruned_bounds(&mut self, keys: Option<(Bytes, Bytes)>) {
-        let all_bounds = self.pruned_key_bounds.take().map(|bounds| *bounds).into_iter().chain(keys);
+    fn extend_pruned_delete_range(&mut self, keys: Option<(Bytes, Bytes)>) {
+        let all_bounds = self.pruned_tombstone_bounds.take().map(|bounds| *bounds).into_iter().chain(keys);
         let hull = all_bounds.reduce(|(low, high), (other_low, other_high)| (low.min(other_low), high.max(other_high)));
-        self.pruned_key_bounds = hull.map(Box::new);
+        self.pruned_tombstone_bounds = hull.map(Box::new);
     }
 
     /// Returns the first key, in scan order, of the deleted keys that were dropped from this segment. Returns `None` if
     /// there is none, or if `ts` is too old for the segment to serve.
-    pub(super) fn first_pruned_key(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
-        let (lowest, highest) = self.pruned_key_bounds.as_deref().filter(|_| ts >= self.max_pruned_ts)?;
+    pub(super) fn first_pruned_deleted_key(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
+        let (lowest, highest) = self.pruned_tombstone_bounds.as_deref().filter(|_| ts >= self.max_pruned_ts)?;
         Some(if reverse { highest } else { lowest })
     }
 
@@ -340,7 +337,7 @@ impl Segment {
     pub(super) fn merge_empty_predecessor(&mut self, empty: Segment) {
         self.range.start = empty.range.start;
         self.max_pruned_ts = self.max_pruned_ts.max(empty.max_pruned_ts);
-        self.extend_pruned_bounds(empty.pruned_key_bounds.map(|keys| *keys));
+        self.extend_pruned_delete_range(empty.pruned_tombstone_bounds.map(|keys| *keys));
         self.rebuild_abbreviated_keys();
     }
 
@@ -351,7 +348,7 @@ impl Segment {
             + self.rows.capacity() * (size_of::<Row>() + size_of::<u32>())
     }
 
-    pub(super) fn is_before_end(&self, key: &[u8]) -> bool {
+    pub(super) fn ends_after_key(&self, key: &[u8]) -> bool {
         self.range.end.is_empty() || *key < *self.range.end
     }
 
@@ -400,7 +397,7 @@ impl Segment {
         // The positions of the rows that lie in `rest`.
         let position_of = |key: &[u8]| self.find(key).unwrap_or_else(|position| position);
         let has_start = !reverse || rest.start >= self.range.start;
-        let has_end = !rest.end.is_empty() && self.is_before_end(&rest.end);
+        let has_end = !rest.end.is_empty() && self.ends_after_key(&rest.end);
         let first = if has_start { position_of(&rest.start) } else { 0 };
         let end = if has_end { position_of(&rest.end) } else { self.rows.len() };
 
@@ -447,35 +444,35 @@ impl Segment {
     }
 
     /// Returns the cached entry of `key`, or an empty entry if the segment has none.
-    fn row_or_empty(&self, key: &[u8]) -> Row {
+    fn row_or_placeholder(&self, key: &[u8]) -> Row {
         self.mark_recently_used();
         self.find(key).map_or_else(|_| Row::default(), |position| self.rows[position])
     }
 
     /// Returns the newest state of `key`, or `None` if it is locked or unknown. See [`super::RowCache::latest`].
-    pub(super) fn latest_state(&self, key: &[u8]) -> Option<LatestState> {
-        let row = self.row_or_empty(key);
-        let may_be_pruned = row.kind.is_none() && self.max_pruned_ts != Timestamp::ZERO;
+    pub(super) fn newest_state_of_key(&self, key: &[u8]) -> Option<LatestState> {
+        let row = self.row_or_placeholder(key);
+        let may_be_pruned = row.newest_write_kind.is_none() && self.max_pruned_ts != Timestamp::ZERO;
         if row.is_locked || may_be_pruned {
             return None;
         }
 
         let value = row.value(&self.key_value_buffer).map(Bytes::copy_from_slice);
-        Some(LatestState { newest: row.newest_write(), value, same_row_since: row.same_row_since() })
+        Some(LatestState { newest: row.newest_write(), value, same_row_since: row.not_deleted_or_moved_since() })
     }
 
     /// Returns the value of `key` at `ts`: `Some(None)` if it has no row, `None` if the segment cannot tell. See
     /// [`super::RowCache::values_at`].
-    pub(super) fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
-        let row = self.row_or_empty(key);
-        let is_known = !row.is_locked && self.unchanged_since(&row) <= ts;
+    pub(super) fn value_at_ts(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
+        let row = self.row_or_placeholder(key);
+        let is_known = !row.is_locked && self.last_change_ts_bound(&row) <= ts;
         is_known.then(|| row.value(&self.key_value_buffer).map(Bytes::copy_from_slice))
     }
 
     /// Returns a timestamp after which the key of `row` has not changed. A key without a cached version may be a
     /// deleted key whose entry was dropped. For such a key, this returns the time of the newest dropped delete.
-    fn unchanged_since(&self, row: &Row) -> Timestamp {
-        if row.kind.is_some() { row.commit_ts } else { self.max_pruned_ts }
+    fn last_change_ts_bound(&self, row: &Row) -> Timestamp {
+        if row.newest_write_kind.is_some() { row.commit_ts } else { self.max_pruned_ts }
     }
 
     /// Returns the position of a key's row. Inserts a row without a version if there is none.
@@ -505,7 +502,7 @@ impl Segment {
         let position = self.find_or_insert_row(key);
         let mut row = self.rows[position];
         // The segment holds neither a large value nor a version below the key's newest.
-        if value.len() > LARGEST_VALUE_BYTES || self.unchanged_since(&row) > commit_ts {
+        if value.len() > LARGEST_VALUE_BYTES || self.last_change_ts_bound(&row) > commit_ts {
             return false;
         }
 
@@ -529,7 +526,7 @@ impl Segment {
                 row = row.append_key_and_value(&mut self.key_value_buffer, key, Some(value));
             }
         }
-        self.rows[position] = Row { commit_ts, start_ts, kind: Some(kind), ..row };
+        self.rows[position] = Row { commit_ts, start_ts, newest_write_kind: Some(kind), ..row };
         true
     }
 
@@ -545,7 +542,7 @@ impl Segment {
         self.rows[position].is_locked = true;
     }
 
-    pub(super) fn mark_unlocked(&mut self, key: &[u8]) {
+    pub(super) fn mark_key_unlocked(&mut self, key: &[u8]) {
         if let Ok(position) = self.find(key) {
             self.rows[position].is_locked = false;
         }

@@ -56,7 +56,7 @@ const EXPIRY_SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_sec
 
 /// A row with more holders and waiters than this is checked for expired transactions only once per
 /// `CONTENDED_EXPIRY_CHECK_INTERVAL`, not at every lock request.
-const CONTENDED_ROW_THRESHOLD: usize = 32;
+const CONTENDED_ROW_TXN_THRESHOLD: usize = 32;
 /// How often a contended row is checked for expired transactions. Checking at every waiter's poll would be costly.
 const CONTENDED_EXPIRY_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 
@@ -161,18 +161,18 @@ struct LockHolder {
     owner: Timestamp,
     mode: RowLockMode,
     /// The region and term in which the lock was first requested.
-    scope: LockScope,
+    region_and_term: LockScope,
 }
 
 #[derive(Debug)]
 struct LockOwner {
-    expires_at: Instant,
+    locks_expire_at: Instant,
     /// The end of the owner's last lock lease.
-    lease_end: Instant,
+    last_lock_lease_end: Instant,
     statement_text: Bytes,
     /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. It is blocked
     /// whenever this transaction waits.
-    paired_start_ts: Timestamp,
+    same_session_txn_start_ts: Timestamp,
     /// How many lock downgrades the transaction had sent before its latest lock request. If one of these downgrades
     /// arrives late, the store ignores it, so that it cannot weaken the newer lock.
     downgrade_count: u64,
@@ -187,10 +187,10 @@ impl LockOwner {
     /// Creates the entry of a transaction that has no locks yet. It expires at `until`.
     fn expiring_at(until: Instant) -> Self {
         LockOwner {
-            expires_at: until,
-            lease_end: Instant::default(),
+            locks_expire_at: until,
+            last_lock_lease_end: Instant::default(),
             statement_text: Bytes::new(),
-            paired_start_ts: Timestamp::ZERO,
+            same_session_txn_start_ts: Timestamp::ZERO,
             downgrade_count: 0,
             keys: HashSet::new(),
             blocking_txns: None,
@@ -205,7 +205,7 @@ pub struct RowLocks {
     /// between runs, so methods that list keys sort them.
     locks_by_key: HashMap<Bytes, RowLockState>,
     owners: BTreeMap<Timestamp, LockOwner>,
-    packs: Vec<packs::SharedLockPack>,
+    packed_shared_locks: Vec<packs::SharedLockPack>,
     last_expiry_sweep_at: Instant,
     /// This store's recent region splits, oldest first: the region and term of the parent, and of the new region.
     recent_region_splits: VecDeque<(LockScope, LockScope)>,
@@ -227,7 +227,7 @@ pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
 
 /// Returns whether a lock in `mode` is granted with a lease. A lock for a write needs none: its prewrite checks the
 /// row.
-pub(crate) fn is_leased_mode(mode: RowLockMode) -> bool {
+pub(crate) fn mode_needs_lock_lease(mode: RowLockMode) -> bool {
     !matches!(mode, RowLockMode::NoKeyWrite | RowLockMode::KeyWrite | RowLockMode::Probe)
 }
 
@@ -249,17 +249,17 @@ impl RowLocks {
         grants: &mut Vec<Grant>,
     ) -> AcquireOutcome {
         self.sweep(now);
-        self.release_expired(request.owner, now, grants);
+        self.release_owner_if_expired(request.owner, now, grants);
 
         let LockRequest { owner, mode, until, label, twin, downgrades } = request;
-        let claim = LockHolder { owner, mode, scope };
+        let claim = LockHolder { owner, mode, region_and_term: scope };
         let is_full = self.locks_by_key.len() >= MAX_ROWS;
         let outcome = match self.locks_by_key.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
             Entry::Vacant(entry) => entry.insert(RowLockState::default()).acquire_or_enqueue(claim),
             Entry::Occupied(_) => {
                 // This may remove the row, so it is looked up again.
-                self.remove_expired(key, Some(scope), now, grants);
+                self.remove_expired_from_row(key, Some(scope), now, grants);
                 self.locks_by_key.entry(key.clone()).or_default().acquire_or_enqueue(claim)
             }
         };
@@ -267,9 +267,9 @@ impl RowLocks {
         // Record the row with its owner, for release and expiry. Requests may arrive out of order, so the expiry time
         // and the count of downgrades only grow.
         let entry = self.owners.entry(owner).or_insert_with(|| LockOwner::expiring_at(until));
-        entry.expires_at = entry.expires_at.max(until);
+        entry.locks_expire_at = entry.locks_expire_at.max(until);
         entry.statement_text = label;
-        entry.paired_start_ts = twin;
+        entry.same_session_txn_start_ts = twin;
         entry.downgrade_count = entry.downgrade_count.max(downgrades);
         entry.keys.insert(key.clone());
         outcome
@@ -312,11 +312,11 @@ impl RowLocks {
 
         match row.holders.iter_mut().find(|lock| lock.owner == owner) {
             Some(lock) => lock.mode = mode,
-            None => row.holders.push(LockHolder { owner, mode, scope: claim.scope }),
+            None => row.holders.push(LockHolder { owner, mode, region_and_term: claim.region_and_term }),
         }
 
         let entry = self.owners.entry(owner).or_insert_with(|| LockOwner::expiring_at(until));
-        entry.expires_at = entry.expires_at.max(until);
+        entry.locks_expire_at = entry.locks_expire_at.max(until);
         entry.keys.insert(key.clone());
     }
 
@@ -333,7 +333,7 @@ impl RowLocks {
             }
         }
         // A pack (many shared locks held as one) ends with the lock that stands for it, which may be among `keys`.
-        self.drop_packs(owner);
+        self.drop_released_lock_packs(owner);
         grants
     }
 
@@ -399,7 +399,7 @@ impl RowLocks {
         let Some(entry) = self.owners.get_mut(&owner) else { return false };
         entry.blocking_txns = Some((key.clone(), others));
         entry.statement_text = waiter.label;
-        entry.paired_start_ts = waiter.twin;
+        entry.same_session_txn_start_ts = waiter.twin;
         true
     }
 
@@ -413,18 +413,18 @@ impl RowLocks {
     /// Extends the owner's locks until `until`. If they have already expired, releases them instead.
     pub fn keep(&mut self, owner: Timestamp, until: Instant, now: Instant) -> Vec<Grant> {
         let mut grants = Vec::new();
-        self.release_expired(owner, now, &mut grants);
+        self.release_owner_if_expired(owner, now, &mut grants);
         if let Some(entry) = self.owners.get_mut(&owner) {
-            entry.expires_at = entry.expires_at.max(until);
+            entry.locks_expire_at = entry.locks_expire_at.max(until);
         }
         grants
     }
 
     /// Starts a lease on the owner's locks, unless they have expired. They then cannot expire before it ends.
     pub fn start_lease(&mut self, owner: Timestamp, now: Instant) {
-        if let Some(entry) = self.owners.get_mut(&owner).filter(|entry| entry.expires_at > now) {
-            entry.lease_end = entry.lease_end.max(now + LOCK_LEASE_WITH_DRIFT);
-            entry.expires_at = entry.expires_at.max(entry.lease_end);
+        if let Some(entry) = self.owners.get_mut(&owner).filter(|entry| entry.locks_expire_at > now) {
+            entry.last_lock_lease_end = entry.last_lock_lease_end.max(now + LOCK_LEASE_WITH_DRIFT);
+            entry.locks_expire_at = entry.locks_expire_at.max(entry.last_lock_lease_end);
         }
     }
 
@@ -432,16 +432,16 @@ impl RowLocks {
     pub fn leases_end(&self, range: &KeyRange) -> Instant {
         self.owners_in(range)
             .iter()
-            .filter_map(|owner| Some(self.owners.get(owner)?.lease_end))
+            .filter_map(|owner| Some(self.owners.get(owner)?.last_lock_lease_end))
             .max()
             .unwrap_or_default()
     }
 
     /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,
     /// because other transactions may have written the rows since.
-    fn release_expired(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
+    fn release_owner_if_expired(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
         if let Some(entry) = self.owners.get(&owner)
-            && entry.expires_at <= now
+            && entry.locks_expire_at <= now
         {
             // Sorted, so that the order of the grants is deterministic.
             let keys = BTreeSet::from_iter(entry.keys.iter().cloned());
@@ -476,7 +476,7 @@ impl RowLocks {
 
     /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `scope`.
     pub fn holds(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
-        let is_held = |lock: &LockHolder| lock.owner == owner && lock.scope == scope;
+        let is_held = |lock: &LockHolder| lock.owner == owner && lock.region_and_term == scope;
         self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_owner_alive(owner, now)
     }
 
@@ -512,16 +512,22 @@ impl RowLocks {
     }
 
     fn is_owner_alive(&self, owner: Timestamp, now: Instant) -> bool {
-        self.owners.get(&owner).is_some_and(|entry| entry.expires_at > now)
+        self.owners.get(&owner).is_some_and(|entry| entry.locks_expire_at > now)
     }
 
     /// Removes a row's expired holders and waiters. If `scope` gives the current region and Raft term, this also
     /// removes the locks granted in other terms. Waiters from other terms stay queued.
-    fn remove_expired(&mut self, key: &Bytes, scope: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
+    fn remove_expired_from_row(
+        &mut self,
+        key: &Bytes,
+        scope: Option<LockScope>,
+        now: Instant,
+        grants: &mut Vec<Grant>,
+    ) {
         let Some(row) = self.locks_by_key.get_mut(key) else { return };
         let is_stale = |lock: &LockHolder| scope.is_some_and(|scope| lock.is_stale(scope));
         // The check is costly for a row with many waiters, so it is rate-limited, unless a holder is from another term.
-        let is_crowded = row.holders.len() + row.wait_queue.len() > CONTENDED_ROW_THRESHOLD;
+        let is_crowded = row.holders.len() + row.wait_queue.len() > CONTENDED_ROW_TXN_THRESHOLD;
         if is_crowded
             && now.since(row.expiry_checked_at) < CONTENDED_EXPIRY_CHECK_INTERVAL
             && !row.holders.iter().any(is_stale)
@@ -530,7 +536,8 @@ impl RowLocks {
         }
         row.expiry_checked_at = now;
 
-        let is_expired = |lock: &LockHolder| self.owners.get(&lock.owner).is_none_or(|entry| entry.expires_at <= now);
+        let is_expired =
+            |lock: &LockHolder| self.owners.get(&lock.owner).is_none_or(|entry| entry.locks_expire_at <= now);
         let void_holders: Vec<Timestamp> =
             row.holders.iter().filter(|lock| is_expired(lock) || is_stale(lock)).map(|lock| lock.owner).collect();
         let void_waiters: Vec<Timestamp> =
@@ -543,7 +550,7 @@ impl RowLocks {
         row.wait_queue.retain(|lock| !void_waiters.contains(&lock.owner));
         // The remaining waiters will be granted the row in the current term.
         for request in &mut row.wait_queue {
-            request.scope = scope.unwrap_or(request.scope);
+            request.region_and_term = scope.unwrap_or(request.region_and_term);
         }
 
         // A holder that has lost its lock may still wait for an upgrade, and then keeps its entry for the row.
@@ -564,7 +571,7 @@ impl RowLocks {
                 self.owners.remove(&owner);
             }
         }
-        self.drop_packs(owner);
+        self.drop_released_lock_packs(owner);
     }
 
     /// Removes the row's holders and waiters that `is_dropped` selects, and grants the requests that this unblocks.
@@ -603,7 +610,7 @@ impl RowLocks {
         }
         self.last_expiry_sweep_at = now;
 
-        let is_expired = |entry: &&LockOwner| entry.expires_at <= now;
+        let is_expired = |entry: &&LockOwner| entry.locks_expire_at <= now;
         let keys: BTreeSet<Bytes> =
             self.owners.values().filter(is_expired).flat_map(|entry| entry.keys.clone()).collect();
 
@@ -617,7 +624,7 @@ impl RowLocks {
         let keys: Vec<Bytes> = keys.into_iter().filter(|key| !has_live_waiter(key)).collect();
 
         for key in &keys {
-            self.remove_expired(key, None, now, &mut Vec::new());
+            self.remove_expired_from_row(key, None, now, &mut Vec::new());
         }
         self.locks_by_key.shrink_to(2 * self.locks_by_key.len());
     }
@@ -627,7 +634,7 @@ impl LockHolder {
     /// Returns whether the lock is from another Raft term of the current region `scope`, and therefore void. Terms of
     /// different regions cannot be compared, so a lock from before a split or merge does not count as stale.
     fn is_stale(&self, scope: LockScope) -> bool {
-        self.scope.region == scope.region && self.scope.term != scope.term
+        self.region_and_term.region == scope.region && self.region_and_term.term != scope.term
     }
 }
 
@@ -689,7 +696,7 @@ impl RowLockState {
         self.wait_queue.retain(|lock| lock.owner != claim.owner);
         // An upgraded lock retains the region and term of the original grant.
         if let Some(position) = self.holders.iter().position(|lock| lock.owner == claim.owner) {
-            claim.scope = self.holders.swap_remove(position).scope;
+            claim.region_and_term = self.holders.swap_remove(position).region_and_term;
         }
         self.holders.push(claim);
     }

@@ -17,7 +17,7 @@ use crate::latch::hash_key;
 const MAX_PACKED_ROWS: usize = 1 << 24;
 /// Maximum number of `SharedLockPack`s (compact sets of shared row locks) on one store. Each lock request checks them
 /// all.
-const MAX_PACKS: usize = 4096;
+const MAX_SHARED_LOCK_PACKS: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct SharedLockPack {
@@ -55,10 +55,11 @@ impl RowLocks {
             return self.holds(anchor, owner, scope, now);
         }
 
-        let is_own = |lock: &LockHolder| (lock.owner, lock.mode, lock.scope) == (owner, mode, scope);
+        let is_own = |lock: &LockHolder| (lock.owner, lock.mode, lock.region_and_term) == (owner, mode, scope);
         let is_held = |key: &Bytes| self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_own));
-        let packed_rows: usize = self.packs.iter().map(|pack| pack.key_hashes.len()).sum();
-        let has_room = self.packs.len() < MAX_PACKS && packed_rows + keys.len() <= MAX_PACKED_ROWS;
+        let packed_rows: usize = self.packed_shared_locks.iter().map(|pack| pack.key_hashes.len()).sum();
+        let has_room =
+            self.packed_shared_locks.len() < MAX_SHARED_LOCK_PACKS && packed_rows + keys.len() <= MAX_PACKED_ROWS;
         let [first, .., last] = keys else { return false };
         if !(has_room && keys.is_sorted() && self.is_owner_alive(owner, now) && keys.iter().all(is_held)) {
             return false;
@@ -69,11 +70,15 @@ impl RowLocks {
         // Copy the keys, so that they do not keep the request's buffer alive.
         let anchor = Bytes::copy_from_slice(anchor);
         let range = KeyRange::new(first.to_vec(), [last, &[0][..]].concat());
-        self.locks_by_key.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope });
+        self.locks_by_key.entry(anchor.clone()).or_default().promote_to_holder(LockHolder {
+            owner,
+            mode,
+            region_and_term: scope,
+        });
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.keys.insert(anchor.clone());
         }
-        self.packs.push(SharedLockPack { owner, mode, anchor_key: anchor, range, key_hashes: hashes });
+        self.packed_shared_locks.push(SharedLockPack { owner, mode, anchor_key: anchor, range, key_hashes: hashes });
 
         for key in keys {
             // Drop the row's waiters, or releasing the individual locks below would grant them the row. They will
@@ -98,7 +103,8 @@ impl RowLocks {
         scope: LockScope,
         now: Instant,
     ) -> Option<(Timestamp, &Bytes)> {
-        let mut others = self.packs.iter().filter(|pack| pack.owner != owner && conflicts(pack.mode, mode));
+        let mut others =
+            self.packed_shared_locks.iter().filter(|pack| pack.owner != owner && conflicts(pack.mode, mode));
         let pack =
             others.find(|pack| pack.contains(key) && self.holds_now(&pack.anchor_key, pack.owner, scope, now))?;
         Some((pack.owner, &pack.anchor_key))
@@ -106,14 +112,14 @@ impl RowLocks {
 
     /// Returns the transactions whose `SharedLockPack`s may contain a row of `range`.
     pub fn pack_owners(&self, range: &KeyRange) -> impl Iterator<Item = Timestamp> {
-        self.packs.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
+        self.packed_shared_locks.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
     }
 
     /// Drops the `SharedLockPack`s (compact sets of shared row locks) that `owner` has released. A pack is released
     /// together with the lock on its synthetic key, `anchor`.
-    pub(super) fn drop_packs(&mut self, owner: Timestamp) {
+    pub(super) fn drop_released_lock_packs(&mut self, owner: Timestamp) {
         let is_anchored =
             |pack: &SharedLockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor_key));
-        self.packs.retain(|pack| pack.owner != owner || is_anchored(pack));
+        self.packed_shared_locks.retain(|pack| pack.owner != owner || is_anchored(pack));
     }
 }

@@ -26,7 +26,7 @@ pub struct WaitEdge {
 }
 
 /// The `limit` rows with the lowest keys, sorted.
-fn first_in_key_order<'a, T>(rows: impl Iterator<Item = (&'a Bytes, T)>, limit: usize) -> Vec<(&'a Bytes, T)> {
+fn rows_with_lowest_keys<'a, T>(rows: impl Iterator<Item = (&'a Bytes, T)>, limit: usize) -> Vec<(&'a Bytes, T)> {
     let mut rows = Vec::from_iter(rows);
     if rows.len() > limit {
         rows.select_nth_unstable_by_key(limit, |(key, _)| *key);
@@ -58,7 +58,7 @@ impl RowLocks {
             }
         };
 
-        let locks = first_in_key_order(self.locks_by_key.iter(), limit).into_iter().flat_map(|(key, row)| {
+        let locks = rows_with_lowest_keys(self.locks_by_key.iter(), limit).into_iter().flat_map(|(key, row)| {
             let holders = row.holders.iter().map(move |lock| (key, lock, true));
             holders.chain(row.wait_queue.iter().map(move |lock| (key, lock, false)))
         });
@@ -72,7 +72,7 @@ impl RowLocks {
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.txn_wait_edges();
         for (key, row) in
-            first_in_key_order(self.locks_by_key.iter().filter(|(_, row)| !row.wait_queue.is_empty()), usize::MAX)
+            rows_with_lowest_keys(self.locks_by_key.iter().filter(|(_, row)| !row.wait_queue.is_empty()), usize::MAX)
         {
             self.add_queue_edges(key, row, &mut waits);
         }
@@ -131,8 +131,11 @@ impl RowLocks {
 
         let waiters: BTreeSet<Timestamp> = waits.iter().map(|wait| wait.waiter).collect();
         for waiter in waiters {
-            let twin =
-                self.owners.get(&waiter).map(|entry| entry.paired_start_ts).filter(|twin| *twin != Timestamp::ZERO);
+            let twin = self
+                .owners
+                .get(&waiter)
+                .map(|entry| entry.same_session_txn_start_ts)
+                .filter(|twin| *twin != Timestamp::ZERO);
             if let Some(twin) = twin {
                 waits.push(WaitEdge {
                     waiter: twin,

@@ -18,19 +18,19 @@ use parking_lot::Mutex;
 use proto::wire::{OutliveResponse, RegionError, RequestHeader, kv_response::Body};
 use tokio::sync::Notify;
 
-use super::{RequestContext, read::reply};
+use super::{RequestContext, read::reply_with_body};
 use crate::{Reply, planted::Planted};
 
 /// The process that sent a request: its store and boot id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CallerProcess {
-    store: u64,
+    store_id: u64,
     boot_id: u64,
 }
 
 impl From<&RequestHeader> for CallerProcess {
     fn from(header: &RequestHeader) -> Self {
-        CallerProcess { store: header.caller_store, boot_id: header.caller_boot }
+        CallerProcess { store_id: header.caller_store, boot_id: header.caller_boot }
     }
 }
 
@@ -45,7 +45,7 @@ struct CallerRegistryState {
 
 impl CallerRegistryState {
     fn has_process_ended(&self, caller: CallerProcess) -> bool {
-        self.latest_boot_ids.get(&caller.store).is_some_and(|latest| caller.boot_id < *latest)
+        self.latest_boot_ids.get(&caller.store_id).is_some_and(|latest| caller.boot_id < *latest)
     }
 }
 
@@ -59,8 +59,8 @@ pub(super) struct CallerRegistry {
 /// Counts one write as running for the process that sent it. The guard is created once the write has its latches, and
 /// dropped once the write is applied or has failed for good.
 pub(super) struct RunningWriteGuard {
-    callers: Arc<CallerRegistry>,
-    caller: CallerProcess,
+    caller_registry: Arc<CallerRegistry>,
+    sender_process: CallerProcess,
 }
 
 impl CallerRegistry {
@@ -75,14 +75,14 @@ impl CallerRegistry {
             return None;
         }
         *state.running_writes_by_caller.entry(caller).or_default() += 1;
-        Some(RunningWriteGuard { callers: self.clone(), caller })
+        Some(RunningWriteGuard { caller_registry: self.clone(), sender_process: caller })
     }
 
     /// Records that the node of `caller` has restarted, and waits for the running writes of its earlier processes.
     async fn fence_previous_processes(&self, caller: CallerProcess) {
         let latest_boot = {
             let mut state = self.state.lock();
-            let latest_boot = state.latest_boot_ids.entry(caller.store).or_default();
+            let latest_boot = state.latest_boot_ids.entry(caller.store_id).or_default();
             *latest_boot = caller.boot_id.max(*latest_boot);
             *latest_boot
         };
@@ -107,15 +107,15 @@ impl CallerRegistry {
 impl Drop for RunningWriteGuard {
     fn drop(&mut self) {
         let has_caller_ended = {
-            let mut state = self.callers.state.lock();
-            if let Some(count) = state.running_writes_by_caller.get_mut(&self.caller) {
+            let mut state = self.caller_registry.state.lock();
+            if let Some(count) = state.running_writes_by_caller.get_mut(&self.sender_process) {
                 *count -= 1;
             }
-            state.has_process_ended(self.caller)
+            state.has_process_ended(self.sender_process)
         };
         // Only the writes of a process that has ended are waited for.
         if has_caller_ended {
-            self.callers.write_ended.notify_waiters();
+            self.caller_registry.write_ended.notify_waiters();
         }
     }
 }
@@ -126,14 +126,14 @@ impl RequestContext<'_> {
     pub(super) async fn handle_node_restart(&self) -> Result<Reply, RegionError> {
         let fence = self.inner.caller_registry.fence_previous_processes(self.caller);
         self.await_with_deadline("waiting for writes of earlier processes", fence).await?;
-        Ok(reply(Body::Outlive(OutliveResponse {})))
+        Ok(reply_with_body(Body::Outlive(OutliveResponse {})))
     }
 
     /// Registers a write once it holds its latches. Fails if the sending process has since been replaced by a restart.
     pub(super) fn register_running_write(&self) -> Result<RunningWriteGuard, RegionError> {
         let serves_replaced_gateway = self.inner.planted_bug.has(Planted::ServeReplacedGateway);
         self.inner.caller_registry.register_running_write(self.caller, serves_replaced_gateway).ok_or_else(|| {
-            let CallerProcess { store, boot_id } = self.caller;
+            let CallerProcess { store_id: store, boot_id } = self.caller;
             let message = format!("start {boot_id} of store {store} has ended: a later one runs in its place");
             RegionError { kind: None, message }
         })
@@ -149,7 +149,8 @@ mod tests {
     #[tokio::test]
     async fn a_later_process_waits_for_writes_that_have_begun_and_keeps_the_others_out() {
         let callers = Arc::new(CallerRegistry::default());
-        let [first, second, other] = [(1, 1), (1, 2), (2, 1)].map(|(store, boot_id)| CallerProcess { store, boot_id });
+        let [first, second, other] =
+            [(1, 1), (1, 2), (2, 1)].map(|(store, boot_id)| CallerProcess { store_id: store, boot_id });
         let idle = callers.register_running_write(first, false).expect("it lives");
         drop(idle);
         let _other = callers.register_running_write(other, false).expect("it lives");

@@ -12,23 +12,23 @@ use proto::{Timestamp, wire::CommitRequest};
 
 /// The decided commits that hold their latches on this store.
 #[derive(Default)]
-pub(super) struct DecidedCommits(RwLock<Vec<Arc<CommitRequest>>>);
+pub(super) struct InFlightDecidedCommits(RwLock<Vec<Arc<CommitRequest>>>);
 
-/// Keeps a commit among the [`DecidedCommits`]. It must be dropped before the commit's latches.
+/// Keeps a commit among the [`InFlightDecidedCommits`]. It must be dropped before the commit's latches.
 pub(super) struct DecidedCommitGuard {
-    commits: Arc<DecidedCommits>,
-    commit: Arc<CommitRequest>,
+    commits: Arc<InFlightDecidedCommits>,
+    commit_request: Arc<CommitRequest>,
 }
 
-impl DecidedCommits {
+impl InFlightDecidedCommits {
     pub(super) fn register(self: &Arc<Self>, commit: Arc<CommitRequest>) -> DecidedCommitGuard {
         debug_assert!(commit.keys.is_sorted(), "`of_keys` searches a commit's keys");
         self.0.write().push(commit.clone());
-        DecidedCommitGuard { commits: self.clone(), commit }
+        DecidedCommitGuard { commits: self.clone(), commit_request: commit }
     }
 
     /// Returns the start and commit timestamps of all the commits.
-    pub(super) fn timestamps(&self) -> Vec<(Timestamp, Timestamp)> {
+    pub(super) fn start_and_commit_timestamps(&self) -> Vec<(Timestamp, Timestamp)> {
         self.0.read().iter().map(|commit| (Timestamp(commit.start_ts), Timestamp(commit.commit_ts))).collect()
     }
 
@@ -41,6 +41,6 @@ impl DecidedCommits {
 
 impl Drop for DecidedCommitGuard {
     fn drop(&mut self) {
-        self.commits.0.write().retain(|commit| !Arc::ptr_eq(commit, &self.commit));
+        self.commits.0.write().retain(|commit| !Arc::ptr_eq(commit, &self.commit_request));
     }
 }

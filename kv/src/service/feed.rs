@@ -10,7 +10,7 @@ use proto::{
 };
 use raftstore::{RegionSnapshot, ReplicaView, Role, Target, engine::Snapshot};
 
-use super::{RequestContext, read::reply};
+use super::{RequestContext, read::reply_with_body};
 use crate::{
     Reply,
     feed::{FeedQuery, lock_index::PossibleLockLocations, page::PageReader, range_set::RangeSet},
@@ -29,7 +29,7 @@ const MAX_LOCK_POLLS: usize = 8;
 
 /// A region that this store has led at some instant after the request arrived.
 struct LeaderRegion {
-    view: Arc<ReplicaView>,
+    replica_view: Arc<ReplicaView>,
     /// The stores of its voters, if it had no lease because it hibernates. Otherwise empty.
     hibernated_voter_stores: Vec<u64>,
 }
@@ -38,18 +38,18 @@ impl RequestContext<'_> {
     pub(super) async fn serve_change_feed(&self, request: FeedRequest) -> Result<Reply, RegionError> {
         let response = self.feed_response(&FeedQuery::from(request)).await?;
         let error_response = |error| FeedResponse { error: Some(error), ..FeedResponse::default() };
-        Ok(reply(Body::Feed(response.unwrap_or_else(error_response))))
+        Ok(reply_with_body(Body::Feed(response.unwrap_or_else(error_response))))
     }
 
     /// Returns the changes between the query's two timestamps, or the error that refuses one of them.
     async fn feed_response(&self, query: &FeedQuery) -> Result<Result<FeedResponse, KeyError>, RegionError> {
-        if let Err(refusal) = self.reject_future_ts(query.until).await? {
+        if let Err(refusal) = self.reject_future_ts(query.until_commit_ts).await? {
             return Ok(Err(refusal));
         }
 
         // From now on, no 1PC or async commit of this store chooses a timestamp at or below `until`.
-        self.inner.concurrency.close(query.until);
-        self.activate_feed_index().await?;
+        self.inner.concurrency.close(query.until_commit_ts);
+        self.activate_recent_writes_index().await?;
 
         // Region 0 stands for all regions that this store leads.
         let response = match self.addressed_region.region {
@@ -58,26 +58,26 @@ impl RequestContext<'_> {
         };
 
         // As after any read, the safe point is checked once the snapshot has been taken.
-        Ok(self.check_safe_point(query.since).await?.and_then(|()| response.map_err(KeyError::from)))
+        Ok(self.check_safe_point(query.since_ts).await?.and_then(|()| response.map_err(KeyError::from)))
     }
 
     /// Keeps the index of recent writes at its full size, and tells it how old the data is that it has not seen.
-    async fn activate_feed_index(&self) -> Result<(), RegionError> {
-        let index = &self.inner.caches.feed_index;
-        index.lock().activate(self.inner.clock.now());
-        if index.lock().unknown_max_ts_token().is_some() {
-            self.refresh_feed_ts_bound().await?;
+    async fn activate_recent_writes_index(&self) -> Result<(), RegionError> {
+        let index = &self.inner.caches.change_feed_index;
+        index.lock().record_feed_request(self.inner.clock.now());
+        if index.lock().begin_max_ts_sync().is_some() {
+            self.refresh_unindexed_ts_bound().await?;
         }
         Ok(())
     }
 
     /// Returns a fresh timestamp from PD, and tells the index of recent writes that no version unknown to it is newer.
-    pub(super) async fn refresh_feed_ts_bound(&self) -> Result<proto::Timestamp, RegionError> {
+    pub(super) async fn refresh_unindexed_ts_bound(&self) -> Result<proto::Timestamp, RegionError> {
         // The token is taken first, so that the timestamp is newer than every version that it stands for.
-        let token = self.inner.caches.feed_index.lock().unknown_max_ts_token();
+        let token = self.inner.caches.change_feed_index.lock().begin_max_ts_sync();
         let fresh = self.fresh_timestamp().await?;
         if let Some(token) = token {
-            self.inner.caches.feed_index.lock().fill_unknown_max_ts(token, fresh);
+            self.inner.caches.change_feed_index.lock().finish_max_ts_sync(token, fresh);
         }
         Ok(fresh)
     }
@@ -92,9 +92,9 @@ impl RequestContext<'_> {
             .await?;
 
         // The locks are listed before the snapshot, so that a commit in between shows up in one of the two.
-        let locks = self.wait_then_locate_locks(query, &ranges).await;
+        let locks = self.wait_for_small_txn_locks(query, &ranges).await;
         let mut snapshot = self.snapshot().await?;
-        self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot.engine);
+        self.inner.planted_bug.hide_locks_if_bug_injected(Planted::FeedSkipsRuns, &mut snapshot.engine);
         if snapshot.term != term {
             return Err(RegionError::stale_command());
         }
@@ -112,35 +112,42 @@ impl RequestContext<'_> {
         let hibernating = views.iter().filter(|view| view.asleep).map(term).collect();
 
         let mut led_regions = Vec::from_iter(views.into_iter().filter_map(|view| self.leader_region(view)));
-        led_regions.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
+        led_regions.sort_by(|a, b| a.replica_view.region.range.start.cmp(&b.replica_view.region.range.start));
         // The views are not of one instant, so a region and its predecessor may both be among them.
-        led_regions.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
+        led_regions.dedup_by(|later, earlier| {
+            earlier.replica_view.region.range.contains(&later.replica_view.region.range.start)
+        });
 
         let ranges = led_regions
             .iter()
-            .flat_map(|leader_region| query.ranges.intersection_with(&leader_region.view.region.range));
+            .flat_map(|leader_region| query.ranges.intersection_with(&leader_region.replica_view.region.range));
         let ranges = RangeSet::from_iter(ranges);
         let writes_ended = pin!(self.wait_for_in_flight_writes(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(IN_FLIGHT_WRITE_TIMEOUT)).await {
             // Leave out the regions that still have a write in flight.
             led_regions.retain(|leader_region| {
-                self.inner.concurrency.in_flight_in(&leader_region.view.region.range, query.until).is_none()
+                self.inner
+                    .concurrency
+                    .in_flight_in(&leader_region.replica_view.region.range, query.until_commit_ts)
+                    .is_none()
             });
         }
 
-        let locks = self.wait_then_locate_locks(query, &ranges).await;
+        let locks = self.wait_for_small_txn_locks(query, &ranges).await;
         let mut snapshot = store.engine_snapshot();
-        self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot);
+        self.inner.planted_bug.hide_locks_if_bug_injected(Planted::FeedSkipsRuns, &mut snapshot);
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
         led_regions.retain(|leader_region| {
             store
-                .replica_view(leader_region.view.region.id)
-                .is_some_and(|now| is_same_leader(&leader_region.view, &now))
+                .replica_view(leader_region.replica_view.region.id)
+                .is_some_and(|now| has_kept_leadership(&leader_region.replica_view, &now))
         });
 
-        let regions = Vec::from_iter(led_regions.iter().map(|leader_region| &leader_region.view.region.range));
+        let regions = Vec::from_iter(led_regions.iter().map(|leader_region| &leader_region.replica_view.region.range));
         let mut pages = self.read_feed_pages(query, &locks, &*snapshot, &regions)?;
-        for (page, LeaderRegion { view, hibernated_voter_stores: voters }) in pages.iter_mut().zip(led_regions) {
+        for (page, LeaderRegion { replica_view: view, hibernated_voter_stores: voters }) in
+            pages.iter_mut().zip(led_regions)
+        {
             page.region_id = view.region.id.0;
             page.term = view.term.0;
             page.voters = voters;
@@ -161,40 +168,41 @@ impl RequestContext<'_> {
 
         let target = Target { region: view.region.id, epoch: view.region.epoch, term: Some(view.term) };
         if self.inner.store.leased(&target).is_some() {
-            return Some(LeaderRegion { view, hibernated_voter_stores: Vec::new() });
+            return Some(LeaderRegion { replica_view: view, hibernated_voter_stores: Vec::new() });
         }
 
         // A hibernating leader has applied its whole log, and is in no joint state.
         let voters = view.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let voters = Vec::from_iter(voters.map(|peer| peer.store.0));
-        (view.asleep && !voters.is_empty()).then_some(LeaderRegion { view, hibernated_voter_stores: voters })
+        (view.asleep && !voters.is_empty())
+            .then_some(LeaderRegion { replica_view: view, hibernated_voter_stores: voters })
     }
 
     /// Completes when `ranges` have no write in flight that may commit at or below the query's `until`.
     async fn wait_for_in_flight_writes(&self, query: &FeedQuery, ranges: &RangeSet) {
         let ranges = Vec::from_iter(ranges.iter());
         for range in &ranges {
-            while let Some(write) = self.inner.concurrency.in_flight_in(range, query.until) {
+            while let Some(write) = self.inner.concurrency.in_flight_in(range, query.until_commit_ts) {
                 write.done().await;
             }
         }
     }
 
     /// Waits briefly for the small transactions that have locks in `ranges`, and returns where locks may be left.
-    async fn wait_then_locate_locks(&self, query: &FeedQuery, ranges: &RangeSet) -> PossibleLockLocations {
+    async fn wait_for_small_txn_locks(&self, query: &FeedQuery, ranges: &RangeSet) -> PossibleLockLocations {
         if self.inner.planted_bug.has(Planted::FeedPassesLocks) {
             return PossibleLockLocations::default();
         }
 
-        let index = &self.inner.caches.feed_index;
+        let index = &self.inner.caches.change_feed_index;
         for _ in 0..MAX_LOCK_POLLS {
-            let is_blocked = index.lock().lock_index().has_blocking_lock(query, ranges);
+            let is_blocked = index.lock().lock_index_mut().has_blocking_lock(query, ranges);
             if !is_blocked {
                 break;
             }
             self.inner.clock.sleep(LOCK_POLL_INTERVAL).await;
         }
-        index.lock().lock_index().possible_lock_locations(query)
+        index.lock().lock_index_mut().possible_lock_locations(query)
     }
 
     /// Reads one page for each of the sorted `regions`. `locks` must have been taken before `snapshot`.
@@ -209,18 +217,18 @@ impl RequestContext<'_> {
             return Ok(Vec::new());
         }
 
-        let index = &self.inner.caches.feed_index;
+        let index = &self.inner.caches.change_feed_index;
         let limits = index.lock().limits();
         // The index of recent writes tells where new versions may be, so that the reader can skip the rest.
         let versions = index.lock().version_locations(query);
         let mut reader = PageReader::new(locks, snapshot, &versions, query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
-        index.lock().lock_index().narrow_lock_ranges(reader.into_scanned_lock_ranges());
+        index.lock().lock_index_mut().narrow_lock_ranges(reader.into_scanned_lock_ranges());
         Ok(pages)
     }
 }
 
 /// Returns whether a replica that led its region in the state `before` has led it without a change until `now`.
-fn is_same_leader(before: &ReplicaView, now: &ReplicaView) -> bool {
+fn has_kept_leadership(before: &ReplicaView, now: &ReplicaView) -> bool {
     now.role == Role::Leader && now.term == before.term && now.region.epoch == before.region.epoch
 }

@@ -37,7 +37,7 @@ use crate::{Reply, mvcc::BypassedLocks, planted::Planted};
 
 use super::{
     RequestContext, Service, check_keys_in_region,
-    read::{bypassed_locks, get_error_reply, reply, scan_error_reply},
+    read::{bypassed_locks, get_reply_from_error, reply_with_body, scan_error_reply},
 };
 
 /// How far the timestamp published for follower reads lags behind PD's time. Without the lag, publishing it would push
@@ -67,7 +67,7 @@ impl Service {
     pub async fn keep_resolving(self) {
         loop {
             self.inner.clock.sleep(RESOLVED_TS_INTERVAL).await;
-            self.inner.caches.feed_index.lock().deactivate_if_idle(self.inner.clock.now());
+            self.inner.caches.change_feed_index.lock().deactivate_if_idle(self.inner.clock.now());
             self.inner.maintain_read_leases();
             self.advance_resolved_ts().await;
         }
@@ -82,14 +82,14 @@ impl Service {
         }
 
         // The token is taken first, so that the timestamp is newer than every version that it stands for.
-        let unknown_bounds = inner.caches.feed_index.lock().unknown_max_ts_token();
+        let unknown_bounds = inner.caches.change_feed_index.lock().begin_max_ts_sync();
         // Without PD the timestamp cannot advance.
-        let Ok(now) = inner.pd_time.fresh_ts().await else { return };
+        let Ok(now) = inner.pd_time_estimator.fresh_ts().await else { return };
         if let Some(token) = unknown_bounds {
-            inner.caches.feed_index.lock().fill_unknown_max_ts(token, now);
+            inner.caches.change_feed_index.lock().finish_max_ts_sync(token, now);
         }
         for region in &led_regions {
-            inner.caches.feed_index.lock().split_zones_at(&region.range);
+            inner.caches.change_feed_index.lock().split_zone_map_at_region(&region.range);
         }
 
         // As in a read, `max_ts` is raised before the writes in flight are looked at.
@@ -113,7 +113,7 @@ impl Service {
 
     /// Returns the counters of follower reads.
     pub fn past_reads(&self) -> &FollowerReads {
-        &self.inner.follower_reads
+        &self.inner.follower_read_counters
     }
 }
 
@@ -133,16 +133,16 @@ impl RequestContext<'_> {
 
         check_keys_in_region(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
         if let Err(refusal) = self.check_safe_point(read_ts).await? {
-            return Ok(Some(get_error_reply(refusal)));
+            return Ok(Some(get_reply_from_error(refusal)));
         }
 
         let bypass = self.with_known_committed_txns(bypassed_locks(request.own, request.passed.clone()));
         match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &bypass) {
-            Ok(Ok(pairs)) => {
-                Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
-            }
+            Ok(Ok(pairs)) => Ok(Some(
+                self.mark_as_follower_read(reply_with_body(Body::Get(GetResponse { pairs, ..Default::default() }))),
+            )),
             Ok(Err(_locked)) => self.fall_back_to_leader_on_lock(),
-            Err(fault) => Ok(Some(get_error_reply(fault.into()))),
+            Err(fault) => Ok(Some(get_reply_from_error(fault.into()))),
         }
     }
 
@@ -161,7 +161,7 @@ impl RequestContext<'_> {
             }
         }
 
-        let mut reply = reply(Body::Get(response));
+        let mut reply = reply_with_body(Body::Get(response));
         // This flag tells the client that the answer is not the leader's.
         reply.response.of_the_past = true;
         Ok(reply)
@@ -209,20 +209,22 @@ impl RequestContext<'_> {
             None => self.inner.store.past_snapshot(&self.addressed_region, read_ts),
         };
         match &mut snapshot {
-            Some(snapshot) => self.inner.planted_bug.hide_locks(Planted::FollowerSkipsRuns, &mut snapshot.engine),
-            None => _ = self.inner.follower_reads.behind.fetch_add(1, Ordering::Relaxed),
+            Some(snapshot) => {
+                self.inner.planted_bug.hide_locks_if_bug_injected(Planted::FollowerSkipsRuns, &mut snapshot.engine)
+            }
+            None => _ = self.inner.follower_read_counters.behind.fetch_add(1, Ordering::Relaxed),
         }
         snapshot
     }
 
     pub(super) fn mark_as_follower_read(&self, mut reply: Reply) -> Reply {
-        self.inner.follower_reads.served.fetch_add(1, Ordering::Relaxed);
+        self.inner.follower_read_counters.served.fetch_add(1, Ordering::Relaxed);
         reply.response.of_the_past = true;
         reply
     }
 
     pub(super) fn fall_back_to_leader_on_lock(&self) -> Result<Option<Reply>, RegionError> {
-        self.inner.follower_reads.locked.fetch_add(1, Ordering::Relaxed);
+        self.inner.follower_read_counters.locked.fetch_add(1, Ordering::Relaxed);
         self.fall_back_to_leader()
     }
 

@@ -13,7 +13,7 @@ use raftstore::{ReplicaStatus, Role};
 
 use crate::{Reply, mvcc::Reader, planted::Planted};
 
-use super::{RequestContext, read::reply};
+use super::{RequestContext, read::reply_with_body};
 
 /// Maximum number of lock records examined for one request. Regions that the scan does not reach are not reported as
 /// free of old locks.
@@ -22,9 +22,12 @@ const MAX_LOCKS_VISITED: usize = 100_000;
 impl RequestContext<'_> {
     /// Returns the hibernating regions led here that have no lock from before the GC safe point, and the terms of all
     /// replicas, with which the client confirms the leaders.
-    pub(super) async fn report_hibernated_regions(&self, request: SleepersRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn list_lock_free_hibernated_regions(
+        &self,
+        request: SleepersRequest,
+    ) -> Result<Reply, RegionError> {
         let safe_point = Timestamp(request.started_before);
-        let answer = |response| reply(Body::Sleepers(response));
+        let answer = |response| reply_with_body(Body::Sleepers(response));
         if let Err(refusal) = self.reject_future_ts(safe_point).await? {
             return Ok(answer(SleepersResponse { error: Some(refusal), ..Default::default() }));
         }
@@ -38,7 +41,7 @@ impl RequestContext<'_> {
         .await?;
         let (replicas, mut engine) =
             self.await_with_deadline("looking at the replicas", self.inner.store.look()).await?;
-        self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut engine);
+        self.inner.planted_bug.hide_locks_if_bug_injected(Planted::GcSkipsRuns, &mut engine);
 
         let search = Reader::new(&*engine)
             .locks_where(&KeyRange::default(), MAX_LOCKS_VISITED, |lock| lock.start_ts < safe_point);
@@ -62,7 +65,7 @@ impl RequestContext<'_> {
             was_searched(&replica.view.region.range) && !has_old_lock(&replica.view.region.range)
         };
         let clear =
-            replicas.iter().filter(is_hibernating_leader).filter(is_clear).map(lock_free_region_report).collect();
+            replicas.iter().filter(is_hibernating_leader).filter(is_clear).map(report_without_old_locks).collect();
 
         let term =
             |replica: &ReplicaStatus| ReplicaTerm { region_id: replica.view.region.id.0, term: replica.view.term.0 };
@@ -70,7 +73,7 @@ impl RequestContext<'_> {
     }
 }
 
-fn lock_free_region_report(replica: &ReplicaStatus) -> ClearRegion {
+fn report_without_old_locks(replica: &ReplicaStatus) -> ClearRegion {
     let region = &replica.view.region;
     let voters = region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
     ClearRegion {

@@ -48,7 +48,7 @@ impl LatchTable {
     }
 
     /// Takes a latch that excludes all other commands, whatever their keys.
-    pub(super) async fn acquire_all(self: &Arc<Self>) -> LatchGuard {
+    pub(super) async fn acquire_store_wide_latch(self: &Arc<Self>) -> LatchGuard {
         self.enqueue_and_wait(|latches, id| latches.acquire_bulk(id, None)).await
     }
 

@@ -12,12 +12,12 @@ use raftstore::RegionSnapshot;
 
 use crate::{Reply, SortedRun, mvcc::MvccError, txn::load};
 
-use super::{RequestContext, check_keys_in_region, read::reply};
+use super::{RequestContext, check_keys_in_region, read::reply_with_body};
 
 impl RequestContext<'_> {
     /// Writes the sorted rows of a bulk load as versions at one timestamp, without locks.
     pub(super) async fn bulk_load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
-        let answer = |error| Ok(reply(Body::Load(LoadResponse { error })));
+        let answer = |error| Ok(reply_with_body(Body::Load(LoadResponse { error })));
         let ts = Timestamp(request.ts);
         if let Err(refusal) = self.reject_future_ts(ts).await? {
             return answer(Some(refusal));
@@ -49,12 +49,12 @@ impl RequestContext<'_> {
 
         // A merge adds keys at an end of the region, so the run's ends show whether it has any of them.
         let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
-        self.wait_for_grace_period(&snapshot, &ends).await?;
+        self.wait_for_inherited_lock_leases(&snapshot, &ends).await?;
         // A guard without keys counts as a write in flight, which holds new read leases off.
         let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&[])).await?;
         // The zero byte makes the range's exclusive end the key just after `last`.
         let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
-        self.wait_for_read_leases_in(&range).await?;
+        self.wait_for_range_read_leases(&range).await?;
 
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
         let recent_write = self.record_write_on_drop(&snapshot, None);

@@ -37,37 +37,38 @@ const MAX_LEASE_HANDOVERS: usize = 1024;
 
 /// The time at which all leases end that other stores have granted on `range` before the leadership `scope`.
 struct LeaseHandover {
-    scope: LockScope,
+    new_leadership: LockScope,
     range: KeyRange,
     leases_end: Instant,
 }
 
 /// The recent handovers of regions to this store.
 #[derive(Default)]
-pub(super) struct LeaseHandovers {
-    recent: Mutex<VecDeque<LeaseHandover>>,
+pub(super) struct LockLeaseHandovers {
+    recent_handovers: Mutex<VecDeque<LeaseHandover>>,
     handover_arrived: Notify,
 }
 
-impl LeaseHandovers {
+impl LockLeaseHandovers {
     fn record(&self, handover: LeaseHandover) {
-        let mut recent = self.recent.lock();
+        let mut recent = self.recent_handovers.lock();
         recent.truncate(MAX_LEASE_HANDOVERS - 1);
         recent.push_front(handover);
         self.handover_arrived.notify_waiters();
     }
 
-    fn leases_end(&self, region: &Region, term: Term) -> Option<Instant> {
+    fn inherited_leases_expiry(&self, region: &Region, term: Term) -> Option<Instant> {
         let scope = LockScope { region: region.id, term };
-        let is_match = |handover: &&LeaseHandover| handover.scope == scope && handover.range.covers(&region.range);
-        self.recent.lock().iter().find(is_match).map(|handover| handover.leases_end)
+        let is_match =
+            |handover: &&LeaseHandover| handover.new_leadership == scope && handover.range.covers(&region.range);
+        self.recent_handovers.lock().iter().find(is_match).map(|handover| handover.leases_end)
     }
 }
 
 impl Service {
     /// Returns when the lock leases end that other stores have granted in `region`, which this store leads in `term`.
     pub fn grace_period_end(&self, region: &Region, term: Term) -> Instant {
-        self.inner.grace_period_end(region, term, |_| true)
+        self.inner.inherited_lock_leases_end(region, term, |_| true)
     }
 
     /// Records that `child` was split off `parent`, so that row locks and leases from before the split still count.
@@ -78,15 +79,15 @@ impl Service {
         let locks = &self.inner.row_locks;
         let leases_end = self.grace_period_end(parent, term);
         locks.record_region_split(LockScope { region: parent.id, term }, scope);
-        locks.lease_handovers.record(LeaseHandover { scope, range: child.range.clone(), leases_end });
+        locks.lease_handovers.record(LeaseHandover { new_leadership: scope, range: child.range.clone(), leases_end });
     }
 
     /// Returns the message that shortens the next leader's grace period. This store must have led `region` in `term`,
     /// and must lead it no longer. `grace_period_end` is its own, taken before the transfer.
     pub fn lock_lease_handover(&self, region: &Region, term: Term, grace_period_end: Instant) -> LockLeaseHandover {
         // The next leader must honour this store's row lock leases and read leases, and those that it has inherited.
-        let leases_end = self.inner.row_locks.leases_end(&region.range).max(grace_period_end);
-        let leases_end = leases_end.max(self.inner.caches.read_leases.leases_end(&region.range));
+        let leases_end = self.inner.row_locks.latest_lease_expiry(&region.range).max(grace_period_end);
+        let leases_end = leases_end.max(self.inner.caches.read_leases.latest_lease_expiry(&region.range));
         LockLeaseHandover {
             region_id: region.id.0,
             term: term.0 + 1,
@@ -99,15 +100,20 @@ impl Service {
 impl SharedServiceState {
     /// Returns the end of the region's grace period, which may be in the past. That of a merge counts only if
     /// `is_affected` accepts the keys that the merge has added.
-    fn grace_period_end(&self, region: &Region, term: Term, is_affected: impl Fn(&KeyRange) -> bool) -> Instant {
+    fn inherited_lock_leases_end(
+        &self,
+        region: &Region,
+        term: Term,
+        is_affected: impl Fn(&KeyRange) -> bool,
+    ) -> Instant {
         let tenure = self.store.tenure(region.id);
         let now = self.clock.now();
 
         // A handover tells when the predecessors' leases really end, which may shorten the wait after an election.
         let election_end =
             tenure.elected_at.map(|elected_at| elected_at + LOCK_LEASE_WITH_DRIFT).filter(|end| *end > now);
-        let election_end =
-            election_end.map(|end| end.min(self.row_locks.lease_handovers.leases_end(region, term).unwrap_or(end)));
+        let election_end = election_end
+            .map(|end| end.min(self.row_locks.lease_handovers.inherited_leases_expiry(region, term).unwrap_or(end)));
 
         let merge =
             tenure.last_merge.filter(|(merged_at, keys)| *merged_at + LOCK_LEASE_WITH_DRIFT > now && is_affected(keys));
@@ -117,14 +123,14 @@ impl SharedServiceState {
 
     /// Returns this store's monotonic time, or `None` while its process has no id.
     pub(super) fn monotonic_store_time(&self) -> Option<StoreTime> {
-        let process_id = self.concurrency.newest_read_tracker().read_counter()?.life;
+        let process_id = self.concurrency.newest_read_tracker().process_id_and_read_count()?.life;
         Some(StoreTime { process_id, micros: self.clock.now().0.as_micros() as u64 })
     }
 }
 
 impl RequestContext<'_> {
     /// Waits until no lease of an earlier leader can cover one of `keys`.
-    pub(super) async fn wait_for_grace_period(
+    pub(super) async fn wait_for_inherited_lock_leases(
         &self,
         snapshot: &RegionSnapshot,
         keys: &[bytes::Bytes],
@@ -135,7 +141,7 @@ impl RequestContext<'_> {
             // Listen before the check, so that a handover that arrives in between is not missed.
             let handover = pin!(inner.row_locks.lease_handovers.handover_arrived.notified());
             let remaining =
-                inner.grace_period_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
+                inner.inherited_lock_leases_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
             if remaining.is_zero() || inner.planted_bug.has(Planted::SkipGracePeriod) {
                 return Ok(());
             }
@@ -149,11 +155,11 @@ impl RequestContext<'_> {
 
     /// Returns whether some keys of the region are in their grace period.
     pub(super) fn is_in_grace_period(&self, snapshot: &RegionSnapshot) -> bool {
-        self.inner.grace_period_end(&snapshot.region, snapshot.term, |_| true) > self.inner.clock.now()
+        self.inner.inherited_lock_leases_end(&snapshot.region, snapshot.term, |_| true) > self.inner.clock.now()
     }
 
     /// Returns whether a prewrite's lock leases are certainly still valid.
-    pub(super) fn is_before_lease_end(&self, lease_end: Option<StoreTime>) -> bool {
+    pub(super) fn is_lock_lease_valid(&self, lease_end: Option<StoreTime>) -> bool {
         let is_before =
             |(now, end): (StoreTime, StoreTime)| now.process_id == end.process_id && now.micros < end.micros;
         self.inner.monotonic_store_time().zip(lease_end).is_some_and(is_before)
@@ -166,7 +172,7 @@ impl RequestContext<'_> {
         LockLeaseHandover { region_id, term, range, remaining_us }: LockLeaseHandover,
     ) {
         self.inner.row_locks.lease_handovers.record(LeaseHandover {
-            scope: LockScope { region: RegionId(region_id), term: Term(term) },
+            new_leadership: LockScope { region: RegionId(region_id), term: Term(term) },
             range: range.unwrap_or_default().into(),
             leases_end: self.inner.clock.now() + Duration::from_micros(remaining_us).min(LOCK_LEASE_WITH_DRIFT),
         });

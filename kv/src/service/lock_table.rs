@@ -30,8 +30,8 @@ pub(super) struct RowLockTable {
     locked_row_count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
     is_reporting_waits: AtomicBool,
-    pub(super) wait_counts: super::LockWaitCounts,
-    pub(super) lease_handovers: super::lock_leases::LeaseHandovers,
+    pub(super) lock_wait_stats: super::LockWaitCounts,
+    pub(super) lease_handovers: super::lock_leases::LockLeaseHandovers,
     pub(super) durable_lock_regions: super::locking::DurableLockRegions,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
@@ -78,14 +78,14 @@ pub(super) enum LockAttempt {
 /// keeps its position when it repeats the request.
 pub(super) struct LockWaiter {
     table: Arc<RowLockTable>,
-    waiter_key: (Timestamp, Bytes),
+    txn_and_row_key: (Timestamp, Bytes),
     id: u64,
     wake_receiver: oneshot::Receiver<WakeReason>,
 }
 
 /// Row locks to release once their transaction's proposal is applied.
 pub(super) struct LocksToReleaseOnApply {
-    table: Arc<RowLockTable>,
+    lock_table: Arc<RowLockTable>,
     owner: Timestamp,
     keys: Vec<Bytes>,
 }
@@ -96,7 +96,7 @@ impl RowLockTable {
             state: Mutex::default(),
             locked_row_count: AtomicUsize::new(0),
             is_reporting_waits: AtomicBool::new(false),
-            wait_counts: Default::default(),
+            lock_wait_stats: Default::default(),
             lease_handovers: Default::default(),
             durable_lock_regions: Default::default(),
             pd,
@@ -152,7 +152,12 @@ impl RowLockTable {
                     // If the transaction has an earlier request waiting for this row, this replaces it. The earlier
                     // request's caller is told to retry.
                     state.waiters.insert(waiter_key.clone(), WaiterHandle { id, sender });
-                    LockAttempt::Waits(LockWaiter { table: self.clone(), waiter_key, id, wake_receiver })
+                    LockAttempt::Waits(LockWaiter {
+                        table: self.clone(),
+                        txn_and_row_key: waiter_key,
+                        id,
+                        wake_receiver,
+                    })
                 }
             }
         });
@@ -165,7 +170,7 @@ impl RowLockTable {
     }
 
     /// The transactions that hold a row of `range`, or wait for one.
-    pub(super) fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
+    pub(super) fn holders_and_waiters_in_range(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
         let now = self.clock.now();
         self.update_and_wake_granted(|state, _| {
             state.locks.sweep(now);
@@ -189,7 +194,7 @@ impl RowLockTable {
 
     /// Transfers the in-memory row lock from the sender of `request` to the owner of `lock`, which turns out to be
     /// stored for the row. The transferred lock expires after `lock_ttl`.
-    pub(super) fn transfer_lock_to(
+    pub(super) fn transfer_to_stored_lock_owner(
         &self,
         lock: &Lock,
         key: &Bytes,
@@ -225,7 +230,7 @@ impl RowLockTable {
         })?;
 
         self.start_wait_reporter();
-        Some(WaitEdgeGuard(LockWaiter { table: self.clone(), waiter_key, id, wake_receiver }))
+        Some(WaitEdgeGuard(LockWaiter { table: self.clone(), txn_and_row_key: waiter_key, id, wake_receiver }))
     }
 
     /// Releases the owner's locks on `keys`, and cancels its waits for them.
@@ -262,7 +267,7 @@ impl RowLockTable {
         self.update_and_wake_granted(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant_scope, now))
     }
 
-    pub(super) fn has_packs(&self, owner: Timestamp) -> bool {
+    pub(super) fn has_packed_shared_locks(&self, owner: Timestamp) -> bool {
         self.state.lock().locks.pack_owners(&KeyRange::default()).any(|packer| packer == owner)
     }
 
@@ -274,16 +279,16 @@ impl RowLockTable {
         keys: &[Bytes],
     ) -> Option<LocksToReleaseOnApply> {
         let has_locks = self.locked_row_count.load(Ordering::SeqCst) > 0;
-        has_locks.then(|| LocksToReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
+        has_locks.then(|| LocksToReleaseOnApply { lock_table: self.clone(), owner, keys: keys.to_vec() })
     }
 
     /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a
     /// handover of the region cannot miss the lease.
-    pub(super) fn start_lease(&self, owner: Timestamp) {
+    pub(super) fn start_lock_lease(&self, owner: Timestamp) {
         self.state.lock().locks.start_lease(owner, self.clock.now());
     }
 
-    pub(super) fn leases_end(&self, range: &KeyRange) -> Instant {
+    pub(super) fn latest_lease_expiry(&self, range: &KeyRange) -> Instant {
         self.state.lock().locks.leases_end(range)
     }
 
@@ -310,9 +315,9 @@ impl RowLockTable {
         self.state.lock().locks.blocker(key, owner, mode, scope, self.clock.now())
     }
 
-    /// Returns whether the owner holds the locks on `keys` now. Unlike `has_held_continuously`, it does not check that
-    /// they were held without interruption.
-    pub(super) fn holds_locks_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
+    /// Returns whether the owner holds the locks on `keys` now. Unlike `txn_held_locks_continuously`, it does not check
+    /// that they were held without interruption.
+    pub(super) fn txn_holds_locks_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
         let state = self.state.lock();
         let now = self.clock.now();
         keys.iter().all(|key| state.locks.holds_now(key, owner, scope, now))
@@ -320,7 +325,7 @@ impl RowLockTable {
 
     /// Returns whether the owner's locks on `keys` were held without interruption. `grant_scope` is the region and Raft
     /// term in which they were granted.
-    pub(super) fn has_held_continuously(
+    pub(super) fn txn_held_locks_continuously(
         &self,
         keys: &[Bytes],
         owner: Timestamp,
@@ -434,13 +439,13 @@ impl LockWaiter {
 
     /// Takes the row lock ahead of earlier waiters. Returns `false` if a current holder conflicts with the request.
     pub(super) fn jump_queue(&self) -> bool {
-        let (owner, key) = &self.waiter_key;
+        let (owner, key) = &self.txn_and_row_key;
         self.table.update_and_wake_granted(|state, _| state.locks.jump_queue(*owner, key).is_some())
     }
 
     /// Cancels this request, and removes it from the row's lock queue.
     pub(super) fn cancel(&self) {
-        let (owner, key) = &self.waiter_key;
+        let (owner, key) = &self.txn_and_row_key;
         self.table.update_and_wake_granted(|state, grants| *grants = state.locks.give_up(*owner, key));
     }
 }
@@ -460,10 +465,10 @@ impl WaitEdgeGuard {
 
 impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
-        let mut state = self.0.table.state.lock();
+        let mut state = self.0.lock_table.state.lock();
         // Unregister the wait, unless a newer request of the same transaction has registered it again.
-        if state.waiters.get(&self.0.waiter_key).is_none_or(|waiter| waiter.id == self.0.id) {
-            state.locks.end_txn_wait(self.0.waiter_key.0);
+        if state.waiters.get(&self.0.txn_and_row_key).is_none_or(|waiter| waiter.id == self.0.id) {
+            state.locks.end_txn_wait(self.0.txn_and_row_key.0);
         }
     }
 }
@@ -471,8 +476,8 @@ impl Drop for WaitEdgeGuard {
 impl Drop for LockWaiter {
     fn drop(&mut self) {
         let mut state = self.table.state.lock();
-        if state.waiters.get(&self.waiter_key).is_some_and(|waiter| waiter.id == self.id) {
-            state.waiters.remove(&self.waiter_key);
+        if state.waiters.get(&self.txn_and_row_key).is_some_and(|waiter| waiter.id == self.id) {
+            state.waiters.remove(&self.txn_and_row_key);
         }
     }
 }
@@ -480,6 +485,6 @@ impl Drop for LockWaiter {
 impl LocksToReleaseOnApply {
     /// Releases the locks. Call it once the proposal is applied.
     pub(super) fn release(self) {
-        self.table.release(self.owner, &self.keys);
+        self.lock_table.release(self.owner, &self.keys);
     }
 }

@@ -48,13 +48,13 @@ use crate::{
     Reply,
     mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
     planted::Planted,
-    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter, is_leased_mode},
+    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter, mode_needs_lock_lease},
 };
 
 use super::{
     RequestContext, check_keys_in_region,
     lock_table::{LockAttempt, WakeReason},
-    read::reply,
+    read::reply_with_body,
 };
 
 /// Maximum number of rows in one request.
@@ -98,11 +98,11 @@ pub struct LockWaitCounts {
 impl super::Service {
     /// Counts of the waits in this store's lock queues.
     pub fn lock_wait_counts(&self) -> &LockWaitCounts {
-        &self.inner.row_locks.wait_counts
+        &self.inner.row_locks.lock_wait_stats
     }
 }
 
-pub(super) fn lock_scope_of(snapshot: &RegionSnapshot) -> LockScope {
+pub(super) fn region_and_term_of(snapshot: &RegionSnapshot) -> LockScope {
     LockScope { region: snapshot.region.id, term: snapshot.term }
 }
 
@@ -112,7 +112,7 @@ impl RequestContext<'_> {
             0 => self.lock_and_read(&mut request).await?,
             _ => Box::pin(self.lock_first_unlocked_rows(&mut request)).await?,
         };
-        Ok(reply(Body::LockRows(LockRowsResponse { snapshot_ts: request.snapshot_ts, ..response })))
+        Ok(reply_with_body(Body::LockRows(LockRowsResponse { snapshot_ts: request.snapshot_ts, ..response })))
     }
 
     /// Locks the first `request.limit` rows that are free and exist. Each step tries only as many keys as rows are
@@ -166,10 +166,11 @@ impl RequestContext<'_> {
         let (scope, own_keys, mut unlocked) = {
             let snapshot = self.snapshot().await?;
             check_keys_in_region(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
-            self.wait_for_grace_period(&snapshot, keys).await?;
+            self.wait_for_inherited_lock_leases(&snapshot, keys).await?;
             self.detect_durable_locks(&snapshot);
-            match (self.own_prewritten_keys(&snapshot, request), self.locked_absent_rows(&snapshot, request)) {
-                (Ok(own_keys), Ok(absent_rows)) => (lock_scope_of(&snapshot), own_keys, absent_rows),
+            match (self.own_prewritten_keys(&snapshot, request), self.absent_rows_locked_by_others(&snapshot, request))
+            {
+                (Ok(own_keys), Ok(absent_rows)) => (region_and_term_of(&snapshot), own_keys, absent_rows),
                 (Err(fault), _) | (_, Err(fault)) => return Ok(error_response(fault.into())),
             }
         };
@@ -231,8 +232,8 @@ impl RequestContext<'_> {
         loop {
             // A lock that no prewrite will check gets a lease: a promise that holds for a short time even after a
             // failover.
-            if is_leased_mode(request.mode()) {
-                self.inner.row_locks.start_lease(Timestamp(request.start_ts));
+            if mode_needs_lock_lease(request.mode()) {
+                self.inner.row_locks.start_lock_lease(Timestamp(request.start_ts));
             }
             // Commits that are durable, but not yet applied here, need not be waited for: their locks have the values.
             let decided_commits = self.inner.caches.decided_commits.commits_of_keys(&request.keys);
@@ -254,7 +255,7 @@ impl RequestContext<'_> {
                     RowLockOutcome::Waiting | RowLockOutcome::Skipped => Kind::Locked(lock.to_wire(&key)),
                 }
             } else {
-                Kind::Locked(lock.to_wire(&lock.stored_key(&key)))
+                Kind::Locked(lock.to_wire(&lock.lock_cf_key(&key)))
             };
             return Ok(error_response(KeyError { kind: Some(error) }));
         }
@@ -283,9 +284,9 @@ impl RequestContext<'_> {
     /// absent. The request need not wait for those. A prewritten key is never among them, because its write may be
     /// committed.
     ///
-    /// If a single-row request has no `snapshot_ts` and must wait, this also sets `snapshot_ts` to the row's current
+    /// If a single-row request has no `snapshot_ts` and must wait, this also sets `snapshot` to the row's current
     /// commit timestamp. A delete or move during the wait can then be reported.
-    fn locked_absent_rows(
+    fn absent_rows_locked_by_others(
         &self,
         snapshot: &RegionSnapshot,
         request: &mut LockRowsRequest,
@@ -297,7 +298,7 @@ impl RequestContext<'_> {
         }
 
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
-            if self.inner.row_locks.blocking_txn(key, owner, request.mode(), lock_scope_of(snapshot)).is_none() {
+            if self.inner.row_locks.blocking_txn(key, owner, request.mode(), region_and_term_of(snapshot)).is_none() {
                 continue;
             }
 
@@ -306,7 +307,7 @@ impl RequestContext<'_> {
             let (commit_ts, value) = reader.newest_value(key)?;
             if value.is_none() && reader.lock(key)?.is_none() {
                 let row = LockedRow { commit_ts: commit_ts.0, ..Default::default() };
-                rows.insert(key.clone(), with_delete_or_move_info(row, &reader, key, request.snapshot_ts)?);
+                rows.insert(key.clone(), annotate_if_deleted_or_moved(row, &reader, key, request.snapshot_ts)?);
             } else if request.snapshot_ts == 0 && request.keys.len() == 1 {
                 request.snapshot_ts = commit_ts.0;
             }
@@ -332,8 +333,8 @@ impl RequestContext<'_> {
         };
 
         // The requester holds the row although `sharer` still has a conflicting lock. This happens if the store took
-        // the row lock on the requester's behalf (`transfer_lock_to`). The queue cannot represent this wait, so wait
-        // explicitly.
+        // the row lock on the requester's behalf (`transfer_to_stored_lock_owner`). The queue cannot represent this
+        // wait, so wait explicitly.
         let waiter = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut txn_wait = match request.policy() {
             RowLockPolicy::Skip => return Ok(RowLockOutcome::Skipped),
@@ -427,7 +428,7 @@ impl RequestContext<'_> {
         // Wait at most half the remaining time, so that the response arrives before the caller considers this store
         // down.
         let started_at = clock.now();
-        let counts = &self.inner.row_locks.wait_counts;
+        let counts = &self.inner.row_locks.lock_wait_stats;
         let slice = (self.deadline.since(started_at) / 2).min(max_wait);
         let wakeup = pin!(lock_wait.wait_for_wakeup());
         let outcome = select(wakeup, clock.sleep(slice)).await;
@@ -471,7 +472,7 @@ impl RequestContext<'_> {
 
         // If the term has changed, another store may have led in between, and the row locks are void.
         let row_locked_keys: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
-        if !self.inner.row_locks.holds_locks_now(&row_locked_keys, owner, lock_scope_of(&snapshot)) {
+        if !self.inner.row_locks.txn_holds_locks_now(&row_locked_keys, owner, region_and_term_of(&snapshot)) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys_in_region(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
@@ -481,7 +482,9 @@ impl RequestContext<'_> {
         let read = match (self.first_durable_conflict(&held_keys, request.mode()), decided_commits) {
             (Err(fault), _) => Err(fault),
             (Ok(Some(conflict)), _) => Ok(Err(conflict)),
-            (Ok(None), []) => read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked, &[]),
+            (Ok(None), []) => {
+                read_rows(&self.cached_reader_under_latches(&snapshot, &held_keys), request, unlocked, &[])
+            }
             (Ok(None), _) => read_rows(&self.mvcc_reader(&snapshot), request, unlocked, decided_commits),
         };
         let rows = match read {
@@ -501,9 +504,9 @@ impl RequestContext<'_> {
 
         let existing_rows = request.keys.iter().zip(&rows).filter(|(_, row)| row.exists);
         self.queue_rows_for_caching(existing_rows.map(|(key, row)| (key, row.value.len())));
-        self.release_probe_and_absent_locks(request, &rows);
+        self.release_temporary_row_locks(request, &rows);
 
-        let LockScope { region, term } = lock_scope_of(&snapshot);
+        let LockScope { region, term } = region_and_term_of(&snapshot);
         Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
     }
 
@@ -517,11 +520,11 @@ impl RequestContext<'_> {
 
         match (&lock.spilled, request.policy()) {
             (Some(_), _) => {
-                self.inner.row_locks.transfer_lock_to(lock, key, request, SPILLED_ROW_LOCK_TTL);
+                self.inner.row_locks.transfer_to_stored_lock_owner(lock, key, request, SPILLED_ROW_LOCK_TTL);
                 self.release_locks_past_key(request, key);
             }
             (None, RowLockPolicy::Wait) => {
-                self.inner.row_locks.transfer_lock_to(lock, key, request, MAX_WAIT_FOR_PREWRITE)
+                self.inner.row_locks.transfer_to_stored_lock_owner(lock, key, request, MAX_WAIT_FOR_PREWRITE)
             }
             // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
             // lock and retries, and the retry would be refused if the row lock had gone to the writer.
@@ -531,7 +534,7 @@ impl RequestContext<'_> {
 
     /// Releases the locks that the request has taken only to read `rows`: those of a probe, and those of absent rows
     /// that it did not ask to lock. Locks that the transaction had before stay.
-    fn release_probe_and_absent_locks(&self, request: &LockRowsRequest, rows: &[LockedRow]) {
+    fn release_temporary_row_locks(&self, request: &LockRowsRequest, rows: &[LockedRow]) {
         let is_unwanted = |(key, row): &(&Bytes, &LockedRow)| {
             let is_wanted = request.mode() != RowLockMode::Probe && (row.exists || request.absent);
             !is_wanted && !row.skipped && request.held.binary_search(key).is_err()
@@ -544,8 +547,9 @@ impl RequestContext<'_> {
 
     /// Serves the requests about row locks that take no new ones. The response's `held` is false only if a check
     /// or a packing has failed.
-    pub(super) async fn serve_row_locks_request(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
-        let answer = |is_held| Ok(reply(Body::RowLocks(RowLocksResponse { held: is_held, ..Default::default() })));
+    pub(super) async fn manage_held_row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
+        let answer =
+            |is_held| Ok(reply_with_body(Body::RowLocks(RowLocksResponse { held: is_held, ..Default::default() })));
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
@@ -554,7 +558,7 @@ impl RequestContext<'_> {
                 for key in &request.keys {
                     self.inner.concurrency.newest_read_tracker().record_read(key);
                 }
-                if self.inner.row_locks.has_packs(owner) {
+                if self.inner.row_locks.has_packed_shared_locks(owner) {
                     self.inner.concurrency.newest_read_tracker().record_read_of_all_keys();
                 }
                 self.inner.row_locks.release(owner, &request.keys);
@@ -573,7 +577,7 @@ impl RequestContext<'_> {
             }
             RowLocksAction::List => {
                 let locks = self.inner.row_locks.list_locks(MAX_LISTED_LOCKS);
-                return Ok(reply(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));
+                return Ok(reply_with_body(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));
             }
             RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
             RowLocksAction::Keep => {
@@ -585,17 +589,17 @@ impl RequestContext<'_> {
             }
             RowLocksAction::Check => {
                 // The lease begins before the snapshot, so that a handover of the region cannot miss it.
-                self.inner.row_locks.start_lease(owner);
+                self.inner.row_locks.start_lock_lease(owner);
                 let snapshot = self.snapshot().await?;
                 check_keys_in_region(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
 
                 // A lock granted in another term does not count: another transaction may have held the row in between.
                 let grant_scope = request.granted.unwrap_or_default().into();
-                let is_held = self.inner.row_locks.has_held_continuously(
+                let is_held = self.inner.row_locks.txn_held_locks_continuously(
                     &request.keys,
                     owner,
                     grant_scope,
-                    lock_scope_of(&snapshot),
+                    region_and_term_of(&snapshot),
                 );
                 return answer(is_held || self.inner.planted_bug.has(Planted::TrustLostRowLocks));
             }
@@ -625,7 +629,7 @@ impl RequestContext<'_> {
                 Either::Left((None, _)) | Either::Right(_) => None,
             },
         };
-        reply(Body::RowLocks(RowLocksResponse { held: true, locks: Vec::new(), error: deadlock }))
+        reply_with_body(Body::RowLocks(RowLocksResponse { held: true, locks: Vec::new(), error: deadlock }))
     }
 }
 
@@ -663,7 +667,8 @@ fn read_rows(
             |lock: &Lock| is_lock_compatible(lock, request) && request.running_txns.contains(&lock.start_ts.0);
         let lock = reader.lock(key)?.filter(|lock| !is_passed(lock));
         if let Some(lock) = lock.as_ref().filter(|lock| lock.start_ts != owner) {
-            // A write that ends the row is left to become a version, from which `with_delete_or_move_info` reports it.
+            // A write that ends the row is left to become a version, from which `annotate_if_deleted_or_moved` reports
+            // it.
             let keeps_row = lock.kind == WriteKind::Put && lock.row_end.is_none();
             let Some(commit) = decided_commits.iter().find(|commit| commit.start_ts == lock.start_ts.0 && keeps_row)
             else {
@@ -676,7 +681,7 @@ fn read_rows(
                 commit_ts: commit.commit_ts,
                 ..Default::default()
             };
-            rows.push(with_delete_or_move_info(row, reader, key, request.snapshot_ts)?);
+            rows.push(annotate_if_deleted_or_moved(row, reader, key, request.snapshot_ts)?);
             continue;
         }
 
@@ -695,14 +700,14 @@ fn read_rows(
         let value = value.unwrap_or_default();
         let row =
             LockedRow { exists, value, commit_ts: commit_ts.0, own: is_own, own_generation, ..Default::default() };
-        rows.push(with_delete_or_move_info(row, reader, key, request.snapshot_ts)?);
+        rows.push(annotate_if_deleted_or_moved(row, reader, key, request.snapshot_ts)?);
     }
     Ok(Ok(rows))
 }
 
 /// Checks whether the row that was under `key` at `snapshot_ts` has since been deleted or given a new key. If so,
 /// records how and when in `row.row_end` and `row.ended_ts`.
-fn with_delete_or_move_info(
+fn annotate_if_deleted_or_moved(
     mut row: LockedRow,
     reader: &Reader<'_>,
     key: &[u8],

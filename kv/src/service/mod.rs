@@ -73,7 +73,7 @@ use crate::{
     client::{Client, serializable::conflicts::ConflictTracker},
     concurrency::ConcurrencyManager,
     feed::{FeedLimits, index::FeedIndex},
-    graphs::GraphCache,
+    graphs::VectorGraphCache,
     planted::PlantedSlot,
     row_cache::{RowCache, RowCacheLimits},
     row_locks::WaitEdge,
@@ -131,13 +131,13 @@ struct SharedServiceState {
     pushdown_scan: Option<Arc<dyn StoreScan>>,
     caches: Arc<Caches>,
     node_services: NodeServices,
-    pd_time: PdTimeEstimator,
+    pd_time_estimator: PdTimeEstimator,
     safe_point_lease: SafePointLease,
     latches: Arc<LatchTable>,
     row_locks: Arc<RowLockTable>,
     concurrency: Arc<ConcurrencyManager>,
     caller_registry: Arc<CallerRegistry>,
-    follower_reads: FollowerReads,
+    follower_read_counters: FollowerReads,
     throttle: WriteThrottle,
     planted_bug: PlantedSlot,
 }
@@ -145,7 +145,7 @@ struct SharedServiceState {
 /// What the store's node registers after the service was created.
 #[derive(Default)]
 struct NodeServices {
-    gateway: OnceLock<Arc<dyn GatewayService>>,
+    sql_gateway: OnceLock<Arc<dyn GatewayService>>,
     serializable_conflicts: OnceLock<Arc<ConflictTracker>>,
     vector_search: OnceLock<Arc<dyn VectorSearch>>,
 }
@@ -184,13 +184,13 @@ impl Service {
             pushdown_scan: scan,
             caches,
             node_services: NodeServices::default(),
-            pd_time: PdTimeEstimator::new(pd.clone(), clock.clone()),
+            pd_time_estimator: PdTimeEstimator::new(pd.clone(), clock.clone()),
             safe_point_lease: SafePointLease::new(pd, clock),
             latches: LatchTable::new(),
             row_locks,
             concurrency: Arc::default(),
             caller_registry: Arc::default(),
-            follower_reads: FollowerReads::default(),
+            follower_read_counters: FollowerReads::default(),
             throttle: WriteThrottle::default(),
             planted_bug: PlantedSlot::default(),
         };
@@ -207,10 +207,10 @@ impl Service {
     /// Sets the limits of the caches. Call it before the service is used.
     pub fn with_caches(self, limits: CacheLimits) -> Self {
         *self.inner.caches.blocks.lock() = BlockCache::new(limits.blocks);
-        *self.inner.caches.graphs.lock() = GraphCache::new(limits.blocks.memory_bytes);
+        *self.inner.caches.vector_graphs.lock() = VectorGraphCache::new(limits.blocks.memory_bytes);
         *self.inner.caches.rows.write() = RowCache::new(limits.rows);
-        *self.inner.caches.feed_index.lock() = FeedIndex::new(limits.feed);
-        *self.inner.caches.read_leases.limits.lock() = limits.read_leases;
+        *self.inner.caches.change_feed_index.lock() = FeedIndex::new(limits.feed);
+        *self.inner.caches.read_leases.grant_conditions.lock() = limits.read_leases;
         self
     }
 
@@ -228,12 +228,12 @@ impl Service {
     /// Returns the vector indexes that have a graph in `range`: a part of the range for each, and its
     /// `NearestSearch.index`.
     pub fn graphs_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
-        self.inner.caches.graphs.lock().ready_in(range)
+        self.inner.caches.vector_graphs.lock().ready_in(range)
     }
 
     /// Memory of the graphs of vector indexes, in bytes.
     pub fn graph_bytes(&self) -> usize {
-        self.inner.caches.graphs.lock().bytes()
+        self.inner.caches.vector_graphs.lock().bytes()
     }
 
     /// Memory of the row cache, in bytes.
@@ -251,7 +251,7 @@ impl Service {
 
     /// Frees the memory of the graphs, the column blocks and the row cache.
     pub fn drop_caches(&self) {
-        self.inner.caches.invalidate_range(&KeyRange::default());
+        self.inner.caches.invalidate_cached_range(&KeyRange::default());
     }
 
     /// Records the safe point that PD granted in response to a request sent at `requested_at`.
@@ -271,7 +271,7 @@ impl Service {
 
     /// Registers the node's SQL gateway. Only the first call counts.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayService>) {
-        let _ = self.inner.node_services.gateway.set(gateway);
+        let _ = self.inner.node_services.sql_gateway.set(gateway);
     }
 
     /// Registers the implementation of nearest-neighbour searches. Only the first call counts.
@@ -284,9 +284,9 @@ impl Service {
     /// are unknown.
     pub fn serve_client(&self, client: &Client, is_restart: bool) {
         if is_restart {
-            client.serializable_conflicts().note_restart();
+            client.conflict_tracker().record_node_restart();
         }
-        let _ = self.inner.node_services.serializable_conflicts.set(Arc::clone(client.serializable_conflicts()));
+        let _ = self.inner.node_services.serializable_conflicts.set(Arc::clone(client.conflict_tracker()));
     }
 
     /// Returns the row lock waits on this store.
@@ -349,7 +349,7 @@ impl SharedServiceState {
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,
             Body::ScanSpans(request) => Box::pin(call.scan_spans(request)).await,
-            Body::ReadBarrier(request) => Box::pin(call.read_barrier(caller_store, request)).await,
+            Body::ReadBarrier(request) => Box::pin(call.read_indexes_for_follower(caller_store, request)).await,
             Body::Speculation(request) => Box::pin(call.validate_speculation(caller_store, request)).await,
             Body::Prewrite(request) => Box::pin(call.prewrite(request)).await,
             Body::Commit(request) => Box::pin(call.commit(request)).await,
@@ -360,19 +360,19 @@ impl SharedServiceState {
             Body::HeartbeatTxn(request) => Box::pin(call.txn_heartbeat(request)).await,
             Body::UnsafeDeleteRange(request) => Box::pin(call.unsafe_delete_range(request)).await,
             Body::FindLocks(request) => Box::pin(call.find_locks(request)).await,
-            Body::Sleepers(request) => Box::pin(call.report_hibernated_regions(request)).await,
+            Body::Sleepers(request) => Box::pin(call.list_lock_free_hibernated_regions(request)).await,
             Body::LockRows(request) => Box::pin(call.lock_rows(request)).await,
-            Body::RowLocks(request) => Box::pin(call.serve_row_locks_request(request)).await,
+            Body::RowLocks(request) => Box::pin(call.manage_held_row_locks(request)).await,
             Body::Validate(request) => Box::pin(call.validate_serializable_reads(request)).await,
             Body::DropGenerations(request) => Box::pin(call.roll_back_spilled_writes(request)).await,
             Body::Outlive(_) => Box::pin(call.handle_node_restart()).await,
             Body::Load(request) => Box::pin(call.bulk_load(request)).await,
             Body::Sequence(request) => Box::pin(call.handle_sequence_request(self, request)).await,
             Body::FlushSequences(request) => Box::pin(call.flush_sequences(request)).await,
-            Body::Reorder(request) => Ok(call.handle_reorder_request(request)),
+            Body::Reorder(request) => Ok(call.handle_serial_reorder_request(request)),
             Body::Size(request) => Box::pin(call.approximate_range_size(request)).await,
             Body::Feed(request) => Box::pin(call.serve_change_feed(request)).await,
-            Body::Gateway(request) => Box::pin(call.forward_to_gateway(request)).await,
+            Body::Gateway(request) => Box::pin(call.forward_to_sql_layer(request)).await,
         }?;
 
         // If the disk has failed a read and another replica can take over, the client retries instead of failing.
@@ -384,7 +384,7 @@ impl SharedServiceState {
 
         // Add what later requests of the client rely on: the count of reads without a timestamp, which its commit must
         // follow; the log index that its replica was told to apply; and this store's clock, for lock leases.
-        reply.response.newest_reads = self.concurrency.newest_read_tracker().read_counter();
+        reply.response.newest_reads = self.concurrency.newest_read_tracker().process_id_and_read_count();
         reply.response.pushed_index =
             if is_short_prewrite { call.send_commit_index_to_caller(caller_store, started_at) } else { 0 };
         reply.response.store_time = if reports_time { self.monotonic_store_time() } else { None };
@@ -416,8 +416,8 @@ impl RequestContext<'_> {
     }
 
     /// Forwards a request to this node's SQL gateway.
-    async fn forward_to_gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
-        let answer = match self.inner.node_services.gateway.get() {
+    async fn forward_to_sql_layer(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
+        let answer = match self.inner.node_services.sql_gateway.get() {
             Some(gateway) => self.await_with_deadline("asking the gateway", gateway.call(request)).await?,
             None => Default::default(),
         };

@@ -16,9 +16,9 @@ use super::{Service, lock_table::RowLockTable};
 /// that are refused during this time also pause this long.
 pub(super) const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a leader transfer waits for the region's current lock owners to finish, before it is given up.
-const LOCK_OWNERS_TIMEOUT: Duration = Duration::from_millis(500);
+const LOCK_HOLDERS_FINISH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a leader transfer may block new transactions from locking rows while it waits for the remaining locks.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
+const LOCK_DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Keeps a region free of row locks during a leader transfer: all lock requests are refused until the guard is dropped.
 pub struct QuiesceGuard {
@@ -38,12 +38,15 @@ impl Service {
     pub async fn quiesce_row_locks(&self, region: &Region) -> Option<QuiesceGuard> {
         // Block nobody while the current owners finish: one of them may run for long.
         let row_locks = &self.inner.row_locks;
-        let first_owners = row_locks.owners_in(&region.range);
-        self.poll_until(LOCK_OWNERS_TIMEOUT, || row_locks.owners_in(&region.range).is_disjoint(&first_owners)).await?;
+        let first_owners = row_locks.holders_and_waiters_in_range(&region.range);
+        self.poll_until(LOCK_HOLDERS_FINISH_TIMEOUT, || {
+            row_locks.holders_and_waiters_in_range(&region.range).is_disjoint(&first_owners)
+        })
+        .await?;
 
         // The guard exists before the drain begins, so that a timeout ends the drain too.
         let guard = QuiesceGuard { row_locks: row_locks.clone(), region: region.id };
-        self.poll_until(DRAIN_TIMEOUT, || row_locks.advance_lock_drain(region.id, &region.range)).await?;
+        self.poll_until(LOCK_DRAIN_TIMEOUT, || row_locks.advance_lock_drain(region.id, &region.range)).await?;
         Some(guard)
     }
 

@@ -12,7 +12,7 @@ use raftstore::RegionSnapshot;
 
 use super::{
     RequestContext,
-    caches::{CachedValues, cache_fill::MAX_FILLS_PER_REQUEST},
+    caches::{CachedRowValues, cache_fill::MAX_FILLS_PER_REQUEST},
     check_keys_in_region,
 };
 use crate::{
@@ -34,7 +34,7 @@ const MAX_GET_KEYS: usize = 4096;
 /// Maximum number of records of the lock column family that one request examines.
 const MAX_LOCKS_VISITED: usize = 4096;
 /// The size of the buffers that a scan response's rows are sliced from, so that many rows share one allocation.
-const ARENA_BYTES: usize = 64 << 10;
+const ROW_ARENA_BYTES: usize = 64 << 10;
 
 impl RequestContext<'_> {
     /// Reads keys at the request's timestamp, or with timestamp zero the newest version of one key.
@@ -42,7 +42,7 @@ impl RequestContext<'_> {
         let read_ts = Timestamp(request.read_ts);
         let reads_newest = read_ts == Timestamp::ZERO;
         if request.keys.len() > MAX_GET_KEYS || (reads_newest && request.keys.len() != 1) {
-            return Ok(get_error_reply(bad_timestamp_error(
+            return Ok(get_reply_from_error(bad_timestamp_error(
                 read_ts,
                 "the newest version is read of one key, a snapshot of 4096 at most",
             )));
@@ -64,7 +64,7 @@ impl RequestContext<'_> {
         } else if let Err(refusal) =
             self.prepare_read(read_ts, |concurrency, ts| concurrency.in_flight_on(&request.keys, ts)).await?
         {
-            return Ok(get_error_reply(refusal));
+            return Ok(get_reply_from_error(refusal));
         }
 
         // Under the leader lease, a read that the row cache answers in full needs no snapshot.
@@ -81,7 +81,7 @@ impl RequestContext<'_> {
 
         check_keys_in_region(&region, request.keys.iter().map(|key| key.as_ref()))?;
         if !reads_newest && let Err(refusal) = self.check_safe_point(read_ts).await? {
-            return Ok(get_error_reply(refusal));
+            return Ok(get_reply_from_error(refusal));
         }
         // A read lease lets the gateway read this table from its own replica for a short time.
         let lease_index =
@@ -90,23 +90,23 @@ impl RequestContext<'_> {
         let Some(snapshot) = snapshot else {
             let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
             let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
-            return Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })));
+            return Ok(reply_with_body(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })));
         };
 
         // A lock whose transaction is durably committed does not block the read, which takes the value from it.
-        let commits = self.inner.caches.decided_commits.timestamps();
+        let commits = self.inner.caches.decided_commits.start_and_commit_timestamps();
         let bypass = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         let uncached_keys = Vec::from_iter(misses.map(|(key, _)| key.clone()).take(MAX_FILLS_PER_REQUEST));
         let pairs = match self.read_keys(&snapshot, request.keys, cached, version_ts, &bypass) {
             Ok(Ok(pairs)) => pairs,
-            Ok(Err(error)) => return Ok(get_error_reply(error)),
-            Err(fault) => return Ok(get_error_reply(fault.into())),
+            Ok(Err(error)) => return Ok(get_reply_from_error(error)),
+            Err(fault) => return Ok(get_reply_from_error(fault.into())),
         };
 
         let value_len = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
         self.queue_rows_for_caching(uncached_keys.iter().map(|key| (key, value_len(key))));
-        Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })))
+        Ok(reply_with_body(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })))
     }
 
     /// Reads `keys` at `read_ts`, or returns the error for the first blocking lock. `cached` has the row cache's
@@ -115,7 +115,7 @@ impl RequestContext<'_> {
         &self,
         snapshot: &RegionSnapshot,
         keys: Vec<Bytes>,
-        cached: CachedValues,
+        cached: CachedRowValues,
         read_ts: Timestamp,
         bypass: &BypassedLocks,
     ) -> Result<Result<Vec<KeyValue>, KeyError>, MvccError> {
@@ -159,7 +159,7 @@ impl RequestContext<'_> {
             return Ok(reply);
         }
         if request.pushdown.is_empty() && request.changed_after == 0 && request.nearest.is_none() {
-            return self.plain_scan(range, request).await;
+            return self.scan_with_row_cache(range, request).await;
         }
 
         // Make later commits choose a timestamp above the read, and wait for those that may still commit below it.
@@ -197,7 +197,7 @@ impl RequestContext<'_> {
     pub(super) async fn find_locks(&self, request: FindLocksRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         let primaries: KeyRange = request.primaries.unwrap_or_default().into();
-        let answer = |response| reply(Body::FindLocks(response));
+        let answer = |response| reply_with_body(Body::FindLocks(response));
         let safe_point = Timestamp(request.started_before);
         let by_age = safe_point != Timestamp::ZERO;
         if range.is_empty() || (!by_age && primaries.is_empty()) {
@@ -219,7 +219,7 @@ impl RequestContext<'_> {
         }
 
         let mut snapshot = self.snapshot().await?;
-        self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut snapshot.engine);
+        self.inner.planted_bug.hide_locks_if_bug_injected(Planted::GcSkipsRuns, &mut snapshot.engine);
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
@@ -323,7 +323,10 @@ impl RequestContext<'_> {
     /// Refuses a timestamp that PD cannot have issued.
     pub(super) async fn reject_future_ts(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
         let verdict = self
-            .await_with_deadline("asking PD whether it issued a timestamp", self.inner.pd_time.reject_future_ts(ts))
+            .await_with_deadline(
+                "asking PD whether it issued a timestamp",
+                self.inner.pd_time_estimator.reject_future_ts(ts),
+            )
             .await?;
         match verdict {
             Ok(Ok(())) => Ok(Ok(())),
@@ -365,7 +368,7 @@ fn scan_key_value_page(
     let mut arena = BytesMut::new();
     let mut copy_to_arena = |bytes: &[u8]| {
         if arena.capacity() < bytes.len() {
-            arena = BytesMut::with_capacity(ARENA_BYTES.max(bytes.len()));
+            arena = BytesMut::with_capacity(ROW_ARENA_BYTES.max(bytes.len()));
         }
         arena.extend_from_slice(bytes);
         arena.split().freeze()
@@ -387,21 +390,21 @@ pub(super) fn page_reply(end: PageEnd, rows: u64, pairs: Vec<KeyValue>) -> Reply
         PageEnd::More(key) => (true, key),
         PageEnd::Locked(lock) => return scan_error_reply(KeyError { kind: Some(Kind::Locked(lock)) }),
     };
-    reply(Body::Scan(ScanResponse { pairs, rows, more, resume_key, ..Default::default() }))
+    reply_with_body(Body::Scan(ScanResponse { pairs, rows, more, resume_key, ..Default::default() }))
 }
 
 fn bad_timestamp_error(ts: Timestamp, reason: &str) -> KeyError {
     KeyError { kind: Some(Kind::BadTimestamp(BadTimestamp { ts: ts.0, reason: reason.into() })) }
 }
 
-pub(super) fn get_error_reply(error: KeyError) -> Reply {
-    reply(Body::Get(GetResponse { error: Some(error), ..Default::default() }))
+pub(super) fn get_reply_from_error(error: KeyError) -> Reply {
+    reply_with_body(Body::Get(GetResponse { error: Some(error), ..Default::default() }))
 }
 
 pub(super) fn scan_error_reply(error: KeyError) -> Reply {
-    reply(Body::Scan(ScanResponse { error: Some(error), ..Default::default() }))
+    reply_with_body(Body::Scan(ScanResponse { error: Some(error), ..Default::default() }))
 }
 
-pub(super) fn reply(body: Body) -> Reply {
+pub(super) fn reply_with_body(body: Body) -> Reply {
     Reply { response: KvResponse { body: Some(body), ..KvResponse::default() }, chunk: None }
 }

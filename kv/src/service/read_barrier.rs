@@ -26,7 +26,7 @@ use proto::{
 };
 use raftstore::{RegionSnapshot, Role, Target};
 
-use super::{RequestContext, Service, SharedServiceState, read::reply};
+use super::{RequestContext, Service, SharedServiceState, read::reply_with_body};
 use crate::{Reply, planted::Planted};
 
 /// Maximum number of regions in a barrier, which keeps it a short request.
@@ -60,18 +60,27 @@ impl Service {
             term: view.term.0,
             applied_index: applied.0,
             reads: 0,
-            max_commit_ts: self.inner.caches.max_commit_ts.load(Ordering::SeqCst),
+            max_commit_ts: self.inner.caches.max_written_commit_ts.load(Ordering::SeqCst),
         })
     }
 }
 
 impl SharedServiceState {
     fn is_replica_lagging(&self, region: RegionId) -> bool {
-        self.follower_reads.lagging_until_by_region.lock().get(&region).is_some_and(|until| self.clock.now() < *until)
+        self.follower_read_counters
+            .lagging_until_by_region
+            .lock()
+            .get(&region)
+            .is_some_and(|until| self.clock.now() < *until)
     }
 
     /// Returns the read index of one region for the follower on `caller`. `max_ts` must have been raised to `ts`.
-    fn read_index(&self, ts: Timestamp, caller: StoreId, follower: &FollowerProgress) -> Option<RegionReadIndex> {
+    fn read_index_for_follower(
+        &self,
+        ts: Timestamp,
+        caller: StoreId,
+        follower: &FollowerProgress,
+    ) -> Option<RegionReadIndex> {
         let target = Target { region: RegionId(follower.region_id), epoch: follower.epoch?.into(), term: None };
         let (view, _) = self.store.applied(&target).filter(|_| target.region != PD_REGION)?;
 
@@ -83,13 +92,13 @@ impl SharedServiceState {
         // The applied index is taken last. A write that had left the flight before the keys were listed is then at or
         // below it.
         let is_leader =
-            self.store.leased(&target).is_some() || self.is_leadership_confirmed_by(caller, follower, &target);
+            self.store.leased(&target).is_some() || self.is_hibernated_leader_confirmed(caller, follower, &target);
         let (_, applied) = self.store.applied(&target).filter(|_| is_leader)?;
         Some(RegionReadIndex { region_id: follower.region_id, read_index: applied.0, keys_in_flight })
     }
 
     /// Returns whether this store is a hibernating leader, which still led when `caller` described its replica.
-    pub(super) fn is_leadership_confirmed_by(
+    pub(super) fn is_hibernated_leader_confirmed(
         &self,
         caller: StoreId,
         follower: &FollowerProgress,
@@ -114,7 +123,7 @@ fn are_stores_a_quorum(region: &Region, stores: [StoreId; 2]) -> bool {
 impl RequestContext<'_> {
     /// Returns, for each requested region that this store leads, the log index that the follower on `caller` must apply
     /// before it serves reads at the request's timestamp.
-    pub(super) async fn read_barrier(
+    pub(super) async fn read_indexes_for_follower(
         &self,
         caller: StoreId,
         request: ReadBarrierRequest,
@@ -125,7 +134,7 @@ impl RequestContext<'_> {
         // This only raises `max_ts`. Writes in flight are listed, and not waited for.
         if self.prepare_read(ts, |_, _| None).await?.is_ok() {
             for follower in request.followers.iter().take(MAX_BARRIER_REGIONS) {
-                let Some(region) = self.inner.read_index(ts, caller, follower) else { continue };
+                let Some(region) = self.inner.read_index_for_follower(ts, caller, follower) else { continue };
                 if follower.applied_index < region.read_index {
                     lagging_regions.push(RegionId(region.region_id));
                 }
@@ -137,7 +146,7 @@ impl RequestContext<'_> {
         if !lagging_regions.is_empty() {
             self.inner.store.send_commit_index(caller, lagging_regions);
         }
-        Ok(reply(Body::ReadBarrier(ReadBarrierResponse { regions })))
+        Ok(reply_with_body(Body::ReadBarrier(ReadBarrierResponse { regions })))
     }
 
     /// Returns a snapshot of this store's replica once it has applied `index`, or `None` if that takes too long.
@@ -153,7 +162,7 @@ impl RequestContext<'_> {
         {
             // The wait has timed out. For a while, reads will not wait for this replica.
             let now = inner.clock.now();
-            let mut lagging = inner.follower_reads.lagging_until_by_region.lock();
+            let mut lagging = inner.follower_read_counters.lagging_until_by_region.lock();
             lagging.retain(|_, until| now < *until);
             lagging.insert(region, now + LAGGING_REPLICA_BACKOFF);
         }

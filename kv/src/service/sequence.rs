@@ -24,7 +24,7 @@ use raftstore::{Instant, Target};
 
 use super::{
     BUSY_BACKOFF_MS, CallerProcess, DEFAULT_REQUEST_TIMEOUT, RequestContext, Service, SharedServiceState,
-    check_keys_in_region, read::reply,
+    check_keys_in_region, read::reply_with_body,
 };
 use crate::{
     Reply,
@@ -40,7 +40,7 @@ const MAX_SEQUENCES: usize = 20_000;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after its last draw a sequence keeps its reserve, and its region the lease. PostgreSQL's checkpoints end
 /// its reserves at the same interval.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const SEQUENCE_RESERVE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a flush may delay a change of leader. The sequences that it does not reach get a gap.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of sequences that are flushed at once. Their writes share requests to PD and log entries.
@@ -51,15 +51,15 @@ const MAX_CONCURRENT_FLUSHES: usize = 256;
 pub(super) struct SequenceTable {
     entries: BTreeMap<Bytes, SequenceEntry>,
     /// The ranges of the live [`SequenceFlushGuard`]s.
-    ranges_being_flushed: Vec<KeyRange>,
+    ranges_barred_from_reserving: Vec<KeyRange>,
     has_maintenance_task: bool,
 }
 
 #[derive(Clone)]
 struct SequenceEntry {
-    sequence: Arc<Sequence>,
+    shared_state: Arc<Sequence>,
     /// The region of the last request.
-    addressed_region: Target,
+    last_request_region: Target,
     expires_at: Instant,
 }
 
@@ -73,14 +73,14 @@ struct Sequence {
 
 /// Keeps the sequences of a range from getting a new reserve. Each draw commits until the guard is dropped.
 pub struct SequenceFlushGuard {
-    inner: Arc<SharedServiceState>,
-    range: KeyRange,
+    service_state: Arc<SharedServiceState>,
+    sequence_key_range: KeyRange,
 }
 
 impl Drop for SequenceFlushGuard {
     fn drop(&mut self) {
-        let ranges = &mut self.inner.caches.sequences.lock().ranges_being_flushed;
-        if let Some(position) = ranges.iter().position(|range| *range == self.range) {
+        let ranges = &mut self.service_state.caches.sequences.lock().ranges_barred_from_reserving;
+        if let Some(position) = ranges.iter().position(|range| *range == self.sequence_key_range) {
             ranges.swap_remove(position);
         }
     }
@@ -108,8 +108,8 @@ impl From<MvccError> for SequenceError {
 impl Service {
     /// Stores the exact state of the sequences in `range`, so that another leader continues them without a gap.
     pub async fn flush_sequences(&self, range: &KeyRange) -> SequenceFlushGuard {
-        self.inner.caches.sequences.lock().ranges_being_flushed.push(range.clone());
-        let guard = SequenceFlushGuard { inner: self.inner.clone(), range: range.clone() };
+        self.inner.caches.sequences.lock().ranges_barred_from_reserving.push(range.clone());
+        let guard = SequenceFlushGuard { service_state: self.inner.clone(), sequence_key_range: range.clone() };
         self.inner.flush_sequences_in_range(range).boxed().await;
         guard
     }
@@ -130,24 +130,24 @@ impl SharedServiceState {
     }
 
     /// Returns `target` with its region's present epoch.
-    fn with_current_epoch(&self, target: Target) -> Target {
+    fn target_with_current_epoch(&self, target: Target) -> Target {
         self.store.replica_view(target.region).map_or(target, |view| Target { epoch: view.region.epoch, ..target })
     }
 
     /// Returns the sequence at `key`, and notes its use.
-    fn sequence_at(self: &Arc<Self>, key: &Bytes, target: Target, is_draw: bool) -> Arc<Sequence> {
-        let expires_at = self.clock.now() + if is_draw { IDLE_TIMEOUT } else { Duration::ZERO };
+    fn get_or_insert_sequence(self: &Arc<Self>, key: &Bytes, target: Target, is_draw: bool) -> Arc<Sequence> {
+        let expires_at = self.clock.now() + if is_draw { SEQUENCE_RESERVE_IDLE_TIMEOUT } else { Duration::ZERO };
         let mut table = self.caches.sequences.lock();
         if let Some(entry) = table.entries.get_mut(key) {
-            entry.addressed_region = target;
+            entry.last_request_region = target;
             entry.expires_at = entry.expires_at.max(expires_at);
-            return entry.sequence.clone();
+            return entry.shared_state.clone();
         }
 
         let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
         table.entries.insert(
             sequence.key.clone(),
-            SequenceEntry { sequence: sequence.clone(), addressed_region: target, expires_at },
+            SequenceEntry { shared_state: sequence.clone(), last_request_region: target, expires_at },
         );
         if !table.has_maintenance_task {
             table.has_maintenance_task = true;
@@ -166,22 +166,22 @@ impl SharedServiceState {
             let mut targets = BTreeMap::new();
             let mut victims = Vec::new();
             for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
-                entry.sequence.allocator.lock().decay_requested_count();
+                entry.shared_state.allocator.lock().decay_requested_count();
                 if entry.expires_at > now && position < MAX_SEQUENCES {
-                    targets.insert(entry.addressed_region.region, entry.addressed_region);
+                    targets.insert(entry.last_request_region.region, entry.last_request_region);
                 } else {
                     victims.push(entry.clone());
                 }
             }
 
             for target in targets.into_values() {
-                self.store.keep_awake(&self.with_current_epoch(target));
+                self.store.keep_awake(&self.target_with_current_epoch(target));
             }
 
             // Store their exact state first, so that their reserved values are not lost as a gap.
-            self.flush_sequence_entries(victims.clone()).await;
+            self.persist_exact_sequence_values(victims.clone()).await;
             let mut table = self.caches.sequences.lock();
-            for SequenceEntry { sequence, expires_at, .. } in victims {
+            for SequenceEntry { shared_state: sequence, expires_at, .. } in victims {
                 // A draw during the flush may have made a new reserve.
                 if table.entries.get(&sequence.key).is_some_and(|entry| entry.expires_at == expires_at) {
                     table.entries.remove(&sequence.key);
@@ -196,25 +196,26 @@ impl SharedServiceState {
     }
 
     async fn flush_sequences_in_range(&self, range: &KeyRange) {
-        let is_inside = |entry: &&SequenceEntry| range.contains(&entry.sequence.key);
+        let is_inside = |entry: &&SequenceEntry| range.contains(&entry.shared_state.key);
         let entries = Vec::from_iter(self.caches.sequences.lock().entries.values().filter(is_inside).cloned());
-        self.flush_sequence_entries(entries).await;
+        self.persist_exact_sequence_values(entries).await;
     }
 
     /// Stores the exact state of each sequence, so that its unused values leave no gap. Failures are only logged.
-    async fn flush_sequence_entries(&self, entries: Vec<SequenceEntry>) {
+    async fn persist_exact_sequence_values(&self, entries: Vec<SequenceEntry>) {
         let deadline = self.clock.now() + FLUSH_TIMEOUT;
         let flush = |entry: SequenceEntry| async move {
-            let context = self.background_request_context(self.with_current_epoch(entry.addressed_region), deadline);
-            if let Err(error) = context.flush_sequence(&entry.sequence).await {
+            let context =
+                self.background_request_context(self.target_with_current_epoch(entry.last_request_region), deadline);
+            if let Err(error) = context.flush_sequence(&entry.shared_state).await {
                 tracing::debug!(?error, "a sequence was not flushed");
             }
         };
         stream::iter(entries).for_each_concurrent(MAX_CONCURRENT_FLUSHES, flush).await;
     }
 
-    fn may_keep_reserve(&self, sequence: &Sequence) -> bool {
-        !self.caches.sequences.lock().ranges_being_flushed.iter().any(|range| range.contains(&sequence.key))
+    fn may_keep_preallocated_values(&self, sequence: &Sequence) -> bool {
+        !self.caches.sequences.lock().ranges_barred_from_reserving.iter().any(|range| range.contains(&sequence.key))
     }
 
     /// Starts a refill if one is due and no write is under way.
@@ -223,7 +224,7 @@ impl SharedServiceState {
             return;
         }
         let Ok(write_guard) = sequence.write_lock.clone().try_lock_owned() else { return };
-        let keeps_reserve = self.may_keep_reserve(&sequence);
+        let keeps_reserve = self.may_keep_preallocated_values(&sequence);
         // No request waits for this refill.
         let needed_count = 0;
         let Some(write) = sequence.allocator.lock().plan_refill_write(needed_count, keeps_reserve) else { return };
@@ -250,14 +251,14 @@ impl RequestContext<'_> {
             Err(SequenceError::Key(error)) => (None, Some(error)),
             Err(SequenceError::Region(error)) => return Err(error),
         };
-        Ok(reply(Body::Sequence(SequenceResponse { state, error })))
+        Ok(reply_with_body(Body::Sequence(SequenceResponse { state, error })))
     }
 
     pub(super) async fn flush_sequences(&self, request: FlushSequencesRequest) -> Result<Reply, RegionError> {
         // Only the leader may answer.
         self.snapshot().await?;
         self.inner.flush_sequences_in_range(&request.range.unwrap_or_default().into()).await;
-        Ok(reply(Body::FlushSequences(FlushSequencesResponse {})))
+        Ok(reply_with_body(Body::FlushSequences(FlushSequencesResponse {})))
     }
 
     /// Serves a request from the sequence's reserve (values that are already committed as used), or else after a
@@ -269,13 +270,13 @@ impl RequestContext<'_> {
     ) -> Result<Option<SequenceState>, SequenceError> {
         let (version, _) = self.read_sequence(&request.key).await?;
         let is_draw = request.count > 0 && request.give_back.is_none();
-        let sequence = inner.sequence_at(&request.key, self.addressed_region, is_draw);
+        let sequence = inner.get_or_insert_sequence(&request.key, self.addressed_region, is_draw);
 
         // The reserve counts only while the allocator's own commit is the key's newest version.
         let state = {
             let mut allocator = sequence.allocator.lock();
-            allocator.count_requested_values(if is_draw { request.count } else { 0 });
-            let is_valid = allocator.has_version(version) || inner.planted_bug.has(Planted::KeepStaleReserve);
+            allocator.record_requested_values(if is_draw { request.count } else { 0 });
+            let is_valid = allocator.is_based_on_version(version) || inner.planted_bug.has(Planted::KeepStaleReserve);
             if is_valid { allocator.serve_from_reserve(&request) } else { None }
         };
         if let Some(state) = state {
@@ -319,13 +320,13 @@ impl RequestContext<'_> {
         // A key without any version is a new sequence. One whose newest version has no value was deleted.
         let initial_value = (version == Timestamp::ZERO).then_some(Value { last: definition.first, called: false });
         let Some(stored_value) = stored_value.or(initial_value) else { return Ok(None) };
-        if !sequence.allocator.lock().has_version(version) {
-            sequence.allocator.lock().load(version, stored_value);
+        if !sequence.allocator.lock().is_based_on_version(version) {
+            sequence.allocator.lock().reset_to_stored_version(version, stored_value);
         }
 
         // Other draws may use up the values that a write has added.
         loop {
-            let keeps_reserve = self.inner.may_keep_reserve(sequence);
+            let keeps_reserve = self.inner.may_keep_preallocated_values(sequence);
             let write = {
                 let mut allocator = sequence.allocator.lock();
                 if let Some(state) = allocator.serve_from_reserve(request) {
@@ -364,7 +365,7 @@ impl RequestContext<'_> {
         debug_assert!(sequence.write_lock.try_lock().is_err(), "only one write of a sequence is under way");
 
         // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
-        let newest_reads = self.inner.concurrency.newest_read_tracker().read_counter();
+        let newest_reads = self.inner.concurrency.newest_read_tracker().process_id_and_read_count();
         let start_ts = self.fresh_timestamp().await?.0;
 
         // The write fails unless the key's newest version is still the one that the allocator knows.
@@ -373,8 +374,8 @@ impl RequestContext<'_> {
             key: sequence.key.clone(),
             value: write.value.encode(),
             // A `seen_ts` of 0 would stand for `start_ts`.
-            seen_ts: write.expected_version.0.max(1),
-            is_speculative: write.expected_version != Timestamp::ZERO,
+            seen_ts: write.expected_commit_ts.0.max(1),
+            is_speculative: write.expected_commit_ts != Timestamp::ZERO,
             ..Mutation::default()
         };
         let request = PrewriteRequest {
@@ -389,7 +390,7 @@ impl RequestContext<'_> {
 
         match Box::pin(self.prewrite(request)).await?.response.body {
             Some(Body::Prewrite(response)) if response.one_pc_commit_ts != 0 => {
-                sequence.allocator.lock().on_commit(write, Timestamp(response.one_pc_commit_ts));
+                sequence.allocator.lock().on_write_committed(write, Timestamp(response.one_pc_commit_ts));
                 Ok(())
             }
             Some(Body::Prewrite(mut response)) => Err(SequenceError::Key(response.errors.pop().unwrap_or_default())),

@@ -6,7 +6,7 @@ use proto::{
 };
 use raftstore::engine::Snapshot;
 
-use super::{RequestContext, read::reply};
+use super::{RequestContext, read::reply_with_body};
 use crate::{Reply, mvcc::MvccError};
 
 /// If the engine estimates a range below this many bytes, the range is read to get its exact size. The estimate is poor
@@ -21,15 +21,15 @@ impl RequestContext<'_> {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
 
-        let response = match self.range_bytes(&*snapshot.engine, &range) {
+        let response = match self.exact_or_estimated_bytes(&*snapshot.engine, &range) {
             Ok(bytes) => SizeResponse { bytes, error: None },
             Err(fault) => SizeResponse { bytes: 0, error: Some(fault.into()) },
         };
-        Ok(reply(Body::Size(response)))
+        Ok(reply_with_body(Body::Size(response)))
     }
 
     /// Returns the bytes of the versions and locks in `range`: counted if they are few, and otherwise estimated.
-    fn range_bytes(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
+    fn exact_or_estimated_bytes(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
         let estimate = self.inner.store.approximate_bytes(range)?;
         if estimate >= EXACT_SIZE_THRESHOLD_BYTES {
             return Ok(estimate);

@@ -17,7 +17,7 @@ use raftstore::RegionSnapshot;
 use super::{
     RequestContext,
     caches::cache_fill::MAX_FILLS_PER_REQUEST,
-    read::{bypassed_locks, page_reply, reply, scan_error_reply, scan_spec_of},
+    read::{bypassed_locks, page_reply, reply_with_body, scan_error_reply, scan_spec_of},
 };
 use crate::{
     PackedRows, Reply, SHORT_SCAN_ROWS, codec,
@@ -70,14 +70,14 @@ impl SpanPagesBuilder {
 
     #[inline]
     fn push(&mut self, key: &[u8], value: &[u8]) {
-        packed::push(&mut self.buffer, key, if self.keys_only { &[] } else { value });
+        packed::append_row(&mut self.buffer, key, if self.keys_only { &[] } else { value });
         self.bytes += (key.len() + value.len()) as u64;
         self.has_large_value |= value.len() > LARGEST_VALUE_BYTES;
         self.current_span_row_count += 1;
     }
 
     /// Returns the end of the range `rest` from which the scan continues: its start key, or its end key in reverse.
-    fn resume_key<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
+    fn resume_bound_mut<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
         if self.spec.reverse { &mut rest.end } else { &mut rest.start }
     }
 }
@@ -99,11 +99,15 @@ impl RequestContext<'_> {
         }
 
         let response = self.scan_spans_as_leader(spans, SpanPagesBuilder::new(spec, bypass, keys_only)).await?;
-        Ok(reply(Body::ScanSpans(response)))
+        Ok(reply_with_body(Body::ScanSpans(response)))
     }
 
     /// Serves a plain scan: one with neither `pushdown` nor `changed_after`. Only such scans use the row cache.
-    pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn scan_with_row_cache(
+        &self,
+        range: KeyRange,
+        request: ScanRequest,
+    ) -> Result<Reply, RegionError> {
         let pages = SpanPagesBuilder::new(
             scan_spec_of(&request),
             bypassed_locks(request.own, request.passed),
@@ -141,7 +145,7 @@ impl RequestContext<'_> {
             Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_to_leader_on_lock(),
             // The row cache is no snapshot, so the replica must still be readable.
             _ if self.inner.store.applied(&self.addressed_region).is_none() => self.fall_back_to_leader(),
-            _ => Ok(Some(self.mark_as_follower_read(reply(Body::ScanSpans(response))))),
+            _ => Ok(Some(self.mark_as_follower_read(reply_with_body(Body::ScanSpans(response))))),
         }
     }
 
@@ -169,7 +173,7 @@ impl RequestContext<'_> {
         check_spans(&region, &spans)?;
 
         // A lock whose transaction is durably committed does not block the scan, which takes the value from it.
-        pages.bypassed_locks.commits = self.inner.caches.decided_commits.timestamps();
+        pages.bypassed_locks.commits = self.inner.caches.decided_commits.start_and_commit_timestamps();
         self.read_spans(spans, pages, snapshot).await
     }
 
@@ -198,7 +202,9 @@ impl RequestContext<'_> {
                 PageEnd::Done => None,
                 PageEnd::More(key) => Some(key),
                 // Return the rows before the lock first. The next request begins at the lock, and reports it.
-                PageEnd::Locked(_) if pages.current_span_row_count > 0 => Some(pages.resume_key(&mut rest).clone()),
+                PageEnd::Locked(_) if pages.current_span_row_count > 0 => {
+                    Some(pages.resume_bound_mut(&mut rest).clone())
+                }
                 PageEnd::Locked(lock) => {
                     error = Some(KeyError { kind: Some(Kind::Locked(lock)) });
                     break;
@@ -230,7 +236,7 @@ impl RequestContext<'_> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
         while !rest.is_empty() {
             if pages.is_full() {
-                return Ok(Some(PageEnd::More(pages.resume_key(rest).clone())));
+                return Ok(Some(PageEnd::More(pages.resume_bound_mut(rest).clone())));
             }
 
             let stop = if pages.uses_cache {
@@ -267,7 +273,7 @@ impl RequestContext<'_> {
                 Ok(None) => {}
                 Err(lock) => return Ok(Some(PageEnd::Locked(lock))),
             }
-            *pages.resume_key(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
+            *pages.resume_bound_mut(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
         }
         Ok(Some(PageEnd::Done))
     }
@@ -296,7 +302,7 @@ impl RequestContext<'_> {
             return Ok(Some(end));
         }
 
-        *pages.resume_key(rest) = boundary;
+        *pages.resume_bound_mut(rest) = boundary;
         Ok(None)
     }
 

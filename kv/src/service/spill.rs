@@ -14,7 +14,7 @@ use raftstore::RegionSnapshot;
 use crate::{
     Reply, SortedRun, codec,
     feed::FeedQuery,
-    flow_control::BulkWork,
+    flow_control::ThrottledWorkKind,
     mvcc::{MvccError, Reader, durable_row_lock},
     planted::Planted,
     txn,
@@ -22,8 +22,8 @@ use crate::{
 
 use super::{
     RequestContext,
-    locking::lock_scope_of,
-    read::reply,
+    locking::region_and_term_of,
+    read::reply_with_body,
     write::{LatchedSnapshot, row_lock_mode_of},
 };
 
@@ -50,11 +50,13 @@ impl RequestContext<'_> {
         mut latched: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
         if request.sorted.is_some() {
-            self.inner.planted_bug.hide_locks(Planted::LateRunReplacesWrite, &mut latched.snapshot.engine);
+            self.inner
+                .planted_bug
+                .hide_locks_if_bug_injected(Planted::LateRunReplacesWrite, &mut latched.snapshot.engine);
         }
         // With these bounds, the change feed's index can spare `prewrite_reader` its look-ups.
-        if self.inner.caches.feed_index.lock().unknown_max_ts_token().is_some() {
-            self.refresh_feed_ts_bound().await?;
+        if self.inner.caches.change_feed_index.lock().begin_max_ts_sync().is_some() {
+            self.refresh_unindexed_ts_bound().await?;
         }
 
         let started_at = self.inner.clock.now();
@@ -62,7 +64,7 @@ impl RequestContext<'_> {
         let is_paced = self.inner.must_pace_bulk_work(request.start_ts);
 
         let owner = Timestamp(request.start_ts);
-        let scope = lock_scope_of(&latched.snapshot);
+        let scope = region_and_term_of(&latched.snapshot);
         // Mark the region before the lock is written, so that no request can skip the search for it.
         if request.mutations.iter().any(durable_row_lock::is_lock_mutation) {
             self.inner.row_locks.durable_lock_regions.insert(scope.region);
@@ -86,9 +88,9 @@ impl RequestContext<'_> {
             evaluation.unwrap_or_else(|fault| (Batch::default(), txn::prewrite_failed(fault.into())));
 
         // A spill has no commit timestamp and ends no transaction: no in-memory locks to hold, no row locks to release.
-        self.propose_and_release(latched, batch, None, None).await?;
+        self.propose_and_release_locks(latched, batch, None, None).await?;
         if is_paced {
-            self.pause_after_bulk_work(BulkWork::Spill, started_at, keys.len()).await;
+            self.pause_after_bulk_work(ThrottledWorkKind::Spill, started_at, keys.len()).await;
         }
         Ok(PrewriteResponse { is_paced, ..response })
     }
@@ -102,9 +104,9 @@ impl RequestContext<'_> {
         request: &PrewriteRequest,
     ) -> Reader<'s> {
         if !request.allows_runs {
-            return self.latched_reader(snapshot, keys);
+            return self.cached_reader_under_latches(snapshot, keys);
         }
-        let [first, .., last] = keys else { return self.latched_reader(snapshot, keys) };
+        let [first, .., last] = keys else { return self.cached_reader_under_latches(snapshot, keys) };
 
         // Only a version above the timestamp at which the writer has seen the keys can conflict.
         let since = match &request.sorted {
@@ -114,13 +116,13 @@ impl RequestContext<'_> {
         let range = KeyRange::new(first.clone(), codec::behind_versions(last));
         let query = FeedQuery {
             ranges: Default::default(),
-            since,
-            until: Timestamp::MAX,
+            since_ts: since,
+            until_commit_ts: Timestamp::MAX,
             wants_old_values: false,
             bypassed_txns: Vec::new(),
         };
 
-        let hints = self.inner.caches.feed_index.lock().complete_version_locations(&query);
+        let hints = self.inner.caches.change_feed_index.lock().version_locations_if_complete(&query);
         let has_no_newer_version = hints.is_some_and(|hints| !hints.may_have_version(&range, &query));
         let max_commit_ts = has_no_newer_version.then_some(since);
         Reader::for_keys(&*snapshot.engine, keys).with_max_commit_ts(max_commit_ts)
@@ -153,7 +155,7 @@ impl RequestContext<'_> {
         }
 
         let max_keys = if is_paced { MAX_RUN_KEYS_PER_PACED_RESOLVE } else { MAX_RUN_KEYS_PER_RESOLVE };
-        let search = match keys_of_runs(&reader, start_ts, &range, &region.range, max_keys) {
+        let search = match keys_of_run_locks(&reader, start_ts, &range, &region.range, max_keys) {
             Ok(keys) if keys.is_empty() && limit > 0 => reader.own_locks(start_ts, &range, limit, MAX_VISITED_RECORDS),
             // The range may have more locks anywhere, so it resumes at its start.
             Ok(keys) => Ok((keys, Some(range.start.clone()))),
@@ -172,7 +174,7 @@ impl RequestContext<'_> {
 
     /// Rolls a batch of a large transaction's stored writes back to a savepoint. The response has the key to resume at.
     pub(super) async fn roll_back_spilled_writes(&self, request: DropGenerationsRequest) -> Result<Reply, RegionError> {
-        let answer = |response| Ok(reply(Body::DropGenerations(response)));
+        let answer = |response| Ok(reply_with_body(Body::DropGenerations(response)));
         let refuse = |error| DropGenerationsResponse { error: Some(error), ..Default::default() };
 
         let range = request.range.clone().unwrap_or_default().into();
@@ -206,7 +208,7 @@ impl RequestContext<'_> {
 
 /// Returns the keys in `region_range` of a transaction's runs that overlap `range`. Takes whole runs, until they have
 /// `max_keys` keys or [`MAX_RUN_BYTES_PER_RESOLVE`].
-fn keys_of_runs(
+fn keys_of_run_locks(
     reader: &Reader<'_>,
     start_ts: Timestamp,
     range: &KeyRange,
@@ -216,7 +218,7 @@ fn keys_of_runs(
     // The run of the first key goes first, or it might be dissolved for that key alone.
     let first_run =
         reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::run_owner_start_ts(run_key) == start_ts);
-    let later_runs = txn::runs::txn_runs_in_range(reader, start_ts, range)
+    let later_runs = txn::runs::txn_run_locks_in_range(reader, start_ts, range)
         .filter(|run| !run.as_ref().is_ok_and(|run| Some(&run.key) == first_run.as_ref()));
     let mut runs = first_run.iter().filter_map(|run_key| reader.run(run_key).transpose()).chain(later_runs);
 

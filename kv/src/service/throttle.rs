@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use proto::Timestamp;
 
 use super::{RequestContext, Service, SharedServiceState};
-use crate::flow_control::{BulkWork, FlowControl, LARGE_WRITE_BYTES};
+use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES, ThrottledWorkKind};
 
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
 /// store's memory.
@@ -52,27 +52,35 @@ impl Service {
 
     /// Returns the highest commit timestamp of the users' rows that this store has written since it started.
     pub fn newest_commit(&self) -> Timestamp {
-        self.inner.max_commit_ts()
+        self.inner.max_written_commit_ts()
     }
 }
 
 impl SharedServiceState {
-    fn max_commit_ts(&self) -> Timestamp {
-        Timestamp(self.caches.max_commit_ts.load(Ordering::Relaxed))
+    fn max_written_commit_ts(&self) -> Timestamp {
+        Timestamp(self.caches.max_written_commit_ts.load(Ordering::Relaxed))
     }
 
     /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::must_pace_bulk_work`].
     pub(super) fn must_pace_bulk_work(&self, own_ts: u64) -> bool {
-        self.throttle.flow_control.lock().must_pace_bulk_work(self.clock.now(), self.max_commit_ts(), Timestamp(own_ts))
+        self.throttle.flow_control.lock().must_pace_bulk_work(
+            self.clock.now(),
+            self.max_written_commit_ts(),
+            Timestamp(own_ts),
+        )
     }
 }
 
 impl RequestContext<'_> {
     /// Leaves the store to other transactions, after paced `work` on `keys` keys since `started_at`.
-    pub(super) async fn pause_after_bulk_work(&self, work: BulkWork, started_at: crate::Instant, keys: usize) {
+    pub(super) async fn pause_after_bulk_work(&self, work: ThrottledWorkKind, started_at: crate::Instant, keys: usize) {
         let now = self.inner.clock.now();
-        let pause =
-            self.inner.throttle.flow_control.lock().pause_after_bulk_work(now, work, now.since(started_at), keys);
+        let pause = self.inner.throttle.flow_control.lock().pause_duration_after_bulk_work(
+            now,
+            work,
+            now.since(started_at),
+            keys,
+        );
         if pause >= MIN_DELAY {
             self.inner.clock.sleep(pause).await;
         }

@@ -17,7 +17,9 @@ use crate::{
     txn::{self, PrewriteMode, Validity},
 };
 
-use super::{RequestContext, locking::lock_scope_of, read::reply, spans::check_spans, write::LatchedSnapshot};
+use super::{
+    RequestContext, locking::region_and_term_of, read::reply_with_body, spans::check_spans, write::LatchedSnapshot,
+};
 
 /// Maximum number of spans in one request.
 const MAX_SPANS: usize = 4096;
@@ -26,7 +28,7 @@ impl RequestContext<'_> {
     /// Checks that a serializable transaction's reads are unchanged at `request.at_ts`. Like a read, this makes later
     /// commits on the store choose a timestamp that is not lower.
     pub(super) async fn validate_serializable_reads(&self, request: ValidateRequest) -> Result<Reply, RegionError> {
-        let answer = |response| reply(Body::Validate(response));
+        let answer = |response| reply_with_body(Body::Validate(response));
         let refuse = |error| answer(ValidateResponse { error: Some(error), ..Default::default() });
         let spans = match decode_and_check_spans(&request.spans) {
             Ok(spans) => spans,
@@ -44,7 +46,7 @@ impl RequestContext<'_> {
         }
 
         let mut snapshot = self.snapshot().await?;
-        self.inner.planted_bug.hide_locks(Planted::ValidationSkipsRuns, &mut snapshot.engine);
+        self.inner.planted_bug.hide_locks_if_bug_injected(Planted::ValidationSkipsRuns, &mut snapshot.engine);
         check_spans(&snapshot.region, &spans)?;
 
         // Refuse a transaction that started below the GC safe point. A delete that conflicts with its reads may already
@@ -61,14 +63,14 @@ impl RequestContext<'_> {
 
     /// Handles a transaction's request to come earlier in the serial order than its commit timestamp. The request is
     /// refused if the transaction's writes conflict with reads on this node (`client/reorder.rs`).
-    pub(super) fn handle_reorder_request(&self, request: ReorderRequest) -> Reply {
+    pub(super) fn handle_serial_reorder_request(&self, request: ReorderRequest) -> Reply {
         let accepted = self
             .inner
             .node_services
             .serializable_conflicts
             .get()
             .is_some_and(|conflicts| conflicts.handle_reorder_request(request));
-        reply(Body::Reorder(ReorderResponse { accepted }))
+        reply_with_body(Body::Reorder(ReorderResponse { accepted }))
     }
 
     /// Runs the 1PC of a serializable transaction whose reads and writes all lie in this region. Locks the written keys
@@ -114,7 +116,7 @@ impl RequestContext<'_> {
         }
         check_spans(&snapshot.region, &spans)?;
 
-        let scope = lock_scope_of(&latched.snapshot);
+        let scope = region_and_term_of(&latched.snapshot);
         let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, scope);
         let evaluate = || {
             let reader = self.mvcc_reader(&snapshot);
@@ -140,7 +142,7 @@ impl RequestContext<'_> {
         // A 1PC ends the transaction, so its row locks on these keys end with the write.
         let is_committed = response.one_pc_commit_ts != 0;
         let row_lock_release = if is_committed { self.inner.row_locks.release_on_apply(owner, &keys) } else { None };
-        self.propose_and_release(latched, batch, Some(memory_locks), row_lock_release).await?;
+        self.propose_and_release_locks(latched, batch, Some(memory_locks), row_lock_release).await?;
         Ok(response)
     }
 }

@@ -14,10 +14,10 @@ use raftstore::{ProposeError, RegionSnapshot, Target};
 
 use crate::{
     Reply, SortedRun,
-    client::set_covered_check_ts,
+    client::set_index_conflict_check_ts,
     concurrency::{LeadershipPeriod, MemoryLockGuard},
     critical_path::PathMark,
-    flow_control::BulkWork,
+    flow_control::ThrottledWorkKind,
     mvcc::{MvccError, Reader},
     planted::Planted,
     txn::{self, PrewriteMode},
@@ -25,8 +25,8 @@ use crate::{
 
 use super::{
     RequestContext, callers::RunningWriteGuard, check_keys_in_region, decided_commits::DecidedCommitGuard,
-    latch_table::LatchGuard, lock_table::LocksToReleaseOnApply, locking::lock_scope_of, proposal::Proposal,
-    read::reply, safe_point::PrewriteGuard,
+    latch_table::LatchGuard, lock_table::LocksToReleaseOnApply, locking::region_and_term_of, proposal::Proposal,
+    read::reply_with_body, safe_point::PrewriteGuard,
 };
 
 /// A write's latches, and the snapshot taken under them.
@@ -35,8 +35,8 @@ pub(super) struct LatchedSnapshot {
     pub(super) snapshot: RegionSnapshot,
     /// Set for a prewrite. While it is held, garbage collection's search for old locks waits for this write.
     prewrite_guard: Option<PrewriteGuard>,
-    write_guard: RunningWriteGuard,
-    decided_commit: Option<DecidedCommitGuard>,
+    running_write_guard: RunningWriteGuard,
+    decided_commit_guard: Option<DecidedCommitGuard>,
     /// The sorted keys of a prewrite, which speculative reads must not miss.
     prewritten_keys: Option<Vec<Bytes>>,
 }
@@ -44,7 +44,7 @@ pub(super) struct LatchedSnapshot {
 impl RequestContext<'_> {
     /// Checks a transaction's writes for conflicts, and stores them: as locks, or in a 1PC as committed versions.
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
-        let answer = |response| reply(Body::Prewrite(response));
+        let answer = |response| reply_with_body(Body::Prewrite(response));
         self.throttle_write(prewrite_bytes(&request)).await;
 
         // The client may leave it to this store to fetch the lower bound of the commit timestamp from PD.
@@ -66,7 +66,7 @@ impl RequestContext<'_> {
             }
         }
 
-        let (keys, sorted_rows) = match prewrite_keys(&request) {
+        let (keys, sorted_rows) = match decode_prewrite_keys(&request) {
             Ok(keys) => keys,
             Err(fault) => return Ok(answer(txn::prewrite_failed(fault.into()))),
         };
@@ -82,7 +82,7 @@ impl RequestContext<'_> {
 
         // Leases are awaited under the latches, because a write in flight holds new read leases off.
         self.wait_for_read_leases(&keys).await?;
-        self.wait_for_grace_period(&latched.snapshot, &keys).await?;
+        self.wait_for_inherited_lock_leases(&latched.snapshot, &keys).await?;
         self.detect_durable_locks(&latched.snapshot);
 
         if let Err(refusal) = self.check_safe_point(Timestamp(request.start_ts)).await? {
@@ -102,7 +102,7 @@ impl RequestContext<'_> {
 
         let (mode, memory_locks) = self.choose_prewrite_mode(&latched.snapshot, &keys, &request).await?;
         let owner = Timestamp(request.start_ts);
-        let scope = lock_scope_of(&latched.snapshot);
+        let scope = region_and_term_of(&latched.snapshot);
         let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, scope);
         let evaluation =
             txn::prewrite(&self.prewrite_reader(&latched.snapshot, &keys, &request), &request, mode, &blocker);
@@ -114,7 +114,7 @@ impl RequestContext<'_> {
         // A 1PC ends the transaction, so its row locks on these keys end with the write.
         let is_committed = response.one_pc_commit_ts != 0;
         let row_lock_release = if is_committed { self.inner.row_locks.release_on_apply(owner, &keys) } else { None };
-        self.propose_and_release(latched, batch, memory_locks, row_lock_release).await?;
+        self.propose_and_release_locks(latched, batch, memory_locks, row_lock_release).await?;
         Ok(answer(response))
     }
 
@@ -142,11 +142,11 @@ impl RequestContext<'_> {
     /// Fetches a timestamp from PD on the client's behalf, and makes it the request's `min_commit_ts`.
     async fn fetch_min_commit_ts(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
         // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
-        request.newest_reads = self.inner.concurrency.newest_read_tracker().read_counter();
+        request.newest_reads = self.inner.concurrency.newest_read_tracker().process_id_and_read_count();
         if !self.inner.planted_bug.has(Planted::SkipLeaderFloor) {
             request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
         }
-        set_covered_check_ts(&mut request.mutations, Timestamp(request.min_commit_ts));
+        set_index_conflict_check_ts(&mut request.mutations, Timestamp(request.min_commit_ts));
         Ok(())
     }
 
@@ -169,7 +169,7 @@ impl RequestContext<'_> {
         // Reads that were validated beforehand are known to be unchanged only at that very timestamp.
         if request.validated_ts != 0 {
             let validated_ts = Timestamp(request.validated_ts);
-            let was_read = self.was_read_since(&memory_locks, request.newest_reads);
+            let was_read = self.may_have_untimestamped_read(&memory_locks, request.newest_reads);
             let can_commit = validated_ts > floor && !was_read && memory_locks.take_commit_ts(validated_ts);
             return Ok((can_commit.then_some(validated_ts), memory_locks));
         }
@@ -180,7 +180,7 @@ impl RequestContext<'_> {
         debug_assert!(commit_ts.0 > request.start_ts, "a transaction commits after it has started");
 
         // The leases are checked after the timestamp is chosen, which proves that the rows were still locked then.
-        let is_in_time = !request.needs_lock_lease || self.is_before_lease_end(request.lock_lease_end);
+        let is_in_time = !request.needs_lock_lease || self.is_lock_lease_valid(request.lock_lease_end);
         Ok((is_in_time.then_some(commit_ts), memory_locks))
     }
 
@@ -194,7 +194,7 @@ impl RequestContext<'_> {
     ) -> Option<Timestamp> {
         let row_locks = &self.inner.row_locks;
         let is_lost = write.guard.is_some_and(|guard| {
-            !row_locks.has_held_continuously(std::slice::from_ref(&write.key), owner, guard.into(), scope)
+            !row_locks.txn_held_locks_continuously(std::slice::from_ref(&write.key), owner, guard.into(), scope)
         });
         if is_lost {
             Some(Timestamp::ZERO)
@@ -212,10 +212,13 @@ impl RequestContext<'_> {
         owner: Timestamp,
         scope: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
-        self.inner.row_locks.blocking_txn(key, owner, mode, scope).or_else(|| self.durable_lock_owner(key, mode))
+        self.inner
+            .row_locks
+            .blocking_txn(key, owner, mode, scope)
+            .or_else(|| self.conflicting_durable_lock_owner(key, mode))
     }
 
-    fn was_read_since(&self, memory_locks: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
+    fn may_have_untimestamped_read(&self, memory_locks: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
         !self.inner.planted_bug.has(Planted::ForgetNewestReads) && memory_locks.was_read_since(newest_reads)
     }
 
@@ -230,7 +233,7 @@ impl RequestContext<'_> {
         floor: Timestamp,
         newest_reads: Option<NewestReads>,
     ) -> Result<Timestamp, RegionError> {
-        if self.was_read_since(memory_locks, newest_reads) {
+        if self.may_have_untimestamped_read(memory_locks, newest_reads) {
             self.fresh_timestamp().await.map(|fresh| fresh.max(floor))
         } else {
             Ok(floor)
@@ -238,7 +241,8 @@ impl RequestContext<'_> {
     }
 
     pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
-        let fresh = self.await_with_deadline("asking PD for a timestamp", self.inner.pd_time.fresh_ts()).await?;
+        let fresh =
+            self.await_with_deadline("asking PD for a timestamp", self.inner.pd_time_estimator.fresh_ts()).await?;
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), super::BUSY_BACKOFF_MS))
     }
 
@@ -252,9 +256,9 @@ impl RequestContext<'_> {
         if !concurrency.is_synced(region, leadership) {
             // During a grace period, the holder of a lost row lock may still choose a commit timestamp.
             if self.is_in_grace_period(snapshot) {
-                concurrency.raise(self.refresh_feed_ts_bound().await?)
+                concurrency.raise(self.refresh_unindexed_ts_bound().await?)
             } else {
-                concurrency.sync(region, leadership, self.refresh_feed_ts_bound().await?)
+                concurrency.sync(region, leadership, self.refresh_unindexed_ts_bound().await?)
             }
         }
         Ok(())
@@ -264,10 +268,10 @@ impl RequestContext<'_> {
     pub(super) async fn commit(&self, request: CommitRequest) -> Result<Reply, RegionError> {
         let refuse = |error| CommitResponse { error: Some(error), commit_ts: 0 };
         if let Err(refusal) = self.reject_future_ts(Timestamp(request.commit_ts)).await? {
-            return Ok(reply(Body::Commit(refuse(refusal))));
+            return Ok(reply_with_body(Body::Commit(refuse(refusal))));
         }
         if let Err(fault) = check_sorted_and_distinct(&request.keys) {
-            return Ok(reply(Body::Commit(refuse(fault.into()))));
+            return Ok(reply_with_body(Body::Commit(refuse(fault.into()))));
         }
 
         let owner = Timestamp(request.start_ts);
@@ -280,19 +284,19 @@ impl RequestContext<'_> {
         // Otherwise this commit is the decision, and the rows stay locked until it is applied.
         let is_decided = request.is_decided || self.inner.planted_bug.has(Planted::ShowUndecidedCommit);
         let row_lock_release = if is_decided && !batch.is_empty() {
-            latched.decided_commit = Some(self.inner.caches.decided_commits.register(request.clone()));
+            latched.decided_commit_guard = Some(self.inner.caches.decided_commits.register(request.clone()));
             self.inner.row_locks.release(owner, &request.keys);
             None
         } else {
             self.inner.row_locks.release_on_apply(owner, &request.keys)
         };
-        self.propose_and_release(latched, batch, None, row_lock_release).await?;
+        self.propose_and_release_locks(latched, batch, None, row_lock_release).await?;
 
         // A reader has pushed the transaction. Later readers wait for it instead, so that its next attempt succeeds.
         if let Some(KeyError { kind: Some(key_error::Kind::CommitTsTooLow(_)) }) = &response.error {
             self.inner.caches.pushed_commit_txns.lock().insert(request.start_ts);
         }
-        Ok(reply(Body::Commit(response)))
+        Ok(reply_with_body(Body::Commit(response)))
     }
 
     pub(super) async fn rollback(&self, request: RollbackRequest) -> Result<Reply, RegionError> {
@@ -300,7 +304,7 @@ impl RequestContext<'_> {
         let ending_txn = Some(Timestamp(request.start_ts));
         let response =
             self.run_write_command(&request.keys, ending_txn, |reader| txn::rollback(reader, &request), refuse).await?;
-        Ok(reply(Body::Rollback(response)))
+        Ok(reply_with_body(Body::Rollback(response)))
     }
 
     /// Returns a transaction's status from its primary key. May roll it back if it has expired, or push its commit
@@ -319,7 +323,7 @@ impl RequestContext<'_> {
             Ok((if skips_push { Batch::default() } else { batch }, response))
         };
         let response = self.run_write_command(keys, None, evaluate, refuse).await?;
-        Ok(reply(Body::CheckTxn(response)))
+        Ok(reply_with_body(Body::CheckTxn(response)))
     }
 
     pub(super) async fn check_secondary_locks(&self, request: CheckSecondariesRequest) -> Result<Reply, RegionError> {
@@ -330,7 +334,7 @@ impl RequestContext<'_> {
             Ok((batch, response))
         };
         let response = self.run_write_command(&request.keys, None, evaluate, refuse).await?;
-        Ok(reply(Body::CheckSecondaries(response)))
+        Ok(reply_with_body(Body::CheckSecondaries(response)))
     }
 
     /// Commits or rolls back the locks of a transaction whose outcome is known.
@@ -343,39 +347,40 @@ impl RequestContext<'_> {
             request.range.is_some() && request.commit_ts > 0 && self.inner.must_pace_bulk_work(request.commit_ts);
         let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
-            Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
+            Err(fault) => return Ok(reply_with_body(Body::Resolve(refuse(fault.into())))),
         };
 
         // A prepared transaction's row locks have keys of their own. Add their rows, so that the waiters there are
         // woken.
-        self.add_durably_locked_rows(&mut request);
+        self.add_durably_locked_row_keys(&mut request);
         let ending_txn = Some(Timestamp(request.start_ts));
         let response =
             self.run_write_command(&request.keys, ending_txn, |reader| txn::resolve(reader, &request), refuse).await?;
 
         if is_paced {
-            self.pause_after_bulk_work(BulkWork::Resolve, started_at, request.keys.len()).await;
+            self.pause_after_bulk_work(ThrottledWorkKind::Resolve, started_at, request.keys.len()).await;
         }
-        Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
+        Ok(reply_with_body(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
     pub(super) async fn txn_heartbeat(&self, request: HeartbeatTxnRequest) -> Result<Reply, RegionError> {
         let refuse = |error| HeartbeatTxnResponse { error: Some(error), ttl_ms: 0 };
         let keys = std::slice::from_ref(&request.primary);
         let response = self.run_write_command(keys, None, |reader| txn::heartbeat(reader, &request), refuse).await?;
-        Ok(reply(Body::HeartbeatTxn(response)))
+        Ok(reply_with_body(Body::HeartbeatTxn(response)))
     }
 
     /// Deletes all versions and locks of a range at once, outside of any transaction.
     pub(super) async fn unsafe_delete_range(&self, request: UnsafeDeleteRangeRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         if range.is_empty() {
-            return Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
+            return Ok(reply_with_body(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
         }
 
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire_all()).await?;
+        let latch_guard =
+            self.await_with_deadline("waiting for latches", self.inner.latches.acquire_store_wide_latch()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -388,7 +393,7 @@ impl RequestContext<'_> {
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
         let recent_write = self.record_write_on_drop(&snapshot, None);
         self.propose(&snapshot, batch, move |_| drop((recent_write, latch_guard))).await?;
-        Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
+        Ok(reply_with_body(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
 
     /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If
@@ -416,7 +421,7 @@ impl RequestContext<'_> {
         };
 
         let row_lock_release = ending_txn.and_then(|owner| self.inner.row_locks.release_on_apply(owner, keys));
-        self.propose_and_release(latched, batch, None, row_lock_release).await?;
+        self.propose_and_release_locks(latched, batch, None, row_lock_release).await?;
         Ok(response)
     }
 
@@ -433,8 +438,8 @@ impl RequestContext<'_> {
             latch_guard,
             snapshot,
             prewrite_guard: None,
-            write_guard,
-            decided_commit: None,
+            running_write_guard: write_guard,
+            decided_commit_guard: None,
             prewritten_keys: None,
         })
     }
@@ -445,7 +450,7 @@ impl RequestContext<'_> {
 
     /// Proposes a command's batch, unless it is empty. Holds the latches and in-memory locks until the outcome is
     /// known, and releases the row locks only if the batch was applied.
-    pub(super) async fn propose_and_release(
+    pub(super) async fn propose_and_release_locks(
         &self,
         latched: LatchedSnapshot,
         mut batch: Batch,
@@ -462,8 +467,14 @@ impl RequestContext<'_> {
             return Err(RegionError::server_busy(&fault.to_string(), super::BUSY_BACKOFF_MS));
         }
 
-        let LatchedSnapshot { latch_guard, snapshot, prewrite_guard, write_guard, decided_commit, prewritten_keys } =
-            latched;
+        let LatchedSnapshot {
+            latch_guard,
+            snapshot,
+            prewrite_guard,
+            running_write_guard: write_guard,
+            decided_commit_guard: decided_commit,
+            prewritten_keys,
+        } = latched;
         let recent_write = prewritten_keys.map(|keys| self.record_write_on_drop(&snapshot, Some(&keys)));
         let unlocks_if_refused = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let on_outcome = move |is_applied| {
@@ -515,7 +526,7 @@ fn prewrite_bytes(request: &PrewriteRequest) -> usize {
 }
 
 /// Returns the ascending keys of a prewrite, and the rows of its sorted writes.
-fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), MvccError> {
+fn decode_prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), MvccError> {
     let Some(writes) = &request.sorted else {
         let keys = Vec::from_iter(request.mutations.iter().map(|mutation| mutation.key.clone()));
         check_sorted_and_distinct(&keys)?;

@@ -109,7 +109,7 @@ fn corruption_error(description: &str) -> SpaceError {
 }
 
 /// Decodes the record of a key in a strong namespace, if it has one.
-fn decode_value(record: Option<Bytes>) -> Result<Option<Bytes>> {
+fn decode_strong_namespace_value(record: Option<Bytes>) -> Result<Option<Bytes>> {
     record.map(|record| keys::decode_value(record).ok_or_else(|| corruption_error("a value"))).transpose()
 }
 
@@ -195,7 +195,7 @@ impl Namespaces {
         txn.insert(key, keys::encode_namespace(mode, keyspace))?;
         // Another client may have just created this namespace. Make that error retryable: the next attempt finds it.
         let make_retryable = |error| if matches!(error, Error::AlreadyExists { .. }) { Error::Aborted } else { error };
-        txn.commit(COMMIT_OPTIONS).await.map_err(make_retryable)?;
+        txn.commit(NAMESPACE_COMMIT_OPTIONS).await.map_err(make_retryable)?;
         Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
     }
 
@@ -237,7 +237,7 @@ impl Namespaces {
     pub async fn get(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         check_keys(requested_keys)?;
         let records = self.stored(namespace, requested_keys).await?;
-        records.into_iter().map(decode_value).collect()
+        records.into_iter().map(decode_strong_namespace_value).collect()
     }
 
     /// Like `get`, but returns the stored records without decoding them, so that it works for both namespace modes.
@@ -255,19 +255,19 @@ impl Namespaces {
         check_changes(changes)?;
         let mut retry = self.client.new_retry_state();
         loop {
-            match self.try_write(namespace, changes).await {
+            match self.try_commit_changes(namespace, changes).await {
                 Err(error) if error.is_retryable() => retry.back_off(error).await?,
                 other => return Ok(other?),
             }
         }
     }
 
-    async fn try_write(&self, namespace: &Namespace, changes: &[Change]) -> std::result::Result<(), Error> {
+    async fn try_commit_changes(&self, namespace: &Namespace, changes: &[Change]) -> std::result::Result<(), Error> {
         let txn = self.client.begin().await?;
         for (key, value) in changes {
             put_or_delete(&txn, keys::encode(namespace.keyspace, key), value.as_deref())?;
         }
-        txn.commit(COMMIT_OPTIONS).await.map(drop)
+        txn.commit(NAMESPACE_COMMIT_OPTIONS).await.map(drop)
     }
 
     /// Sets a key to `value` (`None` deletes it) if its value is `expected` (`None` means absent). Otherwise returns
@@ -283,7 +283,7 @@ impl Namespaces {
         let key = keys::encode(namespace.keyspace, key);
         let mut retry = self.client.new_retry_state();
         loop {
-            match self.try_compare_and_swap(&key, expected, value).await {
+            match self.compare_and_swap_once(&key, expected, value).await {
                 Err(SpaceError::Kv(error)) if error.is_retryable() => retry.back_off(error).await?,
                 other => return other,
             }
@@ -291,14 +291,14 @@ impl Namespaces {
     }
 
     /// Makes one attempt of [`Namespaces::compare_and_swap`]. A concurrent write of `key` fails the commit.
-    async fn try_compare_and_swap(
+    async fn compare_and_swap_once(
         &self,
         key: &Bytes,
         expected: Option<&Bytes>,
         value: Option<&Bytes>,
     ) -> Result<std::result::Result<(), Option<Bytes>>> {
         let txn = self.client.begin().await?;
-        let actual = decode_value(txn.get(key).await?)?;
+        let actual = decode_strong_namespace_value(txn.get(key).await?)?;
         if actual.as_ref() != expected {
             return Ok(Err(actual));
         }
@@ -306,7 +306,7 @@ impl Namespaces {
         // Reading and writing in one transaction makes the swap atomic. The planted bug, for tests, uses two.
         let txn = if self.client.has_planted_bug(Planted::SwapUnchecked) { self.client.begin().await? } else { txn };
         put_or_delete(&txn, key.clone(), value.map(|value| &value[..]))?;
-        txn.commit(COMMIT_OPTIONS).await?;
+        txn.commit(NAMESPACE_COMMIT_OPTIONS).await?;
         Ok(Ok(()))
     }
 
@@ -402,7 +402,7 @@ impl Namespaces {
     pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let mut retry = self.client.new_retry_state();
         loop {
-            match self.try_merge_newer_writes(keyspace, writes).await {
+            match self.try_store_writes_if_newer(keyspace, writes).await {
                 Err(SpaceError::Kv(error)) if error.is_retryable() => retry.back_off(error).await?,
                 other => return other,
             }
@@ -410,7 +410,7 @@ impl Namespaces {
     }
 
     /// Makes one attempt of [`Namespaces::merge`]: stores each write that is newer than its key's stored one.
-    async fn try_merge_newer_writes(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
+    async fn try_store_writes_if_newer(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let stored_keys: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
         let txn = self.client.begin().await?;
         let records = txn.get_many(&stored_keys).await?;
@@ -422,14 +422,14 @@ impl Namespaces {
                 txn.put(key, write.encode())?;
             }
         }
-        txn.commit(COMMIT_OPTIONS).await?;
+        txn.commit(NAMESPACE_COMMIT_OPTIONS).await?;
         Ok(())
     }
 }
 
 /// The commit options of all namespace operations. They need no second timestamp from PD, because each operation has
 /// just fetched its start timestamp.
-const COMMIT_OPTIONS: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
+const NAMESPACE_COMMIT_OPTIONS: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
 
 fn put_or_delete(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {
     match value {

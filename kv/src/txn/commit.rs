@@ -7,7 +7,7 @@ use proto::{
 
 use crate::mvcc::{MvccError, Reader, lock::PREPARED_TTL_MS};
 
-use super::{commit_lock, key_error, runs::resolve_whole_runs};
+use super::{commit_lock, key_error, runs::resolve_whole_run_locks};
 
 /// Returns the batch that turns the transaction's locks into versions. Keys that are already committed, by any client,
 /// count as a success. The primary of a prepared transaction is never refused: it commits above the readers that have
@@ -20,7 +20,7 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
     let mut batch = Batch::default();
     let mut final_commit_ts = commit_ts;
     // Runs (records that lock many keys) are committed whole where possible. The loop gets the remaining keys.
-    for key in resolve_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
+    for key in resolve_whole_run_locks(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else {
             // Without its lock, the key is committed already or can no longer be.
             if let Some(earlier_commit_ts) = reader.commit_of(key, start_ts)? {

@@ -116,7 +116,7 @@ pub fn prewrite(
             put_lock_or_version(&mut batch, request, mutation, mode, lowest_commit_ts);
         }
     }
-    packer.finish(reader, &mut batch)?;
+    packer.add_locks_to_batch(reader, &mut batch)?;
 
     let response = match mode {
         PrewriteMode::OnePc(commit_ts) => committed_response(commit_ts),

@@ -8,7 +8,7 @@ use proto::{
 
 use crate::mvcc::{MvccError, Reader};
 
-use super::{commit_lock, roll_back_lock, runs::resolve_whole_runs};
+use super::{commit_lock, roll_back_lock, runs::resolve_whole_run_locks};
 
 /// Returns the batch that commits or rolls back a finished transaction's locks. Keys without such a lock are skipped:
 /// another client has already resolved them.
@@ -19,7 +19,7 @@ pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, 
     let mut batch = Batch::default();
     // Runs (records that lock many keys) are ended whole where possible. The loop gets the remaining keys. A commit
     // timestamp of zero means a rollback.
-    for key in resolve_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
+    for key in resolve_whole_run_locks(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else { continue };
         if commit_ts == Timestamp::ZERO {
             roll_back_lock(&mut batch, key, &lock);

@@ -24,13 +24,13 @@ use crate::{
 };
 
 /// Maximum number of runs that span one key. A look-up of the key reads them all.
-const MAX_OVERLAPPING_RUNS: usize = 16;
+const MAX_OVERLAPPING_RUN_LOCKS: usize = 16;
 /// A lock with a longer value and history, in bytes, stays single. Its commit copies the value anyway.
-pub(super) const MAX_PAYLOAD_BYTES: usize = 2 << 10;
+pub(super) const MAX_PACKED_LOCK_VALUE_BYTES: usize = 2 << 10;
 /// A spill ends its batch once it dissolves this many runs, each of which may become a thousand records.
-pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_OVERLAPPING_RUNS;
+pub(super) const MAX_RUN_LOCKS_UNPACKED: usize = MAX_OVERLAPPING_RUN_LOCKS;
 /// Fewer locks than this make no run.
-const MIN_LOCKS_PER_RUN: usize = 2;
+const MIN_LOCKS_PER_RUN_RECORD: usize = 2;
 
 /// The fields of a key's first lock that differ from key to key.
 pub(super) struct PerKeyLockFields<'a> {
@@ -38,7 +38,7 @@ pub(super) struct PerKeyLockFields<'a> {
     pub(super) generation: u64,
     pub(super) allows_key_share: bool,
     pub(super) row_end: Option<&'a RowEnd>,
-    pub(super) history: &'a [u8],
+    pub(super) encoded_write_history: &'a [u8],
     pub(super) value: &'a [u8],
 }
 
@@ -50,7 +50,7 @@ impl<'a> From<&'a Mutation> for PerKeyLockFields<'a> {
             generation: *generation,
             allows_key_share: *allows_key_share,
             row_end: row_end.as_deref(),
-            history,
+            encoded_write_history: history,
             value,
         }
     }
@@ -60,29 +60,36 @@ impl<'a> From<&'a Mutation> for PerKeyLockFields<'a> {
 pub(super) struct RunLockBuilder<'a> {
     request: &'a PrewriteRequest,
     /// The part of each lock that follows [`lock::run_header`], one after the other.
-    lock_suffixes: Vec<u8>,
-    /// The ascending keys, each with its part of `lock_suffixes`.
-    entries: Vec<(&'a [u8], std::ops::Range<usize>)>,
+    encoded_per_key_fields: Vec<u8>,
+    /// The ascending keys, each with its part of `encoded_per_key_fields`.
+    keys_and_suffix_ranges: Vec<(&'a [u8], std::ops::Range<usize>)>,
 }
 
 impl<'a> RunLockBuilder<'a> {
     pub(super) fn new(request: &'a PrewriteRequest) -> Self {
-        RunLockBuilder { request, lock_suffixes: Vec::new(), entries: Vec::new() }
+        RunLockBuilder { request, encoded_per_key_fields: Vec::new(), keys_and_suffix_ranges: Vec::new() }
     }
 
     pub(super) fn push(&mut self, key: &'a [u8], lock: PerKeyLockFields<'_>) {
-        let start = self.lock_suffixes.len();
+        let start = self.encoded_per_key_fields.len();
         let start_ts = Timestamp(self.request.start_ts);
-        self.lock_suffixes.extend_from_slice(&lock.generation.to_be_bytes());
-        self.lock_suffixes.push(lock.allows_key_share.into());
+        self.encoded_per_key_fields.extend_from_slice(&lock.generation.to_be_bytes());
+        self.encoded_per_key_fields.push(lock.allows_key_share.into());
         let value = if lock.kind == WriteKind::Put { lock.value } else { &[] };
-        version::put_record(lock.kind, start_ts, lock.row_end, lock.history, value, &mut self.lock_suffixes);
-        self.entries.push((key, start..self.lock_suffixes.len()));
+        version::put_record(
+            lock.kind,
+            start_ts,
+            lock.row_end,
+            lock.encoded_write_history,
+            value,
+            &mut self.encoded_per_key_fields,
+        );
+        self.keys_and_suffix_ranges.push((key, start..self.encoded_per_key_fields.len()));
     }
 
     /// Adds the locks to `batch`: in runs where that is allowed and pays, and otherwise singly.
-    pub(super) fn finish(self, reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccError> {
-        if self.entries.is_empty() {
+    pub(super) fn add_locks_to_batch(self, reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccError> {
+        if self.keys_and_suffix_ranges.is_empty() {
             return Ok(());
         }
 
@@ -92,9 +99,10 @@ impl<'a> RunLockBuilder<'a> {
         let id = (u128::from(request.start_ts) << 64 | u128::from(request.spill)).to_be_bytes();
 
         // The primary lock is always single, and so is a long one.
-        let locks = self.entries.into_iter().map(|(key, tail)| [key, &self.lock_suffixes[tail]]);
+        let locks =
+            self.keys_and_suffix_ranges.into_iter().map(|(key, tail)| [key, &self.encoded_per_key_fields[tail]]);
         let (entries, mut singles): (Vec<_>, Vec<_>) =
-            locks.partition(|[key, tail]| tail.len() <= MAX_PAYLOAD_BYTES && *key != request.primary);
+            locks.partition(|[key, tail]| tail.len() <= MAX_PACKED_LOCK_VALUE_BYTES && *key != request.primary);
 
         // A run stays within one index, so that it does not span the keys of others.
         for mut rest in entries.chunk_by(|a, b| a[0].get(..keyspace::PREFIX_LEN) == b[0].get(..keyspace::PREFIX_LEN)) {
@@ -102,7 +110,8 @@ impl<'a> RunLockBuilder<'a> {
                 let members = rest.split_off(..run.entry_count()).unwrap_or_default();
                 let [first_key, _] = members[0];
                 // A run does not pay for too few keys, nor where so many runs overlap that look-ups would get slow.
-                if members.len() >= MIN_LOCKS_PER_RUN && reader.runs().depth(first_key, &run.key) < MAX_OVERLAPPING_RUNS
+                if members.len() >= MIN_LOCKS_PER_RUN_RECORD
+                    && reader.runs().depth(first_key, &run.key) < MAX_OVERLAPPING_RUN_LOCKS
                 {
                     batch.put(Cf::Lock, run.key, run.record);
                 } else {
@@ -126,7 +135,7 @@ pub(crate) fn run_owner_start_ts(run_key: &[u8]) -> Timestamp {
 }
 
 /// Returns a transaction's runs that overlap `range`. Each is read when the iterator reaches it.
-pub(crate) fn txn_runs_in_range(
+pub(crate) fn txn_run_locks_in_range(
     reader: &Reader<'_>,
     start_ts: Timestamp,
     range: &KeyRange,
@@ -138,7 +147,7 @@ pub(crate) fn txn_runs_in_range(
 
 /// Ends those runs of a transaction whose keys are all among the sorted `keys`: commits them at `commit_ts`, or rolls
 /// them back if that is zero. Returns the other keys.
-pub(super) fn resolve_whole_runs<'k>(
+pub(super) fn resolve_whole_run_locks<'k>(
     reader: &Reader<'_>,
     batch: &mut Batch,
     keys: &'k [Bytes],
@@ -150,9 +159,10 @@ pub(super) fn resolve_whole_runs<'k>(
     {
         is_ended.resize(keys.len(), false);
         let mut scratch = Vec::new();
-        for run in txn_runs_in_range(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
+        for run in txn_run_locks_in_range(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last)))
+        {
             let run = run?;
-            let Some(positions) = positions_of_run_keys(&run, keys, &mut scratch) else { continue };
+            let Some(positions) = run_lock_key_positions(&run, keys, &mut scratch) else { continue };
 
             // The locks of a run share their header, so the first stands for all.
             run.value_into(0, &mut scratch);
@@ -176,7 +186,7 @@ pub(super) fn resolve_whole_runs<'k>(
 }
 
 /// Returns the position in the sorted `keys` of each key of `run`, or `None` if one is missing.
-fn positions_of_run_keys(run: &Run, keys: &[Bytes], scratch: &mut Vec<u8>) -> Option<Vec<usize>> {
+fn run_lock_key_positions(run: &Run, keys: &[Bytes], scratch: &mut Vec<u8>) -> Option<Vec<usize>> {
     let mut positions = Vec::new();
     let mut next = 0;
     for entry in 0..run.entry_count() {
@@ -232,11 +242,18 @@ mod tests {
             let kind = WriteKind::Put;
             packer.push(
                 key,
-                PerKeyLockFields { kind, generation: 3, allows_key_share: true, row_end: None, history: &[], value },
+                PerKeyLockFields {
+                    kind,
+                    generation: 3,
+                    allows_key_share: true,
+                    row_end: None,
+                    encoded_write_history: &[],
+                    value,
+                },
             );
         }
         let mut actual = Batch::default();
-        packer.finish(&Reader::new(&*MemoryEngine::new().snapshot()), &mut actual).unwrap();
+        packer.add_locks_to_batch(&Reader::new(&*MemoryEngine::new().snapshot()), &mut actual).unwrap();
 
         let [start_ts, ttl_ms, min_commit_ts, spill, generation] = [10, 50, 11, 2, 3].map(u64::to_be_bytes);
         let lock = [&b"\x01\x48"[..], &start_ts, &ttl_ms, &min_commit_ts, b"\0\0\0\x01p", &spill, &generation, b"\x01"]

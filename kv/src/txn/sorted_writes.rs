@@ -96,7 +96,7 @@ pub fn write_sorted(
                 generation: writes.generation,
                 allows_key_share: kind == MutationKind::Put,
                 row_end: None,
-                history: &[],
+                encoded_write_history: &[],
                 value,
             };
             packer.push(key, new_lock);
@@ -106,7 +106,7 @@ pub fn write_sorted(
     }
 
     let mut batch = Batch::default();
-    packer.finish(reader, &mut batch)?;
+    packer.add_locks_to_batch(reader, &mut batch)?;
     Ok((batch, PrewriteResponse { skipped, unwritten, ..PrewriteResponse::default() }))
 }
 

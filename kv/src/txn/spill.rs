@@ -31,14 +31,14 @@ use super::{
     key_error,
     prewrite::{PrewriteConflict, RowBlocker, kind_and_value, prewrite_conflict},
     prewrite_failed,
-    runs::{MAX_DISSOLVED_RUNS, MAX_PAYLOAD_BYTES, RunLockBuilder},
+    runs::{MAX_PACKED_LOCK_VALUE_BYTES, MAX_RUN_LOCKS_UNPACKED, RunLockBuilder},
 };
 
 /// Maximum bytes of a batch with several locks. A small request may rewrite long locks, which keep earlier values and
 /// write histories, and a proposal could not hold them all.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 /// Maximum bytes of a lock with a write history, so that it fits into a proposal.
-const MAX_LOCK_BYTES: usize = 15 << 20;
+const MAX_LOCK_RECORD_BYTES: usize = 15 << 20;
 
 /// Returns the batch that stores some of a large transaction's uncommitted writes as locks, after checking for
 /// conflicts.
@@ -60,7 +60,7 @@ pub fn spill(
         if durable_row_lock::is_lock_mutation(mutation) {
             // It needs no check for conflicts: the sender verifies afterwards that it has held the row all the time.
             let lock = Lock { value: mutation.value.clone(), ..new_spilled_lock(request, mutation) };
-            batch.put(Cf::Lock, lock.stored_key(key), lock.encode());
+            batch.put(Cf::Lock, lock.lock_cf_key(key), lock.encode());
             continue;
         }
 
@@ -72,21 +72,23 @@ pub fn spill(
                     OwnLockAction::Refuse(kind) => return refuse(kind),
                 }
             }
-            other_lock => match prewrite_conflict(reader, request, &oldest_write(mutation), other_lock, row_blocker)? {
-                None if request.allows_runs && fits_into_run_lock(mutation) => {
-                    packer.push(key, mutation.into());
-                    continue;
+            other_lock => {
+                match prewrite_conflict(reader, request, &first_write_of_key(mutation), other_lock, row_blocker)? {
+                    None if request.allows_runs && fits_into_run_lock(mutation) => {
+                        packer.push(key, mutation.into());
+                        continue;
+                    }
+                    None => new_spilled_lock(request, mutation),
+                    // The transaction has already committed this key, so the request is a delayed duplicate.
+                    Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
+                        return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
+                    }
+                    Some(PrewriteConflict::Error(kind)) => return refuse(kind),
+                    Some(PrewriteConflict::OwnLock(_)) => {
+                        return Err(MvccError::corrupt(key, "a lock that was not there is there"));
+                    }
                 }
-                None => new_spilled_lock(request, mutation),
-                // The transaction has already committed this key, so the request is a delayed duplicate.
-                Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
-                    return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
-                }
-                Some(PrewriteConflict::Error(kind)) => return refuse(kind),
-                Some(PrewriteConflict::OwnLock(_)) => {
-                    return Err(MvccError::corrupt(key, "a lock that was not there is there"));
-                }
-            },
+            }
         };
 
         // Keep only the earlier writes that a savepoint can bring back, and bound the size of the lock.
@@ -94,8 +96,8 @@ pub fn spill(
         if earlier_bytes > MAX_EARLIER_BYTES {
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
         }
-        if !lock.history.is_empty() && lock.encoded_len() > MAX_LOCK_BYTES {
-            let limit = MAX_LOCK_BYTES.saturating_sub(lock.history.len() + lock.value.len()) as u64;
+        if !lock.history.is_empty() && lock.encoded_len() > MAX_LOCK_RECORD_BYTES {
+            let limit = MAX_LOCK_RECORD_BYTES.saturating_sub(lock.history.len() + lock.value.len()) as u64;
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit }));
         }
 
@@ -103,7 +105,8 @@ pub fn spill(
         // Changing a key of a run (one record that locks many keys) turns the whole run into single locks, so the
         // number of such runs also limits the batch.
         dissolved_runs.extend(reader.run_key_of(key)?);
-        let is_full = add_bytes_and_check_full(&mut batch_bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS;
+        let is_full =
+            add_bytes_and_check_full(&mut batch_bytes, &record) || dissolved_runs.len() > MAX_RUN_LOCKS_UNPACKED;
         if is_full && request.accepts_partial {
             unwritten = (request.mutations.len() - index) as u32;
             break;
@@ -111,13 +114,13 @@ pub fn spill(
         batch.put(Cf::Lock, key.clone(), record);
     }
 
-    packer.finish(reader, &mut batch)?;
+    packer.add_locks_to_batch(reader, &mut batch)?;
     Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }))
 }
 
 /// Returns whether a key's first lock can be an entry of a run, which is short and has no earlier writes.
 fn fits_into_run_lock(mutation: &Mutation) -> bool {
-    mutation.earlier.is_empty() && mutation.history.len() + mutation.value.len() <= MAX_PAYLOAD_BYTES
+    mutation.earlier.is_empty() && mutation.history.len() + mutation.value.len() <= MAX_PACKED_LOCK_VALUE_BYTES
 }
 
 /// Returns the batch that rolls a large transaction's stored writes of `keys` back to a savepoint. It undoes the writes
@@ -166,7 +169,7 @@ enum OwnLockAction {
 fn new_spilled_lock(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
     let (kind, value) = kind_and_value(mutation);
     let start_ts = Timestamp(request.start_ts);
-    let earlier = mutation.earlier.iter().map(to_superseded_write).collect();
+    let earlier = mutation.earlier.iter().map(superseded_write_from_wire).collect();
     Lock {
         kind,
         start_ts,
@@ -227,7 +230,7 @@ fn action_on_own_lock(
     let history = history::encode(entries, new_value);
 
     // An insert needs a key without a value, as the transaction itself sees it.
-    if oldest_write(mutation).kind() == MutationKind::Insert {
+    if first_write_of_key(mutation).kind() == MutationKind::Insert {
         let exists = match own_lock.kind {
             WriteKind::Put => true,
             WriteKind::Delete => false,
@@ -250,7 +253,7 @@ fn action_on_own_lock(
         kind: own_lock.kind,
         value: own_lock.value.clone(),
     });
-    spilled.earlier.extend(mutation.earlier.iter().map(to_superseded_write));
+    spilled.earlier.extend(mutation.earlier.iter().map(superseded_write_from_wire));
 
     let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, ..spilled };
     Ok(OwnLockAction::Replace(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own_lock }))
@@ -258,7 +261,7 @@ fn action_on_own_lock(
 
 /// Returns the transaction's oldest write of the key: the first of `mutation.earlier`, or else `mutation` itself. Only
 /// that write is checked against the key's previous state.
-fn oldest_write(mutation: &Mutation) -> Cow<'_, Mutation> {
+fn first_write_of_key(mutation: &Mutation) -> Cow<'_, Mutation> {
     let Some(first) = mutation.earlier.first() else { return Cow::Borrowed(mutation) };
     Cow::Owned(Mutation {
         kind: first.kind,
@@ -268,7 +271,7 @@ fn oldest_write(mutation: &Mutation) -> Cow<'_, Mutation> {
     })
 }
 
-fn to_superseded_write(earlier: &proto::wire::EarlierWrite) -> SupersededWrite {
+fn superseded_write_from_wire(earlier: &proto::wire::EarlierWrite) -> SupersededWrite {
     let kind = earlier.kind().into();
     SupersededWrite { generation: earlier.generation, kind, value: earlier.value.clone() }
 }

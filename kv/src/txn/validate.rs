@@ -75,7 +75,7 @@ fn earliest_change_in_spans(
                     // The same key may have an older change, so the search goes on at it.
                     span.start = key.clone();
                     until = newest.commit_ts.prev();
-                    response.first_change = Some(read_conflict(key, start_ts, newest));
+                    response.first_change = Some(new_read_conflict(key, start_ts, newest));
                 }
             }
         }
@@ -102,14 +102,14 @@ pub fn reads_hold(
             Changes::None => {}
             Changes::NoneUpTo(key) => return Ok(Validity::HoldsUpTo(key)),
             Changes::One(key, newest) => {
-                return Ok(Validity::Refused(key_error(Kind::ReadConflict(read_conflict(key, start_ts, newest)))));
+                return Ok(Validity::Refused(key_error(Kind::ReadConflict(new_read_conflict(key, start_ts, newest)))));
             }
         }
     }
     Ok(Validity::Holds)
 }
 
-fn read_conflict(key: Bytes, start_ts: Timestamp, newest: NewestWrite) -> ReadConflict {
+fn new_read_conflict(key: Bytes, start_ts: Timestamp, newest: NewestWrite) -> ReadConflict {
     ReadConflict {
         key,
         start_ts: start_ts.0,

@@ -311,7 +311,7 @@ impl Committer {
             CommitPhase::Validating { .. } => self.step_validating(event, &mut effects),
             CommitPhase::Timestamp => self.step_fetching_commit_ts(event, &mut effects),
             CommitPhase::Committing { .. } => self.step_committing(event, &mut effects),
-            CommitPhase::CheckingPrimary { .. } => self.step_primary_check(event, &mut effects),
+            CommitPhase::CheckingPrimary { .. } => self.step_checking_primary_status(event, &mut effects),
             CommitPhase::Done => {}
         }
         effects
@@ -515,14 +515,14 @@ impl Committer {
         effects: &mut Vec<Effect>,
     ) {
         if is_in_doubt {
-            self.start_primary_check(error, Some(commit_ts), effects);
+            self.start_primary_status_check(error, Some(commit_ts), effects);
         } else {
             self.fail_or_check_primary(error, effects);
         }
     }
 
     /// Handles an event while the outcome is in doubt, and the primary key's region is asked for it.
-    fn step_primary_check(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_checking_primary_status(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let CommitPhase::CheckingPrimary { cause, commit_ts, attempts } = &mut self.phase else { return };
         match event {
             Event::Outcome(Some(ts)) => {
@@ -625,7 +625,7 @@ impl Committer {
         let pending = self.in_flight_requests.values().map(|request| &request.mutation_range);
         let may_be_locked: usize = self.prewritten_ranges.iter().chain(pending).map(MutationRange::len).sum();
         if self.is_one_pc_response_lost || (self.is_async_commit && may_be_locked == self.mutations.len()) {
-            return self.start_primary_check(error, None, effects);
+            return self.start_primary_status_check(error, None, effects);
         }
         self.abort(error, effects);
     }
@@ -646,7 +646,7 @@ impl Committer {
         self.finish(Err(error), effects);
     }
 
-    fn start_primary_check(&mut self, cause: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
+    fn start_primary_status_check(&mut self, cause: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
         self.phase = CommitPhase::CheckingPrimary { cause, commit_ts, attempts: 1 };
         effects.push(Effect::AskPrimary { repeat: RetryState::default() });
     }

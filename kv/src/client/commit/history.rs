@@ -16,7 +16,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// The recorded writes of all keys in the write buffer, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::client) struct WriteHistoryLog {
+pub(in crate::client) struct BufferedWriteHistory {
     entries: Vec<(Bytes, Entry)>,
     value_bytes: usize,
 }
@@ -25,7 +25,7 @@ fn value_len(entry: &Entry) -> usize {
     entry.value.as_ref().map_or(0, Bytes::len)
 }
 
-impl WriteHistoryLog {
+impl BufferedWriteHistory {
     pub(in crate::client) fn push(&mut self, key: Bytes, entry: Entry) {
         self.value_bytes += value_len(&entry);
         self.entries.push((key, entry));
@@ -97,18 +97,18 @@ impl Txn {
     /// limits, but not towards the limits that fail with [`Error::TooLarge`].
     pub fn record_write(&self, key: Bytes, sequence: u64, value: Option<Bytes>) -> Result<(), Error> {
         self.write_to_buffer(|buffer| {
-            buffer.record_history(key, Entry { sequence, value, ..Entry::default() });
+            buffer.append_write_history(key, Entry { sequence, value, ..Entry::default() });
             Ok(())
         })
     }
 
     /// Returns the value that the caller has attached to the transaction, if it has this type.
     pub fn attachment<T: Any>(&self) -> Option<&T> {
-        self.inner.attachment.get()?.downcast_ref()
+        self.inner.caller_data.get()?.downcast_ref()
     }
 
     /// Attaches a value to all handles of the transaction. Only the first call has an effect.
     pub fn attach<T: Any + Send + Sync>(&self, value: T) {
-        let _ = self.inner.attachment.set(Box::new(value));
+        let _ = self.inner.caller_data.set(Box::new(value));
     }
 }

@@ -30,12 +30,12 @@ use proto::{
 
 use self::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId};
 use super::{
-    COMMIT_MEMORY, Client, LatestReadCounts, Route,
-    backoff::{Backoff, LARGE_WRITE_KEYS, attempt_timeout_after, write_timeout},
+    COMMIT_MEMORY, Client, Route, UntimestampedReadCounts,
+    backoff::{Backoff, LARGE_WRITE_KEYS, timeout_for_attempt, write_timeout},
     locks::{held_locks::LockToVerify, resolver::LockResolveState},
     read::{unexpected_key_error, unexpected_response_error},
     route::{AttemptOutcome, Deadline},
-    serializable::{conflicts::max_commit_ts, tracked_reads::TrackedReads, validate::ValidationParams},
+    serializable::{conflicts::commit_ts_upper_bound, tracked_reads::TrackedReads, validate::ValidationParams},
     txn::CommitBound,
 };
 use crate::{Error, Reply, error::KeyErrorClass, planted::Planted};
@@ -77,7 +77,7 @@ pub(crate) struct CommitParams {
     /// For each store, how many latest-version reads it had reported before `commit_ts_floor` was fetched. Such reads
     /// have no timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
     /// (`newest.rs`).
-    pub(crate) latest_read_counts: Arc<LatestReadCounts>,
+    pub(crate) untimestamped_read_counts_by_store: Arc<UntimestampedReadCounts>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
     pub(crate) has_spilled: bool,
@@ -103,14 +103,14 @@ pub(crate) struct SerializableReads {
     /// The key ranges that were read, sorted and disjoint.
     pub(crate) spans: Vec<KeyRange>,
     /// The snapshot at which the transaction has read `spans`.
-    pub(crate) snapshot: Timestamp,
+    pub(crate) snapshot_ts: Timestamp,
     /// The timestamp that was fetched from PD when the commit began, if any. The validation of the reads can reuse it,
     /// which saves a request to PD.
     pub(crate) commit_begin_ts: Option<Timestamp>,
     /// The highest commit timestamp that any of the transaction's locked rows had when it was locked.
-    pub(crate) max_locked_commit_ts: Timestamp,
+    pub(crate) locked_rows_max_commit_ts: Timestamp,
     /// The transaction's registration with this node's `ConflictTracker`, which checks serializable reads.
-    pub(crate) tracked_reads: Option<Box<TrackedReads>>,
+    pub(crate) conflict_tracker_registration: Option<Box<TrackedReads>>,
 }
 
 impl SerializableReads {
@@ -124,7 +124,7 @@ impl SerializableReads {
     ) -> Self {
         let snapshot = txn.first_snapshot();
         let Some(mut tracked) = tracked.filter(|_| !txn.client().has_planted_bug(Planted::SkipValidation)) else {
-            return SerializableReads { snapshot, ..SerializableReads::default() };
+            return SerializableReads { snapshot_ts: snapshot, ..SerializableReads::default() };
         };
 
         let mut spans = tracked.begin_commit();
@@ -142,8 +142,8 @@ impl SerializableReads {
         }
         SerializableReads {
             spans: spans.take(),
-            snapshot,
-            tracked_reads: Some(tracked),
+            snapshot_ts: snapshot,
+            conflict_tracker_registration: Some(tracked),
             ..SerializableReads::default()
         }
     }
@@ -151,15 +151,15 @@ impl SerializableReads {
     /// Returns whether this is a serializable transaction that must not be reordered, that is, placed earlier in the
     /// serial order than its commit timestamp (`reorder.rs`). Such a transaction needs a new timestamp from PD, to
     /// commit after the concurrent writes that it may have missed.
-    pub(crate) fn forbids_reordering(&self) -> bool {
-        self.tracked_reads.as_ref().is_some_and(|tracked| !tracked.may_reorder)
+    pub(crate) fn forbids_earlier_serial_order(&self) -> bool {
+        self.conflict_tracker_registration.as_ref().is_some_and(|tracked| !tracked.may_serialize_earlier)
     }
 
     /// Reports a serializable transaction's `outcome` to this node's `ConflictTracker`, unless the outcome is unknown.
     /// Returns `outcome`.
-    fn report_outcome(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
+    fn report_to_conflict_tracker(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
         let is_known = !matches!(outcome, Err(Error::CommitUnknown(_)));
-        if is_known && let Some(tracked) = &self.tracked_reads {
+        if is_known && let Some(tracked) = &self.conflict_tracker_registration {
             tracked.unregister(outcome.as_ref().ok().copied());
         }
         outcome
@@ -200,10 +200,10 @@ impl Client {
 const YOUNGER_LOCK_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running request. A heartbeat yields `None`, because the committer does not learn of it.
-type PendingEffect = BoxFuture<'static, Option<Event>>;
+type InFlightRequestFuture = BoxFuture<'static, Option<Event>>;
 
 /// Runs a commit to its end. Returns the commit timestamp.
-pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
+pub(crate) async fn run_commit(mut job: CommitParams) -> Result<Timestamp, Error> {
     let mut committer = job.build_committer();
     let driver = Arc::new(CommitDriver {
         mutations: committer.mutations().to_vec(),
@@ -215,7 +215,7 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
     // After `last_deadline` the primary's commit record may be deleted, and a committed transaction could look rolled
     // back.
     let last_deadline = client.inner.clock.now() + COMMIT_MEMORY;
-    let mut deadline = Deadline(client.deadline().0.min(last_deadline));
+    let mut deadline = Deadline(client.new_operation_deadline().0.min(last_deadline));
     let mut has_asked_primary = false;
 
     // Tells whether one lock of a younger transaction has blocked this commit for too long.
@@ -229,7 +229,7 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
     };
 
     let mut queue: VecDeque<Effect> = committer.step(Event::Start).into();
-    let mut in_flight: FuturesUnordered<PendingEffect> = FuturesUnordered::new();
+    let mut in_flight: FuturesUnordered<InFlightRequestFuture> = FuturesUnordered::new();
     let mut heartbeat_armed = false;
 
     loop {
@@ -242,7 +242,7 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
                     let holds_locks = true;
                     return driver.validate_reads(commit_ts, holds_locks, deadline).await.map(|()| commit_ts);
                 }
-                Effect::Finish(outcome) => return driver.params.reads.report_outcome(outcome),
+                Effect::Finish(outcome) => return driver.params.reads.report_to_conflict_tracker(outcome),
                 Effect::CommitRest { runs, commit_ts } => driver.spawn_commit_secondaries(runs, commit_ts),
                 Effect::Rollback { runs } => driver.spawn_rollback(runs),
                 // Finding out the outcome gets some extra time, once.
@@ -250,7 +250,7 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
                     has_asked_primary = true;
                     let grace_start = deadline.0.max(client.inner.clock.now());
                     deadline = Deadline((grace_start + client.inner.config.outcome_grace).min(last_deadline));
-                    in_flight.push(driver.clone().perform_effect(effect, deadline).map(Some).boxed());
+                    in_flight.push(driver.clone().perform_requested_io(effect, deadline).map(Some).boxed());
                 }
                 // Waiting while holding locks could deadlock; see `YOUNGER_LOCK_WAIT_TIMEOUT`.
                 Effect::ClearLock { id, lock } if committer.holds_locks() && has_waited_too_long(&lock) => {
@@ -262,10 +262,10 @@ pub(crate) async fn run(mut job: CommitParams) -> Result<Timestamp, Error> {
                 }
                 // The usual case: one request, and nothing else to wait for.
                 effect if in_flight.is_empty() && queue.is_empty() && !committer.holds_locks() => {
-                    let event = driver.clone().perform_effect(effect, deadline).await;
+                    let event = driver.clone().perform_requested_io(effect, deadline).await;
                     step_committer(&mut committer, &mut queue, event);
                 }
-                effect => in_flight.push(driver.clone().perform_effect(effect, deadline).map(Some).boxed()),
+                effect => in_flight.push(driver.clone().perform_requested_io(effect, deadline).map(Some).boxed()),
             }
         }
 
@@ -321,18 +321,18 @@ impl CommitDriver {
     }
 
     /// Does the I/O that the commit's state machine has asked for, and returns the result as its next event.
-    async fn perform_effect(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
+    async fn perform_requested_io(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
                 self.back_off(repeat).await;
-                let timeout = write_timeout(run.len(), attempt_timeout_after(repeat.count));
+                let timeout = write_timeout(run.len(), timeout_for_attempt(repeat.count));
                 let result = self.prewrite(id, run, protocol, validated, timeout, deadline).await;
                 result.unwrap_or_else(|error| Event::Refused(id, error))
             }
             Effect::Validate => Event::Validated(self.validate_before_prewrite(deadline).await),
             Effect::CommitPrimary { id, run, commit_ts, repeat } => {
                 self.back_off(repeat).await;
-                let timeout = attempt_timeout_after(repeat.count);
+                let timeout = timeout_for_attempt(repeat.count);
                 let result = self.commit_primary(id, run, commit_ts, timeout, deadline).await;
                 result.unwrap_or_else(|error| Event::Refused(id, error))
             }
@@ -396,13 +396,13 @@ impl CommitDriver {
 
         let validation = ValidationParams {
             start_ts: *start_ts,
-            snapshot: reads.snapshot,
+            snapshot_ts: reads.snapshot_ts,
             commit_ts,
             holds_locks,
             may_push_prepared_txns: true,
         };
         // A transaction that may be reordered survives changed reads, if it can be serialized before the first change.
-        match reads.tracked_reads.as_deref().filter(|tracked| tracked.may_reorder) {
+        match reads.conflict_tracker_registration.as_deref().filter(|tracked| tracked.may_serialize_earlier) {
             Some(tracked) => {
                 Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.mutations, validation, deadline)).await
             }
@@ -481,7 +481,7 @@ impl CommitDriver {
     /// If the prewrite also validates serializable reads (`has_reads`), the bound is at most a few seconds ahead. Even
     /// if the response is lost, the client then knows by when the transaction must have committed, if at all.
     fn max_commit_ts(&self, has_reads: bool) -> Option<Timestamp> {
-        let horizon = has_reads.then(|| max_commit_ts(self.params.commit_ts_floor));
+        let horizon = has_reads.then(|| commit_ts_upper_bound(self.params.commit_ts_floor));
         self.params.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
     }
 
@@ -524,7 +524,7 @@ impl CommitDriver {
         // After a validation, `validated_ts` sets the commit timestamp. The lower bound then only has to cover the
         // versions of the locked rows.
         let min_commit_ts =
-            if validated.is_some() { self.params.reads.max_locked_commit_ts } else { self.params.commit_ts_floor };
+            if validated.is_some() { self.params.reads.locked_rows_max_commit_ts } else { self.params.commit_ts_floor };
         debug_assert!(
             protocol == Protocol::TwoPc
                 || self.params.locks_to_verify.is_empty()
@@ -544,12 +544,12 @@ impl CommitDriver {
             async_commit: is_async,
             secondaries,
             reads: reads.iter().map(Into::into).collect(),
-            snapshot_ts: self.params.reads.snapshot.0,
+            snapshot_ts: self.params.reads.snapshot_ts.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
             needs_lock_lease: self.params.lock_lease_end.is_some(),
             lock_lease_end: self.lease_end_in_store_time(route.store),
             leader_takes_floor: self.params.leader_fetches_min_commit_ts,
-            newest_reads: self.params.latest_read_counts.get(&route.store).copied(),
+            newest_reads: self.params.untimestamped_read_counts_by_store.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
 
@@ -703,7 +703,7 @@ impl CommitDriver {
     }
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
-    fn spawn_cleanup(&self, task: BoxFuture<'static, ()>) {
+    fn spawn_lock_cleanup(&self, task: BoxFuture<'static, ()>) {
         let spawn = &self.params.client.inner.spawner;
         if self.mutations.len() >= LARGE_WRITE_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
     }
@@ -712,7 +712,7 @@ impl CommitDriver {
     fn spawn_rollback(self: &Arc<Self>, runs: Vec<MutationRange>) {
         let driver = self.clone();
         let task = async move {
-            let deadline = driver.params.client.deadline();
+            let deadline = driver.params.client.new_operation_deadline();
             for run in runs {
                 if let Err(error) = driver.roll_back_in_batches(run, deadline).await {
                     // A transaction that runs into the remaining locks will roll them back once their TTL has expired.
@@ -721,7 +721,7 @@ impl CommitDriver {
                 }
             }
         };
-        self.spawn_cleanup(task.boxed());
+        self.spawn_lock_cleanup(task.boxed());
     }
 
     async fn roll_back_in_batches(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
@@ -748,12 +748,12 @@ impl CommitDriver {
                 tracing::info!(start_ts = %driver.params.start_ts, %error, "locks are left to be resolved");
             }
         };
-        self.spawn_cleanup(task.boxed());
+        self.spawn_lock_cleanup(task.boxed());
     }
 
     /// Commits the secondary keys `runs`, with parallel requests to their regions.
     async fn commit_secondaries(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
-        let deadline = self.params.client.deadline();
+        let deadline = self.params.client.new_operation_deadline();
         let mut parts = Vec::with_capacity(runs.len());
         for run in runs {
             parts.extend(self.split_into_batches(run, deadline).await?);
@@ -803,7 +803,7 @@ impl CommitDriver {
             Body::HeartbeatTxn(HeartbeatTxnRequest {
                 primary: self.primary().clone(),
                 start_ts: self.params.start_ts.0,
-                ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.mutations.len()).as_millis() as u64,
+                ttl_ms: age_ms + client.inner.config.lock_ttl_for_key_count(self.mutations.len()).as_millis() as u64,
             })
         };
         if let Err(error) = client.call(self.primary(), deadline, request).await {

@@ -28,9 +28,9 @@ struct CommitInput {
     mutations: Vec<Mutation>,
     locks: HeldRowLocks,
     keys_needing_lock_check: BTreeSet<Bytes>,
-    tracked_reads: Option<Box<TrackedReads>>,
+    conflict_tracker_registration: Option<Box<TrackedReads>>,
     spill_state: Option<SpillState>,
-    speculative_read: Option<SpeculativeRead>,
+    unvalidated_replica_read: Option<SpeculativeRead>,
 }
 
 impl Txn {
@@ -45,9 +45,9 @@ impl Txn {
             mut mutations,
             locks,
             keys_needing_lock_check: guarded_keys,
-            tracked_reads,
+            conflict_tracker_registration: tracked_reads,
             spill_state,
-            speculative_read,
+            unvalidated_replica_read: speculative_read,
         } = self.take_commit_input()?;
 
         if let Some(read) = speculative_read {
@@ -70,7 +70,7 @@ impl Txn {
 
         if let Some(spill_state) = spill_state {
             let lock_guard = RowLockGuard::new(self, locks);
-            let (_, unwritten_locks) = lock_guard.prepare_mutations(mutations, &guarded_keys);
+            let (_, unwritten_locks) = lock_guard.attach_lock_checks_to_mutations(mutations, &guarded_keys);
             return self.commit_spilled(&spill_state, unwritten_locks, tracked_reads, options).await;
         }
 
@@ -83,7 +83,7 @@ impl Txn {
         }
 
         let mut lock_guard = RowLockGuard::new(self, locks);
-        let (mutations, unwritten_locks) = lock_guard.prepare_mutations(mutations, &guarded_keys);
+        let (mutations, unwritten_locks) = lock_guard.attach_lock_checks_to_mutations(mutations, &guarded_keys);
 
         // A transaction that has only locked rows writes nothing. It still fails if it has lost one of its locks.
         if mutations.is_empty() {
@@ -93,7 +93,12 @@ impl Txn {
             // A lease is the leader's promise to keep a row lock for a time. With valid leases, no store need be asked.
             let client = &self.inner.client;
             if client.oldest_lock_lease_start(&unwritten_locks, LOCK_LEASE_DURATION).is_none() {
-                Box::pin(client.verify_row_locks(self.inner.start_ts, unwritten_locks, client.deadline())).await?;
+                Box::pin(client.verify_row_locks(
+                    self.inner.start_ts,
+                    unwritten_locks,
+                    client.new_operation_deadline(),
+                ))
+                .await?;
             }
             lock_guard.release().await;
             return Ok(self.inner.start_ts);
@@ -134,9 +139,9 @@ impl Txn {
             mutations: state.buffer.take_mutations(),
             locks: std::mem::take(&mut state.locks),
             keys_needing_lock_check: std::mem::take(&mut state.keys_needing_lock_check),
-            tracked_reads: state.tracked_reads.take(),
+            conflict_tracker_registration: state.tracked_reads.take(),
             spill_state: state.spill_state.take(),
-            speculative_read: state.speculative_read.clone(),
+            unvalidated_replica_read: state.speculative_read.clone(),
         })
     }
 
@@ -169,7 +174,7 @@ impl Txn {
             let needs_pd = options.floor == CommitTsFloor::Pd
                 || needs_new_ts
                 || has_locked_newer_row
-                || reads.forbids_reordering();
+                || reads.forbids_earlier_serial_order();
 
             // Leases spare the commit a check of its row locks after the prewrites.
             let uses_leases = reads.spans.is_empty() && client.can_use_lock_leases(&unwritten_locks);
@@ -181,7 +186,10 @@ impl Txn {
             let are_locks_safe = unwritten_locks.is_empty() || lease_start.is_some();
 
             // The leader can ask PD in place of this client, which saves a round trip.
-            if needs_pd && reads.tracked_reads.is_none() && are_locks_safe && client.should_leader_fetch_ts(&mutations)
+            if needs_pd
+                && reads.conflict_tracker_registration.is_none()
+                && are_locks_safe
+                && client.should_leader_fetch_ts(&mutations)
             {
                 let job = self.commit_params(
                     mutations,
@@ -191,7 +199,7 @@ impl Txn {
                     options,
                 );
                 let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
-                return Box::pin(commit::run(CommitParams {
+                return Box::pin(commit::run_commit(CommitParams {
                     leader_fetches_min_commit_ts: true,
                     lock_lease_end,
                     ..job
@@ -202,10 +210,10 @@ impl Txn {
             // The request to PD and the renewal of the leases share one round trip.
             let fetch_floor = async {
                 if !needs_pd {
-                    return Ok((self.inner.latest_read_counts.clone(), start_snapshot));
+                    return Ok((self.inner.untimestamped_read_counts_by_store.clone(), start_snapshot));
                 }
                 // The read counts must be older than the timestamp (`newest.rs`).
-                let known_read_counts = client.latest_read_counts();
+                let known_read_counts = client.untimestamped_read_counts_by_store();
                 Ok((known_read_counts, client.timestamp().await?))
             };
             let renew_leases = async {
@@ -219,14 +227,23 @@ impl Txn {
 
             // Only a floor that PD has just issued can also serve to validate the reads.
             let fresh_ts = (floor > start_ts && floor > max_locked_commit_ts).then_some(floor);
-            let reads = SerializableReads { commit_begin_ts: fresh_ts, max_locked_commit_ts, ..reads };
+            let reads = SerializableReads {
+                commit_begin_ts: fresh_ts,
+                locked_rows_max_commit_ts: max_locked_commit_ts,
+                ..reads
+            };
             let floor = floor.max(max_locked_commit_ts);
             // Index entries rely on their rows' conflict checks, so only versions above the floor conflict with them.
-            buffer::set_covered_check_ts(&mut mutations, floor);
+            buffer::set_index_conflict_check_ts(&mut mutations, floor);
             let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
 
             let job = self.commit_params(mutations, unwritten_locks, reads, floor, options);
-            Box::pin(commit::run(CommitParams { lock_lease_end, latest_read_counts: known_read_counts, ..job })).await
+            Box::pin(commit::run_commit(CommitParams {
+                lock_lease_end,
+                untimestamped_read_counts_by_store: known_read_counts,
+                ..job
+            }))
+            .await
         })
     }
 
@@ -235,7 +252,7 @@ impl Txn {
     async fn set_conflict_check_ts(&self, mutations: &mut [Mutation]) -> Result<Timestamp, Error> {
         let Some(snapshot) = self.inner.state.lock().start_snapshot.clone() else { return Ok(self.inner.start_ts) };
         let ts = snapshot.get_or_fetch(&self.inner.client).await?;
-        buffer::set_default_check_ts(mutations, ts);
+        buffer::set_default_conflict_check_ts(mutations, ts);
         Ok(ts)
     }
 
@@ -255,7 +272,7 @@ impl Txn {
             std::time::Duration::from_millis(floor.physical_ms().saturating_sub(self.inner.start_ts.physical_ms()));
 
         CommitParams {
-            lock_ttl: client.inner.config.lock_ttl_for(mutations.len())
+            lock_ttl: client.inner.config.lock_ttl_for_key_count(mutations.len())
                 + client.inner.clock.now().since(self.inner.started_at).max(age),
             client,
             start_ts: self.inner.start_ts,
@@ -266,7 +283,7 @@ impl Txn {
             lock_lease_end: None,
             leader_fetches_min_commit_ts: false,
             reads,
-            latest_read_counts: self.inner.latest_read_counts.clone(),
+            untimestamped_read_counts_by_store: self.inner.untimestamped_read_counts_by_store.clone(),
             has_spilled: false,
         }
     }
@@ -320,7 +337,7 @@ impl<'a> RowLockGuard<'a> {
     /// seen under its lock (`seen_ts`). For rows in `guarded_keys`, the prewrite will also verify the lock (`guard`).
     ///
     /// Returns the mutations, and the locks of the unwritten rows, which the commit must verify separately.
-    fn prepare_mutations(
+    fn attach_lock_checks_to_mutations(
         &self,
         mut mutations: Vec<Mutation>,
         guarded_keys: &BTreeSet<Bytes>,
@@ -333,7 +350,7 @@ impl<'a> RowLockGuard<'a> {
                 mutation.seen_ts = if trusts_locks { u64::MAX } else { seen_ts.0.max(1) };
             }
             if guarded_keys.contains(&mutation.key) {
-                let scope = self.locks.lock_to_verify(&mutation.key).grant_scope;
+                let scope = self.locks.lock_to_verify(&mutation.key).grant_region_and_term;
                 mutation.guard = Some(scope.map(RowLockPlace::from).unwrap_or_default());
             }
         }

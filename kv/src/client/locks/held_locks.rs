@@ -26,7 +26,7 @@ pub(crate) struct HeldRowLocks {
     /// map is indexed by that key.
     pack_ranges_by_anchor: BTreeMap<Bytes, KeyRange>,
     /// A Bloom filter of the rows whose locks a delayed request of this transaction could still release or weaken.
-    unleasable_rows_filter: u128,
+    unleasable_rows_bloom_filter: u128,
 }
 
 /// A request to the stores to weaken row locks.
@@ -38,12 +38,12 @@ pub(crate) struct DowngradeRequest {
     pub(crate) keys_by_store_and_mode: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
-/// A row lock to verify at commit: it must have been held without interruption. `grant_scope` is the region and Raft
-/// term in which the lock was granted, or `None` if it was never granted.
+/// A row lock to verify at commit: it must have been held without interruption. `grant_region_and_term` is the region
+/// and Raft term in which the lock was granted, or `None` if it was never granted.
 #[derive(Clone, Debug)]
 pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
-    pub(crate) grant_scope: Option<LockScope>,
+    pub(crate) grant_region_and_term: Option<LockScope>,
     /// Set if `key` stands for a pack (many shared row locks held as one): the key range of the packed rows.
     pub(crate) pack_range: Option<Box<KeyRange>>,
     /// Whether a commit may rely on a lease of this lock.
@@ -56,14 +56,14 @@ pub(crate) struct LockToVerify {
 struct HeldRowLock {
     mode: RowLockMode,
     /// The commit timestamp of the row's newest version when it was locked. `None` until the lock is granted.
-    commit_ts_at_lock: Option<Timestamp>,
+    row_commit_ts_when_locked: Option<Timestamp>,
     /// The region and Raft term in which the lock was first granted. A later grant does not update this, because the
     /// lock may have been lost between the two grants.
-    grant_scope: Option<LockScope>,
+    grant_region_and_term: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
     /// The sequence number of the row's first lock request, among all lock requests of the transaction.
-    request_index: usize,
+    first_request_number: usize,
     /// Whether the key had a committed row when the lock was last granted.
     has_committed_row: bool,
     /// When the request was sent that has last granted the lock, if it came with a lease.
@@ -83,7 +83,7 @@ impl HeldRowLocks {
                     row.store = store;
                     row.lease_start = None;
                     // A request for a stronger mode is an upgrade, which a rollback to a savepoint may have to undo.
-                    if row.commit_ts_at_lock.is_some() && mode > row.mode {
+                    if row.row_commit_ts_when_locked.is_some() && mode > row.mode {
                         self.upgrades.insert((key.clone(), row.mode), self.lock_request_count);
                         self.lock_request_count += 1;
                     }
@@ -93,10 +93,10 @@ impl HeldRowLocks {
                     self.lock_request_count += 1;
                     let row = HeldRowLock {
                         mode,
-                        commit_ts_at_lock: None,
-                        grant_scope: None,
+                        row_commit_ts_when_locked: None,
+                        grant_region_and_term: None,
                         store,
-                        request_index,
+                        first_request_number: request_index,
                         has_committed_row: false,
                         lease_start: None,
                     };
@@ -119,16 +119,16 @@ impl HeldRowLocks {
         scope: LockScope,
     ) -> bool {
         let Some(row) = self.locks_by_key.get_mut(key) else { return true };
-        row.grant_scope.get_or_insert(scope);
+        row.grant_region_and_term.get_or_insert(scope);
 
         if row.mode == RowLockMode::KeyShare {
             row.mode = mode.max(row.mode);
-            row.commit_ts_at_lock = Some(commit_ts);
+            row.row_commit_ts_when_locked = Some(commit_ts);
             return true;
         }
 
         row.mode = row.mode.max(mode);
-        *row.commit_ts_at_lock.get_or_insert(commit_ts) == commit_ts
+        *row.row_commit_ts_when_locked.get_or_insert(commit_ts) == commit_ts
     }
 
     /// Completes [`Self::record_grant`]. A lease counts only in the region and term of the row's first grant.
@@ -141,23 +141,26 @@ impl HeldRowLocks {
     ) {
         if let Some(row) = self.locks_by_key.get_mut(key) {
             row.has_committed_row = has_row;
-            row.lease_start = lease_start.filter(|_| row.grant_scope == Some(scope));
+            row.lease_start = lease_start.filter(|_| row.grant_region_and_term == Some(scope));
         }
     }
 
     /// Returns whether a locked key had a committed row, or `None` if the key is not locked.
     pub(crate) fn has_committed_row(&self, key: &Bytes) -> Option<bool> {
-        self.locks_by_key.get(key).filter(|row| row.commit_ts_at_lock.is_some()).map(|row| row.has_committed_row)
+        self.locks_by_key
+            .get(key)
+            .filter(|row| row.row_commit_ts_when_locked.is_some())
+            .map(|row| row.has_committed_row)
     }
 
     /// Records that a request about `key` may still reach its store at any time.
     pub(crate) fn mark_row_unleasable(&mut self, key: &[u8]) {
-        self.unleasable_rows_filter |= bloom_filter_bit(key);
+        self.unleasable_rows_bloom_filter |= bloom_filter_bit(key);
     }
 
     /// Forgets a row whose lock was requested but not granted.
     pub(crate) fn cancel_request(&mut self, key: &Bytes) {
-        if self.locks_by_key.get(key).is_some_and(|row| row.commit_ts_at_lock.is_none()) {
+        if self.locks_by_key.get(key).is_some_and(|row| row.row_commit_ts_when_locked.is_none()) {
             self.remove(key);
         }
     }
@@ -165,7 +168,7 @@ impl HeldRowLocks {
     /// Forgets the lock on `key` and its upgrades. Returns the store that it was requested from.
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
         let row = self.locks_by_key.remove(key)?;
-        self.keys_by_request_index.remove(&row.request_index);
+        self.keys_by_request_index.remove(&row.first_request_number);
         self.pack_ranges_by_anchor.remove(key);
         if !self.upgrades.is_empty() {
             let modes = (key.clone(), RowLockMode::Probe)..=(key.clone(), RowLockMode::KeyWrite);
@@ -179,7 +182,7 @@ impl HeldRowLocks {
     /// Returns the commit timestamp that the row had when it was locked. Returns `None` unless it is locked in `mode`
     /// or a stronger one.
     pub(crate) fn commit_ts_if_locked_at_least(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
-        self.locks_by_key.get(key).filter(|row| row.mode >= mode)?.commit_ts_at_lock
+        self.locks_by_key.get(key).filter(|row| row.mode >= mode)?.row_commit_ts_when_locked
     }
 
     /// Returns the mode in which a row is locked or requested.
@@ -189,17 +192,17 @@ impl HeldRowLocks {
 
     /// Returns the mode in which a row is locked, or `None` if no lock has been granted.
     pub(crate) fn granted_mode(&self, key: &Bytes) -> Option<RowLockMode> {
-        self.locks_by_key.get(key).filter(|row| row.commit_ts_at_lock.is_some()).map(|row| row.mode)
+        self.locks_by_key.get(key).filter(|row| row.row_commit_ts_when_locked.is_some()).map(|row| row.mode)
     }
 
     /// Returns the commit timestamp that the row had when it was locked, or `None` if it is not locked in any mode.
     pub(crate) fn commit_ts_at_lock(&self, key: &Bytes) -> Option<Timestamp> {
-        self.locks_by_key.get(key)?.commit_ts_at_lock
+        self.locks_by_key.get(key)?.row_commit_ts_when_locked
     }
 
     /// Returns the highest commit timestamp that any of the rows had when it was locked, or zero if none is locked.
     pub(crate) fn max_locked_commit_ts(&self) -> Timestamp {
-        self.locks_by_key.values().filter_map(|row| row.commit_ts_at_lock).max().unwrap_or(Timestamp::ZERO)
+        self.locks_by_key.values().filter_map(|row| row.row_commit_ts_when_locked).max().unwrap_or(Timestamp::ZERO)
     }
 
     /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_locks_requested_since`] to get the
@@ -250,7 +253,7 @@ impl HeldRowLocks {
     /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `request_count`.
     /// Returns the removed keys, grouped by store.
     pub(crate) fn take_keys_requested_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
-        let is_later = |key: &&Bytes| self.locks_by_key.get(*key).is_some_and(|row| row.request_index >= place);
+        let is_later = |key: &&Bytes| self.locks_by_key.get(*key).is_some_and(|row| row.first_request_number >= place);
         let keys: Vec<Bytes> = keys.iter().filter(is_later).cloned().collect();
         self.take_keys(&keys)
     }
@@ -276,23 +279,24 @@ impl HeldRowLocks {
 
     /// Returns the rows that are locked in NO KEY UPDATE or a stronger mode.
     pub(crate) fn exclusive_keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.granted_rows().filter(|(_, row)| row.mode >= RowLockMode::NoKeyUpdate).map(|(key, _)| key)
+        self.locked_rows().filter(|(_, row)| row.mode >= RowLockMode::NoKeyUpdate).map(|(key, _)| key)
     }
 
     /// The rows that are locked, in key order.
-    fn granted_rows(&self) -> impl Iterator<Item = (&Bytes, &HeldRowLock)> {
-        let mut rows = Vec::from_iter(self.locks_by_key.iter().filter(|(_, row)| row.commit_ts_at_lock.is_some()));
+    fn locked_rows(&self) -> impl Iterator<Item = (&Bytes, &HeldRowLock)> {
+        let mut rows =
+            Vec::from_iter(self.locks_by_key.iter().filter(|(_, row)| row.row_commit_ts_when_locked.is_some()));
         rows.sort_unstable_by_key(|(key, _)| *key);
         rows.into_iter()
     }
 
     /// Returns the SHARE and KEY SHARE locks on existing rows, grouped by mode, region and Raft term. Each group is in
     /// key order, and can be merged into one lock to save memory.
-    pub(crate) fn shared_lock_groups(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
+    pub(crate) fn mergeable_shared_lock_groups(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
-        for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_pack_anchor(key)) {
-            let is_packable = row.mode <= RowLockMode::Share && row.commit_ts_at_lock > Some(Timestamp::ZERO);
-            if is_packable && let Some(scope) = row.grant_scope {
+        for (key, row) in self.locked_rows().filter(|(key, _)| !self.is_pack_anchor(key)) {
+            let is_packable = row.mode <= RowLockMode::Share && row.row_commit_ts_when_locked > Some(Timestamp::ZERO);
+            if is_packable && let Some(scope) = row.grant_region_and_term {
                 let (_, _, keys) =
                     groups.entry((row.mode, scope.region, scope.term)).or_insert((row.mode, scope, Vec::new()));
                 keys.push(key.clone());
@@ -321,17 +325,17 @@ impl HeldRowLocks {
     /// old as the oldest one that it replaces, so that a rollback to a savepoint releases no row too early.
     pub(crate) fn replace_with_pack(&mut self, anchor: Bytes, keys: &[Bytes], scope: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.locks_by_key.get(key));
-        let oldest = rows().map(|row| row.request_index).min();
-        let commit_ts_at_lock = rows().filter_map(|row| row.commit_ts_at_lock).max();
+        let oldest = rows().map(|row| row.first_request_number).min();
+        let commit_ts_at_lock = rows().filter_map(|row| row.row_commit_ts_when_locked).max();
         let (Some(request_index), [first, .., last], Some(row)) = (oldest, keys, self.locks_by_key.get_mut(&anchor))
         else {
             return;
         };
 
-        self.keys_by_request_index.remove(&row.request_index);
-        row.request_index = request_index;
-        row.commit_ts_at_lock = commit_ts_at_lock;
-        row.grant_scope = Some(scope);
+        self.keys_by_request_index.remove(&row.first_request_number);
+        row.first_request_number = request_index;
+        row.row_commit_ts_when_locked = commit_ts_at_lock;
+        row.grant_region_and_term = Some(scope);
 
         for key in keys {
             self.remove(key);
@@ -344,9 +348,9 @@ impl HeldRowLocks {
     pub(crate) fn lock_to_verify(&self, key: &Bytes) -> LockToVerify {
         LockToVerify {
             key: key.clone(),
-            grant_scope: self.locks_by_key.get(key).and_then(|row| row.grant_scope),
+            grant_region_and_term: self.locks_by_key.get(key).and_then(|row| row.grant_region_and_term),
             pack_range: self.pack_ranges_by_anchor.get(key).cloned().map(Box::new),
-            is_leasable: !self.is_pack_anchor(key) && self.unleasable_rows_filter & bloom_filter_bit(key) == 0,
+            is_leasable: !self.is_pack_anchor(key) && self.unleasable_rows_bloom_filter & bloom_filter_bit(key) == 0,
             lease_start: self.locks_by_key.get(key).and_then(|row| row.lease_start),
         }
     }
@@ -371,7 +375,7 @@ impl HeldRowLocks {
 
     /// Returns the locked rows, in key order.
     pub(crate) fn locked_keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.granted_rows().map(|(key, _)| key)
+        self.locked_rows().map(|(key, _)| key)
     }
 
     /// Returns whether no row is locked or requested.
@@ -447,10 +451,10 @@ mod tests {
     fn a_lock_of_a_later_leader_proves_nothing_about_the_time_before() {
         let mut held_rows = HeldRowLocks::default();
         held_rows.record_request(&[key("a")], RowLockMode::KeyShare, STORE);
-        assert_eq!(held_rows.lock_to_verify(&key("a")).grant_scope, None);
+        assert_eq!(held_rows.lock_to_verify(&key("a")).grant_region_and_term, None);
         assert!(held_rows.record_grant(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
         let later = LockScope { term: Term(6), ..PLACE };
         assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), later));
-        assert_eq!(held_rows.lock_to_verify(&key("a")).grant_scope, Some(PLACE));
+        assert_eq!(held_rows.lock_to_verify(&key("a")).grant_region_and_term, Some(PLACE));
     }
 }

@@ -78,7 +78,8 @@ impl Client {
         let start = self.inner.clock.now();
         let pings =
             join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_row_locks_request(store, ping.clone()))));
-        let (lock_check, _) = join(self.verify_row_locks(start_ts, locks.to_vec(), self.deadline()), pings).await;
+        let (lock_check, _) =
+            join(self.verify_row_locks(start_ts, locks.to_vec(), self.new_operation_deadline()), pings).await;
         lock_check.map(|()| start)
     }
 

@@ -32,7 +32,7 @@ impl Txn {
     /// stays unmerged if its store has lost one of the locks, or has no memory for another pack.
     pub(in crate::client) async fn pack_shared_locks(&self) -> Result<(), Error> {
         let client = self.client();
-        let groups = self.state()?.locks.shared_lock_groups();
+        let groups = self.state()?.locks.mergeable_shared_lock_groups();
         for (mode, scope, keys) in groups {
             // The client forgets the single keys, so a serializable transaction records them as reads first.
             if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.tracked_reads) {
@@ -54,7 +54,7 @@ impl Txn {
                     })
                 };
 
-                let (_, reply) = client.call(&anchor, client.deadline(), request).await?;
+                let (_, reply) = client.call(&anchor, client.new_operation_deadline(), request).await?;
                 if parse_is_held_reply(reply)? {
                     self.state()?.locks.replace_with_pack(anchor, keys, scope);
                 } else {
@@ -69,7 +69,7 @@ impl Txn {
 impl Client {
     /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range spans.
     /// Fails with [`Error::Conflict`] if one of those regions has had another leader since the locks were granted.
-    pub(in crate::client) async fn verify_lock_pack(
+    pub(in crate::client) async fn verify_packed_shared_locks(
         &self,
         start_ts: Timestamp,
         anchor: &LockToVerify,
@@ -78,7 +78,7 @@ impl Client {
         let Some(mut rest) = anchor.pack_range.as_deref().cloned() else { return Ok(()) };
         let request = |_: KeyRange| {
             let action = RowLocksAction::Check as i32;
-            let granted = anchor.grant_scope.map(Into::into);
+            let granted = anchor.grant_region_and_term.map(Into::into);
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
 

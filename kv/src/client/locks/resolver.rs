@@ -52,7 +52,7 @@ pub(crate) struct LockResolveState {
 impl LockResolveState {
     /// Creates the default way to handle blocking locks: resolve them one by one, and wait for running transactions
     /// until the caller's deadline.
-    pub(crate) fn for_keys() -> Self {
+    pub(crate) fn one_lock_at_a_time() -> Self {
         LockResolveState {
             backoff: Backoff::LOCK,
             max_extra_locks_to_resolve: 0,
@@ -65,13 +65,13 @@ impl LockResolveState {
     /// Creates the `LockResolveState` for clearing all locks of a range. It resolves each transaction's locks in
     /// batches.
     pub(crate) fn for_range() -> Self {
-        LockResolveState { max_extra_locks_to_resolve: LOCKS_PER_RESOLVE_BATCH, ..Self::for_keys() }
+        LockResolveState { max_extra_locks_to_resolve: LOCKS_PER_RESOLVE_BATCH, ..Self::one_lock_at_a_time() }
     }
 
     /// Creates the `LockResolveState` for a write of a few keys. The write does not wait for a large transaction that
     /// has written its locks before COMMIT, but fails with a conflict.
     pub(crate) fn for_point_write() -> Self {
-        LockResolveState { fails_on_spilled_lock: true, ..Self::for_keys() }
+        LockResolveState { fails_on_spilled_lock: true, ..Self::one_lock_at_a_time() }
     }
 
     /// Creates the lock wait state for a write of many keys. Unlike `for_point_write`, it resolves a blocking
@@ -82,7 +82,7 @@ impl LockResolveState {
 
     /// Creates the lock wait state for point reads at `read_ts`.
     pub(crate) fn for_point_read(read_ts: Timestamp) -> Self {
-        LockResolveState { read_ts: Some(read_ts), ..Self::for_keys() }
+        LockResolveState { read_ts: Some(read_ts), ..Self::one_lock_at_a_time() }
     }
 
     /// Creates the wait state for a scan at `read_ts`.
@@ -122,7 +122,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let reason = || {
-                format!("key {} is locked by transaction {}", crate::error::abbreviate_key(&lock.key), lock.start_ts)
+                format!("key {} is locked by transaction {}", crate::error::format_key_ids(&lock.key), lock.start_ts)
             };
             match self.lock_owner_status(lock, wait.read_ts, deadline).await? {
                 TxnOutcome::Committed(commit_ts) => {

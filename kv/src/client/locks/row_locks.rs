@@ -36,7 +36,7 @@ use crate::{
     },
     error::KeyErrorClass,
     row_locks::LockScope,
-    row_locks::is_leased_mode,
+    row_locks::mode_needs_lock_lease,
 };
 
 /// Maximum number of rows in one request.
@@ -123,7 +123,7 @@ impl Txn {
     /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
     pub async fn give_up_rows(&self, keys: &[Bytes]) {
         let Ok(released) = self.state().map(|mut state| state.locks.take_keys_requested_since(keys, 0)) else { return };
-        self.client().release_rows_and_wait(self.start_ts(), released).await;
+        self.client().release_row_locks_and_wait(self.start_ts(), released).await;
     }
 
     /// Weakens the locks of `keys` to `mode`, and waits until the stores have done so or failed to answer.
@@ -148,7 +148,7 @@ impl Txn {
             };
 
             // A speculative statement has only noted its locks so far, so no store has to be told.
-            if let Some(log) = &mut state.speculation_log {
+            if let Some(log) = &mut state.speculative_statement_log {
                 for lock in log.deferred_locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
                     lock.mode = weaker(lock.mode).unwrap_or(lock.mode);
                 }
@@ -171,7 +171,7 @@ impl Txn {
     /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one, or has deferred it.
     pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
         self.state().is_ok_and(|state| {
-            let mut deferred_locks = state.speculation_log.iter().flat_map(|log| &log.deferred_locks);
+            let mut deferred_locks = state.speculative_statement_log.iter().flat_map(|log| &log.deferred_locks);
             state.locks.commit_ts_if_locked_at_least(key, mode).is_some()
                 || deferred_locks.any(|lock| lock.key == *key && lock.mode >= mode)
         })
@@ -203,7 +203,7 @@ impl Txn {
                 keys: vec![key.clone()],
                 transactions: others.iter().map(|other| other.0).collect(),
                 label: label.slice(..label.len().min(MAX_STATEMENT_TEXT_BYTES)),
-                twin: self.paired_start_ts().0,
+                twin: self.same_session_txn_start_ts().0,
                 ..RowLocksRequest::default()
             };
             let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
@@ -233,7 +233,7 @@ impl Txn {
             let mut rows = Vec::new();
             for keys in keys.chunks(KEYS_PER_SPILL_CHECK) {
                 rows.append(&mut self.lock_and_read_rows(keys, lock, snapshot).await?);
-                self.spill_or_pack_row_locks().await?;
+                self.shrink_row_lock_memory().await?;
             }
             Ok(rows)
         })
@@ -266,10 +266,10 @@ impl Txn {
             let needs_several_rounds =
                 !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
             let rows_in_one_round =
-                if needs_several_rounds { Box::pin(self.try_lock_all(keys, lock, parents)).await? } else { None };
+                if needs_several_rounds { Box::pin(self.lock_all_or_none(keys, lock, parents)).await? } else { None };
             let mut rows = match rows_in_one_round {
                 Some(rows) => rows,
-                None => self.lock_unsorted_keys(keys, keys.to_vec(), lock, None).await?,
+                None => self.lock_key_subset(keys, keys.to_vec(), lock, None).await?,
             };
 
             let state = self.state()?;
@@ -284,7 +284,7 @@ impl Txn {
 
     /// Locks `keys` and `parents` in one round trip. If one of them is busy, releases them all and returns `None`:
     /// holding any during the wait could cause a deadlock.
-    async fn try_lock_all(
+    async fn lock_all_or_none(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -297,8 +297,8 @@ impl Txn {
         let parents = Vec::from_iter(parents.iter().filter(|key| self.own(key).is_none()).cloned());
 
         let (rows, parent_rows) = try_join(
-            self.lock_unsorted_keys(keys, keys.to_vec(), &lock, None),
-            self.lock_unsorted_keys(&parents, parents.clone(), &key_share, None),
+            self.lock_key_subset(keys, keys.to_vec(), &lock, None),
+            self.lock_key_subset(&parents, parents.clone(), &key_share, None),
         )
         .await?;
 
@@ -346,7 +346,7 @@ impl Txn {
         {
             let state = self.state()?;
             for key in keys {
-                let write = state.newest_write(key);
+                let write = state.newest_write_of_key(key);
                 let version = write.as_ref().and_then(|_| state.locks.commit_ts_if_locked_at_least(key, lock.mode));
                 // A row that is written and locked needs no request, unless it has changed since the snapshot.
                 if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
@@ -356,7 +356,7 @@ impl Txn {
             }
         }
 
-        let mut rows = self.lock_unsorted_keys(keys, requested_keys, lock, snapshot).await?;
+        let mut rows = self.lock_key_subset(keys, requested_keys, lock, snapshot).await?;
         // A key that was inserted without a lock may only now turn out to be a duplicate.
         self.check_unlocked_inserts(keys, &rows)?;
 
@@ -364,7 +364,7 @@ impl Txn {
         if let Some(substitute) = &self.substitute_snapshot {
             for (row, key) in rows.iter_mut().zip(keys) {
                 if substitute.newer_keys().contains(key) {
-                    row.commit_ts = row.commit_ts.max(substitute.ts.next());
+                    row.commit_ts = row.commit_ts.max(substitute.substitute_read_ts.next());
                 }
             }
         }
@@ -372,7 +372,7 @@ impl Txn {
         for (row, own_write) in rows.iter_mut().zip(own_writes) {
             let Some(((generation, value), version, is_reinserted)) = own_write else { continue };
             row.value = value;
-            row.own_change = self.classify_own_change(generation);
+            row.own_change = self.classify_write_by_statement(generation);
             // A key that this transaction has inserted after a concurrent delete holds a new row. The delete has not
             // changed that row, so do not report its commit timestamp.
             row.commit_ts =
@@ -388,7 +388,7 @@ impl Txn {
 
     /// Locks the keys in `requested_keys`, which is a subset of `keys` and need not be sorted. Returns one row for each
     /// of `keys`, with a default row for those that are not in `requested_keys`.
-    async fn lock_unsorted_keys(
+    async fn lock_key_subset(
         &self,
         keys: &[Bytes],
         mut requested_keys: Vec<Bytes>,
@@ -425,14 +425,15 @@ impl Txn {
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
-        let groups = self.client().group_by_region(keys.to_vec(), |key| key, self.client().deadline()).await?;
+        let groups =
+            self.client().group_by_region(keys.to_vec(), |key| key, self.client().new_operation_deadline()).await?;
         let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_region_by_region(keys, lock, snapshot)));
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
     /// Upgrades the transaction's shared row locks to exclusive ones, so that they can be written to the stores like
     /// prewrites and dropped from memory. Skips rows that other transactions have locked too.
-    pub(in crate::client) async fn escalate_shared_locks(&self) -> Result<(), Error> {
+    pub(in crate::client) async fn upgrade_shared_locks_to_exclusive(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self.state().map(|state| {
             Vec::from_iter(state.locks.locked_keys().filter(|key| !state.locks.is_pack_anchor(key)).cloned())
@@ -509,14 +510,16 @@ impl Txn {
     ) -> Result<Vec<LockedRow>, Error> {
         let client = self.round_trip_counting_client();
         let route = client.locate(&keys[0], retry.deadline).await?;
-        let keys_in_region = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, retry.max_keys);
+        let keys_in_region =
+            keys.partition_point(|key| route.region.range.contains(key)).clamp(1, retry.max_keys_per_request);
         let keys = &keys[..keys_in_region];
 
         // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let request = self.build_lock_request(keys, lock, retry.snapshot_ts)?;
-        let body = Body::LockRows(LockRowsRequest { running_txns: retry.running_txns.clone(), ..request });
-        let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
+        let body =
+            Body::LockRows(LockRowsRequest { running_txns: retry.known_running_spilled_txns.clone(), ..request });
+        let lease_start = mode_needs_lock_lease(lock.mode).then(|| client.inner.clock.now());
         let attempt = client.send_once(&route, body, retry.backoff.attempt_timeout(), retry.deadline).await;
 
         // The lost request may still arrive at any time, so no lease of these rows can be trusted.
@@ -534,16 +537,16 @@ impl Txn {
             return Err(unexpected_response_error("row lock"));
         };
         // The store is responsive, so renew the deadline: a lock wait may take any time.
-        retry.deadline = client.deadline();
+        retry.deadline = client.new_operation_deadline();
         retry.snapshot_ts = response.snapshot_ts;
 
         match response.error.map(KeyErrorClass::from) {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
                 // The request was cut short at a spilled lock, and is now past it.
-                if retry.max_keys < MAX_KEYS_PER_REQUEST {
-                    retry.max_keys = MAX_KEYS_PER_REQUEST;
-                    retry.resolve_state = LockResolveState::for_keys();
+                if retry.max_keys_per_request < MAX_KEYS_PER_REQUEST {
+                    retry.max_keys_per_request = MAX_KEYS_PER_REQUEST;
+                    retry.resolve_state = LockResolveState::one_lock_at_a_time();
                 }
                 let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
                 self.on_locks_granted(keys, scope, lock, lease_start, response.rows)
@@ -557,7 +560,7 @@ impl Txn {
 
                 // The store remembers a spilled lock's owner only briefly. So skip its row before another one is met.
                 if stored_lock.spilled && lock.on_locked == OnLocked::Skip {
-                    retry.max_keys = keys.partition_point(|key| *key <= stored_lock.key).max(1);
+                    retry.max_keys_per_request = keys.partition_point(|key| *key <= stored_lock.key).max(1);
                 }
                 client.resolve_lock_or_wait(&stored_lock, &mut retry.resolve_state, retry.deadline).await?;
                 Ok(Vec::new())
@@ -573,7 +576,7 @@ impl Txn {
         lock: &wire::LockRecord,
         retry: &mut RowLockRetryState,
     ) -> Result<bool, Error> {
-        if retry.running_txns.contains(&lock.start_ts) {
+        if retry.known_running_spilled_txns.contains(&lock.start_ts) {
             return Ok(false);
         }
 
@@ -583,7 +586,7 @@ impl Txn {
         {
             return Ok(false);
         }
-        retry.running_txns.push(lock.start_ts);
+        retry.known_running_spilled_txns.push(lock.start_ts);
         Ok(true)
     }
 
@@ -616,7 +619,7 @@ impl Txn {
             ttl_ms: self.inner.lock_ttl().as_millis() as u64,
             label: lock.label.slice(..lock.label.len().min(MAX_STATEMENT_TEXT_BYTES)),
             spilled: self.may_have_spilled(keys),
-            twin: self.paired_start_ts().0,
+            twin: self.same_session_txn_start_ts().0,
             held: held_keys,
             downgrades,
             snapshot_ts,
@@ -675,7 +678,7 @@ impl Txn {
                 Some(end) => RowStatus::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
             };
             let value = row.exists.then_some(row.value);
-            let own_change = self.classify_own_change(row.own_generation);
+            let own_change = self.classify_write_by_statement(row.own_generation);
             locked_rows.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
         }
         Ok(locked_rows)
@@ -707,21 +710,21 @@ struct RowLockRetryState {
     /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
     /// The most keys that the next request may have; at least 1.
-    max_keys: usize,
+    max_keys_per_request: usize,
     /// See [`LockRowsRequest::running_txns`].
-    running_txns: Vec<u64>,
+    known_running_spilled_txns: Vec<u64>,
 }
 
 impl RowLockRetryState {
     fn new(client: &Client, snapshot: Option<Timestamp>) -> Self {
         let snapshot_ts = snapshot.unwrap_or_default().0;
         RowLockRetryState {
-            deadline: client.deadline(),
+            deadline: client.new_operation_deadline(),
             backoff: Backoff::ROUTING,
-            resolve_state: LockResolveState::for_keys(),
+            resolve_state: LockResolveState::one_lock_at_a_time(),
             snapshot_ts,
-            max_keys: MAX_KEYS_PER_REQUEST,
-            running_txns: Vec::new(),
+            max_keys_per_request: MAX_KEYS_PER_REQUEST,
+            known_running_spilled_txns: Vec::new(),
         }
     }
 }
@@ -739,7 +742,7 @@ impl Client {
     }
 
     /// Releases row locks, and waits for the stores.
-    pub(crate) async fn release_rows_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
+    pub(crate) async fn release_row_locks_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
         let requests: Vec<_> = build_release_requests(start_ts, rows).collect();
         join_all(requests.into_iter().map(|(store, request)| self.send_row_locks_request(store, request))).await;
     }
@@ -831,10 +834,10 @@ impl Client {
     ) -> Result<(), Error> {
         // A pack (many shared locks held as one) covers a key range, which may span several regions by now.
         for anchor in locks.iter().filter(|lock| lock.pack_range.is_some()) {
-            Box::pin(self.verify_lock_pack(start_ts, anchor, deadline)).await?;
+            Box::pin(self.verify_packed_shared_locks(start_ts, anchor, deadline)).await?;
         }
 
-        let regions = locks.chunk_by(|a, b| a.grant_scope == b.grant_scope);
+        let regions = locks.chunk_by(|a, b| a.grant_region_and_term == b.grant_region_and_term);
         let checks = Vec::from_iter(regions.map(|locks| self.verify_region_row_locks(start_ts, locks, deadline)));
         try_join_all(checks).await.map(drop)
     }
@@ -853,7 +856,7 @@ impl Client {
             let keys_in_region =
                 rest.partition_point(|lock| route.region.range.contains(&lock.key)).clamp(1, MAX_KEYS_PER_REQUEST);
             let (region_keys, others) = rest.split_at(keys_in_region);
-            let granted = first.grant_scope.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
+            let granted = first.grant_region_and_term.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
 
             let body = Body::RowLocks(RowLocksRequest {
                 start_ts: start_ts.0,

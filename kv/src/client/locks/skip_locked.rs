@@ -17,7 +17,7 @@ use super::row_locks::{LockedRow, MAX_KEYS_PER_REQUEST, RowLock};
 use crate::{
     Error,
     client::{Route, Txn, backoff::Backoff, route::AttemptOutcome},
-    row_locks::{LockScope, is_leased_mode},
+    row_locks::{LockScope, mode_needs_lock_lease},
 };
 
 impl Txn {
@@ -38,14 +38,14 @@ impl Txn {
     ) -> BoxFuture<'a, Result<Vec<LockedRow>, Error>> {
         Box::pin(async move {
             if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
-                let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
+                let route = self.client().locate(&candidates[0], self.client().new_operation_deadline()).await?;
                 let count = self.count_leading_unlocked_keys(&route, candidates)?;
                 let place = self.lock_place();
                 // With spare candidates, one request lets the leader choose. If its outcome is unknown, whatever it may
                 // have locked is released, and the ordinary request below follows.
                 if count > limit {
-                    match self.request_candidate_locks(&route, &candidates[..count], limit, lock).await? {
-                        Some(rows) => return self.spill_or_pack_row_locks().await.map(|()| rows),
+                    match self.send_skip_locked_request(&route, &candidates[..count], limit, lock).await? {
+                        Some(rows) => return self.shrink_row_lock_memory().await.map(|()| rows),
                         None => self.restore_locks(place).await,
                     }
                 }
@@ -63,14 +63,14 @@ impl Txn {
         let plain = candidates.iter().take(MAX_KEYS_PER_REQUEST).take_while(|&key| {
             route.region.range.contains(key)
                 && state.locks.mode(key).is_none()
-                && state.newest_write(key).is_none()
+                && state.newest_write_of_key(key).is_none()
                 && earlier_keys.insert(key)
         });
         Ok(plain.count())
     }
 
     /// Sends the request once. Returns `None` if it is unknown which of `keys` are locked.
-    async fn request_candidate_locks(
+    async fn send_skip_locked_request(
         &self,
         route: &Route,
         keys: &[Bytes],
@@ -87,9 +87,11 @@ impl Txn {
         let body = Body::LockRows(LockRowsRequest { limit: limit as u32, ..request });
         // Some lock modes come with a lease, a time for which the leader keeps the lock. It counts from before the
         // request.
-        let lease_start = is_leased_mode(lock.mode).then(|| client.inner.clock.now());
+        let lease_start = mode_needs_lock_lease(lock.mode).then(|| client.inner.clock.now());
 
-        let AttemptOutcome::Answer(reply) = client.send_once(route, body, timeout, client.deadline()).await else {
+        let AttemptOutcome::Answer(reply) =
+            client.send_once(route, body, timeout, client.new_operation_deadline()).await
+        else {
             return Ok(None);
         };
         let Some(kv_response::Body::LockRows(response)) = reply.response.body else { return Ok(None) };

@@ -19,7 +19,8 @@ impl Txn {
     pub async fn try_omit_insert_lock(&self, key: &Bytes, parent: &Bytes) -> bool {
         let client = self.client();
         let route = client.inner.region_map.read().locate(key);
-        let Some(route) = route.filter(|route| client.local_follower_store(route).is_some() && self.is_new_row(parent))
+        let Some(route) =
+            route.filter(|route| client.local_follower_store(route).is_some() && self.is_own_fresh_insert(parent))
         else {
             return false;
         };
@@ -32,10 +33,10 @@ impl Txn {
     }
 
     /// Returns whether the transaction has inserted `key`, and its lock shows that no row was there since it began.
-    pub(crate) fn is_new_row(&self, key: &Bytes) -> bool {
+    pub(crate) fn is_own_fresh_insert(&self, key: &Bytes) -> bool {
         let state = self.inner.state.lock();
         state.spill_state.is_none()
-            && state.newest_write(key).is_some_and(|(_, value)| value.is_some())
+            && state.newest_write_of_key(key).is_some_and(|(_, value)| value.is_some())
             && state.locks.has_committed_row(key) == Some(false)
             && state.locks.commit_ts_at_lock(key).is_some_and(|version| version <= self.start_ts())
     }

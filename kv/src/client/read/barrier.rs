@@ -49,7 +49,7 @@ use crate::{
 const MAX_REGIONS_PER_RANGE: usize = 16;
 /// The number of a region's reads that may go to the leader despite a barrier, before the next barrier is sent. The
 /// writes that were in flight have ended by then.
-const LEADER_READS_BETWEEN_BARRIERS: u32 = 4;
+const LEADER_READS_BEFORE_NEXT_BARRIER: u32 = 4;
 /// Maximum number of regions that a barrier remembers. Those of the oldest snapshot are dropped first.
 const MAX_REMEMBERED_REGIONS: usize = 1024;
 
@@ -59,21 +59,21 @@ type SnapshotRegionKey = (Timestamp, RegionId, Epoch);
 
 /// What a barrier knows of one region at one snapshot.
 #[derive(Default)]
-struct RegionBarrier {
+struct RegionReadBarrier {
     leader_response: Option<SharedBarrierResponse>,
     /// How many more reads may go to the leader before a barrier is sent.
-    leader_reads_until_barrier: u32,
+    leader_reads_left: u32,
 }
 
 /// The read indexes that one statement has obtained. Clones share them.
 #[derive(Clone, Default)]
 pub struct ReadBarrier {
-    region_barriers: Arc<Mutex<BTreeMap<SnapshotRegionKey, RegionBarrier>>>,
+    region_barriers: Arc<Mutex<BTreeMap<SnapshotRegionKey, RegionReadBarrier>>>,
     expected_read_ranges: Option<Arc<[KeyRange]>>,
     catalog_version: Option<u64>,
 }
 
-fn snapshot_region_key(ts: Timestamp, route: &Route) -> SnapshotRegionKey {
+fn barrier_cache_key(ts: Timestamp, route: &Route) -> SnapshotRegionKey {
     (ts, route.region.id, route.region.epoch)
 }
 
@@ -103,7 +103,7 @@ impl Txn {
     pub fn expect_reads(&mut self, ranges: &Arc<[KeyRange]>) {
         if ranges.len() > 1 {
             self.read_barrier.get_or_insert_default().expected_read_ranges = Some(Arc::clone(ranges));
-            if self.inner.read_source == ReadSource::Leader {
+            if self.inner.replica_read_mode == ReadSource::Leader {
                 self.client().wake_locally_led_regions(ranges);
             }
         }
@@ -121,9 +121,9 @@ impl Txn {
 
     /// Returns the barrier if reads may use it. A follower may lack the transaction's spilled writes and bulk-loaded
     /// keys, because both can be stored after the read index.
-    pub(in crate::client) fn usable_barrier(&self, state: &MutableTxnState) -> Option<&ReadBarrier> {
+    pub(in crate::client) fn follower_read_barrier(&self, state: &MutableTxnState) -> Option<&ReadBarrier> {
         let has_bulk_loaded = state.has_bulk_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
-        let is_current = self.inner.read_source == ReadSource::Leader && self.substitute_snapshot.is_none();
+        let is_current = self.inner.replica_read_mode == ReadSource::Leader && self.substitute_snapshot.is_none();
         self.read_barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded)
     }
 }
@@ -137,7 +137,7 @@ impl ReadBarrier {
         is_read: impl Fn(&Bytes) -> bool,
     ) -> Option<LogIndex> {
         let entries = self.region_barriers.lock();
-        let answer = entries.get(&snapshot_region_key(ts, route))?.leader_response.as_ref()?.peek()?;
+        let answer = entries.get(&barrier_cache_key(ts, route))?.leader_response.as_ref()?.peek()?;
         usable_read_index(answer, route, is_read)
     }
 
@@ -150,7 +150,7 @@ impl ReadBarrier {
         request: Body,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let answer = self.barrier_response_for(client, ts, route)?.await;
+        let answer = self.read_index_future_for(client, ts, route)?.await;
         if let Some(index) = usable_read_index(&answer, route, |key| request_may_read_key(&request, key))
             && let Some(reply) = client.read_follower_at_index(route, index, request, Vec::new(), deadline).await
         {
@@ -158,18 +158,18 @@ impl ReadBarrier {
         }
 
         // This read goes to the leader, which brings the next barrier closer.
-        if let Some(entry) = self.region_barriers.lock().get_mut(&snapshot_region_key(ts, route)) {
-            entry.leader_reads_until_barrier = entry.leader_reads_until_barrier.saturating_sub(1);
+        if let Some(entry) = self.region_barriers.lock().get_mut(&barrier_cache_key(ts, route)) {
+            entry.leader_reads_left = entry.leader_reads_left.saturating_sub(1);
         }
         None
     }
 
     /// Returns the answer that a read of `route` waits for, and sends the barriers that are due.
-    fn barrier_response_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<SharedBarrierResponse> {
-        let key = snapshot_region_key(ts, route);
+    fn read_index_future_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<SharedBarrierResponse> {
+        let key = barrier_cache_key(ts, route);
         let mut entries = self.region_barriers.lock();
         let routes = match entries.get(&key) {
-            Some(entry) if entry.leader_reads_until_barrier > 0 => return entry.leader_response.clone(),
+            Some(entry) if entry.leader_reads_left > 0 => return entry.leader_response.clone(),
             // The region's second read, or a renewal: a barrier for this region alone.
             Some(_) => vec![route.clone()],
             // The region's first read: a barrier for all announced regions that have none yet.
@@ -177,7 +177,7 @@ impl ReadBarrier {
                 let mut routes =
                     client.locally_followed_routes(self.expected_read_ranges.as_deref().unwrap_or_default());
                 routes.retain(|route| {
-                    entries.get(&snapshot_region_key(ts, route)).is_none_or(|entry| entry.leader_response.is_none())
+                    entries.get(&barrier_cache_key(ts, route)).is_none_or(|entry| entry.leader_response.is_none())
                 });
                 routes
             }
@@ -187,12 +187,12 @@ impl ReadBarrier {
             entries.pop_first();
         }
         // Even if no barrier is sent for the region now, the entry makes its next read send one.
-        entries.insert(key, RegionBarrier::default());
+        entries.insert(key, RegionReadBarrier::default());
 
         let by_leader = client.group_by_leader(routes);
 
         for (routes, followers) in by_leader.into_values() {
-            let keys = Vec::from_iter(routes.iter().map(|route| snapshot_region_key(ts, route)));
+            let keys = Vec::from_iter(routes.iter().map(|route| barrier_cache_key(ts, route)));
             let request = ReadBarrierRequest { read_ts: ts.0, followers };
             let mut answer = client.clone().send_barrier(routes, request).boxed();
             // The caller drives the request that it waits for, which saves a switch of threads.
@@ -203,9 +203,9 @@ impl ReadBarrier {
             }
 
             let answer = answer.shared();
-            let entry = || RegionBarrier {
+            let entry = || RegionReadBarrier {
                 leader_response: Some(answer.clone()),
-                leader_reads_until_barrier: LEADER_READS_BETWEEN_BARRIERS,
+                leader_reads_left: LEADER_READS_BEFORE_NEXT_BARRIER,
             };
             entries.extend(keys.into_iter().map(|key| (key, entry())));
         }
@@ -289,7 +289,10 @@ impl Client {
 
     /// Sends a barrier once, to the store that all of `routes` name.
     async fn send_barrier(self, routes: Vec<Route>, request: ReadBarrierRequest) -> Arc<[RegionReadIndex]> {
-        match self.send_once(&routes[0], Body::ReadBarrier(request), FIRST_ATTEMPT_TIMEOUT, self.deadline()).await {
+        match self
+            .send_once(&routes[0], Body::ReadBarrier(request), FIRST_ATTEMPT_TIMEOUT, self.new_operation_deadline())
+            .await
+        {
             AttemptOutcome::Answer(reply) => {
                 if let Some(kv_response::Body::ReadBarrier(response)) = reply.response.body {
                     return response.regions.into();

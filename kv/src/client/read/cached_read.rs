@@ -16,7 +16,7 @@ use crate::{
 impl Txn {
     /// Returns the result of [`Txn::get_many`], if the row cache of this node's store has it.
     pub fn get_cached(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
-        let (read, state) = self.prepare_cached_read(keys.first()?, |key| keys.contains(key))?;
+        let (read, state) = self.prepare_local_store_read(keys.first()?, |key| keys.contains(key))?;
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
 
         // The transaction's own writes replace the committed values.
@@ -36,18 +36,18 @@ impl Txn {
             return None;
         }
 
-        let (read, mut state) = self.prepare_cached_read(&span.start, |key| span.contains(key))?;
+        let (read, mut state) = self.prepare_local_store_read(&span.start, |key| span.contains(key))?;
         let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
 
         let mut page = SpanPage { rows, rest };
-        self.merge_and_track_page(&mut state, span, options, &mut page).ok()?;
+        self.merge_writes_and_record_read(&mut state, span, options, &mut page).ok()?;
         Some(page)
     }
 
     /// Describes a read of the region of `key` in this node's store, and locks the transaction's state. Returns `None`
     /// if another store must answer, if the snapshot is not taken yet, or if the transaction counts its requests,
     /// tracks its reads or has spilled writes. `is_read` accepts all keys of the read.
-    fn prepare_cached_read(
+    fn prepare_local_store_read(
         &self,
         key: &[u8],
         is_read: impl Fn(&Bytes) -> bool,
@@ -62,7 +62,7 @@ impl Txn {
             None
         } else {
             // A follower may answer only at a read index from the leader.
-            Some(self.usable_barrier(&state)?.known_read_index(ts, &route, is_read)?)
+            Some(self.follower_read_barrier(&state)?.known_read_index(ts, &route, is_read)?)
         };
 
         if state.tracked_reads.is_some() || state.spill_state.is_some() {

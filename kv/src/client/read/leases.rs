@@ -26,23 +26,23 @@ use super::parse_get_reply;
 use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LEASE_DURATION};
 
 /// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
-const LEASE_DEMAND_PER_READ: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 / 2);
+const LEASE_DEMAND_ADDED_PER_READ: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 / 2);
 /// The demand above which the gateway asks for leases.
-const LEASE_DEMAND_THRESHOLD: Duration = Duration::from_millis(100);
+const MIN_DEMAND_TO_REQUEST_LEASE: Duration = Duration::from_millis(100);
 /// The size of the bucket, which bridges the pauses between bursts of reads.
-const MAX_LEASE_DEMAND: Duration = Duration::from_secs(1);
+const LEASE_DEMAND_BUCKET_CAPACITY: Duration = Duration::from_secs(1);
 /// The time between two requests for a lease. Other reads use the rest of the old lease while one renews it.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 * 4 / 5);
 /// Maximum number of entries. Beyond it all are dropped, and those in demand return after a few reads.
-const MAX_LEASE_SCOPES: usize = 4096;
+const MAX_TRACKED_READ_LEASES: usize = 4096;
 
 /// The keys that a lease covers: a region, its epoch, and a table.
-type ReadLeaseScope = (RegionId, Epoch, u32);
+type LeasedRegionAndTable = (RegionId, Epoch, u32);
 
 #[derive(Default)]
 struct ReadLeaseState {
     /// When the demand will have drained.
-    demand_drained_at: Instant,
+    demand_reaches_zero_at: Instant,
     next_request_at: Instant,
     /// The end and the read index of the last lease.
     lease: Option<(Instant, LogIndex)>,
@@ -50,15 +50,16 @@ struct ReadLeaseState {
 
 impl ReadLeaseState {
     fn count_read(&mut self, start: Instant, now: Instant) {
-        if now.since(start) < LEASE_DEMAND_PER_READ {
-            self.demand_drained_at =
-                (self.demand_drained_at.max(now) + LEASE_DEMAND_PER_READ).min(now + MAX_LEASE_DEMAND);
+        if now.since(start) < LEASE_DEMAND_ADDED_PER_READ {
+            self.demand_reaches_zero_at = (self.demand_reaches_zero_at.max(now) + LEASE_DEMAND_ADDED_PER_READ)
+                .min(now + LEASE_DEMAND_BUCKET_CAPACITY);
         }
     }
 
     /// Returns whether the read that begins at `now` is to ask for a lease.
     fn claim_lease_request(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.next_request_at && self.demand_drained_at.since(now) > LEASE_DEMAND_THRESHOLD;
+        let is_due =
+            now >= self.next_request_at && self.demand_reaches_zero_at.since(now) > MIN_DEMAND_TO_REQUEST_LEASE;
         if is_due {
             self.next_request_at = now + RENEWAL_INTERVAL;
         }
@@ -68,12 +69,12 @@ impl ReadLeaseState {
 
 /// A gateway's read leases, and its demand for them.
 #[derive(Default)]
-pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<ReadLeaseScope, ReadLeaseState>>);
+pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<LeasedRegionAndTable, ReadLeaseState>>);
 
 impl ReadLeases {
-    fn update<T>(&self, scope: ReadLeaseScope, change: impl FnOnce(&mut ReadLeaseState) -> T) -> T {
+    fn update_lease_state<T>(&self, scope: LeasedRegionAndTable, change: impl FnOnce(&mut ReadLeaseState) -> T) -> T {
         let mut entries = self.0.lock();
-        if entries.len() >= MAX_LEASE_SCOPES {
+        if entries.len() >= MAX_TRACKED_READ_LEASES {
             entries.clear();
         }
         change(entries.entry(scope).or_default())
@@ -90,9 +91,11 @@ impl Client {
         // A lease is the leader's promise not to write a table for a time, in which this node's follower may answer.
         // When a new one is due, the read goes to the leader and asks for it.
         let mut wants_lease = false;
-        let scope = self.inner.region_map.read().locate(key).and_then(|route| self.lease_scope(&route, key));
+        let scope =
+            self.inner.region_map.read().locate(key).and_then(|route| self.leasable_region_and_table(&route, key));
         if let Some(scope) = scope {
-            let (is_due, lease) = leases.update(scope, |entry| (entry.claim_lease_request(start), entry.lease));
+            let (is_due, lease) =
+                leases.update_lease_state(scope, |entry| (entry.claim_lease_request(start), entry.lease));
             wants_lease = is_due;
 
             let target = Target { region: scope.0, epoch: scope.1, term: None };
@@ -102,17 +105,18 @@ impl Client {
                 && clock.now() < end
             {
                 // The read counts towards the demand that keeps the lease renewed, as one that took no time.
-                leases.update(scope, |entry| entry.count_read(start, start));
+                leases.update_lease_state(scope, |entry| entry.count_read(start, start));
                 return Ok(Ok(value));
             }
         }
 
         let request = || Body::Get(GetRequest { keys: vec![key.clone()], wants_lease, ..Default::default() });
-        let (route, reply) = self.call(key, self.deadline(), request).await?;
+        let (route, reply) = self.call(key, self.new_operation_deadline(), request).await?;
 
-        if let (Some(scope), Some(kv_response::Body::Get(get))) = (self.lease_scope(&route, key), &reply.response.body)
+        if let (Some(scope), Some(kv_response::Body::Get(get))) =
+            (self.leasable_region_and_table(&route, key), &reply.response.body)
         {
-            leases.update(scope, |entry| {
+            leases.update_lease_state(scope, |entry| {
                 entry.count_read(start, clock.now());
                 // The lease counts from before the request, so it ends here no later than at the leader.
                 entry.lease =
@@ -124,7 +128,7 @@ impl Client {
     }
 
     /// Returns `None` unless `key` belongs to a user table, and this node follows its region.
-    fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<ReadLeaseScope> {
+    fn leasable_region_and_table(&self, route: &Route, key: &[u8]) -> Option<LeasedRegionAndTable> {
         self.local_follower_store(route)?;
         Some((route.region.id, route.region.epoch, keyspace::user_table(key)?))
     }

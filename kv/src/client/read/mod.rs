@@ -73,7 +73,7 @@ impl Client {
         options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
         Box::pin(async move {
-            let pairs = self.read_keys_in_region(vec![key], options, self.deadline()).await?;
+            let pairs = self.read_keys_in_region(vec![key], options, self.new_operation_deadline()).await?;
             Ok(pairs.into_iter().next().map(|pair| pair.value))
         })
     }
@@ -85,7 +85,7 @@ impl Client {
         options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Vec<KeyValue>, Error>> {
         Box::pin(async move {
-            let deadline = self.deadline();
+            let deadline = self.new_operation_deadline();
             let is_in_one_region = |first: &Bytes, last: &Bytes| {
                 self.inner.region_map.read().locate(first).is_some_and(|route| route.region.range.contains(last))
             };
@@ -198,7 +198,7 @@ pub(crate) fn unexpected_key_error(refusal: KeyErrorClass) -> Error {
     match refusal {
         KeyErrorClass::Error(error) => error,
         KeyErrorClass::Locked(lock) => {
-            Error::Corrupt(format!("unexpected lock on key {}", crate::error::abbreviate_key(&lock.key)))
+            Error::Corrupt(format!("unexpected lock on key {}", crate::error::format_key_ids(&lock.key)))
         }
         KeyErrorClass::CommitTsTooLow(ts) => {
             Error::Corrupt(format!("unexpected demand for a commit timestamp of {ts}"))

@@ -63,12 +63,12 @@ pub struct Page {
 pub struct Scan {
     client: Client,
     snapshot: LazyReadTs,
-    source: ReadSource,
+    replica_read_mode: ReadSource,
     options: ScanOptions,
     own_writes: Vec<(Bytes, BufferLookup)>,
     /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
     serializable_txn: Option<Arc<txn::SharedTxnState>>,
-    spill_view: VisibleSpilledWrites,
+    visible_spilled_writes: VisibleSpilledWrites,
     remaining_range: Option<KeyRange>,
     remaining_rows: Option<u64>,
     changed_after: Timestamp,
@@ -85,7 +85,7 @@ struct FetchedPage {
     /// What is left of the scan's range.
     remaining_range: Option<KeyRange>,
     response: ScanResponse,
-    chunk: Option<ScanChunk>,
+    pushdown_result: Option<ScanChunk>,
 }
 
 impl Scan {
@@ -102,11 +102,11 @@ impl Scan {
         Scan {
             client,
             snapshot,
-            source,
+            replica_read_mode: source,
             options,
             own_writes,
             serializable_txn,
-            spill_view,
+            visible_spilled_writes: spill_view,
             remaining_range,
             remaining_rows,
             changed_after: Timestamp::ZERO,
@@ -122,7 +122,7 @@ impl Scan {
     }
 
     /// Restricts the scan to keys that were written or deleted after `ts`.
-    pub(crate) fn changed_after(self, ts: Timestamp) -> Self {
+    pub(crate) fn only_keys_changed_after(self, ts: Timestamp) -> Self {
         Scan { changed_after: ts, ..self }
     }
 
@@ -166,7 +166,7 @@ impl Scan {
                     // A speculative statement reads this node's replica, and records the read for its validation.
                     match &self.speculating_txn {
                         Some(txn) if wants_plain_rows => Box::pin(fetch_page_speculatively(txn, request)).await?,
-                        _ => fetch_page(&self.client, request, self.source).await?,
+                        _ => fetch_page(&self.client, request, self.replica_read_mode).await?,
                     }
                 }
             };
@@ -174,7 +174,7 @@ impl Scan {
                 txn.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
             }
 
-            let page = self.build_page(fetched.scanned_range, fetched.response, fetched.chunk);
+            let page = self.build_page(fetched.scanned_range, fetched.response, fetched.pushdown_result);
             if let Some(remaining_rows) = &mut self.remaining_rows {
                 *remaining_rows = remaining_rows.saturating_sub(page.row_count);
             }
@@ -186,7 +186,7 @@ impl Scan {
     }
 
     /// Runs a search for no entries, which starts the builds of missing graphs. Returns whether any is not ready yet.
-    pub(in crate::client) async fn start_graph_builds(mut self) -> Result<bool, Error> {
+    pub(in crate::client) async fn start_vector_index_builds(mut self) -> Result<bool, Error> {
         let mut is_building = false;
         while let Some(rest) = self.remaining_range.take() {
             // This search reads no version, so it needs no timestamp. Its row count is above zero while a graph is not
@@ -210,7 +210,7 @@ impl Scan {
             keys_only: self.options.keys_only,
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
             wanted: self.options.wanted.clone(),
-            own: self.spill_view.visible_own_writes(),
+            own: self.visible_spilled_writes.spilled_writes_filter(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,
             is_bulk: self.options.on_demand,
@@ -231,7 +231,7 @@ impl Scan {
         let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
         let request = ScanRequest { is_bulk: true, ..self.build_request(rest, read_ts) };
         let client = self.client.clone();
-        let source = self.source;
+        let source = self.replica_read_mode;
 
         let (send, receive) = oneshot::channel();
         self.prefetched_page = Some(receive);
@@ -296,7 +296,7 @@ impl Scan {
 
 /// Fetches one page of results from the first region of the request's range (the last one, for a reverse scan).
 async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSource) -> Result<FetchedPage, Error> {
-    let deadline = client.deadline();
+    let deadline = client.new_operation_deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
     let mut lock_wait = LockResolveState::for_scan(Timestamp(request.read_ts));
     loop {
@@ -323,8 +323,9 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
             Some(refusal) => return Err(unexpected_key_error(refusal)),
         }
 
-        let (scanned_range, remaining_range) = split_scanned_range(&range, part, &response, request.reverse);
-        return Ok(FetchedPage { scanned_range, remaining_range, response, chunk });
+        let (scanned_range, remaining_range) =
+            split_into_scanned_and_remaining(&range, part, &response, request.reverse);
+        return Ok(FetchedPage { scanned_range, remaining_range, response, pushdown_result: chunk });
     }
 }
 
@@ -340,11 +341,11 @@ async fn fetch_page_speculatively(txn: &Txn, request: ScanRequest) -> Result<Fet
 
     let pair = |(key, value)| KeyValue { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) };
     let response = ScanResponse { pairs: page.rows.iter().map(pair).collect(), ..ScanResponse::default() };
-    Ok(FetchedPage { scanned_range, remaining_range: page.rest, response, chunk: None })
+    Ok(FetchedPage { scanned_range, remaining_range: page.rest, response, pushdown_result: None })
 }
 
 /// Returns the part of `range` that a scan response has covered, and the remainder.
-fn split_scanned_range(
+fn split_into_scanned_and_remaining(
     range: &KeyRange,
     part: KeyRange,
     response: &ScanResponse,

@@ -13,18 +13,18 @@ use crate::{Error, client::Client, critical_path::PathMark};
 pub(crate) struct LazyReadTs {
     ts: Arc<OnceCell<Timestamp>>,
     /// Where a background task began to fetch the timestamp. That round trip counts for whoever uses it.
-    prefetch_round_trip_mark: Option<PathMark>,
+    prefetch_critical_path_start: Option<PathMark>,
 }
 
 impl LazyReadTs {
     /// Creates a snapshot at a known timestamp.
     pub(crate) fn at(ts: Timestamp) -> Self {
-        LazyReadTs { ts: Arc::new(OnceCell::new_with(Some(ts))), prefetch_round_trip_mark: None }
+        LazyReadTs { ts: Arc::new(OnceCell::new_with(Some(ts))), prefetch_critical_path_start: None }
     }
 
     /// Creates a snapshot whose timestamp is fetched from PD on first use.
     pub(crate) fn deferred() -> Self {
-        LazyReadTs { ts: Arc::default(), prefetch_round_trip_mark: None }
+        LazyReadTs { ts: Arc::default(), prefetch_critical_path_start: None }
     }
 
     /// Creates a snapshot whose timestamp a background task fetches from a remote PD.
@@ -34,7 +34,7 @@ impl LazyReadTs {
         let task_client = client.clone();
         // After a failure, the first use of the snapshot asks PD again.
         client.inner.spawner.spawn(Box::pin(async move { _ = snapshot.get_or_fetch(&task_client).await }));
-        LazyReadTs { ts, prefetch_round_trip_mark: Some(PathMark::now()) }
+        LazyReadTs { ts, prefetch_critical_path_start: Some(PathMark::now()) }
     }
 
     /// Returns the timestamp, if it is already known.
@@ -45,7 +45,7 @@ impl LazyReadTs {
     /// Returns the timestamp, and fetches it from PD on first use.
     pub(crate) async fn get_or_fetch(&self, client: &Client) -> Result<Timestamp, Error> {
         let ts = self.ts.get_or_try_init(|| client.timestamp()).await?;
-        if let Some(mark) = &self.prefetch_round_trip_mark {
+        if let Some(mark) = &self.prefetch_critical_path_start {
             mark.record(1);
         }
         Ok(*ts)

@@ -105,7 +105,7 @@ impl Txn {
 
             if !state.buffer.is_empty() || state.spill_state.is_some() || state.tracked_reads.is_some() {
                 for (span, page) in spans.iter().zip(&mut pages) {
-                    self.merge_and_track_page(&mut state, span, options, page)?;
+                    self.merge_writes_and_record_read(&mut state, span, options, page)?;
                 }
             }
             return Ok(pages);
@@ -131,7 +131,7 @@ impl Txn {
 
     /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also
     /// adds the covered range to the read set, for validation at commit.
-    pub(in crate::client) fn merge_and_track_page(
+    pub(in crate::client) fn merge_writes_and_record_read(
         &self,
         state: &mut MutableTxnState,
         span: &KeyRange,
@@ -204,7 +204,7 @@ fn merge_own_writes(
             break;
         }
 
-        packed::push(&mut buffer, key, value);
+        packed::append_row(&mut buffer, key, value);
         key.clone_into(&mut last_key);
         row_count += 1;
     }
@@ -237,13 +237,13 @@ impl Client {
         read_options: PointReadOptions<'_>,
     ) -> Result<Vec<SpanPage>, Error> {
         // Group the spans by region, each with its index in `spans`. Neighbours often share a route.
-        let deadline = self.deadline();
+        let deadline = self.new_operation_deadline();
         let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
         let mut last_route = None::<Route>;
         for (index, span) in spans.iter().enumerate().filter(|(_, span)| !span.is_empty()) {
             let route = match last_route.take().filter(|route| route.region.range.covers(span)) {
                 Some(route) => route,
-                None => self.locate_span(span, options.reverse, deadline).await?,
+                None => self.locate_span_start(span, options.reverse, deadline).await?,
             };
             let (indexes, region_spans) = groups.entry(route.region.id).or_default();
             indexes.push(index);
@@ -269,7 +269,7 @@ impl Client {
     }
 
     /// Returns the region in which the scan of `span` begins.
-    async fn locate_span(&self, span: &KeyRange, reverse: bool, deadline: Deadline) -> Result<Route, Error> {
+    async fn locate_span_start(&self, span: &KeyRange, reverse: bool, deadline: Deadline) -> Result<Route, Error> {
         if reverse { self.locate_range_end(span, deadline).await } else { self.locate(&span.start, deadline).await }
     }
 
@@ -282,14 +282,14 @@ impl Client {
         read_options: PointReadOptions<'_>,
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
-        let deadline = self.deadline();
+        let deadline = self.new_operation_deadline();
         let mut backoff = Backoff::ROUTING;
         let mut lock_wait = LockResolveState::for_scan(read_options.ts);
         let mut tries_follower = read_options.allows_follower();
         let mut pages = Vec::with_capacity(spans.len());
         while pages.len() < spans.len() && max_bytes > 0 {
             let unread_spans = &spans[pages.len()..];
-            let route = self.locate_span(unread_spans[0], reverse, deadline).await?;
+            let route = self.locate_span_start(unread_spans[0], reverse, deadline).await?;
             let clipped_spans = clip_to_region(&route.region.range, unread_spans, reverse);
             let span_count = clipped_spans.len();
             let request = Body::ScanSpans(ScanSpansRequest {

@@ -18,9 +18,9 @@ use crate::{
 /// A timestamp that a transaction uses instead of its own snapshot when it reads bulk-loaded keys. Garbage collection
 /// keeps the versions visible at this timestamp until the value is dropped.
 pub struct SubstituteSnapshot {
-    pub(in crate::client) ts: Timestamp,
-    newer_keys: BTreeSet<Bytes>,
-    is_for_private_keys: bool,
+    pub(in crate::client) substitute_read_ts: Timestamp,
+    keys_changed_since_txn_snapshot: BTreeSet<Bytes>,
+    is_for_txn_private_keys: bool,
     _ts_guard: TimestampGuard,
 }
 
@@ -30,26 +30,36 @@ impl SubstituteSnapshot {
     /// concurrent change.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
         let guard = client.inner.active_timestamps.register(ts);
-        Arc::new(SubstituteSnapshot { ts, newer_keys, is_for_private_keys: false, _ts_guard: guard })
+        Arc::new(SubstituteSnapshot {
+            substitute_read_ts: ts,
+            keys_changed_since_txn_snapshot: newer_keys,
+            is_for_txn_private_keys: false,
+            _ts_guard: guard,
+        })
     }
 
     /// Creates a snapshot for keys that no other transaction can write, and whose last bulk load ended before `ts`.
     /// Writes through a handle with this snapshot need no row locks, and do not conflict with the loaded versions.
     pub fn for_private_keys(client: &Client, ts: Timestamp) -> Arc<Self> {
         let guard = client.inner.active_timestamps.register(ts);
-        Arc::new(SubstituteSnapshot { ts, newer_keys: BTreeSet::new(), is_for_private_keys: true, _ts_guard: guard })
+        Arc::new(SubstituteSnapshot {
+            substitute_read_ts: ts,
+            keys_changed_since_txn_snapshot: BTreeSet::new(),
+            is_for_txn_private_keys: true,
+            _ts_guard: guard,
+        })
     }
 
     /// Returns the keys that were changed between the transaction's own snapshot and this one.
     pub fn newer_keys(&self) -> &BTreeSet<Bytes> {
-        &self.newer_keys
+        &self.keys_changed_since_txn_snapshot
     }
 }
 
 impl Txn {
     /// Returns whether this handle has a snapshot from [`SubstituteSnapshot::for_private_keys`].
     pub fn is_for_private_keys(&self) -> bool {
-        self.substitute_snapshot.as_ref().is_some_and(|substitute| substitute.is_for_private_keys)
+        self.substitute_snapshot.as_ref().is_some_and(|substitute| substitute.is_for_txn_private_keys)
     }
 
     /// Drops the buffered writes of the private keys in `range`, which nobody will read. Spilled writes stay. The
@@ -72,7 +82,7 @@ impl Txn {
     pub fn with_substitute(&self, substitute: &Arc<SubstituteSnapshot>) -> Txn {
         self.inner.has_renewed_snapshot.store(true, std::sync::atomic::Ordering::Relaxed);
         Txn {
-            snapshot: LazyReadTs::at(substitute.ts),
+            snapshot: LazyReadTs::at(substitute.substitute_read_ts),
             substitute_snapshot: Some(Arc::clone(substitute)),
             ..self.clone()
         }

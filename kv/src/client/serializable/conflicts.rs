@@ -23,14 +23,14 @@ use super::read_set::{ReadSpans, SpanList};
 const MAX_COMMITTED_READ_BYTES: usize = 8 << 20;
 /// Memory for the writes announced by reordered transactions (`ReorderNotice`), in bytes: enough for a few thousand
 /// small transactions. The limit is low because serializable reads have to search these writes.
-const MAX_NOTICE_BYTES: usize = 1 << 20;
+const MAX_REORDERED_WRITE_BYTES: usize = 1 << 20;
 /// How far a serializable transaction's commit timestamp may lie beyond the last timestamp that its client got from PD,
 /// in milliseconds.
 const MAX_COMMIT_TS_AHEAD_MS: u64 = 5000;
 
 /// Returns the highest timestamp at which a client's serializable transactions can commit. `issued` is the last
 /// timestamp that the client got from PD.
-pub(in crate::client) fn max_commit_ts(issued: Timestamp) -> Timestamp {
+pub(in crate::client) fn commit_ts_upper_bound(issued: Timestamp) -> Timestamp {
     Timestamp::new(issued.physical_ms() + MAX_COMMIT_TS_AHEAD_MS, 0)
 }
 
@@ -55,27 +55,28 @@ pub(in crate::client) struct ReadSet {
     pub phase: OpenTxnPhase,
 }
 
-/// The writes of a reordered transaction, as announced to all nodes. The transaction commits at `commit_ts`, but comes
-/// earlier in the serial order: just before `first_missed_change_ts` (`reorder.rs`).
+/// The writes of a reordered transaction, as announced to all nodes. The transaction commits at `writer_commit_ts`, but
+/// comes earlier in the serial order: just before `first_missed_change_ts` (`reorder.rs`).
 struct ReorderNotice {
     first_missed_change_ts: Timestamp,
-    commit_ts: Timestamp,
+    writer_commit_ts: Timestamp,
     written_spans: SpanList,
 }
 
 impl ReorderNotice {
     /// Returns whether a read at `snapshot` ought to see these writes, but cannot. That happens if the writer comes
     /// before `snapshot` in the serial order, yet commits after `snapshot`.
-    fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
-        (self.first_missed_change_ts..self.commit_ts).contains(&snapshot)
+    fn are_writes_missed_by_snapshot(&self, snapshot: Timestamp) -> bool {
+        (self.first_missed_change_ts..self.writer_commit_ts).contains(&snapshot)
     }
 
-    fn conflicts_with(&self, reads: &ReadSet) -> bool {
+    fn conflicts_with_reads(&self, reads: &ReadSet) -> bool {
         match reads.phase {
             OpenTxnPhase::Reading => {
-                self.is_hidden_from(reads.snapshot) && self.written_spans.overlaps_any(reads.spans.iter())
+                self.are_writes_missed_by_snapshot(reads.snapshot)
+                    && self.written_spans.overlaps_any(reads.spans.iter())
             }
-            OpenTxnPhase::SafeSnapshot => self.is_hidden_from(reads.snapshot),
+            OpenTxnPhase::SafeSnapshot => self.are_writes_missed_by_snapshot(reads.snapshot),
             OpenTxnPhase::Committing => self.written_spans.overlaps_any(reads.spans.iter()),
         }
     }
@@ -103,7 +104,7 @@ struct ConflictTrackerState {
     /// The writes announced by transactions that are serialized before their commit timestamp (`reorder.rs`), keyed by
     /// commit timestamp and start timestamp.
     reorder_notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
-    notice_bytes: usize,
+    reorder_notice_bytes: usize,
     /// The highest commit timestamp among the `ReorderNotice`s that were evicted to save memory. A read at an older
     /// snapshot could conflict with one of them unnoticed.
     max_evicted_notice_ts: Timestamp,
@@ -114,7 +115,7 @@ impl ConflictTrackerState {
         !self.has_lost_reads_in_restart && position > self.max_forgotten_read_ts
     }
 
-    fn reorder_notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
+    fn reorder_notices_committed_after(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
         self.reorder_notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
     }
 
@@ -138,7 +139,9 @@ impl ConflictTrackerState {
     /// Returns whether a transaction other than `writer` has read keys of `notice`, and may have to see its writes.
     fn has_conflicting_reader(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
         let mut committed = self.committed_reads.range((notice.first_missed_change_ts, Timestamp::ZERO)..);
-        self.open_txn_reads.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
+        self.open_txn_reads
+            .iter()
+            .any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with_reads(&reads.lock()))
             || self.untimestamped_reads.iter().flatten().any(|spans| notice.written_spans.overlaps_any(spans.iter()))
             || committed.any(|(_, spans)| notice.written_spans.overlaps_any(spans.iter()))
     }
@@ -146,21 +149,22 @@ impl ConflictTrackerState {
     /// Makes room for `bytes` more bytes of announced writes (`ReorderNotice`). Evicts the oldest announcements that no
     /// open transaction needs. Returns `false` if that does not free enough.
     fn make_room_for_notice(&mut self, bytes: usize) -> bool {
-        while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
+        while self.reorder_notice_bytes + bytes > MAX_REORDERED_WRITE_BYTES {
             let is_needed = |notice: &ReorderNotice| {
-                self.open_txn_reads.values().any(|set| notice.is_hidden_from(set.lock().snapshot))
+                self.open_txn_reads.values().any(|set| notice.are_writes_missed_by_snapshot(set.lock().snapshot))
             };
             let Some((&key, _)) = self.reorder_notices.iter().find(|(_, notice)| !is_needed(notice)) else {
                 return false;
             };
             self.max_evicted_notice_ts = self.max_evicted_notice_ts.max(key.0);
-            self.remove_notice(key);
+            self.remove_reorder_notice(key);
         }
         true
     }
 
-    fn remove_notice(&mut self, key: (Timestamp, Timestamp)) {
-        self.notice_bytes -= self.reorder_notices.remove(&key).map_or(0, |notice| notice.written_spans.memory_bytes());
+    fn remove_reorder_notice(&mut self, key: (Timestamp, Timestamp)) {
+        self.reorder_notice_bytes -=
+            self.reorder_notices.remove(&key).map_or(0, |notice| notice.written_spans.memory_bytes());
     }
 }
 
@@ -171,7 +175,7 @@ pub(crate) struct ConflictTracker {
     state: Mutex<ConflictTrackerState>,
     /// The highest commit timestamp that a reordered transaction has announced (`ReorderNotice`). A read at or above it
     /// misses no such transaction's writes, and so need not lock `state` to check.
-    max_notice_commit_ts: AtomicU64,
+    max_reordered_commit_ts: AtomicU64,
 }
 
 impl ConflictTracker {
@@ -189,7 +193,7 @@ impl ConflictTracker {
         }
         let notice = ReorderNotice {
             first_missed_change_ts: Timestamp(request.first_change_ts),
-            commit_ts,
+            writer_commit_ts: commit_ts,
             written_spans: writes.to_span_list(),
         };
 
@@ -197,20 +201,20 @@ impl ConflictTracker {
         if notice.written_spans.is_empty() {
             let later_keys = state.reorder_notices.range((writer, writer)..).map(|(key, _)| *key);
             for key in Vec::from_iter(later_keys.filter(|(_, start_ts)| *start_ts == writer)) {
-                state.remove_notice(key);
+                state.remove_reorder_notice(key);
             }
             return true;
         }
 
         // Raised before the check, so that a read that the check misses waits for the mutex and then sees the notice.
-        self.max_notice_commit_ts.fetch_max(commit_ts.0, Ordering::SeqCst);
+        self.max_reordered_commit_ts.fetch_max(commit_ts.0, Ordering::SeqCst);
         let is_accepted = state.has_all_reads_since(notice.first_missed_change_ts)
             && !state.has_conflicting_reader(writer, &notice)
             && state.make_room_for_notice(notice.written_spans.memory_bytes());
 
         if is_accepted {
-            state.remove_notice((commit_ts, writer));
-            state.notice_bytes += notice.written_spans.memory_bytes();
+            state.remove_reorder_notice((commit_ts, writer));
+            state.reorder_notice_bytes += notice.written_spans.memory_bytes();
             state.reorder_notices.insert((commit_ts, writer), notice);
         }
         is_accepted
@@ -242,34 +246,37 @@ impl ConflictTracker {
         }
     }
 
-    fn has_reorder_notice_above(&self, snapshot: Timestamp) -> bool {
-        self.max_notice_commit_ts.load(Ordering::SeqCst) > snapshot.0
+    fn has_reordered_commit_after(&self, snapshot: Timestamp) -> bool {
+        self.max_reordered_commit_ts.load(Ordering::SeqCst) > snapshot.0
     }
 
     /// Returns whether a read of `range` at `snapshot` would violate serializability. That is so if another transaction
     /// wrote in `range`, and is serialized before the snapshot but commits after it.
-    pub(in crate::client) fn misses_reordered_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
+    pub(in crate::client) fn snapshot_misses_reordered_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
         let hides = |notice: &ReorderNotice| {
-            notice.is_hidden_from(snapshot) && notice.written_spans.overlaps(&range.start, &range.end)
+            notice.are_writes_missed_by_snapshot(snapshot) && notice.written_spans.overlaps(&range.start, &range.end)
         };
-        self.has_reorder_notice_above(snapshot) && self.state.lock().reorder_notices_above(snapshot).any(hides)
+        self.has_reordered_commit_after(snapshot)
+            && self.state.lock().reorder_notices_committed_after(snapshot).any(hides)
     }
 
     /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction. Such a
     /// transaction takes a place in the serial order that is earlier than its commit timestamp (`reorder.rs`).
-    pub(in crate::client) fn may_miss_reordered_writes(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
-        if !self.has_reorder_notice_above(snapshot) {
+    pub(in crate::client) fn reads_may_miss_reordered_writes(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
+        if !self.has_reordered_commit_after(snapshot) {
             return false;
         }
 
         let state = self.state.lock();
         snapshot < state.max_evicted_notice_ts
-            || state.reorder_notices_above(snapshot).any(|notice| notice.written_spans.overlaps_any(spans.iter()))
+            || state
+                .reorder_notices_committed_after(snapshot)
+                .any(|notice| notice.written_spans.overlaps_any(spans.iter()))
     }
 
     /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a
     /// timestamp from PD, as the read's place in the serial order. Returns `true` if the caller must start that task.
-    pub(in crate::client) fn add_untimestamped_read(&self, key: &[u8]) -> bool {
+    pub(in crate::client) fn record_read_awaiting_ts(&self, key: &[u8]) -> bool {
         let mut state = self.state.lock();
         let is_first = state.untimestamped_reads.is_none();
         let [_, later] = state.untimestamped_reads.get_or_insert_default();
@@ -277,20 +284,21 @@ impl ConflictTracker {
         is_first
     }
 
-    /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `timestamp_staged_reads` will
-    /// give them one. Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
-    pub(in crate::client) fn stage_untimestamped_reads(&self) -> bool {
+    /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `assign_ts_to_staged_reads`
+    /// will give them one. Call this before requesting that timestamp from PD. Returns `false` if there are no such
+    /// reads.
+    pub(in crate::client) fn batch_reads_for_next_timestamp(&self) -> bool {
         let mut state = self.state.lock();
         let [mut awaiting, later] = state.untimestamped_reads.take().unwrap_or_default();
-        awaiting.add_all(&later);
+        awaiting.union_with(&later);
         let has_reads = awaiting.iter().next().is_some();
         state.untimestamped_reads = has_reads.then(|| [awaiting, ReadSpans::default()]);
         has_reads
     }
 
-    /// Places the reads set aside by [`Self::stage_untimestamped_reads`] at the timestamp `position` in the serial
+    /// Places the reads set aside by [`Self::batch_reads_for_next_timestamp`] at the timestamp `position` in the serial
     /// order.
-    pub(in crate::client) fn timestamp_staged_reads(&self, position: Timestamp) {
+    pub(in crate::client) fn assign_ts_to_staged_reads(&self, position: Timestamp) {
         let mut state = self.state.lock();
         if let Some([awaiting, _]) = &mut state.untimestamped_reads {
             let spans = std::mem::take(awaiting);
@@ -308,26 +316,26 @@ impl ConflictTracker {
     /// to before that time.
     pub(in crate::client) fn mark_reads_unknown(&self, issued: Timestamp) {
         let mut state = self.state.lock();
-        state.max_forgotten_read_ts = state.max_forgotten_read_ts.max(max_commit_ts(issued));
+        state.max_forgotten_read_ts = state.max_forgotten_read_ts.max(commit_ts_upper_bound(issued));
     }
 
     /// Records that the node has restarted, so that the reads of its earlier transactions are unknown.
-    pub(crate) fn note_restart(&self) {
+    pub(crate) fn record_node_restart(&self) {
         self.state.lock().has_lost_reads_in_restart = true;
     }
 
     /// Records the first timestamp that this process got from PD. After a restart, it tells how recent the previous
     /// process's forgotten reads can be.
-    pub(in crate::client) fn note_first_timestamp(&self, ts: Timestamp) {
+    pub(in crate::client) fn record_first_ts_since_start(&self, ts: Timestamp) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.has_lost_reads_in_restart) {
-            state.max_forgotten_read_ts = state.max_forgotten_read_ts.max(max_commit_ts(ts));
+            state.max_forgotten_read_ts = state.max_forgotten_read_ts.max(commit_ts_upper_bound(ts));
         }
     }
 
     /// Returns whether the tracker already knows that at least `stores` stores were removed from the cluster. See
     /// [`Self::note_removed_stores`].
-    pub(in crate::client) fn knows_removed_stores(&self, stores: usize) -> bool {
+    pub(in crate::client) fn knows_removed_store_count(&self, stores: usize) -> bool {
         self.state.lock().removed_store_count >= stores
     }
 
@@ -365,10 +373,10 @@ mod tests {
     #[test]
     fn a_restarted_node_refuses_until_its_predecessor_cannot_commit() {
         let tracker = ConflictTracker::default();
-        let horizon = max_commit_ts(Timestamp(10)).0;
-        tracker.note_restart();
+        let horizon = commit_ts_upper_bound(Timestamp(10)).0;
+        tracker.record_node_restart();
         assert!(!tracker.handle_reorder_request(notice(horizon + 1, horizon + 2)));
-        tracker.note_first_timestamp(Timestamp(10));
+        tracker.record_first_ts_since_start(Timestamp(10));
         assert!(!tracker.handle_reorder_request(notice(horizon, horizon + 2)));
         assert!(tracker.handle_reorder_request(notice(horizon + 1, horizon + 2)));
     }
@@ -381,11 +389,11 @@ mod tests {
         tracker.register_txn(reader, &Arc::default(), reader);
 
         assert!((10..20_000).all(|ts| tracker.handle_reorder_request(notice(ts, ts + 1))));
-        assert!(tracker.misses_reordered_write(reader, &all));
-        assert!(tracker.may_miss_reordered_writes(Timestamp(5), &ReadSpans::default()));
+        assert!(tracker.snapshot_misses_reordered_write(reader, &all));
+        assert!(tracker.reads_may_miss_reordered_writes(Timestamp(5), &ReadSpans::default()));
         assert!(!tracker.register_txn(Timestamp(11), &Arc::default(), Timestamp(11)));
 
         tracker.handle_reorder_request(ReorderRequest { start_ts: 1, ..Default::default() });
-        assert!(!tracker.misses_reordered_write(reader, &all));
+        assert!(!tracker.snapshot_misses_reordered_write(reader, &all));
     }
 }

@@ -29,7 +29,7 @@ impl ReadSpans {
     }
 
     /// Adds all spans of another set.
-    pub(crate) fn add_all(&mut self, other: &ReadSpans) {
+    pub(crate) fn union_with(&mut self, other: &ReadSpans) {
         for (start, end) in &other.spans {
             self.add(&KeyRange::new(start.clone(), end.clone()));
         }
@@ -81,10 +81,10 @@ impl ReadSpans {
                 end = next_end.clone();
             }
             let next_start = next_start.clone();
-            self.remove(&next_start);
+            self.remove_span_starting_at(&next_start);
         }
 
-        self.insert(start, end);
+        self.insert_span_without_merging(start, end);
         if self.spans.len() > MAX_SPANS || self.bytes > MAX_BYTES {
             self.coarsen();
         }
@@ -99,13 +99,13 @@ impl ReadSpans {
         let key_end = prefix_end(key);
 
         if start == key {
-            self.remove(&start);
+            self.remove_span_starting_at(&start);
             if end != key_end {
-                self.insert(key_end, end);
+                self.insert_span_without_merging(key_end, end);
             }
         } else if end == key_end && !end.is_empty() {
-            self.remove(&start);
-            self.insert(start, key.clone());
+            self.remove_span_starting_at(&start);
+            self.insert_span_without_merging(start, key.clone());
         }
     }
 
@@ -120,12 +120,12 @@ impl ReadSpans {
         spans.into_iter().map(|(start, end)| KeyRange { start, end }).collect()
     }
 
-    fn insert(&mut self, start: Bytes, end: Bytes) {
+    fn insert_span_without_merging(&mut self, start: Bytes, end: Bytes) {
         self.bytes += start.len() + end.len();
         self.spans.insert(start, end);
     }
 
-    fn remove(&mut self, start: &Bytes) {
+    fn remove_span_starting_at(&mut self, start: &Bytes) {
         if let Some(end) = self.spans.remove(start) {
             self.bytes -= start.len() + end.len();
         }
@@ -140,7 +140,7 @@ impl ReadSpans {
                 Some(next) => next.end,
                 None => span.end,
             };
-            self.insert(span.start, end);
+            self.insert_span_without_merging(span.start, end);
         }
     }
 }

@@ -70,9 +70,9 @@ impl Client {
             writes.add_key(&mutation.key);
         }
         let mut unchanged_spans = tracked.constraint_reads.clone();
-        unchanged_spans.add_all(&writes);
+        unchanged_spans.union_with(&writes);
         let unchanged_spans = unchanged_spans.take();
-        let from_position = ValidationParams { snapshot: first_change.prev(), ..validation };
+        let from_position = ValidationParams { snapshot_ts: first_change.prev(), ..validation };
         let check = self.validate_reads(&unchanged_spans, from_position, deadline);
         let ((), members) = try_join(check, self.member_stores()).await?;
 
@@ -84,7 +84,7 @@ impl Client {
             writes: writes.take().iter().map(Into::into).collect(),
         };
         if self.inner.serializable_conflicts.has_all_reads_since(first_change)
-            && self.broadcast_reorder_notice(members, notice).await
+            && self.broadcast_serial_reorder_request(members, notice).await
         {
             Ok(())
         } else {
@@ -97,7 +97,7 @@ impl Client {
     async fn member_stores(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
-        if !self.inner.serializable_conflicts.knows_removed_stores(removed.len()) {
+        if !self.inner.serializable_conflicts.knows_removed_store_count(removed.len()) {
             self.inner.serializable_conflicts.note_removed_stores(removed.len(), self.timestamp().await?);
         }
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
@@ -106,7 +106,7 @@ impl Client {
     /// Sends a transaction's writes to all `members`, and asks to place it earlier in the serial order than its commit
     /// timestamp. Returns whether all accept. If not, the transaction cannot commit, so this withdraws the request: it
     /// would make readers fail needlessly.
-    async fn broadcast_reorder_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
+    async fn broadcast_serial_reorder_request(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let member_count = members.len();
         let start_ts = notice.start_ts;
         let commit_ts = Timestamp(notice.commit_ts);

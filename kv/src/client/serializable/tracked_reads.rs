@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp};
 
 use super::{
-    conflicts::{OpenTxnPhase, ReadSet, max_commit_ts},
+    conflicts::{OpenTxnPhase, ReadSet, commit_ts_upper_bound},
     read_set::{ReadSpans, prefix_range},
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 
 /// The pause between the requests to PD that fetch timestamps for latest-version reads (`track_latest_read`). All reads
 /// within one pause share a timestamp.
-const TIMESTAMP_FETCH_INTERVAL: Duration = Duration::from_millis(10);
+const READ_TIMESTAMP_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
 /// [`TrackedReads::unregister`], the tracker assumes that the transaction has committed.
@@ -35,20 +35,20 @@ pub(crate) struct TrackedReads {
     pub(in crate::client) spilled_write_spans: ReadSpans,
     /// Whether the transaction may still commit if its reads have changed, by taking an earlier place in the serial
     /// order (`reorder.rs`).
-    pub(in crate::client) may_reorder: bool,
+    pub(in crate::client) may_serialize_earlier: bool,
 }
 
 impl TrackedReads {
     /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if the tracker has already
     /// evicted writes that are concurrent with `start_ts`. The transaction must then begin again.
-    pub(in crate::client) fn register(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
+    pub(in crate::client) fn register_txn(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
         let reads = Box::new(TrackedReads {
             client,
             start_ts,
             read_set: Arc::default(),
             constraint_reads: ReadSpans::default(),
             spilled_write_spans: ReadSpans::default(),
-            may_reorder: true,
+            may_serialize_earlier: true,
         });
         reads.set_snapshot(start_ts).then_some(reads)
     }
@@ -77,7 +77,7 @@ impl TrackedReads {
         // other.
         set.spans.add(range);
         drop(set);
-        if self.client.inner.serializable_conflicts.misses_reordered_write(snapshot, range)
+        if self.client.inner.serializable_conflicts.snapshot_misses_reordered_write(snapshot, range)
             && !self.client.has_planted_bug(Planted::IgnoreNotices)
         {
             return Err(Error::ReadConflict { key: range.start.clone() });
@@ -115,13 +115,14 @@ impl TrackedReads {
         let spans = set.spans.clone();
         let snapshot = set.snapshot;
         set.phase = OpenTxnPhase::Committing;
-        set.spans.add_all(&self.constraint_reads);
-        set.spans.add_all(&self.spilled_write_spans);
+        set.spans.union_with(&self.constraint_reads);
+        set.spans.union_with(&self.spilled_write_spans);
         drop(set);
 
         // A transaction that may have missed the writes of a reordered one must not itself move earlier in the serial
         // order.
-        self.may_reorder &= !self.client.inner.serializable_conflicts.may_miss_reordered_writes(snapshot, &spans);
+        self.may_serialize_earlier &=
+            !self.client.inner.serializable_conflicts.reads_may_miss_reordered_writes(snapshot, &spans);
         spans
     }
 
@@ -143,7 +144,7 @@ impl Drop for TrackedReads {
             // A writer counts at the latest timestamp at which it can have committed, and a reader at its snapshot.
             let position = if phase == OpenTxnPhase::Committing {
                 let last_timestamp = self.client.inner.last_pd_timestamp.lock().0;
-                max_commit_ts(last_timestamp)
+                commit_ts_upper_bound(last_timestamp)
             } else {
                 snapshot
             };
@@ -166,7 +167,7 @@ impl Txn {
     /// change.
     pub fn keep_commit_order(&self) {
         if let Some(reads) = &mut self.inner.state.lock().tracked_reads {
-            reads.may_reorder = false;
+            reads.may_serialize_earlier = false;
         }
     }
 
@@ -177,7 +178,11 @@ impl Txn {
         let state = self.inner.state.lock();
         let Some(reads) = &state.tracked_reads else { return true };
         reads.read_set.lock().phase = OpenTxnPhase::SafeSnapshot;
-        !self.client().inner.serializable_conflicts.misses_reordered_write(self.first_snapshot(), &KeyRange::default())
+        !self
+            .client()
+            .inner
+            .serializable_conflicts
+            .snapshot_misses_reordered_write(self.first_snapshot(), &KeyRange::default())
     }
 }
 
@@ -185,18 +190,18 @@ impl Client {
     /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
     /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
-        if !self.inner.serializable_conflicts.add_untimestamped_read(key) {
+        if !self.inner.serializable_conflicts.record_read_awaiting_ts(key) {
             return;
         }
 
         let client = self.clone();
         let task = async move {
             // Reads are set aside before PD is asked, so that their timestamp is later than all of them.
-            while client.inner.serializable_conflicts.stage_untimestamped_reads() {
+            while client.inner.serializable_conflicts.batch_reads_for_next_timestamp() {
                 if let Ok(position) = client.timestamp().await {
-                    client.inner.serializable_conflicts.timestamp_staged_reads(position);
+                    client.inner.serializable_conflicts.assign_ts_to_staged_reads(position);
                 }
-                client.inner.clock.sleep(TIMESTAMP_FETCH_INTERVAL).await;
+                client.inner.clock.sleep(READ_TIMESTAMP_BATCH_INTERVAL).await;
             }
         };
         self.inner.spawner.spawn(task.boxed());

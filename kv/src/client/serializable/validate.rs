@@ -34,7 +34,7 @@ pub(crate) struct ValidationParams {
     /// The start timestamp of the transaction whose reads are validated.
     pub(crate) start_ts: Timestamp,
     /// The snapshot that the transaction has read.
-    pub(crate) snapshot: Timestamp,
+    pub(crate) snapshot_ts: Timestamp,
     /// The intended commit timestamp.
     pub(crate) commit_ts: Timestamp,
     /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
@@ -87,7 +87,7 @@ impl Client {
             while let Some(span) = rest.take() {
                 let route = self.locate(&span.start, deadline).await?;
                 let Some(piece) = route.region.range.intersect(&span) else { break };
-                rest = span_after_prefix(&span, &piece);
+                rest = span_remainder_after(&span, &piece);
                 match parts.last_mut() {
                     Some((region, part)) if *region == route.region.id => part.push(piece),
                     _ => parts.push((route.region.id, vec![piece])),
@@ -106,10 +106,10 @@ impl Client {
         find_first: bool,
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
-        let ValidationParams { start_ts, snapshot, commit_ts: mut until_ts, .. } = validation;
+        let ValidationParams { start_ts, snapshot_ts: snapshot, commit_ts: mut until_ts, .. } = validation;
         let mut first_change = None;
         let mut backoff = Backoff::ROUTING;
-        let mut lock_wait = LockResolveState::for_keys();
+        let mut lock_wait = LockResolveState::one_lock_at_a_time();
         let mut wait_count = 0;
         let mut bypassed_txns = Vec::new();
         while let Some(first) = spans.first() {
@@ -141,7 +141,7 @@ impl Client {
                 // All pieces are validated. The last one's span may continue in the next region.
                 None if response.resume_key.is_empty() => {
                     let piece_count = pieces.len();
-                    let remainder = pieces.last().and_then(|last| span_after_prefix(&spans[piece_count - 1], last));
+                    let remainder = pieces.last().and_then(|last| span_remainder_after(&spans[piece_count - 1], last));
                     spans.drain(..piece_count);
                     spans.splice(..0, remainder);
                 }
@@ -154,7 +154,7 @@ impl Client {
                     // A prepared transaction may hold its lock for long. It is forced to commit later than this one,
                     // and ignored.
                     if validation.may_push_prepared_txns
-                        && self.push_commit_if_prepared(&lock, validation.commit_ts, deadline).await?
+                        && self.push_prepared_txn_commit_ts(&lock, validation.commit_ts, deadline).await?
                     {
                         bypassed_txns.push(lock.start_ts);
                         continue;
@@ -178,7 +178,7 @@ impl Client {
 }
 
 /// Returns the part of `span` after its prefix `piece`, or `None` if nothing is left.
-fn span_after_prefix(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
+fn span_remainder_after(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
     let rest = KeyRange::new(piece.end.clone(), span.end.clone());
     (!piece.end.is_empty() && !rest.is_empty()).then_some(rest)
 }

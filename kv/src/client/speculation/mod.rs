@@ -60,22 +60,22 @@ pub(super) struct DeferredLock {
 }
 
 /// The spans that were read in one region, and the replica's state before the first read.
-struct ReplicaReads {
-    route: Route,
-    follower_progress: FollowerProgress,
+struct SpeculativeRegionReads {
+    region_route: Route,
+    follower_apply_progress: FollowerProgress,
     spans: Vec<wire::KeyRange>,
 }
 
 /// What the running statement has read, and what it has to lock.
 #[derive(Default)]
 pub(crate) struct SpeculationLog {
-    reads_by_region: BTreeMap<RegionId, ReplicaReads>,
+    reads_by_region: BTreeMap<RegionId, SpeculativeRegionReads>,
     read_bytes: usize,
     /// The locks, in the order of their requests.
     pub(super) deferred_locks: Vec<DeferredLock>,
     statement_text: Bytes,
     /// Whether the statement has asked for a fresh snapshot after a lock.
-    pub(super) has_new_snapshot_after_lock: bool,
+    pub(super) wants_new_snapshot_after_lock: bool,
     /// Whether it has read since then.
     has_read_after_lock: bool,
     /// Set by any failure, because a caller might ignore the error.
@@ -85,7 +85,7 @@ pub(crate) struct SpeculationLog {
 impl MutableTxnState {
     /// Ends a running speculation with an error, before an operation that it cannot defer.
     pub(super) fn forbid_speculation(&mut self) -> Result<(), Error> {
-        let Some(log) = &mut self.speculation_log else { return Ok(()) };
+        let Some(log) = &mut self.speculative_statement_log else { return Ok(()) };
         log.has_failed = true;
         Err(speculation_failed_error())
     }
@@ -105,21 +105,21 @@ impl Speculation {
 
     /// Undoes the statement's writes and locks. An error ends the transaction.
     pub async fn undo(self) -> Result<(), Error> {
-        self.txn.inner.state.lock().speculation_log = None;
+        self.txn.inner.state.lock().speculative_statement_log = None;
         let is_valid = false;
         self.txn.client().speculation_history().record_outcome(self.statement_hash, is_valid);
         self.txn.roll_back_to(&self.savepoint).await?;
 
         // A guard without a lock or a write would fail the commit.
         let MutableTxnState { keys_needing_lock_check: guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
-        guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write(key).is_some());
+        guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write_of_key(key).is_some());
         Ok(())
     }
 }
 
 impl Drop for Speculation {
     fn drop(&mut self) {
-        self.txn.inner.state.lock().speculation_log = None;
+        self.txn.inner.state.lock().speculative_statement_log = None;
     }
 }
 
@@ -144,11 +144,11 @@ impl Txn {
         if self.is_historical()
             || state.spill_state.is_some()
             || state.has_bulk_loaded
-            || state.speculation_log.is_some()
+            || state.speculative_statement_log.is_some()
         {
             return None;
         }
-        state.speculation_log = Some(Box::default());
+        state.speculative_statement_log = Some(Box::default());
         Some(Speculation { txn: self.clone(), statement_hash: statement, savepoint })
     }
 
@@ -165,7 +165,11 @@ impl Txn {
     /// Runs `change` on the log. If it returns `None`, the speculation fails.
     fn update_speculation_log<T>(&self, change: impl FnOnce(&mut SpeculationLog) -> Option<T>) -> Result<T, Error> {
         let mut state = self.state()?;
-        let log = state.speculation_log.as_mut().filter(|log| !log.has_failed).ok_or_else(speculation_failed_error)?;
+        let log = state
+            .speculative_statement_log
+            .as_mut()
+            .filter(|log| !log.has_failed)
+            .ok_or_else(speculation_failed_error)?;
         let result = change(log);
         log.has_failed = result.is_none();
         result.ok_or_else(speculation_failed_error)
@@ -200,7 +204,7 @@ impl Txn {
         Ok(keys.iter().map(|key| LockedRow { value: value(key), ..LockedRow::default() }).collect())
     }
 
-    fn replica_progress(&self, route: &Route) -> Option<FollowerProgress> {
+    fn local_follower_progress(&self, route: &Route) -> Option<FollowerProgress> {
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
         self.client().inner.rpc.follower_progress(&target)
     }
@@ -213,7 +217,7 @@ impl Txn {
         deadline: Deadline,
     ) -> Result<Reply, Error> {
         let client = self.client();
-        let progress = self.replica_progress(route);
+        let progress = self.local_follower_progress(route);
         // The replica may lag behind this node's own commits. To see them, the read waits for the commit index that the
         // leader has last sent, and treats their remaining locks as committed.
         let (pushed_index, commits) = {
@@ -224,13 +228,18 @@ impl Txn {
         // The region is recorded before its first read, so that the validation covers all writes from that index on.
         let index = self.update_speculation_log(|log| {
             let progress = progress?;
-            log.has_read_after_lock |= log.has_new_snapshot_after_lock;
+            log.has_read_after_lock |= log.wants_new_snapshot_after_lock;
             let replica =
                 FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
-            let new_reads = || ReplicaReads { route: route.clone(), follower_progress: replica, spans: Vec::new() };
+            let new_reads = || SpeculativeRegionReads {
+                region_route: route.clone(),
+                follower_apply_progress: replica,
+                spans: Vec::new(),
+            };
             let reads = log.reads_by_region.entry(route.region.id).or_insert_with(new_reads);
-            reads.follower_progress.reads += progress.reads;
-            (reads.follower_progress.epoch == replica.epoch).then_some(LogIndex(reads.follower_progress.applied_index))
+            reads.follower_apply_progress.reads += progress.reads;
+            (reads.follower_apply_progress.epoch == replica.epoch)
+                .then_some(LogIndex(reads.follower_apply_progress.applied_index))
         })?;
 
         let reply = client.read_follower_at_index(route, index, body.clone(), commits, deadline).await;

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The number of slots that keys are hashed into. A power of two.
-const KEY_HASH_SLOTS: usize = 1024;
+const CONTENDED_KEY_HASH_SLOTS: usize = 1024;
 /// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
 const CONTENDED_ROW_LOCKING_PERIOD: Duration = Duration::from_secs(1);
 
@@ -38,21 +38,22 @@ pub(in crate::client) struct ContendedRows(Box<[AtomicU64]>);
 
 impl Default for ContendedRows {
     fn default() -> Self {
-        ContendedRows((0..KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
+        ContendedRows((0..CONTENDED_KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
 impl ContendedRows {
-    fn slot(&self, key: &[u8]) -> &AtomicU64 {
-        &self.0[latch::hash_key(key) as usize & (KEY_HASH_SLOTS - 1)]
+    fn contention_expiry_slot(&self, key: &[u8]) -> &AtomicU64 {
+        &self.0[latch::hash_key(key) as usize & (CONTENDED_KEY_HASH_SLOTS - 1)]
     }
 
     fn contains(&self, key: &[u8], now: Instant) -> bool {
-        u128::from(self.slot(key).load(Ordering::Relaxed)) > now.0.as_millis()
+        u128::from(self.contention_expiry_slot(key).load(Ordering::Relaxed)) > now.0.as_millis()
     }
 
     pub(in crate::client) fn insert(&self, key: &[u8], now: Instant) {
-        self.slot(key).store((now.0 + CONTENDED_ROW_LOCKING_PERIOD).as_millis() as u64, Ordering::Relaxed);
+        self.contention_expiry_slot(key)
+            .store((now.0 + CONTENDED_ROW_LOCKING_PERIOD).as_millis() as u64, Ordering::Relaxed);
     }
 }
 
@@ -80,7 +81,7 @@ impl SpeculativeRead {
 
 impl Client {
     /// Returns the newest value of `key` in this node's replica, and its commit timestamp.
-    async fn read_local_replica_version(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
+    async fn read_newest_from_local_replica(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
         let mut response = self.read_local_replica(route, key).await?;
         Some((response.pairs.pop()?.value, Timestamp(response.commit_ts)))
     }
@@ -112,7 +113,7 @@ impl Txn {
             return None;
         }
 
-        let (value, commit_ts) = client.read_local_replica_version(&route, key).await?;
+        let (value, commit_ts) = client.read_newest_from_local_replica(&route, key).await?;
 
         // The commit can check only one such read, and only in a transaction without locks or a read set.
         let mut state = self.state().ok()?;
@@ -134,7 +135,7 @@ impl Txn {
             return own_write;
         }
         let route = self.client().inner.region_map.read().locate(key)?;
-        self.client().read_local_replica_version(&route, key).await.map(|(value, _)| value)
+        self.client().read_newest_from_local_replica(&route, key).await.map(|(value, _)| value)
     }
 
     /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors

@@ -19,13 +19,13 @@ use crate::{
         OnLocked, Route, RowLock, backoff::FIRST_ATTEMPT_TIMEOUT, read::snapshot::LazyReadTs, route::AttemptOutcome,
     },
     planted::Planted,
-    row_locks::{LockScope, is_leased_mode},
+    row_locks::{LockScope, mode_needs_lock_lease},
 };
 
 /// The sorted keys of one region that get the same kind of lock.
 struct RegionLockGroup {
     route: Route,
-    lock: RowLock,
+    lock_options: RowLock,
     keys: Vec<Bytes>,
 }
 
@@ -59,7 +59,7 @@ impl Speculation {
         Box::pin(async move {
             let inner = &self.txn.inner;
             let client = self.txn.client();
-            let Some(log) = inner.state.lock().speculation_log.take().filter(|log| !log.has_failed) else {
+            let Some(log) = inner.state.lock().speculative_statement_log.take().filter(|log| !log.has_failed) else {
                 return false;
             };
 
@@ -84,10 +84,10 @@ impl Speculation {
         let mut groups = Vec::new();
         for ((mode, absent), keys) in strongest_locks(&log.deferred_locks)? {
             let lock = RowLock { mode, absent, on_locked: OnLocked::Skip, label: log.statement_text.clone() };
-            for (route, keys) in client.group_by_region(keys, |key| key, client.deadline()).await.ok()? {
+            for (route, keys) in client.group_by_region(keys, |key| key, client.new_operation_deadline()).await.ok()? {
                 // The lock of a row must be granted in the same request that validates the read of it.
-                let read_route = log.reads_by_region.get(&route.region.id).map(|reads| reads.route.clone());
-                groups.push(RegionLockGroup { route: read_route.unwrap_or(route), lock: lock.clone(), keys });
+                let read_route = log.reads_by_region.get(&route.region.id).map(|reads| reads.region_route.clone());
+                groups.push(RegionLockGroup { route: read_route.unwrap_or(route), lock_options: lock.clone(), keys });
             }
         }
 
@@ -114,8 +114,11 @@ impl Speculation {
 
     /// Sends `groups` and all reads to their leaders at once. Returns the number of stores, if all have agreed.
     async fn validate_reads_on_leaders(&self, log: &SpeculationLog, groups: &[RegionLockGroup]) -> Option<usize> {
-        let routes =
-            log.reads_by_region.values().map(|reads| &reads.route).chain(groups.iter().map(|group| &group.route));
+        let routes = log
+            .reads_by_region
+            .values()
+            .map(|reads| &reads.region_route)
+            .chain(groups.iter().map(|group| &group.route));
         let stores = BTreeMap::from_iter(routes.map(|route| (route.store, route)));
         let requests = Vec::from_iter(stores.values().map(|route| self.validate_reads_on_leader(log, groups, route)));
         join_all(requests).await.iter().all(Option::is_some).then_some(stores.len())
@@ -136,7 +139,7 @@ impl Speculation {
         let route = Route { known_leader: true, ..route.clone() };
         let sent_at = client.inner.clock.now();
         let AttemptOutcome::Answer(reply) =
-            client.send_once(&route, body, FIRST_ATTEMPT_TIMEOUT, client.deadline()).await
+            client.send_once(&route, body, FIRST_ATTEMPT_TIMEOUT, client.new_operation_deadline()).await
         else {
             return None;
         };
@@ -172,18 +175,18 @@ impl Speculation {
 
         // With each region's reads goes the state of the replica that served them, so that the leader can look for
         // later writes.
-        for reads in log.reads_by_region.values().filter(|reads| reads.route.store == store) {
-            let progress = self.txn.replica_progress(&reads.route)?;
+        for reads in log.reads_by_region.values().filter(|reads| reads.region_route.store == store) {
+            let progress = self.txn.local_follower_progress(&reads.region_route)?;
             let replica = FollowerProgress {
                 term: progress.term,
-                reads: reads.follower_progress.reads + progress.reads,
-                ..reads.follower_progress
+                reads: reads.follower_apply_progress.reads + progress.reads,
+                ..reads.follower_apply_progress
             };
             request.max_commit_ts = request.max_commit_ts.max(progress.max_commit_ts);
             request.reads.push(RegionReads { replica: Some(replica), spans: reads.spans.clone() });
         }
 
-        for RegionLockGroup { route, lock, keys } in groups {
+        for RegionLockGroup { route, lock_options: lock, keys } in groups {
             self.txn.state().ok()?.locks.record_request(keys, lock.mode, store);
             let region_id = route.region.id.0;
             let epoch = Some(route.region.epoch.into());
@@ -203,7 +206,7 @@ impl Speculation {
             return None;
         }
         let scope = LockScope { region: RegionId(grant.region_id), term: Term(grant.term) };
-        let lease_start = is_leased_mode(group.lock.mode).then_some(sent_at);
-        self.txn.on_locks_granted(&group.keys, scope, &group.lock, lease_start, grant.rows).ok().map(drop)
+        let lease_start = mode_needs_lock_lease(group.lock_options.mode).then_some(sent_at);
+        self.txn.on_locks_granted(&group.keys, scope, &group.lock_options, lease_start, grant.rows).ok().map(drop)
     }
 }

@@ -22,12 +22,12 @@ use crate::{
 };
 
 /// Records the writes to a key range while a scan builds a column block for it. Dropping it stops the recording.
-pub(in crate::service) struct WriteWatch<'a> {
+pub(in crate::service) struct BlockBuildWriteRecorder<'a> {
     cache: &'a Mutex<BlockCache>,
     id: u64,
 }
 
-impl Drop for WriteWatch<'_> {
+impl Drop for BlockBuildWriteRecorder<'_> {
     fn drop(&mut self) {
         self.cache.lock().unwatch(self.id);
     }
@@ -36,12 +36,16 @@ impl Drop for WriteWatch<'_> {
 impl RequestContext<'_> {
     /// Starts to record the keys that are written in `range`, so that a column block built by this scan misses none.
     /// Returns `None` if the scan cannot use column blocks. Call it before taking the snapshot.
-    pub(in crate::service) fn watch_writes(&self, range: &KeyRange, request: &ScanRequest) -> Option<WriteWatch<'_>> {
+    pub(in crate::service) fn watch_writes(
+        &self,
+        range: &KeyRange,
+        request: &ScanRequest,
+    ) -> Option<BlockBuildWriteRecorder<'_>> {
         if request.pushdown.is_empty() || request.limit != 0 || request.reverse {
             return None;
         }
         let cache = &self.inner.caches.blocks;
-        Some(WriteWatch { cache, id: cache.lock().watch(range) })
+        Some(BlockBuildWriteRecorder { cache, id: cache.lock().watch(range) })
     }
 
     /// Serves a request that only warms the cache: builds the column block at the start of `range`, if there is spare
@@ -94,7 +98,7 @@ impl RequestContext<'_> {
     /// `watch_writes`), and otherwise scans the engine. A nearest-neighbour search uses the cache of graphs instead.
     pub(in crate::service) fn scan_page_via_blocks(
         &self,
-        watch: Option<WriteWatch<'_>>,
+        watch: Option<BlockBuildWriteRecorder<'_>>,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
@@ -119,7 +123,7 @@ impl RequestContext<'_> {
     /// Returns `None` if the caller has to scan the engine instead.
     fn read_page_from_block(
         &self,
-        watch: &WriteWatch<'_>,
+        watch: &BlockBuildWriteRecorder<'_>,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
@@ -179,7 +183,7 @@ impl RequestContext<'_> {
     /// block is too new for the read, or if the range has too many locks and newer versions for a block.
     fn find_or_build_block(
         &self,
-        watch: &WriteWatch<'_>,
+        watch: &BlockBuildWriteRecorder<'_>,
         read: &BlockRead<'_>,
         region_range: &KeyRange,
         range: &KeyRange,
@@ -211,7 +215,11 @@ impl RequestContext<'_> {
     }
 
     /// Offers a new block, with the keys for which it may be outdated, to the cache.
-    fn try_cache_block(&self, watch: &WriteWatch<'_>, (block, outdated_keys): (Block, Vec<Bytes>)) -> BlockView {
+    fn try_cache_block(
+        &self,
+        watch: &BlockBuildWriteRecorder<'_>,
+        (block, outdated_keys): (Block, Vec<Bytes>),
+    ) -> BlockView {
         let block = Arc::new(block);
         watch.cache.lock().offer(watch.id, &block, &outdated_keys, self.inner.clock.now());
         self.inner.caches.rebalance_memory();

@@ -134,7 +134,7 @@ fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
         };
         if let Some(region) = region {
             let fill = CacheFill { caches, store, miss: &miss, region_range: &region.range };
-            fill.read_ahead();
+            fill.prefetch_neighbours();
             fill.load_missed_keys();
         }
     }
@@ -152,7 +152,7 @@ struct CacheFill<'a> {
 impl CacheFill<'_> {
     /// Prefetches neighbouring rows into the row cache while it has spare memory. Starts at the beginning of the
     /// uncached range around the missed key, and stays within that key's index.
-    fn read_ahead(&self) -> Option<()> {
+    fn prefetch_neighbours(&self) -> Option<()> {
         let cache = &self.caches.rows;
         let first = &self.miss.first_key;
         let (space, table, index, _) = keyspace::split_prefix(first)?;
@@ -175,7 +175,7 @@ impl CacheFill<'_> {
         let cache = &self.caches.rows;
         let CacheMiss { first_key: first, last_key: last, .. } = self.miss;
         let first_missing = cache.read().first_missing(first, last)?;
-        let mut start = self.segment_start_around(&first_missing).unwrap_or(first_missing);
+        let mut start = self.segment_start_centering_key(&first_missing).unwrap_or(first_missing);
         for _ in 0..MAX_SEGMENTS_PER_MISS {
             let end = self.load_segment(start).filter(|end| !end.is_empty() && end <= last)?;
             start = cache.read().first_missing(&end, last)?;
@@ -184,7 +184,7 @@ impl CacheFill<'_> {
     }
 
     /// Returns the key at which a new cache segment should start, so that `key` falls about in its middle.
-    fn segment_start_around(&self, key: &Bytes) -> Option<Bytes> {
+    fn segment_start_centering_key(&self, key: &Bytes) -> Option<Bytes> {
         let cache = self.caches.rows.read();
         let gap = cache.gap_before(key)?.intersect(self.region_range)?;
         let max_rows = cache.limits().rows;

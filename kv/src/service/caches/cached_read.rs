@@ -43,7 +43,7 @@ pub struct CachedReadCounts {
 impl Service {
     /// Returns the values of `keys` in their order, or `None` unless the row cache knows them all.
     pub fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
-        let region = self.begin_cached_read(read, |writes| writes.in_flight_on(keys, read.ts))?;
+        let region = self.region_if_cache_readable(read, |writes| writes.in_flight_on(keys, read.ts))?;
         if !keys.iter().all(|key| region.range.contains(key)) {
             return None;
         }
@@ -65,7 +65,7 @@ impl Service {
         if !(1..=SHORT_SCAN_ROWS).contains(&(limit as u64)) {
             return None;
         }
-        let region = self.begin_cached_read(read, |writes| writes.in_flight_in(span, read.ts))?;
+        let region = self.region_if_cache_readable(read, |writes| writes.in_flight_in(span, read.ts))?;
         if !region.range.covers(span) {
             return None;
         }
@@ -79,7 +79,7 @@ impl Service {
             let stop = cache.read().scan(range, read.ts, reverse, |key, value| {
                 let fits = has_room(rows, &buffer);
                 if fits {
-                    packed::push(&mut buffer, key, value);
+                    packed::append_row(&mut buffer, key, value);
                     rows += 1;
                 }
                 fits
@@ -109,7 +109,7 @@ impl Service {
 
     /// Returns the region if this store has every write of it that is visible at the read's timestamp, and no further
     /// one can follow. `in_flight` finds an unfinished write of the keys to be read.
-    fn begin_cached_read(
+    fn region_if_cache_readable(
         &self,
         read: CachedRead,
         in_flight: impl FnOnce(&ConcurrencyManager) -> Option<InFlight>,
@@ -123,7 +123,7 @@ impl Service {
         // A leader raises `max_ts` before it looks for writes in flight. For a follower, the read barrier has done
         // both.
         if read.read_index.is_none() && !inner.planted_bug.has(Planted::CachedWithoutMaxTs) {
-            if !inner.pd_time.is_plausible(read.ts) {
+            if !inner.pd_time_estimator.is_plausible(read.ts) {
                 return None;
             }
             inner.concurrency.raise(read.ts);
@@ -152,7 +152,7 @@ impl Service {
         let count = if read.read_index.is_some() { follower_count } else { &self.cached_reads().leader_reads };
         count.fetch_add(1, Ordering::Relaxed);
         if read.read_index.is_some() {
-            self.inner.follower_reads.served.fetch_add(1, Ordering::Relaxed);
+            self.inner.follower_read_counters.served.fetch_add(1, Ordering::Relaxed);
         }
         true
     }

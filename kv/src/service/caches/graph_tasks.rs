@@ -10,7 +10,7 @@ use raftstore::{RegionSnapshot, Target};
 use super::{Caches, SharedGraph};
 use crate::{
     Clock, RegionStore, Spawn,
-    graphs::{GraphId, MAX_CHANGED_KEYS},
+    graphs::{MAX_CHANGED_KEYS, VectorGraphId},
     mvcc::{MvccError, Reader},
     service::RequestContext,
 };
@@ -24,7 +24,7 @@ struct VectorGraphTask {
     store: Arc<dyn RegionStore>,
     clock: Arc<dyn Clock>,
     addressed_region: Target,
-    graph_id: GraphId,
+    graph_id: VectorGraphId,
     graph: SharedGraph,
     /// The keys that the task has not reached yet.
     remaining_range: KeyRange,
@@ -32,7 +32,7 @@ struct VectorGraphTask {
 
 /// Fills a new graph from one engine snapshot. When it is dropped, the graph becomes ready for the keys that it has.
 struct GraphBuild {
-    task: VectorGraphTask,
+    task_context: VectorGraphTask,
     snapshot: Option<RegionSnapshot>,
 }
 
@@ -40,20 +40,25 @@ struct GraphBuild {
 struct GraphUpdate(VectorGraphTask);
 
 impl RequestContext<'_> {
-    /// Starts to fill the graph that `GraphCache::begin_build` has registered for `range`.
-    pub(in crate::service) fn start_graph_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
-        let task = self.new_graph_task(id, graph, range);
-        let mut build = GraphBuild { snapshot: task.snapshot(), task };
-        run_in_steps(&self.inner.spawner, Box::new(move || build.add_next_entries()));
+    /// Starts to fill the graph that `VectorGraphCache::begin_build` has registered for `range`.
+    pub(in crate::service) fn start_graph_build(&self, id: VectorGraphId, graph: SharedGraph, range: KeyRange) {
+        let task = self.new_vector_graph_task(id, graph, range);
+        let mut build = GraphBuild { snapshot: task.snapshot(), task_context: task };
+        spawn_blocking_step_loop(&self.inner.spawner, Box::new(move || build.add_next_entries()));
     }
 
-    /// Starts the task that `GraphCache::begin_update` has asked for.
-    pub(in crate::service) fn start_graph_update(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
-        let mut update = GraphUpdate(self.new_graph_task(id, graph, range));
-        run_in_steps(&self.inner.spawner, Box::new(move || update.apply_next_changes()));
+    /// Starts the task that `VectorGraphCache::begin_update` has asked for.
+    pub(in crate::service) fn start_graph_update(&self, id: VectorGraphId, graph: SharedGraph, range: KeyRange) {
+        let mut update = GraphUpdate(self.new_vector_graph_task(id, graph, range));
+        spawn_blocking_step_loop(&self.inner.spawner, Box::new(move || update.apply_next_changes()));
     }
 
-    fn new_graph_task(&self, id: GraphId, graph: SharedGraph, remaining_range: KeyRange) -> VectorGraphTask {
+    fn new_vector_graph_task(
+        &self,
+        id: VectorGraphId,
+        graph: SharedGraph,
+        remaining_range: KeyRange,
+    ) -> VectorGraphTask {
         VectorGraphTask {
             caches: Arc::clone(&self.inner.caches),
             store: Arc::clone(&self.inner.store),
@@ -67,7 +72,7 @@ impl RequestContext<'_> {
 }
 
 /// Runs `step` on a blocking thread until it returns false or fails. A node that stops waits for one step at most.
-fn run_in_steps(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool, MvccError> + Send>) {
+fn spawn_blocking_step_loop(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool, MvccError> + Send>) {
     let threads = Arc::clone(spawn);
     spawn.spawn_bulk(Box::pin(async move {
         loop {
@@ -95,7 +100,7 @@ impl VectorGraphTask {
 impl GraphBuild {
     /// Adds the next entries to the graph. Returns whether more are left.
     fn add_next_entries(&mut self) -> Result<bool, MvccError> {
-        let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
+        let (Some(snapshot), task) = (&self.snapshot, &mut self.task_context) else { return Ok(false) };
 
         let mut graph = task.graph.write();
         let mut entries = 0;
@@ -111,18 +116,18 @@ impl GraphBuild {
         );
         let Ok(Some(walk)) = walk else {
             // The graph may now have entries beyond the range that the cache knows of.
-            task.caches.graphs.lock().abandon(task.graph_id);
+            task.caches.vector_graphs.lock().abandon(task.graph_id);
             return walk.map(|_| false);
         };
 
         // The graph now has versions up to this timestamp, so it cannot answer older reads.
-        graph.recent_versions.raise_floor(walk.newest_ts);
+        graph.recently_written_keys.raise_floor(walk.newest_ts);
         let bytes = graph.vector_graph.bytes();
         drop(graph);
 
         // Report the progress and the locked keys to the cache, which returns the range that is still to be built.
         let progress = (walk.range.end, bytes);
-        let rest = task.caches.graphs.lock().built(task.graph_id, progress, &walk.changed, task.clock.now());
+        let rest = task.caches.vector_graphs.lock().built(task.graph_id, progress, &walk.changed, task.clock.now());
         task.caches.rebalance_memory();
         let Some(rest) = rest else { return Ok(false) };
         task.remaining_range = rest;
@@ -132,7 +137,7 @@ impl GraphBuild {
 
 impl Drop for GraphBuild {
     fn drop(&mut self) {
-        self.task.caches.graphs.lock().end_build(self.task.graph_id);
+        self.task_context.caches.vector_graphs.lock().end_build(self.task_context.graph_id);
     }
 }
 
@@ -141,7 +146,7 @@ impl GraphUpdate {
     fn apply_next_changes(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
         let changes =
-            task.caches.graphs.lock().next_changes(task.graph_id, &task.remaining_range, GRAPH_ENTRIES_PER_STEP);
+            task.caches.vector_graphs.lock().next_changes(task.graph_id, &task.remaining_range, GRAPH_ENTRIES_PER_STEP);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
         // The next step begins right after the last key of this one.
         task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
@@ -157,10 +162,10 @@ impl GraphUpdate {
             // Lock the graph for each key, so that searches can run in between.
             let mut graph = task.graph.write();
             if let Err(reason) = graph.vector_graph.set(&key, value.as_deref()) {
-                task.caches.graphs.lock().remove(task.graph_id);
+                task.caches.vector_graphs.lock().remove(task.graph_id);
                 return Err(MvccError::Pushdown(reason));
             }
-            graph.recent_versions.add(key.clone(), commit_ts);
+            graph.recently_written_keys.add(key.clone(), commit_ts);
             applied_changes.push((key, write));
         }
 
@@ -168,7 +173,7 @@ impl GraphUpdate {
         let graph = task.graph.read();
         let size = (graph.vector_graph.bytes(), graph.vector_graph.needs_rebuild());
         drop(graph);
-        task.caches.graphs.lock().updated(task.graph_id, &applied_changes, size, task.clock.now());
+        task.caches.vector_graphs.lock().updated(task.graph_id, &applied_changes, size, task.clock.now());
         task.caches.rebalance_memory();
         Ok(true)
     }
@@ -176,6 +181,6 @@ impl GraphUpdate {
 
 impl Drop for GraphUpdate {
     fn drop(&mut self) {
-        self.0.caches.graphs.lock().end_update(self.0.graph_id);
+        self.0.caches.vector_graphs.lock().end_update(self.0.graph_id);
     }
 }

@@ -27,7 +27,7 @@ use crate::{
     VectorGraph,
     blocks::BlockCache,
     feed::index::FeedIndex,
-    graphs::{GraphCache, RecentVersions},
+    graphs::{RecentVersions, VectorGraphCache},
     mvcc::Reader,
     planted::{Planted, PlantedSlot},
     row_cache::RowCache,
@@ -35,48 +35,48 @@ use crate::{
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
 /// cache can skip a whole group whose key range it does not hold.
-const WRITE_OPS_PER_CHUNK: usize = 64;
+const WRITE_OPS_PER_CACHE_CHECK: usize = 64;
 
 /// The graph of one range of a vector index, with the versions that it has taken in last.
-pub(super) struct CachedGraph {
+pub(super) struct CachedVectorGraph {
     pub(super) vector_graph: Box<dyn VectorGraph>,
-    pub(super) recent_versions: RecentVersions,
+    pub(super) recently_written_keys: RecentVersions,
 }
 
 /// A graph that searches and a background task share. Lock it before the cache of graphs, never after.
-pub(super) type SharedGraph = Arc<RwLock<CachedGraph>>;
+pub(super) type SharedGraph = Arc<RwLock<CachedVectorGraph>>;
 
 /// A store's volatile caches. The column blocks, the graphs, the row cache and the change feed's index are updated from
 /// the engine's writes.
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) blocks: Mutex<BlockCache>,
-    pub(super) graphs: Mutex<GraphCache<SharedGraph>>,
+    pub(super) vector_graphs: Mutex<VectorGraphCache<SharedGraph>>,
     pub(super) rows: RwLock<RowCache>,
     pub(super) fill_queue: Mutex<FillQueue>,
     pub(super) cached_read_counts: CachedReadCounts,
-    pub(super) read_leases: read_leases::ReadLeaseTable,
+    pub(super) read_leases: read_leases::ReadLeaseRegistry,
     pub(super) sequences: Mutex<SequenceTable>,
-    pub(super) feed_index: Mutex<FeedIndex>,
+    pub(super) change_feed_index: Mutex<FeedIndex>,
     pub(super) pushed_commit_txns: Mutex<PushedCommitTxns>,
     pub(super) recent_writes: Mutex<super::speculation::RecentWrites>,
     /// The highest commit timestamp of the user rows that were written to the engine.
-    pub(super) max_commit_ts: AtomicU64,
-    pub(super) decided_commits: std::sync::Arc<super::decided_commits::DecidedCommits>,
+    pub(super) max_written_commit_ts: AtomicU64,
+    pub(super) decided_commits: std::sync::Arc<super::decided_commits::InFlightDecidedCommits>,
     pub(super) planted_bug: std::sync::OnceLock<PlantedSlot>,
 }
 
 impl Caches {
     /// Drops the cached blocks, graphs and rows of `range`.
-    pub(super) fn invalidate_range(&self, range: &KeyRange) {
+    pub(super) fn invalidate_cached_range(&self, range: &KeyRange) {
         self.blocks.lock().forget(range);
-        self.graphs.lock().forget(range);
+        self.vector_graphs.lock().forget(range);
         self.rows.write().forget(range);
     }
 
     /// Takes the memory of the graphs from the column blocks, and lends the row cache what neither uses now.
     pub(super) fn rebalance_memory(&self) {
-        let graph_bytes = self.graphs.lock().bytes();
+        let graph_bytes = self.vector_graphs.lock().bytes();
         let mut blocks = self.blocks.lock();
         blocks.lend(graph_bytes);
         let unused = blocks.limits().memory_bytes.saturating_sub(blocks.bytes() + graph_bytes);
@@ -87,7 +87,7 @@ impl Caches {
 
 impl Observer for Caches {
     fn writing(&self, ops: &[WriteOp]) {
-        self.feed_index.lock().log_batch_versions(ops);
+        self.change_feed_index.lock().log_batch_versions(ops);
 
         // Track the highest commit timestamp of user rows. Bulk writes are paced by it.
         let commit_ts = |op: &WriteOp| match op {
@@ -96,11 +96,11 @@ impl Observer for Caches {
             }
             _ => None,
         };
-        self.max_commit_ts.fetch_max(ops.iter().filter_map(commit_ts).max().unwrap_or(0), Ordering::SeqCst);
+        self.max_written_commit_ts.fetch_max(ops.iter().filter_map(commit_ts).max().unwrap_or(0), Ordering::SeqCst);
     }
 
     fn written(&self, ops: &[WriteOp]) {
-        self.feed_index.lock().track_batch_locks(ops);
+        self.change_feed_index.lock().track_batch_locks(ops);
 
         // A deliberate bug, which the tests must detect.
         if self.planted_bug.get().is_some_and(|slot| slot.has(Planted::CachesSkipRuns))
@@ -110,9 +110,10 @@ impl Observer for Caches {
         }
 
         // A chunk without bounds is shown to each cache.
-        let bounds_of = |chunk| if ops.len() > WRITE_OPS_PER_CHUNK { key_bounds(chunk) } else { None };
+        let bounds_of =
+            |chunk| if ops.len() > WRITE_OPS_PER_CACHE_CHECK { min_and_max_written_key(chunk) } else { None };
         let chunks =
-            SmallVec::<[_; 1]>::from_iter(ops.chunks(WRITE_OPS_PER_CHUNK).map(|chunk| (chunk, bounds_of(chunk))));
+            SmallVec::<[_; 1]>::from_iter(ops.chunks(WRITE_OPS_PER_CACHE_CHECK).map(|chunk| (chunk, bounds_of(chunk))));
 
         let mut blocks = self.blocks.lock();
         for (chunk, bounds) in &chunks {
@@ -122,7 +123,7 @@ impl Observer for Caches {
         }
         drop(blocks);
 
-        self.graphs.lock().written(ops);
+        self.vector_graphs.lock().written(ops);
 
         let mut rows = self.rows.write();
         for (chunk, bounds) in &chunks {
@@ -133,18 +134,18 @@ impl Observer for Caches {
     }
 
     fn ingested(&self, file: &proto::wire::Ingest) {
-        self.invalidate_range(&file.range());
-        self.feed_index.lock().on_file_ingested(Timestamp(file.version_ts));
+        self.invalidate_cached_range(&file.range());
+        self.change_feed_index.lock().on_file_ingested(Timestamp(file.version_ts));
     }
 
     fn restored(&self, range: &KeyRange) {
-        self.invalidate_range(range);
-        self.feed_index.lock().on_snapshot_applied(range);
+        self.invalidate_cached_range(range);
+        self.change_feed_index.lock().on_snapshot_applied(range);
     }
 }
 
 /// Returns the lowest and the highest user key of `ops`, or `None` unless each operation has a single key.
-fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
+fn min_and_max_written_key(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
     let mut keys = ops.iter().map(|op| match op {
         WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
         // A run locks many keys with one record.
@@ -160,19 +161,19 @@ fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 }
 
 /// The cached value of each key of a read: `Some(None)` if it has no row, `None` if the row cache does not know.
-pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
+pub(super) type CachedRowValues = Vec<Option<Option<Bytes>>>;
 
 impl RequestContext<'_> {
     /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`prepare_read`) and
     /// check the leader lease, or the values may be stale.
-    pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
+    pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedRowValues {
         let ts = if self.inner.planted_bug.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()
     }
 
     /// Returns a reader for the sorted `keys` that uses the row cache where it can. The caller must hold their latches,
     /// so that the cache agrees with `snapshot`.
-    pub(super) fn latched_reader<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
+    pub(super) fn cached_reader_under_latches<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
         let cache = self.inner.caches.rows.read();
         let states = keys.iter().zip(cache.latest_of_each(keys));
         let mut latest_states =

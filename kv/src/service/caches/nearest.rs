@@ -11,10 +11,10 @@ use proto::{
 };
 use raftstore::RegionSnapshot;
 
-use super::CachedGraph;
+use super::CachedVectorGraph;
 use crate::{
     DistanceToQuery, KeyTest, Reply, VectorSearch,
-    graphs::{GraphBuildNeed, RecentVersions},
+    graphs::{GraphBuildDecision, RecentVersions},
     mvcc::{
         MvccError, Reader,
         scan::{PageEnd, scan_page},
@@ -26,28 +26,32 @@ use crate::{
 };
 
 /// A range with fewer entries gets no graph, because comparing all of them is about as fast.
-const MIN_GRAPH_ENTRIES: usize = 256;
+const MIN_VECTORS_FOR_GRAPH: usize = 256;
 /// A search for more entries than this reads all of them instead of using a graph.
 const MAX_GRAPH_SEARCH_RESULTS: u32 = 8192;
 
 /// The `max_entries` nearest of the entries that were offered.
-struct NearestEntries {
+struct TopKNearestEntries {
     max_entries: usize,
-    distance: DistanceToQuery,
+    distance_to_query: DistanceToQuery,
     /// The rank of the distance, the key and the value of each entry. The farthest is on top.
     heap: BinaryHeap<(u32, Bytes, Bytes)>,
 }
 
-impl NearestEntries {
+impl TopKNearestEntries {
     fn new(vectors: &dyn VectorSearch, search: &NearestSearch) -> Result<Self, MvccError> {
         let distance = vectors.distance_to(search).map_err(MvccError::Pushdown)?;
-        Ok(NearestEntries { max_entries: search.count as usize, distance, heap: BinaryHeap::new() })
+        Ok(TopKNearestEntries {
+            max_entries: search.count as usize,
+            distance_to_query: distance,
+            heap: BinaryHeap::new(),
+        })
     }
 
     /// Keeps the entry if it is among the `max_entries` nearest so far, and then drops the farthest if there are too
     /// many.
     fn insert_if_nearer(&mut self, key: &[u8], value: &[u8]) {
-        let Some(distance) = (self.distance)(value) else { return };
+        let Some(distance) = (self.distance_to_query)(value) else { return };
         // These integers have the order of the floating-point numbers.
         let rank = if distance.is_sign_negative() { !distance.to_bits() } else { distance.to_bits() | (1 << 31) };
 
@@ -60,7 +64,7 @@ impl NearestEntries {
         self.heap.push((rank, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
     }
 
-    fn bytes(&self) -> u64 {
+    fn size_bytes(&self) -> u64 {
         self.heap.iter().map(|(_, key, value)| (key.len() + value.len()) as u64).sum()
     }
 
@@ -120,7 +124,7 @@ impl RequestContext<'_> {
 
         let read_ts = Timestamp(request.read_ts);
         let bypass = bypassed_locks(request.own, request.passed.clone());
-        let mut nearest = NearestEntries::new(vectors, search)?;
+        let mut nearest = TopKNearestEntries::new(vectors, search)?;
 
         if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
             // The graph cannot answer for these keys, so they are read at the snapshot.
@@ -133,7 +137,7 @@ impl RequestContext<'_> {
                 }
             }
 
-            if nearest.bytes() <= MAX_PAGE_BYTES {
+            if nearest.size_bytes() <= MAX_PAGE_BYTES {
                 let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
                 return Ok(nearest.into_page(end));
             }
@@ -155,9 +159,9 @@ impl RequestContext<'_> {
         range: &KeyRange,
         read_ts: Timestamp,
         search: &NearestSearch,
-        nearest: &mut NearestEntries,
+        nearest: &mut TopKNearestEntries,
     ) -> Option<(KeyRange, Vec<Bytes>)> {
-        let cache = &self.inner.caches.graphs;
+        let cache = &self.inner.caches.vector_graphs;
         let now = self.inner.clock.now();
         let (id, graph, graph_range) = {
             let mut cache = cache.lock();
@@ -179,7 +183,7 @@ impl RequestContext<'_> {
         // in the graph until the search has ended.
         let graph = graph.read();
         let mut keys = cache.lock().changed(id, &part)?;
-        keys.extend(graph.recent_versions.newer_than(read_ts, &part)?);
+        keys.extend(graph.recently_written_keys.newer_than(read_ts, &part)?);
         keys.sort_unstable();
         keys.dedup();
 
@@ -204,22 +208,24 @@ impl RequestContext<'_> {
         });
         let Some(index_range) = index_range.filter(|index_range| !index_range.end.is_empty()) else { return Ok(false) };
 
-        let cache = &self.inner.caches.graphs;
+        let cache = &self.inner.caches.vector_graphs;
         let now = self.inner.clock.now();
         let need = cache.lock().need(index, &index_range, now);
-        if need != GraphBuildNeed::Build {
-            return Ok(need == GraphBuildNeed::Wait);
+        if need != GraphBuildDecision::Build {
+            return Ok(need == GraphBuildDecision::Wait);
         }
         if !should_build_graph(snapshot, &index_range)? {
             return Ok(false);
         }
 
         let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
-        let graph =
-            Arc::new(RwLock::new(CachedGraph { vector_graph: vectors, recent_versions: RecentVersions::default() }));
+        let graph = Arc::new(RwLock::new(CachedVectorGraph {
+            vector_graph: vectors,
+            recently_written_keys: RecentVersions::default(),
+        }));
         let mut cache = cache.lock();
         // Another search may have started the build in the meantime.
-        if cache.need(index, &index_range, now) == GraphBuildNeed::Build {
+        if cache.need(index, &index_range, now) == GraphBuildDecision::Build {
             let id = cache.begin_build(Arc::clone(&graph), index, &index_range, now);
             drop(cache);
             self.start_graph_build(id, graph, index_range);
@@ -233,7 +239,7 @@ fn should_build_graph(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<boo
     let mut entries = 0;
     let walk = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
         entries += 1;
-        Ok(entries < MIN_GRAPH_ENTRIES)
+        Ok(entries < MIN_VECTORS_FOR_GRAPH)
     })?;
-    Ok(entries >= MIN_GRAPH_ENTRIES || walk.is_some_and(|walk| walk.range != *range))
+    Ok(entries >= MIN_VECTORS_FOR_GRAPH || walk.is_some_and(|walk| walk.range != *range))
 }

@@ -49,11 +49,11 @@ const READ_LEASE_WITH_DRIFT: Duration =
     Duration::from_micros(READ_LEASE_DURATION.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
 const _: () = assert!(READ_LEASE_WITH_DRIFT.as_micros() <= LOCK_LEASE_WITH_DRIFT.as_micros());
 /// Maximum number of tables that a store watches. Further ones get no leases.
-const MAX_WATCHED_TABLES: usize = 1024;
+const MAX_READ_LEASE_TABLES: usize = 1024;
 /// A watch or a read index that nobody has asked for in this time is dropped.
-const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const LEASE_TRACKING_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long after a grant a region is kept from hibernating, which would end its leader lease.
-const HIBERNATION_DELAY: Duration = Duration::from_secs(1);
+const KEEP_AWAKE_AFTER_GRANT: Duration = Duration::from_secs(1);
 
 /// When a store grants read leases.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +71,7 @@ impl Default for ReadLeaseLimits {
 /// The last lease of a table in one region.
 #[derive(Clone, Copy)]
 struct ReadLeaseGrant {
-    leadership: Target,
+    leader_region_and_term: Target,
     read_index: LogIndex,
     granted_at: Instant,
 }
@@ -80,14 +80,14 @@ struct ReadLeaseGrant {
 struct WriteFreePeriod {
     start: Instant,
     /// Earlier commands may write the table.
-    first_command_id: CommandId,
+    first_command_id_after_start: CommandId,
     grants_by_region: BTreeMap<RegionId, ReadLeaseGrant>,
 }
 
 #[derive(Default)]
 struct WatchedTable {
     /// `None` from a write until the next request.
-    write_free_period: Option<WriteFreePeriod>,
+    period_since_last_write: Option<WriteFreePeriod>,
     last_request_at: Instant,
     /// `None` until the first grant.
     leases_end: Option<Instant>,
@@ -95,17 +95,17 @@ struct WatchedTable {
 
 /// The watched tables of a store.
 #[derive(Default)]
-pub(in crate::service) struct ReadLeaseTable {
-    pub(in crate::service) limits: Mutex<ReadLeaseLimits>,
+pub(in crate::service) struct ReadLeaseRegistry {
+    pub(in crate::service) grant_conditions: Mutex<ReadLeaseLimits>,
     /// Whether `watched_tables` has an entry. Changed only under its mutex.
-    has_watched_tables: AtomicBool,
+    has_write_watched_tables: AtomicBool,
     watched_tables: Mutex<BTreeMap<u32, WatchedTable>>,
 }
 
-impl ReadLeaseTable {
+impl ReadLeaseRegistry {
     /// Returns the watched tables that have one of `keys`.
     fn watched_tables_of_keys(&self, keys: &[Bytes]) -> Vec<u32> {
-        if !self.has_watched_tables.load(Ordering::SeqCst) {
+        if !self.has_write_watched_tables.load(Ordering::SeqCst) {
             return Vec::new();
         }
 
@@ -128,7 +128,7 @@ impl ReadLeaseTable {
     }
 
     /// Returns when the leases of the tables in `range` end, which may be in the past.
-    pub(in crate::service) fn leases_end(&self, range: &KeyRange) -> Instant {
+    pub(in crate::service) fn latest_lease_expiry(&self, range: &KeyRange) -> Instant {
         let tables = self.watched_tables_in_range(range);
         let watches = self.watched_tables.lock();
         tables.iter().filter_map(|table| watches.get(table)?.leases_end).max().unwrap_or_default()
@@ -164,7 +164,7 @@ impl Service {
             }
         };
 
-        inner.follower_reads.under_lease.fetch_add(1, Ordering::Relaxed);
+        inner.follower_read_counters.under_lease.fetch_add(1, Ordering::Relaxed);
         Some(value)
     }
 }
@@ -184,7 +184,7 @@ impl SharedServiceState {
         let mut was_read = false;
         for table in tables {
             let Some(watch) = watches.get_mut(table) else { continue };
-            watch.write_free_period = None;
+            watch.period_since_last_write = None;
             if let Some(end) = watch.leases_end.filter(|end| now < *end) {
                 remaining = remaining.max(end.since(now));
             } else {
@@ -197,25 +197,27 @@ impl SharedServiceState {
         if was_read {
             self.concurrency.newest_read_tracker().record_read_of_all_keys();
         }
-        leases.has_watched_tables.store(!watches.is_empty(), Ordering::SeqCst);
+        leases.has_write_watched_tables.store(!watches.is_empty(), Ordering::SeqCst);
         if self.planted_bug.has(Planted::WriteUnderReadLease) { Duration::ZERO } else { remaining }
     }
 
     /// Drops idle watches, and keeps the regions with leases awake. Call it more often than every
-    /// [`HIBERNATION_DELAY`].
+    /// [`KEEP_AWAKE_AFTER_GRANT`].
     pub(in crate::service) fn maintain_read_leases(&self) {
         let now = self.clock.now();
         let mut idle_tables = Vec::new();
         let mut busy_regions = BTreeMap::new();
         for (table, watch) in self.caches.read_leases.watched_tables.lock().iter_mut() {
-            if now.since(watch.last_request_at) > WATCH_IDLE_TIMEOUT {
+            if now.since(watch.last_request_at) > LEASE_TRACKING_IDLE_TIMEOUT {
                 idle_tables.push(*table);
-            } else if let Some(period) = &mut watch.write_free_period {
-                period.grants_by_region.retain(|_, grant| now.since(grant.granted_at) < WATCH_IDLE_TIMEOUT);
-                for grant in
-                    period.grants_by_region.values().filter(|grant| now.since(grant.granted_at) < HIBERNATION_DELAY)
+            } else if let Some(period) = &mut watch.period_since_last_write {
+                period.grants_by_region.retain(|_, grant| now.since(grant.granted_at) < LEASE_TRACKING_IDLE_TIMEOUT);
+                for grant in period
+                    .grants_by_region
+                    .values()
+                    .filter(|grant| now.since(grant.granted_at) < KEEP_AWAKE_AFTER_GRANT)
                 {
-                    busy_regions.insert(grant.leadership.region, grant.leadership);
+                    busy_regions.insert(grant.leader_region_and_term.region, grant.leader_region_and_term);
                 }
             }
         }
@@ -234,7 +236,7 @@ impl RequestContext<'_> {
         let inner = self.inner;
         let leases = &self.inner.caches.read_leases;
         let table = user_table(key)?;
-        let limits = *leases.limits.lock();
+        let limits = *leases.grant_conditions.lock();
 
         // In this order, the snapshot has the writes of all commands before `oldest_command`.
         let oldest_command = inner.latches.unfinished_command_ids().start;
@@ -243,29 +245,33 @@ impl RequestContext<'_> {
 
         let mut watches = leases.watched_tables.lock();
         let now = inner.clock.now();
-        if watches.len() >= MAX_WATCHED_TABLES && !watches.contains_key(&table) {
+        if watches.len() >= MAX_READ_LEASE_TABLES && !watches.contains_key(&table) {
             return None;
         }
 
         // Watch the table, so that its writes restart the quiet period (the time without a write) and wait for leases.
-        leases.has_watched_tables.store(true, Ordering::SeqCst);
+        leases.has_write_watched_tables.store(true, Ordering::SeqCst);
         let watch = watches.entry(table).or_default();
         watch.last_request_at = now;
-        let period = watch.write_free_period.get_or_insert_with(|| WriteFreePeriod {
+        let period = watch.period_since_last_write.get_or_insert_with(|| WriteFreePeriod {
             start: now,
-            first_command_id: inner.latches.unfinished_command_ids().end,
+            first_command_id_after_start: inner.latches.unfinished_command_ids().end,
             grants_by_region: BTreeMap::new(),
         });
         // The table must have been quiet for long enough, and every command from before that time must have ended.
-        if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command_id {
+        if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command_id_after_start {
             return None;
         }
 
         // Check again under the mutex, so that the handover after a leader transfer cannot miss this lease.
         inner.store.leased(&leadership)?;
-        let previous = period.grants_by_region.get(&leadership.region).filter(|grant| grant.leadership == leadership);
+        let previous =
+            period.grants_by_region.get(&leadership.region).filter(|grant| grant.leader_region_and_term == leadership);
         let read_index = previous.map_or(snapshot.applied, |grant| grant.read_index);
-        period.grants_by_region.insert(leadership.region, ReadLeaseGrant { leadership, read_index, granted_at: now });
+        period.grants_by_region.insert(
+            leadership.region,
+            ReadLeaseGrant { leader_region_and_term: leadership, read_index, granted_at: now },
+        );
         watch.leases_end = Some(now + READ_LEASE_WITH_DRIFT);
         Some(read_index.0)
     }
@@ -277,7 +283,7 @@ impl RequestContext<'_> {
     }
 
     /// Like [`Self::wait_for_read_leases`], for all tables in `range`.
-    pub(in crate::service) async fn wait_for_read_leases_in(&self, range: &KeyRange) -> Result<(), RegionError> {
+    pub(in crate::service) async fn wait_for_range_read_leases(&self, range: &KeyRange) -> Result<(), RegionError> {
         self.wait_for_table_leases(self.inner.caches.read_leases.watched_tables_in_range(range)).await
     }
 

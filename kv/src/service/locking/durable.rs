@@ -34,7 +34,7 @@ pub(in crate::service) struct DurableLockRegions {
     /// Whether `regions` has any. It usually has none, which lets requests skip its lock.
     has_regions: AtomicBool,
     /// The period in which each region's locks were last scanned.
-    scanned_period_by_region: RwLock<BTreeMap<RegionId, LeadershipPeriod>>,
+    scanned_leadership_by_region: RwLock<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
 impl DurableLockRegions {
@@ -55,7 +55,7 @@ impl RequestContext<'_> {
         let durable = &self.inner.row_locks.durable_lock_regions;
         let region = &snapshot.region;
         let period = LeadershipPeriod { term: snapshot.term, version: region.epoch.version };
-        if durable.scanned_period_by_region.read().get(&region.id) == Some(&period)
+        if durable.scanned_leadership_by_region.read().get(&region.id) == Some(&period)
             || self.inner.planted_bug.has(Planted::ForgetDurableLocks)
         {
             return;
@@ -65,7 +65,7 @@ impl RequestContext<'_> {
         if self.mvcc_reader(snapshot).has_durable_locks(&region.range).unwrap_or(true) {
             durable.insert(region.id);
         }
-        durable.scanned_period_by_region.write().insert(region.id, period);
+        durable.scanned_leadership_by_region.write().insert(region.id, period);
     }
 
     /// Returns the first of `rows` that has a durable row lock in conflict with `mode`, and that lock.
@@ -90,7 +90,11 @@ impl RequestContext<'_> {
 
     /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read,
     /// returns timestamp zero, an unknown transaction.
-    pub(in crate::service) fn durable_lock_owner(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
+    pub(in crate::service) fn conflicting_durable_lock_owner(
+        &self,
+        row: &[u8],
+        mode: RowLockMode,
+    ) -> Option<Timestamp> {
         if !self.inner.row_locks.durable_lock_regions.contains(self.addressed_region.region) {
             return None;
         }
@@ -102,7 +106,7 @@ impl RequestContext<'_> {
     }
 
     /// Adds the rows of the durable row locks among a request's keys to those keys, so that their waiters are woken.
-    pub(in crate::service) fn add_durably_locked_rows(&self, request: &mut ResolveRequest) {
+    pub(in crate::service) fn add_durably_locked_row_keys(&self, request: &mut ResolveRequest) {
         let rows = request.keys.iter().filter_map(|key| durable_row_lock::row_of(key, Timestamp(request.start_ts)));
         let rows = Vec::from_iter(rows.map(Bytes::copy_from_slice));
         if rows.is_empty() {

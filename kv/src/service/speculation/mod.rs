@@ -25,7 +25,7 @@ use raftstore::{RegionSnapshot, Target};
 
 pub(super) use self::recent_writes::RecentWrites;
 use self::recent_writes::WriteKeys;
-use super::{MAX_BARRIER_REGIONS, RequestContext, caches::Caches, read::reply};
+use super::{MAX_BARRIER_REGIONS, RequestContext, caches::Caches, read::reply_with_body};
 use crate::{Instant, RegionStore, Reply, planted::Planted, row_locks::LockScope};
 
 /// After a prewrite that took this long, the leader sends its commit index to the caller's replica at once. On a faster
@@ -58,7 +58,7 @@ impl Drop for RecordWriteOnDrop {
 /// The spans that a statement has read in one region, and the state of the replica that it has read.
 struct RegionReadSet<'a> {
     context: RequestContext<'a>,
-    follower_progress: FollowerProgress,
+    replica_state_at_read: FollowerProgress,
     spans: Vec<KeyRange>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> RequestContext<'a> {
         caller: StoreId,
         request: SpeculationRequest,
     ) -> Result<Reply, RegionError> {
-        Ok(reply(Body::Speculation(self.lock_and_validate(caller, request).await.unwrap_or_default())))
+        Ok(reply_with_body(Body::Speculation(self.lock_and_validate(caller, request).await.unwrap_or_default())))
     }
 
     /// Takes the row locks of a statement that has run on a follower's data, and checks that its reads are current.
@@ -110,8 +110,8 @@ impl<'a> RequestContext<'a> {
         let reads: Vec<RegionReadSet<'_>> =
             reads.into_iter().map(|reads| self.decode_read_set(reads)).collect::<Option<_>>()?;
         if reads.len().max(locks.len()) > MAX_BARRIER_REGIONS
-            || !reads.iter().all(RegionReadSet::is_current)
-            || !locks.iter().all(|locks| self.are_rows_lockable(locks) == Some(true))
+            || !reads.iter().all(RegionReadSet::are_reads_up_to_date)
+            || !locks.iter().all(|locks| self.has_no_row_lock_conflict(locks) == Some(true))
         {
             return None;
         }
@@ -138,13 +138,13 @@ impl<'a> RequestContext<'a> {
         let spans = spans.into_iter().map(KeyRange::from).collect();
         Some(RegionReadSet {
             context: self.context_for_region(replica.region_id, replica.epoch)?,
-            follower_progress: replica,
+            replica_state_at_read: replica,
             spans,
         })
     }
 
     /// Returns whether no other transaction's row lock conflicts with `locks`, or `None` if the region is not here.
-    fn are_rows_lockable(&self, locks: &RegionLocks) -> Option<bool> {
+    fn has_no_row_lock_conflict(&self, locks: &RegionLocks) -> Option<bool> {
         let (view, _) =
             self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.addressed_region)?;
         let request = locks.request.as_ref()?;
@@ -169,16 +169,17 @@ impl RegionReadSet<'_> {
     async fn validate(&self, witness: Option<StoreId>) -> bool {
         let RequestContext { inner, addressed_region: target, .. } = &self.context;
         let is_leader = inner.store.leased(target).is_some()
-            || witness
-                .is_some_and(|witness| inner.is_leadership_confirmed_by(witness, &self.follower_progress, target))
+            || witness.is_some_and(|witness| {
+                inner.is_hibernated_leader_confirmed(witness, &self.replica_state_at_read, target)
+            })
             || self.context.snapshot().await.is_ok();
-        is_leader && self.is_current()
+        is_leader && self.are_reads_up_to_date()
     }
 
     /// Returns whether no write of the spans is in flight, or was applied after the index of the caller's replica.
-    fn is_current(&self) -> bool {
+    fn are_reads_up_to_date(&self) -> bool {
         let RequestContext { inner, addressed_region: target, .. } = &self.context;
-        let index = LogIndex(self.follower_progress.applied_index);
+        let index = LogIndex(self.replica_state_at_read.applied_index);
         // Look at the writes in flight first. One that leaves the flight meanwhile is then among the recent writes.
         let is_idle = self.spans.iter().all(|span| inner.concurrency.in_flight_in(span, Timestamp::MAX).is_none());
 
@@ -186,6 +187,6 @@ impl RegionReadSet<'_> {
         let is_unchanged = applied <= index
             || inner.caches.recent_writes.lock().are_spans_unchanged(target.region, view.term, index, &self.spans)
             || inner.planted_bug.has(Planted::IgnoreRecentWrites);
-        is_idle && is_unchanged && view.term.0 == self.follower_progress.term
+        is_idle && is_unchanged && view.term.0 == self.replica_state_at_read.term
     }
 }

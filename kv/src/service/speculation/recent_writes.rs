@@ -38,7 +38,7 @@ impl WriteKeys {
 struct RecentWrite {
     region: RegionId,
     /// An index at or after that of the write's log entry.
-    log_index: LogIndex,
+    log_index_upper_bound: LogIndex,
     keys: WriteKeys,
 }
 
@@ -68,11 +68,11 @@ impl RecentWrites {
             .map_or(index, |coverage| coverage.start_index);
         self.log_range_by_region.insert(region, TrackedLogRange { term, start_index: start, end_index: index });
         self.bytes += memory_bytes(&keys.0);
-        self.writes.push_back(RecentWrite { region, log_index: index, keys });
+        self.writes.push_back(RecentWrite { region, log_index_upper_bound: index, keys });
 
         // Evict the oldest writes. A region's coverage then starts after them.
         while self.bytes > MAX_RECENT_WRITES_BYTES
-            && let Some(RecentWrite { region, log_index: index, keys }) = self.writes.pop_front()
+            && let Some(RecentWrite { region, log_index_upper_bound: index, keys }) = self.writes.pop_front()
         {
             self.bytes -= memory_bytes(&keys.0);
             match self.log_range_by_region.get_mut(&region) {
@@ -104,7 +104,7 @@ impl RecentWrites {
         };
 
         let writes = self.writes.iter().rev().filter(|write| write.region == region);
-        let mut later_writes = writes.take_while(|write| write.log_index > index);
+        let mut later_writes = writes.take_while(|write| write.log_index_upper_bound > index);
         coverage.end_index <= index || !later_writes.any(|write| spans.iter().any(|span| write.keys.overlaps(span)))
     }
 }

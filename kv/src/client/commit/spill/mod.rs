@@ -83,7 +83,7 @@ pub(crate) struct SpillState {
     max_spilled_generation: u64,
     /// The highest commit timestamp among the row versions that the transaction has locked and then written to the
     /// stores. It must commit above this timestamp.
-    max_locked_commit_ts: Timestamp,
+    max_locked_row_commit_ts: Timestamp,
     /// The batch of writes that is being sent to the stores.
     batch_in_flight: Option<Arc<SpillBatch>>,
     /// Receives the result of the background task that sends `batch_in_flight`. Dropping the receiver stops the task.
@@ -95,7 +95,7 @@ pub(crate) struct SpillState {
 struct SpillBatch {
     /// Writes that were never buffered. A batch with these has nothing else.
     sorted_writes: Option<Arc<sorted::SortedPart>>,
-    number: u64,
+    sequence_number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
     /// The keys of this batch that have in-memory row locks, each with whether its stored lock allows KEY SHARE. The
@@ -103,7 +103,7 @@ struct SpillBatch {
     locked_keys: Vec<(Bytes, bool)>,
     /// The row locks that must stay held until this batch is written. They are verified afterwards.
     locks_to_verify: Vec<LockToVerify>,
-    live_generations: Vec<u64>,
+    live_write_generations: Vec<u64>,
 }
 
 /// A batch of writes to send to the stores, with the guard that owns the transaction's locks there.
@@ -120,18 +120,18 @@ struct SpilledLocksGuard {
     primary: Bytes,
     /// The lowest and the highest key sent to the stores for each index, by the index's key prefix. The client does not
     /// remember the single keys, so it commits or rolls back its locks by these ranges.
-    key_bounds_by_index: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
+    key_bounds_by_index_prefix: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
     /// Whether the primary lock has been written.
     is_primary_written: AtomicBool,
     /// Whether another transaction has removed the primary lock.
     is_primary_lost: AtomicBool,
     is_resolved: AtomicBool,
     /// Whether the store that answered last has asked for small requests.
-    needs_small_requests: AtomicBool,
+    store_wants_small_requests: AtomicBool,
 }
 
 /// The result of sending a prewrite once.
-enum PrewriteAttempt {
+enum PrewriteAttemptOutcome {
     Answered(PrewriteResponse),
     /// The request must be sent again. If its reply `is_lost`, the store may still execute it.
     Retry {
@@ -150,14 +150,14 @@ impl VisibleSpilledWrites {
         VisibleSpilledWrites { txn, mark }
     }
 
-    pub(crate) fn visible_own_writes(&self) -> Option<OwnWrites> {
-        self.txn.own_writes(self.mark.generation())
+    pub(crate) fn spilled_writes_filter(&self) -> Option<OwnWrites> {
+        self.txn.spilled_writes_filter(self.mark.generation())
     }
 }
 
 impl SpillState {
     /// Looks `key` up in the batch of writes that is being sent to the stores. Ignores writes after `generation`.
-    pub(crate) fn lookup_in_flight(&self, key: &[u8], generation: u64) -> BufferLookup {
+    pub(crate) fn lookup_in_flight_write(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.batch_in_flight().map_or(BufferLookup::Unknown, |buffer| buffer.lookup(key, generation))
     }
 
@@ -173,8 +173,8 @@ impl SpillState {
     }
 
     /// Returns whether keys of `range` may have been spilled.
-    pub(crate) fn may_overlap(&self, range: &KeyRange) -> bool {
-        let extents = self.locks_guard.key_bounds_by_index.lock();
+    pub(crate) fn may_have_spilled_in(&self, range: &KeyRange) -> bool {
+        let extents = self.locks_guard.key_bounds_by_index_prefix.lock();
         extents.values().any(|(first, last)| *last >= range.start && (range.end.is_empty() || *first < range.end))
     }
 
@@ -185,7 +185,7 @@ impl SpillState {
 }
 
 impl SharedTxnState {
-    fn own_writes(&self, generation: u64) -> Option<OwnWrites> {
+    fn spilled_writes_filter(&self, generation: u64) -> Option<OwnWrites> {
         let start_ts = self.start_ts.0;
         self.state.lock().spill_state.is_some().then_some(OwnWrites { start_ts, generation })
     }
@@ -209,11 +209,11 @@ impl Txn {
         let (Some(spilled), Some(low), Some(high)) = (&state.spill_state, keys.first(), keys.last()) else {
             return false;
         };
-        spilled.locks_guard.key_bounds_by_index.lock().values().any(|(first, last)| last >= low && first <= high)
+        spilled.locks_guard.key_bounds_by_index_prefix.lock().values().any(|(first, last)| last >= low && first <= high)
     }
 
-    pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
-        self.inner.own_writes(self.visible_write_generation())
+    pub(crate) fn spilled_writes_filter(&self) -> Option<OwnWrites> {
+        self.inner.spilled_writes_filter(self.visible_write_generation())
     }
 
     /// Spills the buffered writes to the stores if they exceed the memory limits. Call it regularly during large
@@ -259,7 +259,7 @@ impl Txn {
     /// - If too many shared locks remain, they are upgraded to exclusive ones and written to the stores too.
     ///
     /// Fails with [`Error::TooLarge`] if that is not enough, because other transactions share the rows.
-    pub(crate) async fn spill_or_pack_row_locks(&self) -> Result<(), Error> {
+    pub(crate) async fn shrink_row_lock_memory(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let lock_count = || self.state().map(|state| state.locks.len());
         if lock_count()? <= limit {
@@ -273,7 +273,7 @@ impl Txn {
             Box::pin(self.pack_shared_locks()).await?;
         }
         if lock_count()? > target {
-            Box::pin(self.escalate_shared_locks()).await?;
+            Box::pin(self.upgrade_shared_locks_to_exclusive()).await?;
             self.spill().await?;
         }
 
@@ -353,15 +353,15 @@ impl Txn {
 
         let buffer = state.buffer.take_for_spill();
         let mut mutations = buffer.to_spill_mutations();
-        buffer::set_covered_check_ts(&mut mutations, covered_check_ts);
+        buffer::set_index_conflict_check_ts(&mut mutations, covered_check_ts);
         if let Some(ts) = state.start_snapshot.as_ref().and_then(|snapshot| snapshot.known_ts()) {
-            buffer::set_default_check_ts(&mut mutations, ts);
+            buffer::set_default_conflict_check_ts(&mut mutations, ts);
         }
 
         // The first key of the first batch becomes the primary.
         let spilled = match &mut state.spill_state {
             Some(spilled) => spilled,
-            none => none.insert(SpillState::begin(self, &mutations[0].key)),
+            none => none.insert(SpillState::new_with_heartbeat(self, &mutations[0].key)),
         };
         spilled.locks_guard.record_spilled_keys(mutations.iter().map(|mutation| &mutation.key[..]));
 
@@ -371,11 +371,11 @@ impl Txn {
         let mut locked_keys = Vec::new();
         let mut locks_to_verify = Vec::new();
         for mutation in &mut mutations {
-            mutation.allows_key_share = may_allow_key_share(mutation, state.locks.granted_mode(&mutation.key));
+            mutation.allows_key_share = is_key_share_compatible(mutation, state.locks.granted_mode(&mutation.key));
             let Mutation { key, seen_ts, allows_key_share, .. } = mutation;
             let Some(commit_ts_at_lock) = state.locks.commit_ts_at_lock(key) else { continue };
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
-            spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(commit_ts_at_lock);
+            spilled.max_locked_row_commit_ts = spilled.max_locked_row_commit_ts.max(commit_ts_at_lock);
             locked_keys.push((key.clone(), *allows_key_share));
             if state.keys_needing_lock_check.remove(key) || state.verifies_locks_on_spill {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
@@ -390,9 +390,15 @@ impl Txn {
         }
 
         let generation = buffer.next_generation();
-        let live_generations = buffer.live_generations();
-        let batch =
-            SpillBatch { buffer, mutations, locked_keys, locks_to_verify, live_generations, ..SpillBatch::default() };
+        let live_generations = buffer.referenced_write_generations();
+        let batch = SpillBatch {
+            buffer,
+            mutations,
+            locked_keys,
+            locks_to_verify,
+            live_write_generations: live_generations,
+            ..SpillBatch::default()
+        };
         Ok(Some(spilled.begin_batch(generation, batch)))
     }
 
@@ -429,7 +435,7 @@ impl Txn {
             let keys = Vec::from_iter(batch.locked_keys.iter().filter(is_replaced).map(|(key, _)| key));
             state.locks.take_keys(keys)
         };
-        self.inner.client.release_rows_and_wait(self.inner.start_ts, released).await;
+        self.inner.client.release_row_locks_and_wait(self.inner.start_ts, released).await;
         Ok(())
     }
 
@@ -439,7 +445,7 @@ impl Txn {
         // Finish the spill in progress first, or its writes could arrive after the rollback.
         self.finish_spill_batch().await?;
         let Some((locks_guard, batch_number)) = self.prepare_spill_rollback(keep)? else { return Ok(()) };
-        locks_guard.roll_back_to_generation(keep, batch_number).await.inspect_err(|_| self.rollback())
+        locks_guard.undo_writes_after_generation(keep, batch_number).await.inspect_err(|_| self.rollback())
     }
 
     /// Prepares the request that rolls the writes at the stores back to a savepoint. `keep` is the sequence number
@@ -470,11 +476,11 @@ impl Txn {
         Box::pin(async move {
             let locks_guard = &spilled.locks_guard;
             let floor = self.inner.client.timestamp().await?;
-            let max_locked_commit_ts = spilled.max_locked_commit_ts;
+            let max_locked_commit_ts = spilled.max_locked_row_commit_ts;
 
             // The conflict tracker needs the written keys, of which the client only knows one range for each index.
             if let Some(tracked) = &mut tracked {
-                for (first, last) in locks_guard.key_bounds_by_index.lock().values() {
+                for (first, last) in locks_guard.key_bounds_by_index_prefix.lock().values() {
                     tracked.spilled_write_spans.add(&KeyRange::new(first.clone(), prefix_range(last).end));
                 }
             }
@@ -482,12 +488,12 @@ impl Txn {
             // All keys are already locked at the stores, so the commit is given no mutation but that of the primary
             // key.
             let reads = SerializableReads {
-                max_locked_commit_ts,
+                locked_rows_max_commit_ts: max_locked_commit_ts,
                 ..SerializableReads::new(self, tracked, &[], &unwritten_locks)
             };
             let primary = vec![Mutation { key: locks_guard.primary.clone(), ..Mutation::default() }];
             let job = self.commit_params(primary, unwritten_locks, reads, floor.max(max_locked_commit_ts), options);
-            let commit_ts = commit::run(CommitParams { has_spilled: true, ..job }).await?;
+            let commit_ts = commit::run_commit(CommitParams { has_spilled: true, ..job }).await?;
 
             // The outcome is known, so the guard need not ask the primary when it is dropped.
             locks_guard.is_resolved.store(true, Ordering::SeqCst);
@@ -502,12 +508,12 @@ impl SpillState {
     fn begin_batch(&mut self, generation: u64, batch: SpillBatch) -> InFlightSpill {
         self.last_batch_number += 1;
         self.max_spilled_generation = generation;
-        let batch = Arc::new(SpillBatch { number: self.last_batch_number, ..batch });
+        let batch = Arc::new(SpillBatch { sequence_number: self.last_batch_number, ..batch });
         (self.batch_in_flight.insert(batch).clone(), self.locks_guard.clone())
     }
 
     /// Creates the state for the first spill, and starts the heartbeats of the `primary` lock.
-    fn begin(txn: &Txn, primary: &Bytes) -> Self {
+    fn new_with_heartbeat(txn: &Txn, primary: &Bytes) -> Self {
         let client = txn.inner.client.clone();
         let start_ts = txn.inner.start_ts;
         let locks_guard = Arc::new(SpilledLocksGuard {
@@ -516,11 +522,11 @@ impl SpillState {
             started_at: txn.inner.started_at,
             spilled_key_count: AtomicUsize::new(0),
             primary: primary.clone(),
-            key_bounds_by_index: Mutex::default(),
+            key_bounds_by_index_prefix: Mutex::default(),
             is_primary_written: AtomicBool::new(false),
             is_primary_lost: AtomicBool::new(false),
             is_resolved: AtomicBool::new(false),
-            needs_small_requests: AtomicBool::new(false),
+            store_wants_small_requests: AtomicBool::new(false),
         });
 
         // The task must not keep the guard alive, whose drop ends the transaction.
@@ -540,7 +546,7 @@ impl SpillState {
             locks_guard,
             last_batch_number: 0,
             max_spilled_generation: 0,
-            max_locked_commit_ts: Timestamp::ZERO,
+            max_locked_row_commit_ts: Timestamp::ZERO,
             batch_in_flight: None,
             batch_result_receiver: None,
         }
@@ -548,14 +554,14 @@ impl SpillState {
 }
 
 impl SpilledLocksGuard {
-    /// Counts the sorted `keys`, and widens the per-index key ranges in `key_bounds_by_index` so that they include
-    /// them.
+    /// Counts the sorted `keys`, and widens the per-index key ranges in `key_bounds_by_index_prefix` so that they
+    /// include them.
     fn record_spilled_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         fn index_prefix_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
             key.first_chunk()
         }
 
-        let mut extents = self.key_bounds_by_index.lock();
+        let mut extents = self.key_bounds_by_index_prefix.lock();
         let mut keys = keys.peekable();
         let mut count = 0;
         while let Some(low) = keys.next() {
@@ -583,8 +589,8 @@ impl SpilledLocksGuard {
             primary: self.primary.clone(),
             start_ts: self.start_ts.0,
             ttl_ms: self.client.inner.clock.now().since(self.started_at).as_millis() as u64 + self.ttl_ms(),
-            spill: batch.number,
-            marks: batch.live_generations.clone(),
+            spill: batch.sequence_number,
+            marks: batch.live_write_generations.clone(),
             accepts_partial: true,
             allows_runs: true,
             ..PrewriteRequest::default()
@@ -593,13 +599,14 @@ impl SpilledLocksGuard {
 
     /// Returns how long the transaction's stored locks live without a heartbeat, in milliseconds.
     fn ttl_ms(&self) -> u64 {
-        self.client.inner.config.lock_ttl_for(self.spilled_key_count.load(Ordering::Relaxed)).as_millis() as u64
+        self.client.inner.config.lock_ttl_for_key_count(self.spilled_key_count.load(Ordering::Relaxed)).as_millis()
+            as u64
     }
 
     /// Returns key ranges that cover all spilled locks, one for each index.
     fn spilled_ranges(&self) -> Vec<KeyRange> {
         let successor = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        self.key_bounds_by_index
+        self.key_bounds_by_index_prefix
             .lock()
             .values()
             .map(|(first, last)| KeyRange::new(first.clone(), successor(last)))
@@ -609,10 +616,10 @@ impl SpilledLocksGuard {
     /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
     async fn prewrite_batch(&self, batch: &SpillBatch) -> Result<(), Error> {
         if let Some(sorted) = &batch.sorted_writes {
-            return self.prewrite_sorted(batch, sorted).await;
+            return self.prewrite_sorted_rows(batch, sorted).await;
         }
 
-        if batch.number == 1 {
+        if batch.sequence_number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
             let primary_index =
                 batch.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
@@ -630,7 +637,9 @@ impl SpilledLocksGuard {
         if batch.locks_to_verify.is_empty() {
             return Ok(());
         }
-        self.client.verify_row_locks(self.start_ts, batch.locks_to_verify.clone(), self.client.deadline()).await
+        self.client
+            .verify_row_locks(self.start_ts, batch.locks_to_verify.clone(), self.client.new_operation_deadline())
+            .await
     }
 
     /// Prewrites `mutations`, a sorted slice of `batch`, with one request for each region.
@@ -638,7 +647,7 @@ impl SpilledLocksGuard {
         let client = &self.client;
         let mut backoff = Backoff::ROUTING;
         let mut lock_wait = LockResolveState::for_bulk_write();
-        let mut deadline = client.deadline();
+        let mut deadline = client.new_operation_deadline();
         while let Some(first) = mutations.first() {
             let route = client.locate(&first.key, deadline).await?;
             let keys_in_region =
@@ -646,14 +655,14 @@ impl SpilledLocksGuard {
             let request =
                 PrewriteRequest { mutations: mutations[..keys_in_region].to_vec(), ..self.prewrite_request(batch) };
             let attempt = self.try_prewrite(&route, request, keys_in_region, &mut backoff, &mut deadline).await?;
-            let PrewriteAttempt::Answered(response) = attempt else { continue };
+            let PrewriteAttemptOutcome::Answered(response) = attempt else { continue };
 
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 None => {
                     // The store may have left the last keys unwritten. Any progress starts the retry limits anew.
                     mutations = &mutations[keys_in_region.saturating_sub(response.unwritten as usize)..];
                     backoff = Backoff::ROUTING;
-                    deadline = client.deadline();
+                    deadline = client.new_operation_deadline();
                 }
                 Some(KeyErrorClass::Locked(lock)) => {
                     client.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?
@@ -675,7 +684,7 @@ impl SpilledLocksGuard {
         key_count: usize,
         backoff: &mut Backoff,
         deadline: &mut Deadline,
-    ) -> Result<PrewriteAttempt, Error> {
+    ) -> Result<PrewriteAttemptOutcome, Error> {
         let client = &self.client;
         let timeout = write_timeout(key_count, backoff.attempt_timeout());
         let attempt = client.send_once(route, Body::Prewrite(request), timeout, *deadline).await;
@@ -686,18 +695,18 @@ impl SpilledLocksGuard {
         }
 
         let Some(reply) = client.reply_or_back_off(attempt, backoff, *deadline).await? else {
-            return Ok(PrewriteAttempt::Retry { is_lost });
+            return Ok(PrewriteAttemptOutcome::Retry { is_lost });
         };
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
             return Err(unexpected_response_error("prewrite"));
         };
         // A store that also serves short transactions asks for smaller requests.
-        self.needs_small_requests.store(response.is_paced, Ordering::Relaxed);
-        Ok(PrewriteAttempt::Answered(response))
+        self.store_wants_small_requests.store(response.is_paced, Ordering::Relaxed);
+        Ok(PrewriteAttemptOutcome::Answered(response))
     }
 
     /// Undoes the spilled writes of the generations after `keep`. The request has the batch number `spill`.
-    async fn roll_back_to_generation(&self, keep: u64, spill: u64) -> Result<(), Error> {
+    async fn undo_writes_after_generation(&self, keep: u64, spill: u64) -> Result<(), Error> {
         let request = |range| {
             Body::DropGenerations(DropGenerationsRequest { start_ts: self.start_ts.0, keep, spill, range: Some(range) })
         };
@@ -740,7 +749,7 @@ impl SpilledLocksGuard {
             })
         };
 
-        match client.call(&self.primary, client.deadline(), request).await {
+        match client.call(&self.primary, client.new_operation_deadline(), request).await {
             Ok((_, reply)) => {
                 // A missing primary lock was rolled back by another transaction only if it had been written before this
                 // heartbeat began. Otherwise its prewrite may still be in flight.
@@ -793,7 +802,7 @@ impl Client {
         let answer = &answer;
         let send = |mut rest: KeyRange| async move {
             loop {
-                let deadline = self.deadline();
+                let deadline = self.new_operation_deadline();
                 let body = |part: KeyRange| request((&part).into());
                 let reverse = false;
                 let (part, reply) =
@@ -830,17 +839,20 @@ impl Drop for SpilledLocksGuard {
             started_at: self.started_at,
             spilled_key_count: AtomicUsize::new(0),
             primary: self.primary.clone(),
-            key_bounds_by_index: Mutex::new(std::mem::take(&mut self.key_bounds_by_index.lock())),
+            key_bounds_by_index_prefix: Mutex::new(std::mem::take(&mut self.key_bounds_by_index_prefix.lock())),
             is_primary_written: AtomicBool::new(false),
             is_primary_lost: AtomicBool::new(true),
             is_resolved: AtomicBool::new(true),
-            needs_small_requests: AtomicBool::new(false),
+            store_wants_small_requests: AtomicBool::new(false),
         };
 
         let spawn = self.client.inner.spawner.clone();
         let task = async move {
             // The primary comes first: a commit whose answer was lost may have succeeded.
-            let outcome = guard.client.roll_back_primary(&guard.primary, guard.start_ts, guard.client.deadline()).await;
+            let outcome = guard
+                .client
+                .roll_back_primary(&guard.primary, guard.start_ts, guard.client.new_operation_deadline())
+                .await;
             let result = match outcome {
                 Ok(TxnOutcome::Committed(commit_ts)) => guard.resolve_locks(commit_ts).await,
                 Ok(_) => guard.resolve_locks(Timestamp::ZERO).await,
@@ -858,7 +870,7 @@ impl Drop for SpilledLocksGuard {
 
 /// Returns whether the stored lock of a spilled `write` may allow KEY SHARE. `mode` is that of the row's lock in
 /// memory. A row has none if an earlier stored lock serves as such, but a change of its key takes one anyway.
-fn may_allow_key_share(write: &Mutation, mode: Option<RowLockMode>) -> bool {
+fn is_key_share_compatible(write: &Mutation, mode: Option<RowLockMode>) -> bool {
     if write.row_end.is_some() || mode >= Some(RowLockMode::Update) {
         return false;
     }

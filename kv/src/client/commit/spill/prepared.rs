@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// Only the primary lock of a prepared transaction has this much time left.
-const PREPARED_TTL_THRESHOLD: Duration = Duration::from_millis(PREPARED_TTL_MS / 2);
+const PREPARED_TXN_MIN_TTL: Duration = Duration::from_millis(PREPARED_TTL_MS / 2);
 
 /// What any client needs to finish a prepared transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub enum PreparedState {
 
 /// A transaction whose locks are stored, but still expire. Dropping it rolls it back.
 pub struct PreparingTxn {
-    prepared: PreparedTxn,
+    txn_info: PreparedTxn,
     spill_state: SpillState,
     reads: SerializableReads,
 }
@@ -140,7 +140,7 @@ impl Txn {
             lock_ranges,
             reads: is_serializable.then(|| reads.spans.clone()),
         };
-        Ok(PreparingTxn { prepared, spill_state: spilled, reads })
+        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads })
     }
 
     /// Returns ranges that cover the written and the locked keys. Keys in memory get one range for each region, so that
@@ -155,7 +155,8 @@ impl Txn {
         };
 
         keys.sort_unstable();
-        for (_, group) in self.client().group_by_region(keys, |key| key, self.client().deadline()).await? {
+        for (_, group) in self.client().group_by_region(keys, |key| key, self.client().new_operation_deadline()).await?
+        {
             if let (Some(first), Some(last)) = (group.first(), group.last()) {
                 ranges.push(KeyRange::new(first.clone(), prefix_range(last).end));
             }
@@ -176,7 +177,8 @@ impl Txn {
         }
 
         let Some(spilled) = state.spill_state.as_mut().filter(|_| !rows.is_empty()) else { return Ok(None) };
-        let mutation = |row: &&Bytes| Some(durable_row_lock::lock_mutation(Bytes::clone(row), locks.mode(row)?));
+        let mutation =
+            |row: &&Bytes| Some(durable_row_lock::durable_lock_mutation(Bytes::clone(row), locks.mode(row)?));
         let mutations = Vec::from_iter(rows.iter().filter_map(mutation));
         // A durable row lock is stored under a key of its own, which the final commit or rollback must cover.
         let stored_keys =
@@ -193,7 +195,7 @@ impl Txn {
 impl PreparingTxn {
     /// Returns the description with which the transaction can be finished.
     pub fn prepared(&self) -> &PreparedTxn {
-        &self.prepared
+        &self.txn_info
     }
 
     /// Makes the transaction prepared. Fails with [`Error::ReadConflict`] if its reads have changed or others are about
@@ -202,21 +204,21 @@ impl PreparingTxn {
     pub fn finish(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let guard = &self.spill_state.locks_guard;
-            let start_ts = self.prepared.start_ts;
+            let start_ts = self.txn_info.start_ts;
             let client = &guard.client;
             let primary = &guard.primary;
 
             if !self.reads.spans.is_empty() {
-                let snapshot = self.reads.snapshot;
+                let snapshot = self.reads.snapshot_ts;
                 let commit_ts = client.timestamp().await?;
                 let validation = ValidationParams {
                     start_ts,
-                    snapshot,
+                    snapshot_ts: snapshot,
                     commit_ts,
                     holds_locks: true,
                     may_push_prepared_txns: false,
                 };
-                client.validate_reads(&self.reads.spans, validation, client.deadline()).await?;
+                client.validate_reads(&self.reads.spans, validation, client.new_operation_deadline()).await?;
             }
 
             // The endless TTL makes the transaction prepared, so it is set only after the validation.
@@ -227,13 +229,13 @@ impl PreparingTxn {
                     ttl_ms: PREPARED_TTL_MS,
                 })
             };
-            let result = client.call(primary, client.deadline(), request).await;
+            let result = client.call(primary, client.new_operation_deadline(), request).await;
             let (_, reply) = result.map_err(|error| Error::CommitUnknown(error.to_string()))?;
             match reply.response.body {
                 Some(kv_response::Body::HeartbeatTxn(response)) if response.error.is_none() => {}
                 Some(kv_response::Body::HeartbeatTxn(_)) => {
                     // An attempt whose response was lost may have succeeded, and a commit may have followed it.
-                    let state = client.prepared_state(&self.prepared).await;
+                    let state = client.prepared_state(&self.txn_info).await;
                     let state = state.map_err(|error| Error::CommitUnknown(error.to_string()))?;
                     if !matches!(state, PreparedState::Prepared | PreparedState::Ended(Some(_))) {
                         return Err(Error::Aborted);
@@ -252,7 +254,7 @@ impl PreparingTxn {
 impl Drop for PreparingTxn {
     fn drop(&mut self) {
         // The caller protects the reads of a prepared transaction, until `Client::resolve_prepared`.
-        if let Some(tracked) = &self.reads.tracked_reads {
+        if let Some(tracked) = &self.reads.conflict_tracker_registration {
             tracked.unregister(None);
         }
     }
@@ -265,13 +267,20 @@ impl Client {
             let now = self.timestamp().await?;
             let rollback_if_absent = true;
             let status = self
-                .check_txn_status(&txn.primary, txn.start_ts, now, None, rollback_if_absent, self.deadline())
+                .check_txn_status(
+                    &txn.primary,
+                    txn.start_ts,
+                    now,
+                    None,
+                    rollback_if_absent,
+                    self.new_operation_deadline(),
+                )
                 .await?;
             Ok(match status {
                 TxnOutcome::Committed(commit_ts) => PreparedState::Ended(Some(commit_ts)),
                 TxnOutcome::RolledBack => PreparedState::Ended(None),
                 // Preparing gives the primary lock a practically endless TTL.
-                TxnOutcome::Alive(time_left) if time_left > PREPARED_TTL_THRESHOLD => PreparedState::Prepared,
+                TxnOutcome::Alive(time_left) if time_left > PREPARED_TXN_MIN_TTL => PreparedState::Prepared,
                 TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => PreparedState::Preparing,
             })
         })
@@ -287,8 +296,10 @@ impl Client {
         Box::pin(async move {
             let unknown = |error: Error| Error::CommitUnknown(error.to_string());
             if !commits {
-                let outcome =
-                    self.roll_back_primary(&txn.primary, txn.start_ts, self.deadline()).await.map_err(unknown)?;
+                let outcome = self
+                    .roll_back_primary(&txn.primary, txn.start_ts, self.new_operation_deadline())
+                    .await
+                    .map_err(unknown)?;
                 let TxnOutcome::Committed(commit_ts) = outcome else { return Ok(None) };
                 return Ok(Some(commit_ts));
             }
@@ -303,7 +314,7 @@ impl Client {
                     is_decided: false,
                 })
             };
-            let (_, reply) = self.call(&txn.primary, self.deadline(), request).await.map_err(unknown)?;
+            let (_, reply) = self.call(&txn.primary, self.new_operation_deadline(), request).await.map_err(unknown)?;
 
             let Some(kv_response::Body::Commit(response)) = reply.response.body else {
                 return Err(unexpected_response_error("commit"));
@@ -344,12 +355,12 @@ impl Client {
                 return Ok(false);
             }
             let status = self.lock_owner_status(lock, None, deadline).await?;
-            Ok(matches!(status, TxnOutcome::Alive(time_left) if time_left > PREPARED_TTL_THRESHOLD))
+            Ok(matches!(status, TxnOutcome::Alive(time_left) if time_left > PREPARED_TXN_MIN_TTL))
         })
     }
 
     /// If the owner of `lock` is a prepared transaction, pushes its commit above `ts` and returns true.
-    pub(in crate::client) fn push_commit_if_prepared<'a>(
+    pub(in crate::client) fn push_prepared_txn_commit_ts<'a>(
         &'a self,
         lock: &'a LockRecord,
         ts: Timestamp,

@@ -10,7 +10,7 @@ use proto::{
     wire::{PrewriteRequest, SortedWrites},
 };
 
-use super::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, PrewriteAttempt, SpillBatch, SpilledLocksGuard};
+use super::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, PrewriteAttemptOutcome, SpillBatch, SpilledLocksGuard};
 use crate::{
     Client, Error, SortedRun, SortedRunBuilder, Txn,
     client::{
@@ -22,16 +22,16 @@ use crate::{
 };
 
 /// The bytes of one request to a store that also serves short transactions, whose log writes wait for it.
-const PACED_REQUEST_BYTES: usize = 64 << 10;
+const BUSY_STORE_REQUEST_BYTES: usize = 64 << 10;
 
 /// Sorted writes on their way to the stores; see [`Txn::send_sorted`].
 pub struct SortedPart {
-    rows: SortedRun,
+    sorted_writes: SortedRun,
     conflict_check_ts: Timestamp,
     generation: u64,
-    order: LockOrder,
+    lock_order: LockOrder,
     /// The writes that no store has taken: all of them until the part is written.
-    skipped_rows: Mutex<SortedRun>,
+    unwritten_rows: Mutex<SortedRun>,
 }
 
 /// Whether sorted writes may lock keys behind one that another transaction has locked.
@@ -80,12 +80,18 @@ impl Txn {
         })?;
 
         let skipped_rows = Mutex::new(rows.clone());
-        let part = Arc::new(SortedPart { rows, conflict_check_ts: seen_ts, generation, order, skipped_rows });
+        let part = Arc::new(SortedPart {
+            sorted_writes: rows,
+            conflict_check_ts: seen_ts,
+            generation,
+            lock_order: order,
+            unwritten_rows: skipped_rows,
+        });
 
         let batch = match &mut self.state()?.spill_state {
             Some(spilled) => {
-                spilled.locks_guard.record_spilled_keys(part.rows.rows().map(|(key, _)| key));
-                spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen_ts);
+                spilled.locks_guard.record_spilled_keys(part.sorted_writes.rows().map(|(key, _)| key));
+                spilled.max_locked_row_commit_ts = spilled.max_locked_row_commit_ts.max(seen_ts);
                 spilled
                     .begin_batch(generation, SpillBatch { sorted_writes: Some(part.clone()), ..SpillBatch::default() })
             }
@@ -101,20 +107,20 @@ impl Txn {
         Box::pin(async move {
             let _spill_permit = self.inner.spill_mutex.lock().await;
             self.finish_spill_batch().await?;
-            Ok(part.skipped_rows.lock().clone())
+            Ok(part.unwritten_rows.lock().clone())
         })
     }
 }
 
 impl SpilledLocksGuard {
-    /// Prewrites the rows of `part`, and leaves those that the stores have skipped in its `skipped_rows`.
-    pub(super) async fn prewrite_sorted(&self, batch: &SpillBatch, part: &SortedPart) -> Result<(), Error> {
+    /// Prewrites the rows of `part`, and leaves those that the stores have skipped in its `unwritten_rows`.
+    pub(super) async fn prewrite_sorted_rows(&self, batch: &SpillBatch, part: &SortedPart) -> Result<(), Error> {
         let skipped = Mutex::default();
         let mut requests = Vec::new();
-        let mut rest = part.rows.clone();
+        let mut rest = part.sorted_writes.clone();
         while rest.first_key().is_some() {
             // Rows that must be locked in key order stay in one piece, whose requests are sent one after the other.
-            let (rows, later_rows) = match part.order {
+            let (rows, later_rows) = match part.lock_order {
                 LockOrder::Any => rest.split(|_, bytes| bytes <= MAX_REQUEST_BYTES),
                 LockOrder::Ascending => (rest, SortedRun::default()),
             };
@@ -123,7 +129,7 @@ impl SpilledLocksGuard {
         }
 
         stream::iter(requests).buffer_unordered(MAX_PARALLEL_LARGE_REQUESTS).try_collect::<()>().await?;
-        *part.skipped_rows.lock() = skipped.into_inner().sort()?;
+        *part.unwritten_rows.lock() = skipped.into_inner().sort()?;
         Ok(())
     }
 
@@ -137,29 +143,32 @@ impl SpilledLocksGuard {
     ) -> Result<(), Error> {
         let client = &self.client;
         let mut backoff = Backoff::ROUTING;
-        let mut deadline = client.deadline();
+        let mut deadline = client.new_operation_deadline();
         // The highest key of the requests whose replies were lost.
         let mut max_lost_key = Vec::new();
         let mut writes = SortedWrites {
             seen_ts: part.conflict_check_ts.0,
             generation: part.generation,
-            stops_at_lock: part.order == LockOrder::Ascending,
+            stops_at_lock: part.lock_order == LockOrder::Ascending,
             ..Default::default()
         };
 
         while let Some(first) = rows.first_key() {
             let route = client.locate(first, deadline).await?;
             let end = &route.region.range.end;
-            let max_bytes =
-                if self.needs_small_requests.load(Ordering::Relaxed) { PACED_REQUEST_BYTES } else { MAX_REQUEST_BYTES };
+            let max_bytes = if self.store_wants_small_requests.load(Ordering::Relaxed) {
+                BUSY_STORE_REQUEST_BYTES
+            } else {
+                MAX_REQUEST_BYTES
+            };
             let (request_rows, rest) = rows.split(|key, bytes| bytes <= max_bytes && (end.is_empty() || *key < **end));
             let count = request_rows.rows().count();
             writes.rows = request_rows.bytes().clone();
 
             let request = PrewriteRequest { sorted: Some(Box::new(writes.clone())), ..self.prewrite_request(batch) };
             let response = match self.try_prewrite(&route, request, count, &mut backoff, &mut deadline).await? {
-                PrewriteAttempt::Answered(response) => response,
-                PrewriteAttempt::Retry { is_lost } => {
+                PrewriteAttemptOutcome::Answered(response) => response,
+                PrewriteAttemptOutcome::Retry { is_lost } => {
                     if is_lost {
                         max_lost_key = max_lost_key.max(request_rows.last_key().unwrap_or_default().to_vec());
                     }
@@ -203,7 +212,7 @@ impl SpilledLocksGuard {
             }
 
             backoff = Backoff::ROUTING;
-            deadline = client.deadline();
+            deadline = client.new_operation_deadline();
         }
         Ok(())
     }
