@@ -19,9 +19,9 @@ const REGION_COUNT_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128
 const SIZE_BUCKETS: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
 
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
-const REGION_CLASS_LABELS: [&str; 2] = ["meta", "user"];
+const META_OR_USER_LABELS: [&str; 2] = ["meta", "user"];
 
-fn region_class_index(region: RegionId) -> usize {
+fn meta_or_user_label_index(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
 }
 
@@ -63,7 +63,7 @@ struct ReplicaGauges {
     leader_count: IntGaugeVec,
     hibernating_count: IntGaugeVec,
     unapplied_entries: IntGaugeVec,
-    queue_lengths: IntGaugeVec,
+    store_queue_lengths: IntGaugeVec,
 }
 
 /// The counters of one store.
@@ -81,7 +81,7 @@ pub struct Metrics {
     pub(crate) snapshots_sent: SnapshotTransferMetrics,
     pub(crate) snapshots_received: SnapshotTransferMetrics,
     replica_gauges: ReplicaGauges,
-    pub(crate) traced_proposals: crate::trace::TracedProposals,
+    pub(crate) proposal_traces: crate::trace::TracedProposals,
 }
 
 /// The facts about one replica that go into the gauges.
@@ -124,7 +124,7 @@ impl Metrics {
         };
 
         Metrics {
-            proposals: REGION_CLASS_LABELS.map(proposal_metrics),
+            proposals: META_OR_USER_LABELS.map(proposal_metrics),
             log_write_seconds: factory.histogram(
                 "log_write_seconds",
                 "One write of the Raft log, with its sync.",
@@ -153,7 +153,7 @@ impl Metrics {
                 "One round of applying, of all regions with work.",
                 DURATION_BUCKETS,
             ),
-            applied_entries: REGION_CLASS_LABELS.map(|class| entries.with_label_values(&[class])),
+            applied_entries: META_OR_USER_LABELS.map(|class| entries.with_label_values(&[class])),
             snapshots_sent: transfers("sent"),
             snapshots_received: transfers("received"),
             replica_gauges: ReplicaGauges {
@@ -161,20 +161,20 @@ impl Metrics {
                 leader_count: factory.gauge_vec("region_leaders", "Regions this store leads.", &["class"]),
                 hibernating_count: factory.gauge_vec("regions_hibernating", "Replicas that sleep.", &["class"]),
                 unapplied_entries: factory.gauge_vec("unapplied_entries", "Committed and not yet applied.", &["class"]),
-                queue_lengths: factory.gauge_vec("queue_length", "What waits in the store.", &["queue"]),
+                store_queue_lengths: factory.gauge_vec("queue_length", "What waits in the store.", &["queue"]),
             },
             registry,
-            traced_proposals: Default::default(),
+            proposal_traces: Default::default(),
         }
     }
 
     /// Returns the proposal metrics for the region's class: PD's region, or any other.
     pub(crate) fn proposal_metrics(&self, region: RegionId) -> &ProposalMetrics {
-        &self.proposals[region_class_index(region)]
+        &self.proposals[meta_or_user_label_index(region)]
     }
 
     pub(crate) fn count_applied_entries(&self, region: RegionId, entries: usize) {
-        self.applied_entries[region_class_index(region)].inc_by(entries as u64);
+        self.applied_entries[meta_or_user_label_index(region)].inc_by(entries as u64);
     }
 
     /// Sets the gauges from the current replicas and the named queue lengths.
@@ -184,10 +184,10 @@ impl Metrics {
             leader_count: leaders,
             hibernating_count: hibernating,
             unapplied_entries: unapplied,
-            queue_lengths: lengths,
+            store_queue_lengths: lengths,
         } = &self.replica_gauges;
-        for (class_index, name) in REGION_CLASS_LABELS.iter().enumerate() {
-            let samples = || replicas.iter().filter(|replica| region_class_index(replica.region) == class_index);
+        for (class_index, name) in META_OR_USER_LABELS.iter().enumerate() {
+            let samples = || replicas.iter().filter(|replica| meta_or_user_label_index(replica.region) == class_index);
             let set = |gauge: &IntGaugeVec, value: u64| gauge.with_label_values(&[name]).set(value as i64);
             set(all, samples().count() as u64);
             set(leaders, samples().filter(|replica| replica.is_leader).count() as u64);

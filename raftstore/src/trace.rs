@@ -38,7 +38,7 @@ pub(crate) struct TracedProposals {
 
 /// A guard for the span of one traced proposal. Dropping it removes the span from [`TracedProposals`].
 pub(crate) struct TracedProposal<'a> {
-    registry: &'a TracedProposals,
+    proposals_in_flight: &'a TracedProposals,
     span: Span,
 }
 
@@ -50,7 +50,7 @@ impl TracedProposals {
         span.id()?;
         self.spans.lock().push((region, span.clone()));
         self.span_count.fetch_add(1, Ordering::Relaxed);
-        Some(TracedProposal { registry: self, span })
+        Some(TracedProposal { proposals_in_flight: self, span })
     }
 
     /// Records a Raft log write in the traces of the proposals that may be waiting for it. It starts a child span under
@@ -69,7 +69,7 @@ impl TracedProposals {
 
 impl Drop for TracedProposal<'_> {
     fn drop(&mut self) {
-        self.registry.span_count.fetch_sub(1, Ordering::Relaxed);
-        self.registry.spans.lock().retain(|(_, span)| span.id() != self.span.id());
+        self.proposals_in_flight.span_count.fetch_sub(1, Ordering::Relaxed);
+        self.proposals_in_flight.spans.lock().retain(|(_, span)| span.id() != self.span.id());
     }
 }

@@ -18,7 +18,7 @@ const OP_PUT_FIELD: u32 = 1;
 const OP_DELETE_FIELD: u32 = 2;
 const OP_DELETE_RANGE_FIELD: u32 = 3;
 const OP_MOVE_FIELD: u32 = 4;
-const OP_MARK_FIELD: u32 = 5;
+const OP_CONSISTENCY_CHECK_FIELD: u32 = 5;
 
 /// Returns whether applying `entry` writes many keys or waits for the disk, as an ingestion and a split do.
 pub fn is_heavy(entry: &Entry) -> bool {
@@ -27,13 +27,13 @@ pub fn is_heavy(entry: &Entry) -> bool {
             field.len() <= MAX_LIGHT_PROPOSAL_BYTES
                 && has_only_op_kinds(
                     field,
-                    &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_DELETE_RANGE_FIELD, OP_MOVE_FIELD, OP_MARK_FIELD],
+                    &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_DELETE_RANGE_FIELD, OP_MOVE_FIELD, OP_CONSISTENCY_CHECK_FIELD],
                 )
         }
         // The command's only other length-delimited field is its region change.
-        _ => all_protobuf_fields_match(field, |number, _| number != REGION_CHANGE_SPLIT_FIELD),
+        _ => all_protobuf_fields_satisfy(field, |number, _| number != REGION_CHANGE_SPLIT_FIELD),
     };
-    entry.get_entry_type() == EntryType::EntryNormal && !all_protobuf_fields_match(&entry.data, is_light)
+    entry.get_entry_type() == EntryType::EntryNormal && !all_protobuf_fields_satisfy(&entry.data, is_light)
 }
 
 /// Like [`is_heavy`], for a proposal that is not encoded yet. `bytes` is the encoded size of its operations.
@@ -54,20 +54,20 @@ pub(crate) fn is_one_small_write(tasks: &[ApplyTask]) -> bool {
         bytes += entry.data.len();
         bytes <= MAX_LIGHT_PROPOSAL_BYTES
             && entry.get_entry_type() == EntryType::EntryNormal
-            && all_protobuf_fields_match(&entry.data, is_plain)
+            && all_protobuf_fields_satisfy(&entry.data, is_plain)
     };
     tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut fits)))
 }
 
 /// Returns whether the encoded `proposal` has only operations whose protobuf field number is in `kinds`.
 fn has_only_op_kinds(proposal: &[u8], kinds: &[u32]) -> bool {
-    all_protobuf_fields_match(proposal, |number, op| {
-        number != PROPOSAL_OPS_FIELD || all_protobuf_fields_match(op, |kind, _| kinds.contains(&kind))
+    all_protobuf_fields_satisfy(proposal, |number, op| {
+        number != PROPOSAL_OPS_FIELD || all_protobuf_fields_satisfy(op, |kind, _| kinds.contains(&kind))
     })
 }
 
 /// Returns whether `message` is well-formed, and `accepts` the number and contents of each length-delimited field.
-fn all_protobuf_fields_match(mut message: &[u8], accepts: impl Fn(u32, &[u8]) -> bool) -> bool {
+fn all_protobuf_fields_satisfy(mut message: &[u8], accepts: impl Fn(u32, &[u8]) -> bool) -> bool {
     while !message.is_empty() {
         // The varint after the key is either the field's value or its length.
         let (Ok((number, wire_type)), Ok(varint)) = (decode_key(&mut message), decode_varint(&mut message)) else {

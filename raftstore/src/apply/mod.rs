@@ -71,7 +71,7 @@ pub struct Applier {
     has_stale_epoch_bug: bool,
     has_unsynced_split_bug: bool,
     has_early_checksum_bug: bool,
-    has_uncut_run_lock_bug: bool,
+    has_unsplit_run_lock_bug: bool,
 }
 
 impl Applier {
@@ -87,7 +87,7 @@ impl Applier {
             has_stale_epoch_bug: config.has_planted_bug(Planted::StaleEpoch),
             has_unsynced_split_bug: config.has_planted_bug(Planted::SplitUnsynced),
             has_early_checksum_bug: config.has_planted_bug(Planted::EarlyChecksum),
-            has_uncut_run_lock_bug: config.has_planted_bug(Planted::UncutRun),
+            has_unsplit_run_lock_bug: config.has_planted_bug(Planted::UncutRun),
         }
     }
 
@@ -142,17 +142,17 @@ struct ApplyBatch<'a> {
     merged_away_regions: &'a Mutex<BTreeSet<RegionId>>,
     has_stale_epoch_bug: bool,
     has_early_checksum_bug: bool,
-    has_uncut_run_lock_bug: bool,
+    has_unsplit_run_lock_bug: bool,
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations
     /// (`pending_ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     pending_ops: Vec<WriteOp>,
-    /// The values written by the first `ops_indexed_for_reads` operations of `pending_ops`, so that reads see writes
+    /// The values written by the first `indexed_op_count` operations of `pending_ops`, so that reads see writes
     /// that are not in the engine yet. Each read first brings this map up to date.
     pending_values_by_key: HashMap<(Cf, Bytes), Option<Bytes>>,
-    /// The key ranges that the range deletions in `pending_ops[..ops_indexed_for_reads]` cover.
+    /// The key ranges that the range deletions in `pending_ops[..indexed_op_count]` cover.
     deleted_ranges: Vec<(Cf, Bytes, Bytes)>,
-    ops_indexed_for_reads: usize,
+    indexed_op_count: usize,
     /// The ids of the replica consistency checks that the log entry being applied asks for.
     consistency_check_ids: Vec<u64>,
     files_to_ingest: Vec<(Cf, wire::Ingest)>,
@@ -175,12 +175,12 @@ impl<'a> ApplyBatch<'a> {
             merged_away_regions: &applier.merged_away_regions,
             has_stale_epoch_bug: applier.has_stale_epoch_bug,
             has_early_checksum_bug: applier.has_early_checksum_bug,
-            has_uncut_run_lock_bug: applier.has_uncut_run_lock_bug,
+            has_unsplit_run_lock_bug: applier.has_unsplit_run_lock_bug,
             base_snapshot: OnceLock::new(),
             pending_ops: Vec::new(),
             pending_values_by_key: HashMap::new(),
             deleted_ranges: Vec::new(),
-            ops_indexed_for_reads: 0,
+            indexed_op_count: 0,
             consistency_check_ids: Vec::new(),
             files_to_ingest: Vec::new(),
             consistency_hash_tasks: Vec::new(),
@@ -237,7 +237,7 @@ impl<'a> ApplyBatch<'a> {
         self.base_snapshot = Default::default();
         self.pending_values_by_key.clear();
         self.deleted_ranges.clear();
-        self.ops_indexed_for_reads = 0;
+        self.indexed_op_count = 0;
         Ok(())
     }
 
@@ -298,7 +298,7 @@ impl<'a> ApplyBatch<'a> {
 
         // A refused proposal writes nothing, and does not affect the other proposals of the entry.
         for proposal in command.proposals {
-            let verdict = self.recheck_proposal(region, position, &proposal);
+            let verdict = self.recheck_proposal_against_region(region, position, &proposal);
             if verdict.is_ok() {
                 for op in proposal.ops {
                     self.apply_write_op(op).map_err(|e| match e {
@@ -317,7 +317,7 @@ impl<'a> ApplyBatch<'a> {
     }
 
     /// Checks a proposal again at apply time, because the region may have changed since it was proposed.
-    fn recheck_proposal(
+    fn recheck_proposal_against_region(
         &self,
         region: &Region,
         position: Position,
@@ -373,12 +373,12 @@ impl<'a> ApplyBatch<'a> {
             Some(Kind::Ingest(ingest)) => self.files_to_ingest.push((decode_column_family(ingest.cf)?, ingest)),
             // Turns locks of a run into ordinary records.
             Some(Kind::Unpack(unpack)) => {
-                if let Some(run) = self.read_run_lock(&unpack.key)? {
+                if let Some(run) = self.read_lock_run(&unpack.key)? {
                     self.pending_ops.extend(run.unpack(&unpack));
                 }
             }
             Some(Kind::DissolveRun(op)) => {
-                if let Some(run) = self.read_run_lock(&op.key)? {
+                if let Some(run) = self.read_lock_run(&op.key)? {
                     self.pending_ops.extend(run.dissolve(&op.omitted_keys));
                 }
             }
@@ -414,7 +414,7 @@ impl<'a> ApplyBatch<'a> {
         if let Some(value) = self.pending_values_by_key.get(key) {
             return Ok(value.clone());
         }
-        if self.is_range_deleted(key) {
+        if self.is_key_in_deleted_range(key) {
             return Ok(None);
         }
         self.base_snapshot.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
@@ -423,7 +423,7 @@ impl<'a> ApplyBatch<'a> {
     /// Brings `pending_values_by_key` and `deleted_ranges` up to date with `pending_ops`. Only reads call it, so a
     /// batch without reads pays nothing.
     fn index_pending_ops_for_reads(&mut self) {
-        for op in &self.pending_ops[self.ops_indexed_for_reads..] {
+        for op in &self.pending_ops[self.indexed_op_count..] {
             match op {
                 WriteOp::Put(cf, key, value) => {
                     self.pending_values_by_key.insert((*cf, key.clone()), Some(value.clone()));
@@ -444,11 +444,11 @@ impl<'a> ApplyBatch<'a> {
             }
         }
 
-        self.ops_indexed_for_reads = self.pending_ops.len();
+        self.indexed_op_count = self.pending_ops.len();
     }
 
     /// Returns whether a range deletion in the current apply batch covers the key.
-    fn is_range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
+    fn is_key_in_deleted_range(&self, (cf, key): &(Cf, Bytes)) -> bool {
         self.deleted_ranges
             .iter()
             .any(|(range_cf, start, end)| range_cf == cf && start <= key && (end.is_empty() || key < end))

@@ -55,7 +55,7 @@ impl ApplyBatch<'_> {
         position: Position,
         split: wire::Split,
     ) -> Result<RegionChangeResult, EngineError> {
-        let planned = match split::regions_after_split(region, &split::from_wire(split)) {
+        let planned = match split::regions_after_split(region, &split::new_regions_from_wire(split)) {
             Ok(planned) => planned,
             Err(message) => return Ok(Err(RegionError { kind: None, message })),
         };
@@ -210,7 +210,7 @@ mod tests {
     fn split(index: u64, epoch: Epoch, start: &'static str, id: u64) -> Entry {
         let new =
             NewRegion { start: start.into(), id: RegionId(id), peers: vec![PeerId(id * 10), PeerId(id * 10 + 1)] };
-        let kind = Some(Kind::Split(split::to_wire(&[new])));
+        let kind = Some(Kind::Split(split::new_regions_to_wire(&[new])));
         let change = Some(wire::RegionChange { epoch: Some(epoch.into()), term: 6, kind });
         let command = wire::Command { format: COMMAND_FORMAT, proposals: vec![], change };
         Entry { index, term: 6, data: command.encode_to_vec().into(), ..Entry::default() }

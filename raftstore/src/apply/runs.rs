@@ -10,7 +10,7 @@ use crate::engine::{EngineError, WriteOp, run::Run};
 
 impl ApplyBatch<'_> {
     /// Returns the run (one record for the locks of many keys) under `key`, as the writes of this batch leave it.
-    pub(super) fn read_run_lock(&self, key: &Bytes) -> Result<Option<Run>, EngineError> {
+    pub(super) fn read_lock_run(&self, key: &Bytes) -> Result<Option<Run>, EngineError> {
         let changes_key = |op: &&WriteOp| match op {
             WriteOp::Put(cf, op_key, _) | WriteOp::Delete(cf, op_key) => *cf == Cf::Lock && op_key == key,
             WriteOp::DeleteRange(cf, start, end) => *cf == Cf::Lock && start <= key && (end.is_empty() || key < end),
@@ -32,7 +32,7 @@ impl ApplyBatch<'_> {
         for key in BTreeSet::from_iter(old_keys.chain(new_keys)) {
             // The index may differ between replicas, so only the run itself decides.
             let crosses = |run: &Run| bounds.iter().any(|bound| run.first_key() < bound && *bound <= run.key);
-            if let Some(run) = self.read_run_lock(&key)?.filter(|run| !self.has_uncut_run_lock_bug && crosses(run)) {
+            if let Some(run) = self.read_lock_run(&key)?.filter(|run| !self.has_unsplit_run_lock_bug && crosses(run)) {
                 self.pending_ops.push(WriteOp::Delete(Cf::Lock, key));
                 self.pending_ops
                     .extend(run.cut(bounds).into_iter().map(|run| WriteOp::Put(Cf::Lock, run.key, run.record)));

@@ -81,7 +81,7 @@ impl Drop for ThreadJoinGuard {
 
 /// Owns the apply thread. Dropping it ends the thread after its current task; the next start replays the log.
 pub(super) struct ApplyDriver {
-    context: Arc<ApplyContext>,
+    shared_apply_context: Arc<ApplyContext>,
     router: ApplyRouter,
     /// The thread's queue, which `router` bounds.
     task_sender: Sender<ApplyTask>,
@@ -111,7 +111,7 @@ impl ApplyDriver {
         let run = move || thread_context.run_apply_thread(&task_receiver, &result_sender);
         let thread = std::thread::Builder::new().name("store-apply".into()).spawn(run)?;
         Ok(ApplyDriver {
-            context,
+            shared_apply_context: context,
             router: ApplyRouter::new(config),
             task_sender: tasks,
             result_receiver: results,
@@ -124,7 +124,8 @@ impl ApplyDriver {
     pub(super) fn apply(&mut self, tasks: Vec<ApplyTask>) -> Result<Vec<Event>, String> {
         let routed = self.router.route(tasks, is_heavy);
         // The inline tasks come first, because a region's background task may follow them in its log.
-        let events = if routed.inline.is_empty() { Vec::new() } else { vec![self.context.apply(routed.inline)?] };
+        let events =
+            if routed.inline.is_empty() { Vec::new() } else { vec![self.shared_apply_context.apply(routed.inline)?] };
         for task in routed.background {
             // If the thread has ended, its error is among the results.
             let _ = self.task_sender.send(task);

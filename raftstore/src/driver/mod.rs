@@ -50,18 +50,18 @@ use crate::{
 };
 
 pub use time_slice::become_bulk_thread;
-pub(crate) use time_slice::try_on_bulk_thread;
+pub(crate) use time_slice::try_run_at_low_priority;
 use time_slice::{DEFAULT_TIME_SLICE_NS, SHORT_TIME_SLICE_NS, set_time_slice};
 
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.
 const TARGET_MESSAGE_BATCH_BYTES: usize = 4 << 20;
 
 /// A worker thread, such as a SQL session's, may process the store's events while the store loop sleeps. If that takes
-/// longer than this, for example in a write stall, workers stop doing so for `SLOW_CALLER_POLL_BACKOFF`.
-const SLOW_CALLER_POLL_THRESHOLD: Duration = Duration::from_millis(20);
+/// longer than this, for example in a write stall, workers stop doing so for `SLOW_INLINE_EVENT_LOOP_BACKOFF`.
+const SLOW_INLINE_EVENT_LOOP_THRESHOLD: Duration = Duration::from_millis(20);
 /// How long worker threads leave all events to the store loop, after one of them has exceeded
-/// `SLOW_CALLER_POLL_THRESHOLD`.
-const SLOW_CALLER_POLL_BACKOFF: Duration = Duration::from_secs(1);
+/// `SLOW_INLINE_EVENT_LOOP_THRESHOLD`.
+const SLOW_INLINE_EVENT_LOOP_BACKOFF: Duration = Duration::from_secs(1);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
@@ -131,7 +131,7 @@ impl RunningStore {
             stop_requested: stopping.clone(),
             queued_log_writes: Vec::new(),
             deferred_apply_tasks: Vec::new(),
-            caller_thread_poll: CallerThreadPollState::default(),
+            inline_poll_state: InlineStorePollState::default(),
         };
 
         // `shared` holds the loop's state while its thread is parked, so that worker threads can borrow it.
@@ -218,7 +218,7 @@ fn run_store_loop(
         // Take the state back from the worker threads. A failure that one of them has hit ends the store here.
         *held_loop = shared.lock().take();
         let Some(store_loop) = held_loop else { return Ok(()) };
-        if let Some(reason) = store_loop.caller_thread_poll.fatal_error.take() {
+        if let Some(reason) = store_loop.inline_poll_state.fatal_error.take() {
             return Err(reason);
         }
 
@@ -236,13 +236,13 @@ fn run_store_loop(
             } else if !store_loop.is_idle() {
                 // A worker or an earlier iteration has left disk work behind.
                 let completed = if store_loop.queued_log_writes.is_empty() {
-                    store_loop.apply_deferred_tasks()?
+                    store_loop.run_deferred_apply_tasks()?
                 } else {
                     Vec::new()
                 };
                 store_loop.run_until_idle(completed)?;
             } else {
-                store_loop.caller_thread_poll.loop_wakes_at = Some(next_turn);
+                store_loop.inline_poll_state.loop_wakes_at = Some(next_turn);
                 break next_turn.since(now);
             }
         };
@@ -255,11 +255,11 @@ fn run_store_loop(
 
 /// The state that worker threads need to process the store's events while the store loop's thread is parked.
 #[derive(Default)]
-struct CallerThreadPollState {
+struct InlineStorePollState {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
     /// Worker threads must not process the store's events before this time. It is set when one of them took longer than
-    /// `SLOW_CALLER_POLL_THRESHOLD`.
+    /// `SLOW_INLINE_EVENT_LOOP_THRESHOLD`.
     backoff_until: Option<Instant>,
     fatal_error: Option<String>,
 }
@@ -279,14 +279,14 @@ struct StoreLoop {
     queued_log_writes: Vec<LogWrite>,
     /// The apply tasks deferred to the next loop iteration, in order.
     deferred_apply_tasks: Vec<ApplyTask>,
-    caller_thread_poll: CallerThreadPollState,
+    inline_poll_state: InlineStorePollState,
 }
 
 impl StoreLoop {
     fn is_idle(&self) -> bool {
         self.queued_log_writes.is_empty()
             && self.deferred_apply_tasks.is_empty()
-            && self.caller_thread_poll.fatal_error.is_none()
+            && self.inline_poll_state.fatal_error.is_none()
     }
 
     /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
@@ -296,8 +296,8 @@ impl StoreLoop {
         // A worker has its own client to serve, so it declines after a recent slow turn, or if it could block on the
         // apply backlog.
         let may_be_slow =
-            Some(started_at) < self.caller_thread_poll.backoff_until || self.apply_driver.is_backlog_full();
-        if self.caller_thread_poll.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
+            Some(started_at) < self.inline_poll_state.backoff_until || self.apply_driver.is_backlog_full();
+        if self.inline_poll_state.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
 
@@ -305,18 +305,18 @@ impl StoreLoop {
         let turns = || {
             let mut events = self.handle.take_events();
             while self.process_events(events)? && is_one_small_write(&self.deferred_apply_tasks) {
-                events = self.apply_deferred_tasks()?;
+                events = self.run_deferred_apply_tasks()?;
             }
             Ok(())
         };
-        self.caller_thread_poll.fatal_error = catch_panic(turns).err();
+        self.inline_poll_state.fatal_error = catch_panic(turns).err();
 
         let now = self.clock.now();
-        if now.since(started_at) > SLOW_CALLER_POLL_THRESHOLD {
-            self.caller_thread_poll.backoff_until = Some(now + SLOW_CALLER_POLL_BACKOFF);
+        if now.since(started_at) > SLOW_INLINE_EVENT_LOOP_THRESHOLD {
+            self.inline_poll_state.backoff_until = Some(now + SLOW_INLINE_EVENT_LOOP_BACKOFF);
         }
         // The loop must also wake if its timer is now set too late.
-        self.is_idle() && self.caller_thread_poll.loop_wakes_at <= Some(self.core.next_turn())
+        self.is_idle() && self.inline_poll_state.loop_wakes_at <= Some(self.core.next_turn())
     }
 
     /// Alternates event processing and log writes until no completion event or write is pending.
@@ -347,7 +347,7 @@ impl StoreLoop {
         if defers_apply || self.deferred_apply_tasks.is_empty() {
             return Ok(Vec::new());
         }
-        self.apply_deferred_tasks()
+        self.run_deferred_apply_tasks()
     }
 
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
@@ -376,7 +376,7 @@ impl StoreLoop {
         Ok(effects.leader_applies || has_late_tasks)
     }
 
-    fn apply_deferred_tasks(&mut self) -> Result<Vec<Event>, String> {
+    fn run_deferred_apply_tasks(&mut self) -> Result<Vec<Event>, String> {
         self.apply_driver.apply(std::mem::take(&mut self.deferred_apply_tasks))
     }
 
@@ -388,7 +388,7 @@ impl StoreLoop {
         let started_at = self.clock.now();
         self.record_log_write_metrics();
         // The write shows in the traces of the proposals that it contains, until `_spans` is dropped.
-        let _spans = self.handle.metrics_without_refresh().traced_proposals.record_log_write(sync, |region| {
+        let _spans = self.handle.metrics_without_refresh().proposal_traces.record_log_write(sync, |region| {
             let mut regions = self.queued_log_writes.iter().flat_map(|write| &write.batch.regions);
             regions.any(|(id, log)| *id == region && !log.entries.is_empty())
         });

@@ -26,7 +26,7 @@ pub fn become_bulk_thread() {
 }
 
 /// Runs `work` on a new bulk thread, and waits for it. Does nothing if no thread can be started.
-pub(crate) fn try_on_bulk_thread(work: fn()) {
+pub(crate) fn try_run_at_low_priority(work: fn()) {
     let thread = std::thread::Builder::new().spawn(move || {
         become_bulk_thread();
         work();

@@ -15,10 +15,10 @@ pub(super) fn run_contract_tests(make: &dyn Fn() -> Arc<dyn Engine>) {
     column_families_are_independent(&*make());
     ranges_are_deleted(&*make());
     cursors_stay_inside_their_bounds(&*make());
-    key_groups_are_found_in_memory_and_in_files(&*make());
+    prefix_seeks_find_memtable_and_sst_keys(&*make());
     size_estimates_grow_with_writes(&*make());
     an_exported_range_can_be_ingested(&*make(), &*make());
-    a_big_range_makes_several_parts(&*make(), &*make());
+    a_big_range_exports_several_files(&*make(), &*make());
 }
 
 fn put_op(key: &str, value: &str) -> WriteOp {
@@ -119,7 +119,7 @@ fn cursors_stay_inside_their_bounds(engine: &dyn Engine) {
     assert!(!empty.seek_to_first().unwrap() && !empty.seek_to_last().unwrap());
 }
 
-fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
+fn prefix_seeks_find_memtable_and_sst_keys(engine: &dyn Engine) {
     let filed = ["a-00000002", "b-00000002", "b-00000004", "d-00000002", "e"];
     let file = engine.sorted_file(&|put| filed.iter().try_for_each(|key| put(key.as_bytes(), b"filed"))).unwrap();
     engine.ingest_file(Cf::Data, file).unwrap();
@@ -221,7 +221,7 @@ fn an_exported_range_can_be_ingested(source: &dyn Engine, target: &dyn Engine) {
     assert!(none.is_empty() && source.files().folders().unwrap().contains(&"empty".to_string()));
 }
 
-fn a_big_range_makes_several_parts(source: &dyn Engine, target: &dyn Engine) {
+fn a_big_range_exports_several_files(source: &dyn Engine, target: &dyn Engine) {
     let value = Bytes::from((0..65536u32).flat_map(|i| i.wrapping_mul(2654435761).to_le_bytes()).collect::<Vec<u8>>());
     let all: Vec<_> = (0..40).map(|i| format!("k{i:02}")).collect();
     for key in &all {

@@ -28,7 +28,7 @@ use std::{
 use parking_lot::Mutex;
 
 /// The size to which a new ledger is padded, in bytes, so that it can be overwritten on a full disk.
-const PREALLOCATED_LEDGER_BYTES: usize = 16 << 10;
+const SYNC_LEDGER_PREALLOCATED_BYTES: usize = 16 << 10;
 /// The size of a write that a power failure cannot tear, in bytes.
 const SECTOR_BYTES: usize = 512;
 /// The size of one read of a file whose checksum is computed, in bytes.
@@ -82,14 +82,14 @@ fn extend_checksum(
 
 #[derive(Debug, Default, PartialEq)]
 struct LedgerContents {
-    last_state_engine_sync: u64,
+    last_engine_sync_number: u64,
     /// The synced length and checksum of each file, by its path below the ledger's directory.
     synced_prefixes_by_path: BTreeMap<String, (u64, u32)>,
 }
 
 impl LedgerContents {
     fn encode(&self) -> String {
-        let mut text = format!("state-syncs {}\n", self.last_state_engine_sync);
+        let mut text = format!("state-syncs {}\n", self.last_engine_sync_number);
         for (name, (bytes, crc32c)) in &self.synced_prefixes_by_path {
             writeln!(text, "{name} {bytes} {crc32c:08x}").expect("a string grows");
         }
@@ -117,7 +117,7 @@ impl LedgerContents {
             Some((name.to_string(), (bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?)))
         };
         Some(LedgerContents {
-            last_state_engine_sync: state_sync_number,
+            last_engine_sync_number: state_sync_number,
             synced_prefixes_by_path: lines.map(file).collect::<Option<_>>()?,
         })
     }
@@ -129,7 +129,7 @@ pub struct SyncLedger {
     directory: PathBuf,
     file: File,
     contents: Mutex<LedgerContents>,
-    is_dirty: AtomicBool,
+    has_unsaved_changes: AtomicBool,
 }
 
 impl SyncLedger {
@@ -148,7 +148,7 @@ impl SyncLedger {
 
         // Only a text that reaches beyond its first sector can be torn, and that sector then has no padding.
         let is_text = |sector: &[u8]| sector.starts_with(b"state-syncs ") && !sector.ends_with(b"\n\n");
-        let may_be_torn = bytes.len() >= PREALLOCATED_LEDGER_BYTES && is_text(&bytes[..SECTOR_BYTES]);
+        let may_be_torn = bytes.len() >= SYNC_LEDGER_PREALLOCATED_BYTES && is_text(&bytes[..SECTOR_BYTES]);
         Ok(LedgerContents::decode(&bytes).is_none() && !may_be_torn)
     }
 
@@ -165,13 +165,20 @@ impl SyncLedger {
         }
 
         // Padding reserves the space now, so that later updates succeed on a full disk.
-        file.write_all_at(&vec![b'\n'; PREALLOCATED_LEDGER_BYTES.saturating_sub(bytes.len())], bytes.len() as u64)?;
+        file.write_all_at(
+            &vec![b'\n'; SYNC_LEDGER_PREALLOCATED_BYTES.saturating_sub(bytes.len())],
+            bytes.len() as u64,
+        )?;
         let directory = path.parent().unwrap_or(Path::new("")).to_path_buf();
-        let ledger =
-            SyncLedger { directory, file, contents: contents.unwrap_or_default().into(), is_dirty: true.into() };
+        let ledger = SyncLedger {
+            directory,
+            file,
+            contents: contents.unwrap_or_default().into(),
+            has_unsaved_changes: true.into(),
+        };
 
         // An empty change writes the contents, so that a new or damaged file becomes a valid ledger.
-        ledger.update_contents(|_| {})?;
+        ledger.update_and_write_file(|_| {})?;
         ledger.sync()?;
         sync_parent_directory(path)?;
         Ok(ledger)
@@ -179,7 +186,7 @@ impl SyncLedger {
 
     /// Makes the ledger durable, if it has changed.
     pub fn sync(&self) -> io::Result<()> {
-        if self.is_dirty.swap(false, Ordering::AcqRel) {
+        if self.has_unsaved_changes.swap(false, Ordering::AcqRel) {
             self.file.sync_data()?;
         }
         Ok(())
@@ -192,7 +199,7 @@ impl SyncLedger {
     }
 
     /// Returns the synced part of every file in `directory`.
-    pub(crate) fn synced_prefixes_in(&self, directory: &Path) -> Vec<FileChecksum> {
+    pub(crate) fn synced_prefixes_in_directory(&self, directory: &Path) -> Vec<FileChecksum> {
         self.files().into_iter().filter(|file| file.path.starts_with(directory)).collect()
     }
 
@@ -210,27 +217,27 @@ impl SyncLedger {
 
         // The file is append-only, so only its new bytes are read to continue the checksum.
         let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})?;
-        self.update_contents(|contents| {
+        self.update_and_write_file(|contents| {
             contents.synced_prefixes_by_path.insert(self.relative_path(path), (bytes, crc32c));
         })
     }
 
     /// Durably removes a file from the ledger. Call it before the file is deleted or renamed.
     pub(crate) fn remove_file_entry(&self, path: &Path) -> io::Result<()> {
-        self.update_contents(|contents| {
+        self.update_and_write_file(|contents| {
             contents.synced_prefixes_by_path.remove(&self.relative_path(path));
         })?;
         self.file.sync_data()
     }
 
     /// Returns the number of the state engine's last sync.
-    pub(crate) fn last_state_engine_sync(&self) -> u64 {
-        self.contents.lock().last_state_engine_sync
+    pub(crate) fn last_engine_sync_number(&self) -> u64 {
+        self.contents.lock().last_engine_sync_number
     }
 
     /// Records the number of the state engine's last sync.
     pub(crate) fn record_state_engine_sync(&self, number: u64) -> io::Result<()> {
-        self.update_contents(|contents| contents.last_state_engine_sync = number)
+        self.update_and_write_file(|contents| contents.last_engine_sync_number = number)
     }
 
     fn relative_path(&self, path: &Path) -> String {
@@ -241,11 +248,11 @@ impl SyncLedger {
         self.contents.lock().synced_prefixes_by_path.get(&self.relative_path(path)).copied().unwrap_or_default()
     }
 
-    fn update_contents(&self, change: impl FnOnce(&mut LedgerContents)) -> io::Result<()> {
+    fn update_and_write_file(&self, change: impl FnOnce(&mut LedgerContents)) -> io::Result<()> {
         let mut contents = self.contents.lock();
         change(&mut contents);
         self.file.write_all_at(contents.encode().as_bytes(), 0)?;
-        self.is_dirty.store(true, Ordering::Release);
+        self.has_unsaved_changes.store(true, Ordering::Release);
         Ok(())
     }
 }
@@ -262,7 +269,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_noticed() {
         let files = [("log/1.raftlog".to_string(), (4711, 0xdead_beef))].into();
-        let contents = LedgerContents { last_state_engine_sync: 7, synced_prefixes_by_path: files };
+        let contents = LedgerContents { last_engine_sync_number: 7, synced_prefixes_by_path: files };
         let text = contents.encode().into_bytes();
         assert_eq!(LedgerContents::decode(&[&text[..], b"left over"].concat()).as_ref(), Some(&contents));
         for bit in 0..text.len() * 8 {
@@ -281,7 +288,7 @@ mod tests {
             let files = (0..file_count).map(|number| (format!("log/{number}.raftlog"), (1, 1))).collect();
             SyncLedger::open(&path)
                 .unwrap()
-                .update_contents(|contents| contents.synced_prefixes_by_path = files)
+                .update_and_write_file(|contents| contents.synced_prefixes_by_path = files)
                 .unwrap();
             assert!(!SyncLedger::is_lost(&path).unwrap());
             File::options().write(true).open(&path).unwrap().write_all_at(b"7", 12).unwrap();

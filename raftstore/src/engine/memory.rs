@@ -87,7 +87,7 @@ struct SharedEngineState {
     state: RwLock<EngineContents>,
     /// The number of open snapshots at each sequence number.
     snapshot_counts_by_sequence: Mutex<BTreeMap<u64, usize>>,
-    damage: DamageSlot,
+    detected_corruption: DamageSlot,
 }
 
 /// An in-memory state engine, for tests and the simulator.
@@ -96,7 +96,7 @@ pub struct MemoryEngine {
     shared: Arc<SharedEngineState>,
     snapshot_files: Arc<MemoryFiles>,
     write_observer: Arc<ObserverSlot>,
-    run_lock_tracker: Arc<RunTracker>,
+    lock_run_tracker: Arc<RunTracker>,
 }
 
 impl MemoryEngine {
@@ -156,8 +156,8 @@ impl MemoryEngine {
             ..Self::default()
         };
         engine
-            .run_lock_tracker
-            .index_runs_in_range(&*engine.snapshot(), &KeyRange::default())
+            .lock_run_tracker
+            .index_lock_runs_in_range(&*engine.snapshot(), &KeyRange::default())
             .expect("locks in memory can be read");
         engine
     }
@@ -232,14 +232,14 @@ impl EngineContents {
 
 impl Engine for MemoryEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        self.run_lock_tracker.with_index(|runs| {
+        self.lock_run_tracker.with_lock_run_index(|runs| {
             // Register the snapshot under the state's lock, so that no concurrent write drops versions that it needs.
             let state = self.shared.state.read();
             *self.shared.snapshot_counts_by_sequence.lock().entry(state.last_sequence).or_default() += 1;
             Arc::new(MemorySnapshot {
                 shared: self.shared.clone(),
                 sequence: state.last_sequence,
-                run_lock_index: runs,
+                lock_run_index: runs,
             })
         })
     }
@@ -248,7 +248,7 @@ impl Engine for MemoryEngine {
         // The run index may list a run that is gone, but must never miss one. So a run enters it before the write, and
         // leaves it afterwards.
         self.write_observer.before_write(&batch.ops);
-        self.run_lock_tracker.before_write(&batch.ops);
+        self.lock_run_tracker.index_runs_before_write(&batch.ops);
 
         let mut state = self.shared.state.write();
         state.last_sequence += 1;
@@ -271,13 +271,13 @@ impl Engine for MemoryEngine {
         }
         drop(state);
 
-        self.run_lock_tracker.after_write(&batch.ops);
+        self.lock_run_tracker.update_index_after_write(&batch.ops);
         self.write_observer.after_write(&batch.ops);
         Ok(())
     }
 
     fn run_tracker(&self) -> &RunTracker {
-        &self.run_lock_tracker
+        &self.lock_run_tracker
     }
 
     fn observer(&self) -> &ObserverSlot {
@@ -285,7 +285,7 @@ impl Engine for MemoryEngine {
     }
 
     fn damage(&self) -> &DamageSlot {
-        &self.shared.damage
+        &self.shared.detected_corruption
     }
 
     fn sync(&self) -> Result<(), EngineError> {
@@ -404,7 +404,7 @@ fn decode_snapshot_file(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Res
 }
 
 struct MemorySnapshot {
-    run_lock_index: RunIndex,
+    lock_run_index: RunIndex,
     shared: Arc<SharedEngineState>,
     sequence: u64,
 }
@@ -428,7 +428,7 @@ impl MemorySnapshot {
             return Ok(());
         }
         let reason = "a block has a bad checksum";
-        self.shared.damage.report(Severity::BadChecksum, reason);
+        self.shared.detected_corruption.report(Severity::BadChecksum, reason);
         Err(EngineError::Corrupt(reason.into()))
     }
 
@@ -439,7 +439,7 @@ impl MemorySnapshot {
 
 impl Snapshot for MemorySnapshot {
     fn runs(&self) -> &RunIndex {
-        &self.run_lock_index
+        &self.lock_run_index
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -8,7 +8,7 @@ use super::StoreHandle;
 use crate::{damage::DamageSlot, effect::Event, region::Role};
 
 /// If a region's leadership returns to a store within this time after a failed read, no replica can serve that read.
-const FAILED_READ_FAILOVER_WINDOW: Duration = Duration::from_secs(10);
+const FAILED_READ_LEADER_RETURN_WINDOW: Duration = Duration::from_secs(10);
 
 impl StoreHandle {
     /// The damage that is known of this store's files.
@@ -39,7 +39,7 @@ impl StoreHandle {
         let now = self.shared.clock.now();
         let first_term = {
             let mut failures = self.shared.failed_reads_by_region.lock();
-            failures.retain(|_, (_, time)| now.since(*time) < FAILED_READ_FAILOVER_WINDOW);
+            failures.retain(|_, (_, time)| now.since(*time) < FAILED_READ_LEADER_RETURN_WINDOW);
             failures.entry(region).or_insert((view.term, now)).0
         };
 

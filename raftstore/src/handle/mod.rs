@@ -100,7 +100,7 @@ impl StoreHandle {
         replica: &PublishedReplica,
         target: &Target,
     ) -> Option<Result<RegionSnapshot, RegionError>> {
-        let before = replica.view();
+        let before = replica.published_state();
         if let Err(e) = check_leader(&self.shared.config, &before, target) {
             return Some(Err(e));
         }
@@ -114,7 +114,7 @@ impl StoreHandle {
 
         // Check the lease again. If it was valid before and after taking the snapshot, in the same term, the snapshot
         // contains every write acknowledged before this call.
-        let after = replica.view();
+        let after = replica.published_state();
         if let Err(e) = check_leader(&self.shared.config, &after, target) {
             return Some(Err(e));
         }
@@ -139,7 +139,7 @@ impl StoreHandle {
     /// engine then contains all acknowledged writes of the region.
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let inspect = |replica: &PublishedReplica| {
-            let view = replica.view();
+            let view = replica.published_state();
             let has_lease = check_leader(&self.shared.config, &view, target).is_ok() && self.has_valid_lease(&view);
             has_lease.then(|| view.region.clone())
         };
@@ -148,7 +148,8 @@ impl StoreHandle {
 
     /// Ends or postpones the hibernation of a region that this store leads, so that the lease is renewed.
     pub fn keep_awake(&self, target: &Target) {
-        let leads = |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.view(), target).is_ok();
+        let leads =
+            |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.published_state(), target).is_ok();
         if self.shared.replicas.with_replica(target.region, leads) == Some(true) {
             // A ReadIndex restarts the leader's idle count. Its answer is not needed.
             drop(self.shared.submit_request(|ticket| Event::Read(ticket, *target)));
@@ -164,7 +165,7 @@ impl StoreHandle {
 
         // The term is fixed, so that the confirmation and the snapshot belong to the same leadership.
         let replica = self.shared.replicas.get(target.region).ok_or_else(|| self.no_replica_error(target.region))?;
-        let term = replica.view().term;
+        let term = replica.published_state().term;
         let target_in_term = Target { term: Some(term), ..*target };
         let answer = match self.shared.submit_request(|ticket| Event::Read(ticket, target_in_term)) {
             Ok(answer) => answer.await,
@@ -184,7 +185,7 @@ impl StoreHandle {
         // Check that the replica was not destroyed while this call waited. A destroyed replica's last published state
         // could still pass the checks below.
         let still_exists = self.shared.replicas.is_current_replica(target.region, &replica);
-        let view = replica.view();
+        let view = replica.published_state();
         check_leader(&self.shared.config, &view, &target_in_term)?;
         if !still_exists {
             return Err(self.no_replica_error(target.region));
@@ -194,7 +195,7 @@ impl StoreHandle {
 
     /// Returns since when this store has led the region's keys. A region without a replica here counts as just elected.
     pub fn tenure(&self, region: RegionId) -> Tenure {
-        let tenure = self.shared.replicas.with_replica(region, |replica| replica.leader_tenure.lock().clone());
+        let tenure = self.shared.replicas.with_replica(region, |replica| replica.leadership_start_times.lock().clone());
         tenure.unwrap_or_else(|| Tenure { elected_at: Some(self.shared.clock.now()), last_merge: None })
     }
 
@@ -233,7 +234,7 @@ impl StoreHandle {
         has_caught_up: impl Fn(&PublishedReplica) -> bool,
     ) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
-        let before = replica.view();
+        let before = replica.published_state();
         let config = &self.shared.config;
         if !can_serve_follower_read(config, &before, target) || !has_caught_up(&replica) {
             return None;
@@ -245,7 +246,7 @@ impl StoreHandle {
         // Check that the replica was not removed or overwritten by a Raft snapshot while the engine snapshot was taken.
         // Both show in the replica's published state before they change any data.
         let still_exists = self.shared.replicas.is_current_replica(target.region, &replica);
-        let after = replica.view();
+        let after = replica.published_state();
         // `restorations` advances whenever the installation of a Raft snapshot starts or ends.
         let is_unchanged = after.restorations == before.restorations || config.has_planted_bug(Planted::ReadRestoring);
         if !still_exists || !can_serve_follower_read(config, &after, target) || !is_unchanged {
@@ -259,7 +260,7 @@ impl StoreHandle {
     pub fn applied(&self, target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)> {
         let config = &self.shared.config;
         let inspect = |replica: &PublishedReplica| {
-            let view = replica.view();
+            let view = replica.published_state();
             can_serve_follower_read(config, &view, target).then(|| (view, replica.applied_index()))
         };
         self.shared.replicas.with_replica(target.region, inspect)?
@@ -281,7 +282,7 @@ impl StoreHandle {
 
     /// Returns the highest timestamp at which [`StoreHandle::past_snapshot`] can read the local replica.
     pub fn resolved(&self, region: RegionId) -> Option<Timestamp> {
-        self.shared.replicas.with_replica(region, |replica| replica.resolved_timestamps().0)?
+        self.shared.replicas.with_replica(region, |replica| replica.readable_and_announced_resolved_ts().0)?
     }
 
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
@@ -294,7 +295,7 @@ impl StoreHandle {
         let ops = batch.ops;
         let counts = self.shared.metrics.proposal_metrics(target.region);
         let started_at = self.shared.clock.now();
-        let _span = self.shared.metrics.traced_proposals.start_proposal_span(target.region, bytes);
+        let _span = self.shared.metrics.proposal_traces.start_proposal_span(target.region, bytes);
 
         // Queue the proposal for the store loop. If the store stops before it answers, the entry may still commit.
         let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
@@ -353,7 +354,7 @@ impl StoreHandle {
 
     /// Refuses a request early, by the replica's published state. The store loop checks it again.
     fn precheck_leadership(&self, target: &Target) -> Result<(), RegionError> {
-        let check = |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.view(), target);
+        let check = |replica: &PublishedReplica| check_leader(&self.shared.config, &replica.published_state(), target);
         self.shared
             .replicas
             .with_replica(target.region, check)
@@ -484,7 +485,7 @@ impl StoreHandle {
     /// Like [`StoreHandle::transfer_leader`], but at any epoch and without waiting for the result. Does nothing if this
     /// replica is not the leader.
     pub fn transfer(&self, region: RegionId, to: StoreId) {
-        let epoch = self.shared.replicas.with_replica(region, |replica| replica.view().region.epoch);
+        let epoch = self.shared.replicas.with_replica(region, |replica| replica.published_state().region.epoch);
         if let Some(epoch) = epoch {
             let target = Target { region, epoch, term: None };
             let change = AdminChange::Transfer(to);
@@ -535,7 +536,7 @@ impl StoreHandle {
 
     /// Returns the last published state of all replicas, by region id. It is cheaper than [`StoreHandle::statuses`].
     pub fn views(&self) -> Vec<Arc<ReplicaView>> {
-        self.shared.replicas.all_replicas().iter().map(|replica| replica.view()).collect()
+        self.shared.replicas.all_replicas().iter().map(|replica| replica.published_state()).collect()
     }
 
     /// Takes a snapshot of the state engine, without checking any region's leadership.
@@ -638,7 +639,7 @@ impl StoreHandle {
     /// the error points the client to that region. Otherwise it is RegionNotFound.
     fn no_replica_error(&self, region: RegionId) -> RegionError {
         match self.shared.replicas.merge_target_replica(region) {
-            Some(merge_target) => merge_target.view().epoch_mismatch(),
+            Some(merge_target) => merge_target.published_state().epoch_mismatch(),
             None => RegionError::region_not_found(region),
         }
     }
@@ -646,7 +647,7 @@ impl StoreHandle {
 
 fn replica_status(replica: &PublishedReplica) -> ReplicaStatus {
     ReplicaStatus {
-        view: replica.view(),
+        view: replica.published_state(),
         applied: replica.applied_index(),
         committed: replica.commit_index(),
         progress: replica.peer_progress(),
@@ -670,7 +671,7 @@ fn can_serve_follower_read(config: &StoreConfig, view: &ReplicaView, target: &Ta
 
 /// Returns whether a replica is known to have applied every write that is visible at `ts`.
 fn is_resolved_up_to(config: &StoreConfig, replica: &PublishedReplica, ts: Timestamp) -> bool {
-    let (readable, latest) = replica.resolved_timestamps();
+    let (readable, latest) = replica.readable_and_announced_resolved_ts();
     let up_to = if config.has_planted_bug(Planted::ReadUnapplied) { latest } else { readable };
     up_to.is_some_and(|up_to| ts <= up_to)
 }

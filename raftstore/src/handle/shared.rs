@@ -64,7 +64,12 @@ pub struct Tenure {
 
 impl Tenure {
     /// Records the time of an election or a merge, if the replica's state shows one between `before` and `view`.
-    fn update(&mut self, before: Option<&ReplicaView>, view: &ReplicaView, clock: &dyn MonotonicClock) {
+    fn record_election_or_merge(
+        &mut self,
+        before: Option<&ReplicaView>,
+        view: &ReplicaView,
+        clock: &dyn MonotonicClock,
+    ) {
         let is_newly_elected = view.role == Role::Leader
             && before.is_none_or(|before| (before.role, before.term) != (view.role, view.term));
         if is_newly_elected {
@@ -97,7 +102,7 @@ impl Tenure {
 pub(crate) struct PublishedReplica {
     /// The replica's last published state. It uses a lock and not an `ArcSwap`, because it is replaced at every lease
     /// renewal, and `ArcSwap` writes get slow with one thread per SQL session.
-    view: RwLock<Arc<ReplicaView>>,
+    published_state: RwLock<Arc<ReplicaView>>,
     /// The channel that notifies subscribers of this region's leader changes. It is unset until the first subscription,
     /// and outlives the replica.
     leadership_sender: OnceLock<watch::Sender<Leadership>>,
@@ -106,34 +111,34 @@ pub(crate) struct PublishedReplica {
     applied_index: AtomicU64,
     commit_index: AtomicU64,
     peer_progress: Mutex<Vec<PeerProgress>>,
-    /// Updated before `view`, so that it is never older than a snapshot of the region.
-    pub(super) leader_tenure: Mutex<Tenure>,
+    /// Updated before `published_state`, so that it is never older than a snapshot of the region.
+    pub(super) leadership_start_times: Mutex<Tenure>,
     resolved_ts: Mutex<ResolvedTsState>,
 }
 
 impl PublishedReplica {
     /// Returns the replica's last published state.
-    pub(crate) fn view(&self) -> Arc<ReplicaView> {
-        Arc::clone(&self.view.read())
+    pub(crate) fn published_state(&self) -> Arc<ReplicaView> {
+        Arc::clone(&self.published_state.read())
     }
 
     fn new(observation: ReplicaObservation) -> Self {
         PublishedReplica {
-            view: Arc::new(observation.view).into(),
+            published_state: Arc::new(observation.view).into(),
             leadership_sender: OnceLock::new(),
             change_notifier: Notify::new(),
             applied_index: AtomicU64::new(observation.applied.0),
             commit_index: AtomicU64::new(observation.committed.0),
             peer_progress: Mutex::new(observation.progress),
-            leader_tenure: Mutex::default(),
+            leadership_start_times: Mutex::default(),
             resolved_ts: Mutex::default(),
         }
     }
 
     /// Returns two resolved timestamps: the highest at which this replica can serve follower reads, and the latest that
     /// the leader has announced.
-    pub(crate) fn resolved_timestamps(&self) -> (Option<Timestamp>, Option<Timestamp>) {
-        let epoch = self.view().region.epoch;
+    pub(crate) fn readable_and_announced_resolved_ts(&self) -> (Option<Timestamp>, Option<Timestamp>) {
+        let epoch = self.published_state().region.epoch;
         let applied = self.applied_index();
         let mut resolved = self.resolved_ts.lock();
         (resolved.readable(epoch, applied), resolved.latest())
@@ -167,7 +172,7 @@ impl PublishedReplica {
         };
         let log_changed = applied_changed || committed_changed || progress_changed;
 
-        let before = self.view();
+        let before = self.published_state();
         if *before == view {
             if applied_changed {
                 self.change_notifier.notify_waiters();
@@ -176,7 +181,7 @@ impl PublishedReplica {
         }
 
         let view = Arc::new(view);
-        *self.view.write() = view.clone();
+        *self.published_state.write() = view.clone();
         self.change_notifier.notify_waiters();
         if let Some(sender) = self.leadership_sender.get() {
             self.notify_leadership_watchers(sender);
@@ -189,7 +194,7 @@ impl PublishedReplica {
     /// Sends the replica's current leadership to its watchers. The state is read while the channel is locked, so that
     /// concurrent calls cannot leave an older value in the channel.
     fn notify_leadership_watchers(&self, sender: &watch::Sender<Leadership>) {
-        send_leadership_update(sender, || Leadership::from(&*self.view()));
+        send_leadership_update(sender, || Leadership::from(&*self.published_state()));
     }
 }
 
@@ -245,7 +250,9 @@ impl ReplicaRegistry {
     pub(crate) fn awake_leader_regions(&self) -> Vec<Arc<Region>> {
         let ids: Vec<RegionId> =
             self.awake_leader_region_ids.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
-        ids.into_iter().filter_map(|id| self.with_replica(id, |replica| replica.view().region.clone())).collect()
+        ids.into_iter()
+            .filter_map(|id| self.with_replica(id, |replica| replica.published_state().region.clone()))
+            .collect()
     }
 
     /// Records a resolved timestamp that the region's leader has announced.
@@ -293,8 +300,8 @@ impl ReplicaRegistry {
         let Some(replica) = self.get(region) else { return self.add(observation, clock) };
 
         // The tenure comes first, so that no reader sees a new leader with its old tenure.
-        let before = replica.view();
-        replica.leader_tenure.lock().update(Some(&before), &observation.view, clock);
+        let before = replica.published_state();
+        replica.leadership_start_times.lock().record_election_or_merge(Some(&before), &observation.view, clock);
 
         let is_led_awake = is_awake_leader(&observation.view);
         if is_led_awake != is_awake_leader(&before) {
@@ -324,7 +331,7 @@ impl ReplicaRegistry {
         // The lock is held until the replica is in its shard, so that a concurrent `watch_leadership` cannot miss it.
         let watches = self.leadership_watches.lock();
         let replica = PublishedReplica::new(observation);
-        replica.leader_tenure.lock().update(None, &replica.view(), clock);
+        replica.leadership_start_times.lock().record_election_or_merge(None, &replica.published_state(), clock);
         if let Some(sender) = watches.get(&region) {
             replica.notify_leadership_watchers(replica.leadership_sender.get_or_init(|| sender.clone()));
         }
@@ -360,7 +367,7 @@ impl ReplicaRegistry {
             changed.as_mut().enable();
 
             let still_exists = self.is_current_replica(region, &replica);
-            if condition(&replica.view(), replica.applied_index()) || !still_exists {
+            if condition(&replica.published_state(), replica.applied_index()) || !still_exists {
                 return;
             }
             changed.await;
@@ -399,7 +406,8 @@ impl ReplicaRegistry {
     pub(crate) fn watch_leadership(&self, region: RegionId) -> watch::Receiver<Leadership> {
         let mut watches = self.leadership_watches.lock();
         let replica = self.get(region);
-        let current = replica.as_ref().map_or(Leadership::NONE, |replica| Leadership::from(&*replica.view()));
+        let current =
+            replica.as_ref().map_or(Leadership::NONE, |replica| Leadership::from(&*replica.published_state()));
         let sender = watches.entry(region).or_insert_with(|| watch::Sender::new(current));
         if let Some(replica) = replica {
             // Publish the leadership once more, in case it changed after `current` was read and before the replica had

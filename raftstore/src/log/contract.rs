@@ -9,7 +9,7 @@ use super::{LogBatch, LogEngine, Position, RegionLog};
 
 /// Runs the suite; `make` gives an empty log each time.
 pub(super) fn run_contract_tests(make: &dyn Fn() -> Arc<dyn LogEngine>) {
-    state_is_loaded(&*make());
+    written_state_is_loaded_back(&*make());
     an_overlapping_append_replaces_the_tail(&*make());
     truncation_drops_the_oldest_entries(&*make());
     reads_are_bounded(&*make());
@@ -24,7 +24,7 @@ pub(super) fn entry(index: u64, term: u64) -> Entry {
 
 /// Builds a batch that appends one entry for each of `terms` to a region's log, starting at index `first`. It also sets
 /// a hard state with commit index 5, where the test logs begin.
-pub(super) fn append_batch(region: u64, first: u64, terms: &[u64]) -> LogBatch {
+pub(super) fn build_append_batch(region: u64, first: u64, terms: &[u64]) -> LogBatch {
     let entries = terms.iter().enumerate().map(|(i, &term)| entry(first + i as u64, term)).collect();
     let hard_state = Some(HardState { term: *terms.last().unwrap(), commit: 5, ..HardState::default() });
     LogBatch { regions: vec![(RegionId(region), RegionLog { entries, hard_state, ..RegionLog::default() })] }
@@ -45,14 +45,14 @@ fn read_indexes_and_terms(log: &dyn LogEngine, region: u64, low: u64, high: u64)
     entries.iter().map(|e| (e.index, e.term)).collect()
 }
 
-fn state_is_loaded(log: &dyn LogEngine) {
+fn written_state_is_loaded_back(log: &dyn LogEngine) {
     assert_eq!(log.load(RegionId(1)).unwrap(), None);
     let change = bootstrap_region(log, 1);
     bootstrap_region(log, 2);
     let state = log.load(RegionId(1)).unwrap().unwrap();
     assert_eq!((Some(state.hard_state), Some(state.truncated)), (change.hard_state, change.truncated));
     assert_eq!(state.last, state.truncated);
-    log.write(append_batch(1, 6, &[6, 6, 7]), false).unwrap();
+    log.write(build_append_batch(1, 6, &[6, 6, 7]), false).unwrap();
     log.sync().unwrap();
     let state = log.load(RegionId(1)).unwrap().unwrap();
     assert_eq!(state.last, Position { index: LogIndex(8), term: Term(7) });
@@ -75,8 +75,8 @@ fn a_vote_is_kept_without_a_log(log: &dyn LogEngine) {
 
 fn an_overlapping_append_replaces_the_tail(log: &dyn LogEngine) {
     bootstrap_region(log, 1);
-    log.write(append_batch(1, 6, &[6, 6, 6, 6]), true).unwrap();
-    log.write(append_batch(1, 8, &[7]), true).unwrap();
+    log.write(build_append_batch(1, 6, &[6, 6, 6, 6]), true).unwrap();
+    log.write(build_append_batch(1, 8, &[7]), true).unwrap();
     assert_eq!(read_indexes_and_terms(log, 1, 6, 9), [(6, 6), (7, 6), (8, 7)]);
     assert_eq!(log.load(RegionId(1)).unwrap().unwrap().last.index, LogIndex(8));
     let mut none = Vec::new();
@@ -85,7 +85,7 @@ fn an_overlapping_append_replaces_the_tail(log: &dyn LogEngine) {
 
 fn truncation_drops_the_oldest_entries(log: &dyn LogEngine) {
     bootstrap_region(log, 1);
-    log.write(append_batch(1, 6, &[6, 6, 7, 7]), true).unwrap();
+    log.write(build_append_batch(1, 6, &[6, 6, 7, 7]), true).unwrap();
     let cut = |index, term| {
         let truncated = Some(Position { index: LogIndex(index), term: Term(term) });
         LogBatch { regions: vec![(RegionId(1), RegionLog { truncated, ..RegionLog::default() })] }
@@ -97,7 +97,7 @@ fn truncation_drops_the_oldest_entries(log: &dyn LogEngine) {
     log.write(cut(9, 7), true).unwrap();
     let state = log.load(RegionId(1)).unwrap().unwrap();
     assert_eq!(state.last, state.truncated, "an empty log ends where it was cut");
-    log.write(append_batch(1, 10, &[8]), true).unwrap();
+    log.write(build_append_batch(1, 10, &[8]), true).unwrap();
     assert_eq!(read_indexes_and_terms(log, 1, 10, 11), [(10, 8)]);
     log.purge().unwrap();
     assert_eq!(read_indexes_and_terms(log, 1, 10, 11), [(10, 8)]);
@@ -105,7 +105,7 @@ fn truncation_drops_the_oldest_entries(log: &dyn LogEngine) {
 
 fn reads_are_bounded(log: &dyn LogEngine) {
     bootstrap_region(log, 1);
-    log.write(append_batch(1, 6, &[6; 10]), true).unwrap();
+    log.write(build_append_batch(1, 6, &[6; 10]), true).unwrap();
     let mut entries = Vec::new();
     log.entries(RegionId(1), LogIndex(6), LogIndex(16), 350, &mut entries).unwrap();
     assert!((2..=3).contains(&entries.len()), "{} entries of about 110 bytes", entries.len());
@@ -115,7 +115,7 @@ fn reads_are_bounded(log: &dyn LogEngine) {
 }
 
 /// Builds a batch that replaces a region's log by one that has a single entry, after index `behind`.
-pub(super) fn log_reset_batch(region: u64, behind: u64) -> LogBatch {
+pub(super) fn build_log_reset_batch(region: u64, behind: u64) -> LogBatch {
     let truncated = Some(Position { index: LogIndex(behind), term: Term(7) });
     let hard_state = Some(HardState { term: 9, commit: behind, ..HardState::default() });
     let change = RegionLog { entries: vec![entry(behind + 1, 9)], removed: true, truncated, hard_state };
@@ -128,13 +128,13 @@ fn a_reset_drops_all_entries(log: &dyn LogEngine) {
     for (region, behind) in [(1, 20), (2, 8), (3, 50)] {
         if region != 3 {
             bootstrap_region(log, region);
-            log.write(append_batch(region, 6, &[6; 10]), true).unwrap();
+            log.write(build_append_batch(region, 6, &[6; 10]), true).unwrap();
         }
-        log.write(log_reset_batch(region, behind), true).unwrap();
+        log.write(build_log_reset_batch(region, behind), true).unwrap();
         let state = log.load(RegionId(region)).unwrap().unwrap();
         assert_eq!((state.truncated.index, state.last.index), (LogIndex(behind), LogIndex(behind + 1)));
         assert_eq!((state.hard_state.term, state.hard_state.vote), (9, 0));
-        log.write(append_batch(region, behind + 2, &[9, 9]), true).unwrap();
+        log.write(build_append_batch(region, behind + 2, &[9, 9]), true).unwrap();
         log.purge().unwrap();
         assert_eq!(read_indexes_and_terms(log, region, behind + 1, behind + 4).len(), 3);
         assert!(log.entries(RegionId(region), LogIndex(6), LogIndex(7), u64::MAX, &mut Vec::new()).is_err());

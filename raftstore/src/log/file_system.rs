@@ -25,7 +25,7 @@ pub(super) struct LogFile {
     file: File,
     /// The end of the last write. The file may be longer, because it is preallocated or recycled.
     write_end_offset: AtomicU64,
-    sync_ledger: Option<Arc<SyncLedger>>,
+    synced_length_ledger: Option<Arc<SyncLedger>>,
 }
 
 /// A position in a [`LogFile`], from which raft-engine reads or writes.
@@ -35,12 +35,17 @@ pub(super) struct LogFileCursor {
 }
 
 impl LogFileSystem {
-    fn open_with(&self, path: &Path, options: &mut OpenOptions) -> io::Result<LogFile> {
+    fn open_with_options(&self, path: &Path, options: &mut OpenOptions) -> io::Result<LogFile> {
         let file = options.read(true).open(path)?;
-        Ok(LogFile { path: path.into(), file, write_end_offset: AtomicU64::new(0), sync_ledger: self.0.clone() })
+        Ok(LogFile {
+            path: path.into(),
+            file,
+            write_end_offset: AtomicU64::new(0),
+            synced_length_ledger: self.0.clone(),
+        })
     }
 
-    fn remove_from_ledger(&self, path: &Path) -> io::Result<()> {
+    fn forget_synced_length(&self, path: &Path) -> io::Result<()> {
         let Some(ledger) = &self.0 else { return Ok(()) };
         ledger.remove_file_entry(path)
     }
@@ -53,23 +58,24 @@ impl FileSystem for LogFileSystem {
 
     // `create` and `rename` sync the directory, because the ledger must not name a file that a power loss can undo.
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
-        let file = self.open_with(path.as_ref(), OpenOptions::new().write(true).create(true).truncate(false))?;
+        let file =
+            self.open_with_options(path.as_ref(), OpenOptions::new().write(true).create(true).truncate(false))?;
         sync_parent_directory(path.as_ref())?;
         Ok(file)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
-        self.remove_from_ledger(from.as_ref())?;
+        self.forget_synced_length(from.as_ref())?;
         fs::rename(from, to.as_ref())?;
         sync_parent_directory(to.as_ref())
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<LogFile> {
-        self.open_with(path.as_ref(), OpenOptions::new().write(permission == Permission::ReadWrite))
+        self.open_with_options(path.as_ref(), OpenOptions::new().write(permission == Permission::ReadWrite))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        self.remove_from_ledger(path.as_ref())?;
+        self.forget_synced_length(path.as_ref())?;
         fs::remove_file(path)
     }
 
@@ -87,7 +93,7 @@ impl Handle for LogFile {
     /// was synced.
     fn truncate(&self, offset: usize) -> io::Result<()> {
         let offset = offset as u64;
-        let synced = self.sync_ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
+        let synced = self.synced_length_ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
         if offset < synced {
             let path = self.path.display();
             let defect = format!("{path} has a bad record at byte {offset}, but {synced} bytes were synced");
@@ -107,7 +113,7 @@ impl Handle for LogFile {
         let end = self.write_end_offset.load(Ordering::Acquire);
         self.file.sync_data()?;
 
-        let Some(ledger) = &self.sync_ledger else { return Ok(()) };
+        let Some(ledger) = &self.synced_length_ledger else { return Ok(()) };
         ledger.record_synced_prefix(&self.path, &self.file, end)
     }
 }
@@ -162,7 +168,7 @@ impl WriteExt for LogFileCursor {
 
 /// Returns the defect of the first file in `directory` that is missing or shorter than its synced length.
 pub(super) fn find_truncated_file(ledger: &SyncLedger, directory: &Path) -> io::Result<Option<String>> {
-    for expected in ledger.synced_prefixes_in(directory) {
+    for expected in ledger.synced_prefixes_in_directory(directory) {
         let path = expected.path.display();
         match fs::metadata(&expected.path).map(|metadata| metadata.len()) {
             Ok(bytes) if bytes >= expected.bytes => {}

@@ -34,7 +34,7 @@ const HARD_STATE_KEY: &[u8] = b"h";
 const TRUNCATED_STATE_KEY: &[u8] = b"t";
 
 /// A region id for records that belong to no region; real ids start at 1.
-const PLACEHOLDER_REGION_ID: u64 = 0;
+const NO_REGION_ID: u64 = 0;
 /// Key of the dummy record that forces a sync when there is nothing else to write.
 const FSYNC_DUMMY_RECORD_KEY: &[u8] = b"s";
 
@@ -51,7 +51,7 @@ impl MessageExt for EntryMessageExt {
 /// The Raft log on disk, in raft-engine.
 pub struct FileLog {
     engine: Engine<LogFileSystem>,
-    damage: Arc<DamageSlot>,
+    detected_corruption: Arc<DamageSlot>,
     /// The last field, so that the directory is unlocked only after the engine is dropped.
     _directory_lock: std::fs::File,
 }
@@ -96,7 +96,7 @@ impl FileLog {
         let files = Arc::new(LogFileSystem(ledger.clone()));
         // raft-engine panics at records that do not fit together, but also at some errors of the operating system.
         let after_panic = |message: &str| {
-            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.synced_prefixes_in(directory));
+            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.synced_prefixes_in_directory(directory));
             let defect = synced_files.find_map(|file| file.defect(&mut |_| {}).ok()?);
             defect.map_or_else(|| LogError::Io(format!("{path}: {message}")), LogError::Corrupt)
         };
@@ -110,14 +110,14 @@ impl FileLog {
         if let Some(ledger) = &ledger {
             file_system::record_recovered_files(ledger, directory).map_err(file_error)?;
         }
-        Ok(FileLog { engine, damage, _directory_lock: directory_lock })
+        Ok(FileLog { engine, detected_corruption: damage, _directory_lock: directory_lock })
     }
 
     /// Converts an error of a read, and reports it if it is damage.
     fn convert_read_error(&self, error: raft_engine::Error) -> LogError {
         let error = convert_engine_error(error);
         if matches!(error, LogError::Corrupt(_)) {
-            self.damage.report(Severity::LostWrites, &error.to_string());
+            self.detected_corruption.report(Severity::LostWrites, &error.to_string());
         }
         error
     }
@@ -254,7 +254,7 @@ impl LogEngine for FileLog {
         // Write a dummy record to force a real sync, which reveals a hanging disk. raft-engine 0.4 skips the sync of an
         // empty batch.
         let mut writes = raft_engine::LogBatch::default();
-        writes.put(PLACEHOLDER_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
+        writes.put(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
         catch_fsync_panic(|| self.engine.write(&mut writes, true))
     }
 
@@ -285,7 +285,7 @@ mod tests {
         let log = FileLog::open(directory.path()).unwrap();
         log.sync().unwrap();
         assert!(
-            log.engine.get(PLACEHOLDER_REGION_ID, FSYNC_DUMMY_RECORD_KEY).is_some(),
+            log.engine.get(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY).is_some(),
             "an empty batch would never meet the disk"
         );
     }
@@ -304,10 +304,10 @@ mod tests {
         let log = FileLog::open(directory.path()).unwrap();
         for region in [1, 2] {
             contract::bootstrap_region(&log, region);
-            log.write(contract::append_batch(region, 6, &[6, 7]), true).unwrap();
+            log.write(contract::build_append_batch(region, 6, &[6, 7]), true).unwrap();
         }
-        log.write(contract::log_reset_batch(2, 40), true).unwrap();
-        log.write(contract::append_batch(2, 41, &[9]), true).unwrap();
+        log.write(contract::build_log_reset_batch(2, 40), true).unwrap();
+        log.write(contract::build_append_batch(2, 41, &[9]), true).unwrap();
         log.purge().unwrap();
         drop(log);
 

@@ -54,7 +54,7 @@ type LogsByRegion = BTreeMap<RegionId, InMemoryRegionLog>;
 
 #[derive(Default)]
 struct MemoryLogState {
-    current_logs: LogsByRegion,
+    logs_including_unsynced: LogsByRegion,
     /// The logs that would survive a crash; kept only when crashes are simulated.
     synced_logs: Option<LogsByRegion>,
     unsynced_batches: VecDeque<LogBatch>,
@@ -97,7 +97,7 @@ impl MemoryLog {
         let Some(synced) = &state.synced_logs else {
             return MemoryLog {
                 state: Mutex::new(MemoryLogState {
-                    current_logs: state.current_logs.clone(),
+                    logs_including_unsynced: state.logs_including_unsynced.clone(),
                     ..MemoryLogState::default()
                 }),
             };
@@ -114,7 +114,7 @@ impl MemoryLog {
         let synced_batches = state.synced_batch_count;
         MemoryLog {
             state: Mutex::new(MemoryLogState {
-                current_logs: logs.clone(),
+                logs_including_unsynced: logs.clone(),
                 synced_logs: Some(logs),
                 unsynced_batches: unsynced,
                 synced_batch_count: synced_batches,
@@ -146,7 +146,8 @@ impl LogEngine for MemoryLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
         let state = self.state.lock();
         // An uninitialised replica that waits for a snapshot has only a hard state, which does not count as a log.
-        let initialised = state.current_logs.get(&region).filter(|log| log.truncated_position != Position::default());
+        let initialised =
+            state.logs_including_unsynced.get(&region).filter(|log| log.truncated_position != Position::default());
         Ok(initialised.map(|log| LogState {
             hard_state: log.hard_state.clone(),
             truncated: log.truncated_position,
@@ -156,7 +157,8 @@ impl LogEngine for MemoryLog {
 
     fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
         let state = self.state.lock();
-        let uninitialised = state.current_logs.iter().filter(|(_, log)| log.truncated_position == Position::default());
+        let uninitialised =
+            state.logs_including_unsynced.iter().filter(|(_, log)| log.truncated_position == Position::default());
         Ok(uninitialised.map(|(region, log)| (*region, log.hard_state.clone())).collect())
     }
 
@@ -170,7 +172,7 @@ impl LogEngine for MemoryLog {
     ) -> Result<(), LogError> {
         let state = self.state.lock();
         let missing = || LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there"));
-        let log = state.current_logs.get(&region).ok_or_else(missing)?;
+        let log = state.logs_including_unsynced.get(&region).ok_or_else(missing)?;
         let skip = low.0.checked_sub(log.truncated_position.index.0 + 1).ok_or_else(missing)? as usize;
         let take = high.0.saturating_sub(low.0) as usize;
         if log.entries.len() < skip + take {
@@ -194,7 +196,7 @@ impl LogEngine for MemoryLog {
         if state.synced_logs.is_some() {
             state.unsynced_batches.push_back(batch.clone());
         }
-        apply_log_batch(&mut state.current_logs, batch)?;
+        apply_log_batch(&mut state.logs_including_unsynced, batch)?;
         drop(state);
         if sync { self.sync() } else { Ok(()) }
     }
@@ -232,9 +234,9 @@ mod tests {
     fn a_crash_loses_a_suffix_of_what_was_not_synced() {
         let log = MemoryLog::crashable();
         contract::bootstrap_region(&log, 1);
-        log.write(contract::append_batch(1, 6, &[1, 1]), true).unwrap();
-        log.write(contract::append_batch(1, 8, &[1]), false).unwrap();
-        log.write(contract::append_batch(1, 7, &[2, 2, 2]), false).unwrap();
+        log.write(contract::build_append_batch(1, 6, &[1, 1]), true).unwrap();
+        log.write(contract::build_append_batch(1, 8, &[1]), false).unwrap();
+        log.write(contract::build_append_batch(1, 7, &[2, 2, 2]), false).unwrap();
         assert_eq!(log.unsynced(), 2);
         let last = |log: &MemoryLog| log.load(RegionId(1)).unwrap().unwrap().last;
         assert_eq!(last(&log), Position { index: LogIndex(9), term: Term(2) });

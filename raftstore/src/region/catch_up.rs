@@ -13,7 +13,7 @@ use super::{
     Replica, membership,
     message::{self, DropReason},
     outbox::Outbox,
-    snapshot::{self, ReplicaToDestroy},
+    snapshot::{self, MergeSourceToDestroy},
     truncate::{CATCH_UP_LOG_LIMIT_FACTOR, LogTruncation},
 };
 use crate::{
@@ -111,7 +111,7 @@ impl Replica {
         let result = self.accept_snapshot(&arrived.message);
         let is_accepted = result.is_ok();
         match result {
-            Ok(meta) => self.snapshots.on_accepted(meta, arrived.folder),
+            Ok(meta) => self.snapshots.on_incoming_snapshot_accepted(meta, arrived.folder),
             Err(reason) => {
                 info!(region = self.region.id.0, peer = self.peer.id.0, reason, "a snapshot is not taken");
                 out.snapshot_tasks.discard_received(arrived.folder);
@@ -142,7 +142,7 @@ impl Replica {
         if self.has_prepared_merge() && meta.region.epoch.version == self.region.epoch.version {
             return Err("this replica waits for its end by a merge".into());
         }
-        if self.commit_merge_precondition().is_some() || self.needs_merge_before_snapshot(meta.merges.absorbed) {
+        if self.commit_merge_wait_condition().is_some() || self.needs_merge_before_snapshot(meta.merges.absorbed) {
             return Err("this replica has a merge to apply first".into());
         }
         if self.is_leader() && message.term <= self.raw_node.raft.term {
@@ -162,15 +162,17 @@ impl Replica {
     /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn defer_ready_for_snapshot_install(&mut self, out: &mut Outbox) -> bool {
         // A write that is still in flight would land on top of the snapshot's state.
-        let has_no_pending_writes = self.applied_position.index == self.persist_and_apply.last_index_sent_to_apply
-            && self.persist_and_apply.last_ready_awaiting_log_write <= self.persist_and_apply.persisted_ready_number;
+        let has_no_pending_writes = self.applied_position.index
+            == self.persist_and_apply_progress.last_index_sent_to_apply
+            && self.persist_and_apply_progress.last_ready_awaiting_log_write
+                <= self.persist_and_apply_progress.persisted_ready_number;
 
         // The installation deletes the data of the old range, of the new range, and of regions merged into this one.
         let hard_state = self.raw_node.raft.hard_state();
         let own_region = &self.region;
-        let install_task = |content: SnapshotMeta, folder, sources: &[ReplicaToDestroy]| {
+        let install_task = |content: SnapshotMeta, folder, sources: &[MergeSourceToDestroy]| {
             let merged_source =
-                |source: &ReplicaToDestroy| MergedSource { region: source.region.id, tombstone: source.tombstone };
+                |source: &MergeSourceToDestroy| MergedSource { region: source.region.id, tombstone: source.tombstone };
             let source_ranges = sources.iter().map(|source| &source.region.range);
             let ranges = [&own_region.range, &content.region.range].into_iter().chain(source_ranges);
             InstallTask {
@@ -191,20 +193,20 @@ impl Replica {
     }
 
     /// Registers the merged-away local replicas to destroy when the accepted snapshot is installed.
-    pub(crate) fn set_replicas_to_destroy(&mut self, replicas: Vec<ReplicaToDestroy>) {
-        self.snapshots.set_replicas_to_destroy(replicas);
+    pub(crate) fn set_merge_sources_to_destroy(&mut self, replicas: Vec<MergeSourceToDestroy>) {
+        self.snapshots.set_merge_sources_to_destroy(replicas);
     }
 
     /// Called when this replica is removed before it could install its pending snapshot. The installation would have
     /// destroyed the local replicas of regions that were merged into this one. Returns those replicas, so that the
     /// caller can destroy them instead.
-    pub(crate) fn take_replicas_to_destroy(&mut self) -> Vec<ReplicaToDestroy> {
-        self.snapshots.take_replicas_to_destroy()
+    pub(crate) fn take_merge_sources_to_destroy(&mut self) -> Vec<MergeSourceToDestroy> {
+        self.snapshots.take_merge_sources_to_destroy()
     }
 
     /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
     pub(crate) fn is_apply_idle(&self) -> bool {
-        self.applied_position.index == self.persist_and_apply.last_index_sent_to_apply
+        self.applied_position.index == self.persist_and_apply_progress.last_index_sent_to_apply
             && !self.snapshots.is_installing()
     }
 
@@ -212,11 +214,11 @@ impl Replica {
     /// metadata.
     pub(super) fn reset_log_after_snapshot(&mut self, number: u64) {
         debug_assert!(
-            self.applied_position.index == self.persist_and_apply.last_index_sent_to_apply,
+            self.applied_position.index == self.persist_and_apply_progress.last_index_sent_to_apply,
             "no apply task lands on top of a snapshot"
         );
 
-        let SnapshotMeta { position, region, merges, .. } = self.snapshots.record_ready_number(number);
+        let SnapshotMeta { position, region, merges, .. } = self.snapshots.record_install_ready_number(number);
         info!(
             region = region.id.0,
             peer = self.peer.id.0,
@@ -241,7 +243,7 @@ impl Replica {
                 "a snapshot never takes the applied index back"
             );
             self.applied_position = position;
-            self.persist_and_apply.last_index_sent_to_apply = position.index;
+            self.persist_and_apply_progress.last_index_sent_to_apply = position.index;
             self.raw_node.advance_apply_to(position.index.0);
         }
     }
@@ -295,7 +297,7 @@ impl Replica {
 
     /// Returns whether a snapshot is being installed. The replica cannot be destroyed until that is done.
     pub(crate) fn is_installing_snapshot(&self) -> bool {
-        self.snapshots.is_install_running()
+        self.snapshots.is_install_task_running()
     }
 
     /// Returns whether the replica may campaign. It may not while it installs a snapshot. A sole voter, which elects

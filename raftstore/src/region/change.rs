@@ -33,7 +33,7 @@ const MAX_CAUGHT_UP_LAG_ENTRIES: u64 = 1024;
 /// A region's split, merge, membership change or leader transfer in progress, and the regions last split off it.
 #[derive(Default)]
 pub(super) struct PendingAdminChanges {
-    pending_change: Option<PendingRegionChange>,
+    pending_region_change: Option<PendingRegionChange>,
     leader_transfer: Option<PendingLeaderTransfer>,
     split_off_regions: Arc<[Arc<Region>]>,
     pub(super) merge_progress: MergeProgress,
@@ -100,7 +100,7 @@ impl PendingAdminChanges {
     /// Returns whether a split or PrepareMerge is committed but not applied. The lease must not be renewed then,
     /// because another store may soon lead some of the region's keys.
     pub(super) fn has_unapplied_range_change(&self, applied: LogIndex, committed: LogIndex) -> bool {
-        let position = match &self.pending_change {
+        let position = match &self.pending_region_change {
             Some(PendingRegionChange::Split { position, .. }) => Some(*position),
             Some(PendingRegionChange::Merge { position, .. }) => *position,
             _ => None,
@@ -109,45 +109,45 @@ impl PendingAdminChanges {
     }
 
     pub(super) fn set_pending_merge(&mut self, ticket: RequestId, into: Box<Region>) {
-        debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
-        self.pending_change = Some(PendingRegionChange::Merge { ticket, into, position: None });
+        debug_assert!(self.pending_region_change.is_none(), "a region has one change at a time");
+        self.pending_region_change = Some(PendingRegionChange::Merge { ticket, into, position: None });
     }
 
     /// Returns the target region of a requested merge whose PrepareMerge entry is not proposed yet.
     pub(super) fn unproposed_merge_target(&self) -> Option<&Region> {
-        match &self.pending_change {
+        match &self.pending_region_change {
             Some(PendingRegionChange::Merge { into, position: None, .. }) => Some(into),
             _ => None,
         }
     }
 
     pub(super) fn mark_merge_proposed(&mut self, entry_position: Position) {
-        if let Some(PendingRegionChange::Merge { position, .. }) = &mut self.pending_change {
+        if let Some(PendingRegionChange::Merge { position, .. }) = &mut self.pending_region_change {
             *position = Some(entry_position);
         }
     }
 
     /// Answers the caller that waits for this region's merge, if there is one.
     pub(super) fn answer_merge_request(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingRegionChange::Merge { ticket, .. }) = self.pending_change {
-            self.pending_change = None;
+        if let Some(PendingRegionChange::Merge { ticket, .. }) = self.pending_region_change {
+            self.pending_region_change = None;
             reply_to_admin_request(&mut out.replies, ticket, result);
         }
     }
 
-    pub(super) fn set_pending_commit_or_abandon(&mut self, position: Position) {
-        debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
-        self.pending_change = Some(PendingRegionChange::MergeDecision { position });
+    pub(super) fn set_pending_merge_decision(&mut self, position: Position) {
+        debug_assert!(self.pending_region_change.is_none(), "a region has one change at a time");
+        self.pending_region_change = Some(PendingRegionChange::MergeDecision { position });
     }
 
     /// Returns whether a CommitMerge or AbandonMerge of this region is proposed and not yet applied.
-    pub(super) fn is_committing_merge(&self) -> bool {
-        matches!(self.pending_change, Some(PendingRegionChange::MergeDecision { .. }))
+    pub(super) fn has_pending_merge_decision(&self) -> bool {
+        matches!(self.pending_region_change, Some(PendingRegionChange::MergeDecision { .. }))
     }
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
     pub(super) fn on_leadership_lost(&mut self, outcome_timeout_ticks: u32, replies: &mut Replies) {
-        if let Some(ticket) = self.pending_change.take().and_then(|change| change.request_id()) {
+        if let Some(ticket) = self.pending_region_change.take().and_then(|change| change.request_id()) {
             reply_to_admin_request(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
 
@@ -160,7 +160,7 @@ impl PendingAdminChanges {
 
     /// Fails all pending changes, because the replica is being removed.
     pub(super) fn fail_all(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
-        if let Some(ticket) = self.pending_change.take().and_then(|change| change.request_id()) {
+        if let Some(ticket) = self.pending_region_change.take().and_then(|change| change.request_id()) {
             reply_to_admin_request(replies, ticket, Err(AdminError::Unknown(unknown_reason.into())));
         }
         if let Some(leader_transfer) = self.leader_transfer.take() {
@@ -169,11 +169,11 @@ impl PendingAdminChanges {
     }
 
     pub(super) fn has_pending_region_change(&self) -> bool {
-        self.pending_change.is_some()
+        self.pending_region_change.is_some()
     }
 
     pub(super) fn has_pending_change_or_transfer(&self) -> bool {
-        self.pending_change.is_some() || self.leader_transfer.is_some() || self.merge_progress.is_active()
+        self.pending_region_change.is_some() || self.leader_transfer.is_some() || self.merge_progress.is_active()
     }
 }
 
@@ -220,7 +220,9 @@ impl Replica {
         if self.admin_changes.leader_transfer.is_some() || raft.lead_transferee.is_some() {
             return Err(admin_refusal_error(format!("the leadership of {id} is being handed over")));
         }
-        if self.admin_changes.pending_change.is_some() || raft.has_pending_conf() || membership::is_joint(&self.region)
+        if self.admin_changes.pending_region_change.is_some()
+            || raft.has_pending_conf()
+            || membership::is_joint(&self.region)
         {
             return Err(admin_refusal_error(format!("another change of {id} is under way")));
         }
@@ -239,7 +241,7 @@ impl Replica {
 
         // Queued proposals were accepted for the old range, so propose them before the split.
         self.propose_queued_proposals(out);
-        let kind = wire::region_change::Kind::Split(split::to_wire(new_regions));
+        let kind = wire::region_change::Kind::Split(split::new_regions_to_wire(new_regions));
         let position = self.propose_region_change(kind, Vec::new()).map_err(|_| self.not_leader_error())?;
         info!(
             region = self.region.id.0,
@@ -247,7 +249,7 @@ impl Replica {
             parts = new_regions.len() + 1,
             "a split is proposed"
         );
-        self.admin_changes.pending_change = Some(PendingRegionChange::Split { ticket, position });
+        self.admin_changes.pending_region_change = Some(PendingRegionChange::Split { ticket, position });
 
         // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
         self.raw_node.skip_bcast_commit(false);
@@ -277,7 +279,7 @@ impl Replica {
         }
 
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
-        self.admin_changes.pending_change = Some(PendingRegionChange::Peers { ticket, steps });
+        self.admin_changes.pending_region_change = Some(PendingRegionChange::Peers { ticket, steps });
         Ok(())
     }
 
@@ -348,7 +350,7 @@ impl Replica {
             return;
         }
 
-        let Some(PendingRegionChange::Peers { steps, .. }) = &self.admin_changes.pending_change else { return };
+        let Some(PendingRegionChange::Peers { steps, .. }) = &self.admin_changes.pending_region_change else { return };
         let Some(step) = steps.front().cloned() else {
             return self.finish_membership_change(Ok(vec![Region::clone(&self.region)]), out);
         };
@@ -367,7 +369,7 @@ impl Replica {
         }
 
         if self.propose_conf_change(step.peers_after(&self.region), step.to_conf_change())
-            && let Some(PendingRegionChange::Peers { steps, .. }) = &mut self.admin_changes.pending_change
+            && let Some(PendingRegionChange::Peers { steps, .. }) = &mut self.admin_changes.pending_region_change
         {
             steps.pop_front();
         }
@@ -391,8 +393,8 @@ impl Replica {
     }
 
     fn finish_membership_change(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingRegionChange::Peers { ticket, .. }) = self.admin_changes.pending_change {
-            self.admin_changes.pending_change = None;
+        if let Some(PendingRegionChange::Peers { ticket, .. }) = self.admin_changes.pending_region_change {
+            self.admin_changes.pending_region_change = None;
             reply_to_admin_request(&mut out.replies, ticket, result);
         }
     }
@@ -419,7 +421,7 @@ impl Replica {
                 self.answer_pending_split_or_merge(position, Err(error.clone().into()), out);
                 // A refused step ends a membership change, unless the region still has to leave its joint
                 // configuration.
-                if let Some(PendingRegionChange::Peers { steps, .. }) = &self.admin_changes.pending_change
+                if let Some(PendingRegionChange::Peers { steps, .. }) = &self.admin_changes.pending_region_change
                     && !membership::is_joint(&self.region)
                 {
                     debug!(region = self.region.id.0, steps = steps.len(), %error, "a change of the membership was refused");
@@ -441,7 +443,7 @@ impl Replica {
 
         if region.peer(self.peer.id).is_none() {
             let reason = "an entry ended its membership";
-            out.pending_removals.push(ReplicaRemoval {
+            out.replicas_to_remove.push(ReplicaRemoval {
                 region: region.id,
                 epoch: region.epoch,
                 reason,
@@ -459,7 +461,8 @@ impl Replica {
         result: Result<Vec<Region>, AdminError>,
         out: &mut Outbox,
     ) {
-        let Some(position) = self.admin_changes.pending_change.as_ref().and_then(PendingRegionChange::entry_position)
+        let Some(position) =
+            self.admin_changes.pending_region_change.as_ref().and_then(PendingRegionChange::entry_position)
         else {
             return;
         };
@@ -471,7 +474,7 @@ impl Replica {
         self.raw_node.skip_bcast_commit(true);
         // Another term at the same index means that another leader's entry has replaced the proposed one.
         let result = if position.term == applied.term { result } else { Err(RegionError::stale_command().into()) };
-        if let Some(ticket) = self.admin_changes.pending_change.take().and_then(|change| change.request_id()) {
+        if let Some(ticket) = self.admin_changes.pending_region_change.take().and_then(|change| change.request_id()) {
             reply_to_admin_request(&mut out.replies, ticket, result);
         }
     }
@@ -520,7 +523,7 @@ impl Replica {
             self.peer = peer;
         }
         if region.epoch.version != self.region.epoch.version {
-            self.snapshots.mark_outdated();
+            self.snapshots.mark_outgoing_outdated();
             self.raw_node.mut_store().set_sendable_snapshot(None);
         }
         self.region = region;
@@ -642,7 +645,7 @@ impl Replica {
                 // raft-rs clears `recent_active` at each quorum check, so a recent heartbeat response counts too.
                 active: peer == self.peer.id
                     || progress.recent_active
-                    || self.lease.has_acked_within(peer, now, self.config.election_timeout()),
+                    || self.lease.peer_acked_heartbeat_within(peer, now, self.config.election_timeout()),
                 needs_snapshot: progress.state == ProgressState::Snapshot || progress.matched < truncated_index,
             }
         });

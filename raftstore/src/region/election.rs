@@ -20,7 +20,7 @@ use crate::keys::INITIAL;
 
 /// The period over which the voters' campaigns are staggered, in tenths of an election timeout. Each voter has its own
 /// time slot in it, so that they do not split the vote.
-const STAGGER_TENTHS_OF_TIMEOUT: u32 = 6;
+const CAMPAIGN_STAGGER_TIMEOUT_TENTHS: u32 = 6;
 
 /// The Raft state that determines when a replica campaigns, relative to the other voters.
 #[derive(Clone, Copy, PartialEq)]
@@ -37,14 +37,14 @@ pub(super) struct ElectionState {
     /// The state of a seeded random generator, so that runs are repeatable.
     rng_state: u64,
     timeout_ticks: usize,
-    last_timeout_inputs: Option<(ElectionTimeoutInputs, Epoch)>,
+    last_election_timeout_inputs: Option<(ElectionTimeoutInputs, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
-    vote_delay_ticks: u32,
+    restart_vote_delay_ticks: u32,
     /// Whether this replica campaigns at every tick, without waiting for a timeout. Set only in a new cluster, for the
     /// first peer of each region.
     is_bootstrap_candidate: bool,
     /// The number of consecutive ticks for which the replica has postponed its campaign.
-    campaign_postponed_ticks: u32,
+    ticks_spent_postponing_campaign: u32,
     /// The last observed leadership state: (is leader, term).
     pub(super) last_is_leader_and_term: (bool, Term),
     /// Whether the replica stepped down as leader because it lost its quorum, and has heard of no new leader since.
@@ -62,10 +62,10 @@ impl ElectionState {
             base_timeout_ticks: ticks,
             rng_state: seed,
             timeout_ticks: 0,
-            last_timeout_inputs: None,
-            vote_delay_ticks,
+            last_election_timeout_inputs: None,
+            restart_vote_delay_ticks: vote_delay_ticks,
             is_bootstrap_candidate: eager,
-            campaign_postponed_ticks: 0,
+            ticks_spent_postponing_campaign: 0,
             last_is_leader_and_term: leadership,
             has_lost_quorum: false,
         }
@@ -73,18 +73,18 @@ impl ElectionState {
 
     /// Starts the period without votes again, as after a restart.
     pub(super) fn reset_vote_delay(&mut self) {
-        self.vote_delay_ticks = self.base_timeout_ticks;
+        self.restart_vote_delay_ticks = self.base_timeout_ticks;
     }
 
     /// Counts down the period after a restart in which the replica must not vote.
-    pub(super) fn tick(&mut self) {
-        self.vote_delay_ticks = self.vote_delay_ticks.saturating_sub(1);
+    pub(super) fn tick_restart_vote_delay(&mut self) {
+        self.restart_vote_delay_ticks = self.restart_vote_delay_ticks.saturating_sub(1);
     }
 
     /// Returns whether the replica restarted less than an election timeout ago. It must not vote then, because before
     /// the crash it may have acknowledged the heartbeat that a leader's lease rests on.
     pub(super) fn is_in_restart_vote_delay(&self) -> bool {
-        self.vote_delay_ticks > 0
+        self.restart_vote_delay_ticks > 0
     }
 
     /// Returns whether to campaign at once, without waiting for an election timeout. In a new cluster, the designated
@@ -98,8 +98,8 @@ impl ElectionState {
     /// healthier voter can win. `due` tells whether its election timer has expired. It postpones for at most one
     /// election timeout.
     pub(super) fn should_postpone_campaign(&mut self, due: bool) -> bool {
-        self.campaign_postponed_ticks = if due { self.campaign_postponed_ticks + 1 } else { 0 };
-        due && self.campaign_postponed_ticks <= self.base_timeout_ticks
+        self.ticks_spent_postponing_campaign = if due { self.ticks_spent_postponing_campaign + 1 } else { 0 };
+        due && self.ticks_spent_postponing_campaign <= self.base_timeout_ticks
     }
 
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
@@ -111,8 +111,8 @@ impl ElectionState {
         state: ElectionTimeoutInputs,
     ) -> usize {
         // Choose a new timeout only when the term, role, leader or epoch has changed.
-        if self.last_timeout_inputs != Some((state, region.epoch)) {
-            self.last_timeout_inputs = Some((state, region.epoch));
+        if self.last_election_timeout_inputs != Some((state, region.epoch)) {
+            self.last_election_timeout_inputs = Some((state, region.epoch));
             self.rng_state = splitmix64_finalize(self.rng_state.wrapping_add(state.term.0));
             let delay = campaign_delay_ticks(region, own_peer_id, state, self.base_timeout_ticks, self.rng_state);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
@@ -141,7 +141,7 @@ fn campaign_delay_ticks(
         voters().filter(|peer| (sort_key(*peer), peer.0) < (sort_key(own_peer_id), own_peer_id.0)).count() as u32;
 
     let voter_count = voters().count().max(1) as u32;
-    let slot_ticks = (ticks * STAGGER_TENTHS_OF_TIMEOUT / 10).div_ceil(voter_count);
+    let slot_ticks = (ticks * CAMPAIGN_STAGGER_TIMEOUT_TENTHS / 10).div_ceil(voter_count);
 
     // Add jitter within the slot, so that a store with thousands of regions does not start all their campaigns in one
     // tick.
@@ -251,7 +251,7 @@ mod tests {
         let mut election = ElectionState::new(3, 1, false, false);
         for _ in 0..3 {
             assert!(election.is_in_restart_vote_delay());
-            election.tick();
+            election.tick_restart_vote_delay();
         }
         assert!(!election.is_in_restart_vote_delay());
         assert!(!ElectionState::new(3, 1, true, false).is_in_restart_vote_delay());

@@ -24,7 +24,7 @@ use crate::clock::Instant;
 const HIBERNATE_AFTER_ELECTION_TIMEOUTS: u32 = 2;
 /// A read under the lease does not restart the idle count, so a region that is only read would keep falling asleep. It
 /// counts as in use if a read wakes it again within this many election timeouts.
-const READ_WINDOW_ELECTION_TIMEOUTS: u32 = 6;
+const READ_REWAKE_ELECTION_TIMEOUTS: u32 = 6;
 /// The number of election timeouts for which a region in use stays awake.
 const STAY_AWAKE_ELECTION_TIMEOUTS: u32 = 30;
 
@@ -41,7 +41,7 @@ pub(super) struct Hibernation {
     /// The remaining ticks after a leader has woken, during which a silent peer is not yet considered dead.
     post_wake_grace_ticks: u32,
     /// Until when a wake-up by a read shows that the region is in use.
-    read_activity_window_end: Option<Instant>,
+    read_rewake_deadline: Option<Instant>,
     /// The remaining ticks for which a region in use stays awake.
     stay_awake_ticks: u32,
 }
@@ -88,9 +88,9 @@ impl Replica {
             let ticks = self.config.election_ticks;
             // A second wake-up within the window shows that the region is being read, so it stays awake for a while.
             state.stay_awake_ticks =
-                if state.read_activity_window_end > Some(now) { STAY_AWAKE_ELECTION_TIMEOUTS * ticks } else { 0 };
-            state.read_activity_window_end =
-                Some(now + self.config.tick * (state.stay_awake_ticks + READ_WINDOW_ELECTION_TIMEOUTS * ticks));
+                if state.read_rewake_deadline > Some(now) { STAY_AWAKE_ELECTION_TIMEOUTS * ticks } else { 0 };
+            state.read_rewake_deadline =
+                Some(now + self.config.tick * (state.stay_awake_ticks + READ_REWAKE_ELECTION_TIMEOUTS * ticks));
         }
         self.wake();
     }
@@ -107,7 +107,8 @@ impl Replica {
         let applied = self.applied_position.index.0;
         let is_log_settled = log.committed == last
             && applied == last
-            && self.persist_and_apply.last_ready_awaiting_log_write <= self.persist_and_apply.persisted_ready_number;
+            && self.persist_and_apply_progress.last_ready_awaiting_log_write
+                <= self.persist_and_apply_progress.persisted_ready_number;
         let has_requests = self.proposals.has_pending()
             || self.read_index_queue.len() > 0
             || self.admin_changes.has_pending_change_or_transfer();

@@ -81,7 +81,7 @@ impl Lease {
     }
 
     /// Returns whether the peer has acknowledged a heartbeat that was sent at most `within` ago.
-    pub(super) fn has_acked_within(&self, peer: PeerId, now: Instant, within: Duration) -> bool {
+    pub(super) fn peer_acked_heartbeat_within(&self, peer: PeerId, now: Instant, within: Duration) -> bool {
         self.acked_heartbeat_send_times.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
     }
 

@@ -29,7 +29,7 @@ pub(crate) fn cache_bytes_per_replica(replicas: usize) -> usize {
 
 /// The log of one replica.
 pub(crate) struct LogStorage {
-    region: RegionId,
+    region_id: RegionId,
     log_engine: Arc<dyn LogEngine>,
     hard_state: HardState,
     conf_state: ConfState,
@@ -57,7 +57,7 @@ impl LogStorage {
     ) -> Self {
         let hard_state = HardState { commit: commit.0, ..state.hard_state };
         LogStorage {
-            region,
+            region_id: region,
             log_engine: log,
             hard_state,
             conf_state,
@@ -122,7 +122,7 @@ impl LogStorage {
         assert!(
             self.truncated_position.index.0 < first.index && first.index <= self.last_position.index.0 + 1,
             "{}: entry {} does not join the log {:?}..{:?}",
-            self.region,
+            self.region_id,
             first.index,
             self.truncated_position,
             self.last_position,
@@ -158,7 +158,7 @@ impl LogStorage {
     }
 
     /// Drops the entries up to `position`. The caller also truncates the log engine.
-    pub(crate) fn truncate(&mut self, position: Position) {
+    pub(crate) fn truncate_prefix(&mut self, position: Position) {
         debug_assert!(
             self.truncated_position.index < position.index && position.index <= self.last_position.index,
             "a truncation ends inside the log"
@@ -178,7 +178,7 @@ impl LogStorage {
     fn read_from_log_engine(&self, low: u64, high: u64, max_bytes: u64) -> raft::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         self.log_engine
-            .entries(self.region, LogIndex(low), LogIndex(high), max_bytes, &mut entries)
+            .entries(self.region_id, LogIndex(low), LogIndex(high), max_bytes, &mut entries)
             .map_err(|e| Error::Store(StorageError::Other(Box::new(e))))?;
         Ok(entries)
     }
@@ -327,7 +327,7 @@ mod tests {
                         model.retain(|&(index, _)| index >= last - back);
                         let at = Position { index: LogIndex(model[0].0), term: Term(model[0].1) };
                         change.truncated = Some(at);
-                        storage.truncate(at);
+                        storage.truncate_prefix(at);
                     }
                     Step::Cut { .. } => {}
                 }

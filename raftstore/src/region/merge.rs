@@ -42,7 +42,7 @@ use crate::{
 
 /// The timeout of a merge, in election timeouts. It is short because the source region serves no requests during a
 /// merge.
-const MAX_MERGE_ELECTION_TIMEOUTS: u32 = 2;
+const MERGE_DEADLINE_ELECTION_TIMEOUTS: u32 = 2;
 /// A merge starts only if no peer lags by more than this many log entries, which is about one round trip's worth.
 const MAX_MERGE_LAG_ENTRIES: u64 = 128;
 /// The Raft entry context that identifies a CommitMerge. Other commands have no context.
@@ -121,7 +121,7 @@ struct EntriesAwaitingMergeSource {
 
 /// The condition that a committed CommitMerge entry waits for before it is applied.
 #[derive(Debug, PartialEq)]
-pub(crate) enum CommitMergePrecondition {
+pub(crate) enum CommitMergeWaitCondition {
     /// The CommitMerge entry waits for earlier entries of the target's log to be applied.
     EarlierEntries,
     /// The CommitMerge entry waits for nothing, because it is invalid or will be refused when it is applied.
@@ -283,9 +283,11 @@ impl Replica {
                 "{} is of epoch {} here, not of {}",
                 local_target.id, local_target.epoch, into.epoch
             ))),
-            None => {
-                Err(admin_refusal_error(format!("{} has no replica on the store that leads {}", into.id, self.id())))
-            }
+            None => Err(admin_refusal_error(format!(
+                "{} has no replica on the store that leads {}",
+                into.id,
+                self.region_id()
+            ))),
         }
     }
 
@@ -298,7 +300,7 @@ impl Replica {
             Some(laggard) => Err(admin_refusal_error(format!(
                 "{} of {} is away or lags: a merge needs all peers",
                 laggard.peer,
-                self.id()
+                self.region_id()
             ))),
             None => Ok(()),
         }
@@ -349,7 +351,7 @@ impl Replica {
     }
 
     /// Advances the merge timers by one tick.
-    pub(super) fn tick_merge(&mut self) {
+    pub(super) fn tick_merge_timers(&mut self) {
         let progress = &mut self.admin_changes.merge_progress;
         progress.elapsed_ticks += 1;
         progress.ticks_until_retry = progress.ticks_until_retry.saturating_sub(1);
@@ -389,7 +391,7 @@ impl Replica {
         let is_replicated_to_all = self.raw_node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
         let progress = &mut self.admin_changes.merge_progress;
         // After the timeout, ask the target to abandon the merge instead. Either request is repeated once per tick.
-        let abandon = progress.elapsed_ticks >= MAX_MERGE_ELECTION_TIMEOUTS * self.config.election_ticks;
+        let abandon = progress.elapsed_ticks >= MERGE_DEADLINE_ELECTION_TIMEOUTS * self.config.election_ticks;
         if (is_replicated_to_all || abandon) && progress.ticks_until_retry == 0 {
             progress.ticks_until_retry = 1;
             self.send_merge_request(&prepared, abandon, out);
@@ -442,7 +444,7 @@ impl Replica {
             let region = self.region.id.0;
             let source = request.source_id;
             info!(region, source, index = position.index.0, abandon = request.abandon, "a merge is to end");
-            self.admin_changes.set_pending_commit_or_abandon(position);
+            self.admin_changes.set_pending_merge_decision(position);
             // Broadcast the commit at once, because the source's keys are not served until the merge ends.
             self.raw_node.skip_bcast_commit(false);
         }
@@ -511,12 +513,12 @@ impl Replica {
     }
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
-    pub(crate) fn commit_merge_precondition(&self) -> Option<CommitMergePrecondition> {
+    pub(crate) fn commit_merge_wait_condition(&self) -> Option<CommitMergeWaitCondition> {
         let deferred = self.admin_changes.merge_progress.deferred_entries.as_ref()?;
         let first = &deferred.entries[0];
 
         if self.applied_position.index.0 + 1 < first.index {
-            return Some(CommitMergePrecondition::EarlierEntries);
+            return Some(CommitMergeWaitCondition::EarlierEntries);
         }
 
         // These are the checks of apply. An entry that fails them is refused there, and needs no source.
@@ -527,9 +529,9 @@ impl Replica {
             Position { index: LogIndex(deferred.commit_merge.index), term: Term(deferred.commit_merge.term) };
         match source {
             Some(source) if will_apply => {
-                Some(CommitMergePrecondition::Source(source.id, prepare_position, source.epoch))
+                Some(CommitMergeWaitCondition::Source(source.id, prepare_position, source.epoch))
             }
-            _ => Some(CommitMergePrecondition::Nothing),
+            _ => Some(CommitMergeWaitCondition::Nothing),
         }
     }
 
@@ -580,7 +582,7 @@ impl Replica {
     /// Handles the leader's notice that the CommitMerge entry at `absorbed` is committed. If the local log has that
     /// entry, the commit index advances to it. The replica then applies the merge from its own log, and not through a
     /// snapshot.
-    pub(super) fn on_merge_committed(&mut self, absorbed: Position) {
+    pub(super) fn on_merge_commit_notice(&mut self, absorbed: Position) {
         if absorbed.index > self.applied_position.index && self.is_initialised() {
             self.advance_commit_index_to(absorbed);
         }
@@ -590,7 +592,7 @@ impl Replica {
     /// snapshot. Applying that entry destroys the local replica of the merged region.
     pub(super) fn needs_merge_before_snapshot(&mut self, absorbed: Position) -> bool {
         let is_unapplied = self.is_initialised() && absorbed.index > self.applied_position.index;
-        self.on_merge_committed(absorbed);
+        self.on_merge_commit_notice(absorbed);
         is_unapplied && log_has_entry(&self.raw_node.raft.raft_log, absorbed)
     }
 
@@ -598,7 +600,7 @@ impl Replica {
     /// lacks.
     pub(super) fn keeps_log_for_merge(&self) -> bool {
         self.has_prepared_merge()
-            || self.admin_changes.is_committing_merge()
+            || self.admin_changes.has_pending_merge_decision()
             || !self.raw_node.raft.apply_to_current_term()
     }
 
@@ -606,7 +608,7 @@ impl Replica {
     pub(crate) fn answer_requests_after_merge(&mut self, target: &Region, out: &mut Outbox) {
         let error = self.epoch_mismatch_error();
         // Any proposal that is still pending comes after PrepareMerge in the log, so it will never be applied.
-        self.proposals.fail_all(&error, &mut out.replies);
+        self.proposals.fail_all_as_not_applied(&error, &mut out.replies);
         self.admin_changes.answer_merge_request(Ok(vec![target.clone()]), out);
     }
 }

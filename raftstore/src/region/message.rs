@@ -198,7 +198,7 @@ pub(crate) const LOST_LOG_DROP_REASON: DropReason =
 
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
 /// `last`. If it is not, the sender or this store has lost entries that it had acknowledged.
-pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), DropReason> {
+pub(crate) fn check_message_matches_log(message: &Message, truncated: Position, last: u64) -> Result<(), DropReason> {
     match message.get_msg_type() {
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {
             Err(DropReason("it continues a log that contradicts what is committed"))

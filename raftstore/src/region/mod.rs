@@ -100,7 +100,7 @@ pub(crate) struct Replica {
     snapshots: ReplicaSnapshots,
     applied_position: Position,
     hibernation: Hibernation,
-    persist_and_apply: PersistAndApplyProgress,
+    persist_and_apply_progress: PersistAndApplyProgress,
 }
 
 /// The replica's log writes and apply tasks in flight.
@@ -177,7 +177,7 @@ impl Replica {
             snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_RETENTION_ELECTION_TIMEOUTS),
             applied_position: applied,
             hibernation: Hibernation::default(),
-            persist_and_apply: PersistAndApplyProgress {
+            persist_and_apply_progress: PersistAndApplyProgress {
                 last_index_sent_to_apply: applied.index,
                 ..PersistAndApplyProgress::default()
             },
@@ -217,7 +217,7 @@ impl Replica {
         self.region.epoch != Epoch::default()
     }
 
-    pub(crate) fn id(&self) -> RegionId {
+    pub(crate) fn region_id(&self) -> RegionId {
         self.region.id
     }
 
@@ -237,7 +237,7 @@ impl Replica {
 
     /// Takes over the term and vote of the uninitialised replica that this new one replaces. raft-rs sees them as a
     /// change, so no message leaves before they are synced.
-    pub(crate) fn inherit_vote(&mut self, hard_state: &raft::eraftpb::HardState) {
+    pub(crate) fn inherit_term_and_vote(&mut self, hard_state: &raft::eraftpb::HardState) {
         self.raw_node.raft.become_follower(hard_state.term, raft::INVALID_ID);
         self.raw_node.raft.vote = hard_state.vote;
         self.election.reset_vote_delay();
@@ -263,10 +263,10 @@ impl Replica {
     }
 
     /// Advances the replica's timers by one tick. `may_lead` is false if the store's disk is full or hangs. Returns
-    /// whether the replica may now have messages or writes, so that the store must call `collect_output` on it.
+    /// whether the replica may now have messages or writes, so that the store must call `flush_to_outbox` on it.
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
-        self.election.tick();
-        if self.snapshots.tick(&mut out.snapshot_tasks) {
+        self.election.tick_restart_vote_delay();
+        if self.snapshots.discard_outgoing_if_stale(&mut out.snapshot_tasks) {
             // The outgoing snapshot was discarded, so raft-rs must not send it.
             self.raw_node.mut_store().set_sendable_snapshot(None);
         }
@@ -285,7 +285,7 @@ impl Replica {
             || self.read_index_queue.len() > 0
             || self.admin_changes.has_pending_change_or_transfer()
             || membership::is_joint(&self.region);
-        self.tick_merge();
+        self.tick_merge_timers();
 
         // In a new cluster, each region's first peer campaigns without waiting for an election timeout.
         let role = self.raw_node.raft.state;
@@ -297,7 +297,7 @@ impl Replica {
         self.handle_role_change(now, out);
 
         // Fail the proposals and reads that have waited too long.
-        self.proposals.tick(&mut out.replies);
+        self.proposals.tick_in_doubt_timeouts(&mut out.replies);
         let timeout_error = RegionError::not_leader(self.region.id, None, self.term());
         self.read_index_queue.tick(&timeout_error, &mut out.replies);
 
@@ -345,7 +345,7 @@ impl Replica {
         }
 
         let from = self.validated_sender(&message, envelope)?;
-        message::check_against_log(
+        message::check_message_matches_log(
             &message,
             self.raw_node.store().truncated_position(),
             self.raw_node.raft.raft_log.last_index(),
@@ -369,7 +369,7 @@ impl Replica {
             self.wake();
         }
 
-        self.handle_message_extensions(now, envelope, from, &mut message, out)?;
+        self.handle_piggybacked_fields(now, envelope, from, &mut message, out)?;
         let commit = message.commit;
         // Ignore the error: raft-rs refuses only messages from non-members here.
         self.raw_node.step(message).unwrap_or_default();
@@ -383,7 +383,7 @@ impl Replica {
 
     /// Handles the parts of a message that raft-rs does not know, such as a heartbeat's send time, before raft-rs gets
     /// the message. Fails if raft-rs must not get it.
-    fn handle_message_extensions(
+    fn handle_piggybacked_fields(
         &mut self,
         now: Instant,
         envelope: &wire::RaftMessage,
@@ -399,7 +399,7 @@ impl Replica {
                 self.log_truncation.set_truncatable_index(LogIndex(envelope.replicated));
                 let index = LogIndex(envelope.absorbed_index);
                 let term = Term(envelope.absorbed_term);
-                self.on_merge_committed(Position { index, term });
+                self.on_merge_commit_notice(Position { index, term });
             }
             MessageType::MsgTimeoutNow if !is_current_term || message.from != self.raw_node.raft.leader_id => {
                 // Accept TimeoutNow only from the current leader. The election that it starts bypasses the leader's
@@ -550,7 +550,8 @@ impl Replica {
 
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
-        self.persist_and_apply.persisted_ready_number = self.persist_and_apply.persisted_ready_number.max(number);
+        self.persist_and_apply_progress.persisted_ready_number =
+            self.persist_and_apply_progress.persisted_ready_number.max(number);
         self.raw_node.on_persist_ready(number);
         self.on_snapshot_persisted(number);
     }
@@ -565,7 +566,7 @@ impl Replica {
         );
 
         debug_assert!(
-            position.index <= self.persist_and_apply.last_index_sent_to_apply,
+            position.index <= self.persist_and_apply_progress.last_index_sent_to_apply,
             "only entries handed to the applier are applied"
         );
         self.applied_position = position;
@@ -669,7 +670,7 @@ impl Replica {
 
     /// Turns the queued requests and raft-rs's `Ready`s into messages, log writes and apply tasks. Call it once after
     /// each batch of events.
-    pub(crate) fn collect_output(&mut self, now: Instant, out: &mut Outbox) {
+    pub(crate) fn flush_to_outbox(&mut self, now: Instant, out: &mut Outbox) {
         self.handle_role_change(now, out);
 
         self.propose_queued_proposals(out);
@@ -716,7 +717,7 @@ impl Replica {
     /// Handles one raft-rs `Ready`: queues its log write and its committed entries, and sends or holds its messages.
     fn handle_ready(&mut self, now: Instant, out: &mut Outbox) {
         debug_assert!(
-            !self.snapshots.is_install_running(),
+            !self.snapshots.is_install_task_running(),
             "nothing is sent or written during a snapshot installation"
         );
         let mut ready = self.raw_node.ready();
@@ -735,7 +736,9 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        if self.persist_and_apply.last_vote_change_ready > self.persist_and_apply.persisted_ready_number {
+        if self.persist_and_apply_progress.last_vote_change_ready
+            > self.persist_and_apply_progress.persisted_ready_number
+        {
             promises.splice(..0, messages);
         } else {
             out.messages.extend(self.encode_envelopes(messages, now));
@@ -754,12 +757,12 @@ impl Replica {
         let committed = ready.take_committed_entries();
         if let Some(last) = committed.last() {
             debug_assert!(
-                last.index > self.persist_and_apply.last_index_sent_to_apply.0,
+                last.index > self.persist_and_apply_progress.last_index_sent_to_apply.0,
                 "entries go to the applier in order"
             );
             debug_assert!(last.index <= self.raw_node.raft.raft_log.committed, "only committed entries are applied");
             debug_assert!(last.index <= self.raw_node.raft.raft_log.persisted, "only entries on disk are applied");
-            self.persist_and_apply.last_index_sent_to_apply = LogIndex(last.index);
+            self.persist_and_apply_progress.last_index_sent_to_apply = LogIndex(last.index);
         }
         // A CommitMerge entry, and all after it, must wait until the merge's source has caught up on this store.
         let committed = self.defer_commit_merge(committed, out);
@@ -768,14 +771,16 @@ impl Replica {
         // A `Ready` that writes nothing still waits behind an earlier write, because its messages may acknowledge the
         // entries of that write.
         let waits_for_log = ready.must_sync()
-            || self.persist_and_apply.last_ready_awaiting_log_write > self.persist_and_apply.persisted_ready_number;
+            || self.persist_and_apply_progress.last_ready_awaiting_log_write
+                > self.persist_and_apply_progress.persisted_ready_number;
         self.raw_node.advance_append_async(ready);
         if waits_for_log {
-            self.persist_and_apply.last_ready_awaiting_log_write = number;
+            self.persist_and_apply_progress.last_ready_awaiting_log_write = number;
             out.defer_messages_until_persisted(self.region.id, number, promises);
         } else {
             debug_assert!(
-                self.persist_and_apply.last_vote_change_ready <= self.persist_and_apply.persisted_ready_number,
+                self.persist_and_apply_progress.last_vote_change_ready
+                    <= self.persist_and_apply_progress.persisted_ready_number,
                 "a promise leaves only after the term and the vote are on disk"
             );
             out.messages.extend(promises);
@@ -806,7 +811,7 @@ impl Replica {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
                 debug_assert!(ready.must_sync(), "a new term or vote is synced");
-                self.persist_and_apply.last_vote_change_ready = ready.number();
+                self.persist_and_apply_progress.last_vote_change_ready = ready.number();
             }
             storage.set_hard_state(hard_state.clone());
         }
@@ -904,7 +909,7 @@ impl Replica {
         };
 
         debug!(region = self.region.id.0, peer = self.peer.id.0, index = position.index.0, "the log is cut");
-        self.raw_node.mut_store().truncate(position);
+        self.raw_node.mut_store().truncate_prefix(position);
         self.log_truncation.on_truncated(position.index);
         out.truncate_log(self.region.id, position);
     }
@@ -943,7 +948,7 @@ impl Replica {
             merged_away: self.merged_into().is_some(),
             lease_until,
             asleep: self.is_hibernating(),
-            restorations: self.snapshots.install_seqlock_counter(),
+            restorations: self.snapshots.seqlock_version_of_installs(),
             lost_quorum: self.election.has_lost_quorum,
         };
 

@@ -45,9 +45,9 @@ pub(crate) struct Outbox {
     pub(crate) snapshot_tasks: SnapshotTaskBatch,
     /// The regions whose replica was removed while this batch of events was processed, each with the neighbour into
     /// which it was merged, if any.
-    pub(crate) removed_regions: Vec<(RegionId, Option<RegionId>)>,
+    pub(crate) regions_already_removed: Vec<(RegionId, Option<RegionId>)>,
     /// The replicas that must be removed.
-    pub(crate) pending_removals: Vec<ReplicaRemoval>,
+    pub(crate) replicas_to_remove: Vec<ReplicaRemoval>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
     pub(crate) regions_awaiting_merge_source: Vec<RegionId>,
     /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
@@ -96,7 +96,7 @@ impl Outbox {
     }
 
     /// Queues the log change `reset`, which creates or deletes the region's Raft log. It is written before the region's
-    /// other changes in the pending batch. Call it before `Replica::collect_output`.
+    /// other changes in the pending batch. Call it before `Replica::flush_to_outbox`.
     pub(crate) fn reset_log(&mut self, region: RegionId, reset: RegionLog) {
         self.log_resets.insert(region, reset);
     }

@@ -30,12 +30,12 @@ use crate::{
 struct QueuedProposal {
     request_id: RequestId,
     proposal: wire::Proposal,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 /// The proposals of one entry of the log.
 struct InFlightEntry {
-    position: Position,
+    log_position: Position,
     request_ids: Vec<RequestId>,
     bytes: usize,
 }
@@ -58,7 +58,7 @@ pub(super) struct PendingProposals {
 pub(super) struct ProposalBatch {
     pub(super) entry_data: Vec<u8>,
     request_ids: Vec<RequestId>,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 /// Answers to deliver to callers, each with the id of its request.
@@ -79,7 +79,7 @@ impl PendingProposals {
     pub(super) fn push(&mut self, ticket: RequestId, proposal: wire::Proposal, bytes: usize) {
         self.pending_count += 1;
         self.pending_bytes += bytes;
-        self.queued.push_back(QueuedProposal { request_id: ticket, proposal, bytes });
+        self.queued.push_back(QueuedProposal { request_id: ticket, proposal, size_bytes: bytes });
     }
 
     /// Returns whether any proposal is unanswered.
@@ -94,22 +94,22 @@ impl PendingProposals {
     /// Takes one entry's worth of queued proposals, which were all validated in `term`; `None` if the queue is empty.
     pub(super) fn take_batch(&mut self, term: Term) -> Option<ProposalBatch> {
         let mut command = wire::Command { format: COMMAND_FORMAT, proposals: Vec::new(), change: None };
-        let mut batch = ProposalBatch { entry_data: Vec::new(), request_ids: Vec::new(), bytes: 0 };
+        let mut batch = ProposalBatch { entry_data: Vec::new(), request_ids: Vec::new(), size_bytes: 0 };
 
         while let Some(next) = self.queued.front() {
-            let is_full =
-                batch.bytes + next.bytes > TARGET_ENTRY_BYTES || batch.request_ids.len() >= MAX_PROPOSALS_PER_ENTRY;
+            let is_full = batch.size_bytes + next.size_bytes > TARGET_ENTRY_BYTES
+                || batch.request_ids.len() >= MAX_PROPOSALS_PER_ENTRY;
             // A proposal that is too large for any entry gets one of its own.
             if is_full && !batch.request_ids.is_empty() {
                 break;
             }
 
             let next = self.queued.pop_front().expect("it has a front");
-            batch.bytes += next.bytes;
+            batch.size_bytes += next.size_bytes;
             batch.request_ids.push(next.request_id);
 
             // An entry is one engine batch, and the writes of all other regions wait while that is written.
-            let ends_entry = is_expensive_to_apply(&next.proposal, next.bytes);
+            let ends_entry = is_expensive_to_apply(&next.proposal, next.size_bytes);
             command.proposals.push(wire::Proposal { term: term.0, ..next.proposal });
             if ends_entry {
                 break;
@@ -126,15 +126,19 @@ impl PendingProposals {
     /// Records that the entry was appended to the leader's log at `position`.
     pub(super) fn on_proposed(&mut self, batch: ProposalBatch, position: Position) {
         debug_assert!(
-            self.in_flight.back().is_none_or(|last| last.position.index < position.index),
+            self.in_flight.back().is_none_or(|last| last.log_position.index < position.index),
             "entries are proposed in index order"
         );
-        self.in_flight.push_back(InFlightEntry { position, request_ids: batch.request_ids, bytes: batch.bytes });
+        self.in_flight.push_back(InFlightEntry {
+            log_position: position,
+            request_ids: batch.request_ids,
+            bytes: batch.size_bytes,
+        });
     }
 
     /// Fails the proposals of an entry that Raft refused, which were certainly not applied.
     pub(super) fn on_proposal_dropped(&mut self, batch: ProposalBatch, error: &RegionError, replies: &mut Replies) {
-        self.pending_bytes -= batch.bytes;
+        self.pending_bytes -= batch.size_bytes;
         self.pending_count -= batch.request_ids.len();
         for ticket in batch.request_ids {
             reply_to_proposal(replies, ticket, Err(error.clone().into()));
@@ -150,7 +154,7 @@ impl PendingProposals {
         replies: &mut Replies,
     ) {
         for waiting in self.queued.drain(..) {
-            self.pending_bytes -= waiting.bytes;
+            self.pending_bytes -= waiting.size_bytes;
             self.pending_count -= 1;
             reply_to_proposal(replies, waiting.request_id, Err(error.clone().into()));
         }
@@ -169,7 +173,7 @@ impl PendingProposals {
     }
 
     /// Fails all unanswered proposals with `error`. The caller knows that none of them was or will be applied.
-    pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
+    pub(super) fn fail_all_as_not_applied(&mut self, error: &RegionError, replies: &mut Replies) {
         let outcome_timeout_ticks = 0;
         self.on_leadership_lost(error, outcome_timeout_ticks, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt_entries) {
@@ -179,13 +183,13 @@ impl PendingProposals {
 
     /// Advances the timeouts of the entries that this replica proposed before it lost the leadership. When one expires,
     /// its proposers are told that the outcome is unknown.
-    pub(super) fn tick(&mut self, replies: &mut Replies) {
+    pub(super) fn tick_in_doubt_timeouts(&mut self, replies: &mut Replies) {
         for (ticks, _) in &mut self.in_doubt_entries {
             *ticks = ticks.saturating_sub(1);
         }
 
         for (_, entry) in self.in_doubt_entries.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
-            let Position { index, term } = entry.position;
+            let Position { index, term } = entry.log_position;
             let reason = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
             self.answer_entry_proposals(entry, |_| Err(ProposeError::Unknown(reason.clone())), replies);
         }
@@ -199,19 +203,19 @@ impl PendingProposals {
         // one.
         let mut decided_entries: Vec<InFlightEntry> = self
             .in_doubt_entries
-            .extract_if(.., |(_, entry)| entry.position.index == index)
+            .extract_if(.., |(_, entry)| entry.log_position.index == index)
             .map(|(_, entry)| entry)
             .collect();
-        if self.in_flight.front().is_some_and(|entry| entry.position.index == index) {
+        if self.in_flight.front().is_some_and(|entry| entry.log_position.index == index) {
             decided_entries.extend(self.in_flight.pop_front());
         }
         debug_assert!(
-            self.in_flight.front().is_none_or(|entry| entry.position.index > index),
+            self.in_flight.front().is_none_or(|entry| entry.log_position.index > index),
             "entries are applied in order, and none is skipped"
         );
 
         for entry in decided_entries {
-            if entry.position.term == outcome.position.term {
+            if entry.log_position.term == outcome.position.term {
                 assert_eq!(entry.request_ids.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
                 self.answer_entry_proposals(
                     entry,

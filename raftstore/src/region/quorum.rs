@@ -9,7 +9,7 @@ use super::{Replica, membership};
 impl Replica {
     /// Returns the other voters with their replication progress. Also returns how many of them, besides this replica,
     /// are needed for a quorum.
-    fn voters_progress(&self) -> (impl Iterator<Item = (&Peer, &Progress)>, usize) {
+    fn voter_progress_and_acks_needed(&self) -> (impl Iterator<Item = (&Peer, &Progress)>, usize) {
         let voters = || self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let others = voters().filter(|peer| peer.id != self.peer.id);
         let with_progress = others.filter_map(|peer| Some((peer, self.raw_node.raft.prs().get(peer.id.0)?)));
@@ -19,7 +19,7 @@ impl Replica {
     /// Returns whether the acknowledgement of log `index` by the peer `from` helps to commit it, that is, whether
     /// `index` had no quorum yet.
     pub(super) fn is_ack_needed_for_quorum(&self, from: Peer, index: u64) -> bool {
-        let (others, needed) = self.voters_progress();
+        let (others, needed) = self.voter_progress_and_acks_needed();
         self.is_leader()
             && from.role == PeerRole::Voter
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
@@ -51,7 +51,7 @@ impl Replica {
             return false;
         }
 
-        let (others, needed) = self.voters_progress();
+        let (others, needed) = self.voter_progress_and_acks_needed();
         let ranked_before =
             others.filter(|(peer, progress)| is_replicating(progress) && rank(peer.store) < rank(store));
         ranked_before.count() >= needed

@@ -83,7 +83,7 @@ struct OutgoingSnapshotState {
 /// The stage of a snapshot that this replica is installing.
 enum IncomingSnapshotState {
     /// raft-rs has accepted the snapshot. Its installation waits for the replica's pending log writes and apply tasks.
-    Accepted(SnapshotMeta, String, Vec<ReplicaToDestroy>),
+    Accepted(SnapshotMeta, String, Vec<MergeSourceToDestroy>),
     /// The snapshot is being written to the state engine in the background.
     Installing(SnapshotMeta, Vec<RegionId>),
     /// The snapshot is installed in the state engine, but raft-rs's `Ready` for it has not been handled yet.
@@ -96,7 +96,7 @@ enum IncomingSnapshotState {
 /// The stopped local replica of a region that was merged into another. It is destroyed when a snapshot of that other
 /// region, which includes the merge, is installed.
 #[derive(Clone, Debug)]
-pub(crate) struct ReplicaToDestroy {
+pub(crate) struct MergeSourceToDestroy {
     pub(crate) region: Arc<Region>,
     pub(crate) tombstone: Tombstone,
 }
@@ -104,7 +104,7 @@ pub(crate) struct ReplicaToDestroy {
 /// A replica's outgoing and incoming snapshot.
 pub(super) struct ReplicaSnapshots {
     region: RegionId,
-    retention_ticks: u32,
+    outgoing_retention_ticks: u32,
     outgoing: Option<OutgoingSnapshotState>,
     incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots that this replica has installed since the store started.
@@ -113,7 +113,13 @@ pub(super) struct ReplicaSnapshots {
 
 impl ReplicaSnapshots {
     pub(super) fn new(region: RegionId, retention_ticks: u32) -> Self {
-        ReplicaSnapshots { region, retention_ticks, outgoing: None, incoming: None, installed_count: 0 }
+        ReplicaSnapshots {
+            region,
+            outgoing_retention_ticks: retention_ticks,
+            outgoing: None,
+            incoming: None,
+            installed_count: 0,
+        }
     }
 
     /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
@@ -135,14 +141,14 @@ impl ReplicaSnapshots {
             is_offered_to_raft: false,
             is_outdated: false,
             receiving_peers: BTreeSet::new(),
-            ticks_until_expiry: self.retention_ticks,
+            ticks_until_expiry: self.outgoing_retention_ticks,
         };
         self.outgoing = batch.request_build(self.region).map(new_retained);
         replaces_older
     }
 
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
-    pub(super) fn mark_outdated(&mut self) {
+    pub(super) fn mark_outgoing_outdated(&mut self) {
         if let Some(retained) = &mut self.outgoing {
             retained.is_outdated = true;
         }
@@ -160,7 +166,7 @@ impl ReplicaSnapshots {
             (Some(retained), Some(index)) if retained.id == id && !retained.is_outdated => {
                 retained.keep_log_from = index;
                 retained.is_offered_to_raft = true;
-                retained.ticks_until_expiry = self.retention_ticks;
+                retained.ticks_until_expiry = self.outgoing_retention_ticks;
                 true
             }
             // The build failed, or the region's range changed meanwhile, so the snapshot is useless.
@@ -196,13 +202,13 @@ impl ReplicaSnapshots {
     pub(super) fn on_transfer_finished(&mut self, id: SnapshotId, peer: PeerId) {
         if let Some(retained) = self.outgoing.as_mut().filter(|retained| retained.id == id) {
             retained.receiving_peers.remove(&peer);
-            retained.ticks_until_expiry = self.retention_ticks;
+            retained.ticks_until_expiry = self.outgoing_retention_ticks;
         }
     }
 
     /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
     /// so; the caller must then stop offering the snapshot to raft-rs.
-    pub(super) fn tick(&mut self, batch: &mut SnapshotTaskBatch) -> bool {
+    pub(super) fn discard_outgoing_if_stale(&mut self, batch: &mut SnapshotTaskBatch) -> bool {
         let Some(retained) = self
             .outgoing
             .as_mut()
@@ -237,7 +243,7 @@ impl ReplicaSnapshots {
     }
 
     /// Returns a counter that is odd while a snapshot is being installed; see [`super::ReplicaView::restorations`].
-    pub(super) fn install_seqlock_counter(&self) -> u64 {
+    pub(super) fn seqlock_version_of_installs(&self) -> u64 {
         2 * self.installed_count + u64::from(self.is_installing())
     }
 
@@ -254,23 +260,23 @@ impl ReplicaSnapshots {
     }
 
     /// Records that raft-rs has accepted a snapshot, whose files are in `folder`.
-    pub(super) fn on_accepted(&mut self, meta: SnapshotMeta, folder: String) {
+    pub(super) fn on_incoming_snapshot_accepted(&mut self, meta: SnapshotMeta, folder: String) {
         debug_assert!(self.incoming.is_none(), "a replica installs one snapshot at a time");
         self.incoming = Some(IncomingSnapshotState::Accepted(meta, folder, Vec::new()));
     }
 
     /// Registers the local replicas to destroy when the accepted snapshot is installed. Their regions were merged into
     /// this one.
-    pub(super) fn set_replicas_to_destroy(&mut self, replicas: Vec<ReplicaToDestroy>) {
+    pub(super) fn set_merge_sources_to_destroy(&mut self, replicas: Vec<MergeSourceToDestroy>) {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., sources)) => *sources = replicas,
             _ => debug_assert!(replicas.is_empty(), "a snapshot that is begun takes no more along"),
         }
     }
 
-    /// Takes back the replicas that `set_replicas_to_destroy` registered for destruction, so that the caller can
+    /// Takes back the replicas that `set_merge_sources_to_destroy` registered for destruction, so that the caller can
     /// destroy them itself. The list is empty if the snapshot's installation has already started.
-    pub(super) fn take_replicas_to_destroy(&mut self) -> Vec<ReplicaToDestroy> {
+    pub(super) fn take_merge_sources_to_destroy(&mut self) -> Vec<MergeSourceToDestroy> {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., sources)) => std::mem::take(sources),
             _ => Vec::new(),
@@ -282,7 +288,7 @@ impl ReplicaSnapshots {
     pub(super) fn defer_ready_for_install(
         &mut self,
         has_no_pending_writes: bool,
-        task: impl FnOnce(SnapshotMeta, String, &[ReplicaToDestroy]) -> InstallTask,
+        task: impl FnOnce(SnapshotMeta, String, &[MergeSourceToDestroy]) -> InstallTask,
         batch: &mut SnapshotTaskBatch,
     ) -> bool {
         match self.incoming.take() {
@@ -313,7 +319,7 @@ impl ReplicaSnapshots {
     }
 
     /// Records the number of raft-rs's `Ready` for the installed snapshot, and returns the snapshot's metadata.
-    pub(super) fn record_ready_number(&mut self, number: u64) -> SnapshotMeta {
+    pub(super) fn record_install_ready_number(&mut self, number: u64) -> SnapshotMeta {
         let Some(IncomingSnapshotState::Installed(meta)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
         };
@@ -335,7 +341,7 @@ impl ReplicaSnapshots {
     }
 
     /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
-    /// stopped; see [`ReplicaSnapshots::is_install_running`].
+    /// stopped; see [`ReplicaSnapshots::is_install_task_running`].
     pub(super) fn discard_all(&mut self, batch: &mut SnapshotTaskBatch) {
         if let Some(retained) = self.outgoing.take() {
             batch.discard_outgoing(retained.id);
@@ -346,7 +352,7 @@ impl ReplicaSnapshots {
     }
 
     /// Returns whether a background task is installing a snapshot.
-    pub(super) fn is_install_running(&self) -> bool {
+    pub(super) fn is_install_task_running(&self) -> bool {
         matches!(self.incoming, Some(IncomingSnapshotState::Installing(..)))
     }
 }
@@ -379,14 +385,14 @@ mod tests {
         assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut batch));
         assert!(snapshots.send(PeerId(2), StoreId(2), wire::RaftMessage::default(), &mut batch));
         for _ in 0..9 {
-            assert!(!snapshots.tick(&mut batch), "it is on its way");
+            assert!(!snapshots.discard_outgoing_if_stale(&mut batch), "it is on its way");
         }
         assert!(!snapshots.request_build(LogIndex(30), &mut batch));
 
         snapshots.on_transfer_finished(id, PeerId(2));
         assert_eq!(snapshots.first_log_index_to_keep(), Some(LogIndex(25)), "it lingers");
-        assert!(!snapshots.tick(&mut batch) && !snapshots.tick(&mut batch));
-        assert!(snapshots.tick(&mut batch));
+        assert!(!snapshots.discard_outgoing_if_stale(&mut batch) && !snapshots.discard_outgoing_if_stale(&mut batch));
+        assert!(snapshots.discard_outgoing_if_stale(&mut batch));
         assert_eq!((batch.free_outgoing_slots, snapshots.first_log_index_to_keep()), (MAX_OUTGOING_SNAPSHOTS, None));
         assert_eq!(batch.tasks.last(), Some(&SnapshotTask::Discard(id)));
     }
@@ -403,14 +409,14 @@ mod tests {
         };
         assert!(send(&mut snapshots, 2));
 
-        snapshots.mark_outdated();
+        snapshots.mark_outgoing_outdated();
         assert!(!send(&mut snapshots, 3));
-        assert!(!snapshots.tick(&mut batch), "it is on its way to another");
+        assert!(!snapshots.discard_outgoing_if_stale(&mut batch), "it is on its way to another");
         snapshots.on_transfer_finished(id, PeerId(2));
-        assert!(snapshots.tick(&mut batch), "nobody waits for it to linger");
+        assert!(snapshots.discard_outgoing_if_stale(&mut batch), "nobody waits for it to linger");
 
         snapshots.request_build(LogIndex(30), &mut batch);
-        snapshots.mark_outdated();
+        snapshots.mark_outgoing_outdated();
         let second = SnapshotId { region: REGION, number: 2 };
         assert!(
             !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut batch),

@@ -66,7 +66,7 @@ fn check_new_regions(region: &Region, new_regions: &[NewRegion]) -> Result<(), S
     Ok(())
 }
 
-pub(crate) fn to_wire(new_regions: &[NewRegion]) -> wire::Split {
+pub(crate) fn new_regions_to_wire(new_regions: &[NewRegion]) -> wire::Split {
     let new = |new: &NewRegion| wire::NewRegion {
         start_key: new.start.clone(),
         region_id: new.id.0,
@@ -75,7 +75,7 @@ pub(crate) fn to_wire(new_regions: &[NewRegion]) -> wire::Split {
     wire::Split { regions: new_regions.iter().map(new).collect() }
 }
 
-pub(crate) fn from_wire(split: wire::Split) -> Vec<NewRegion> {
+pub(crate) fn new_regions_from_wire(split: wire::Split) -> Vec<NewRegion> {
     let new = |new: wire::NewRegion| NewRegion {
         start: new.start_key,
         id: RegionId(new.region_id),
@@ -139,7 +139,7 @@ mod tests {
             starts.remove("c");
             let at: Vec<_> = starts.iter().enumerate().map(|(i, s)| new(s, i as u64 + 10)).collect();
             let all = regions_after_split(&parent(), &at).unwrap();
-            prop_assert_eq!(from_wire(to_wire(&at)), at);
+            prop_assert_eq!(new_regions_from_wire(new_regions_to_wire(&at)), at);
             prop_assert_eq!(&all[0].range.start, &parent().range.start);
             prop_assert_eq!(&all[all.len() - 1].range.end, &parent().range.end);
             prop_assert!(all.windows(2).all(|w| w[0].range.end == w[1].range.start && !w[0].range.is_empty()));

@@ -130,7 +130,7 @@ impl Replica {
         let is_newer = current.id == self.region.id && current.epoch.conf_ver > self.region.epoch.conf_ver;
         if is_newer && current.peer(self.peer.id).is_none() {
             let reason = "another replica says that it is no peer any more";
-            out.pending_removals.push(ReplicaRemoval {
+            out.replicas_to_remove.push(ReplicaRemoval {
                 region: self.region.id,
                 epoch: current.epoch,
                 reason,

@@ -24,7 +24,7 @@ use crate::{config::LogBounds, log::Position};
 pub(super) const CATCH_UP_LOG_LIMIT_FACTOR: u64 = 4;
 /// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
 /// truncate in order to drop half of the log's bytes. Dropping the entries up to a sample is worth a truncation.
-const SIZE_SAMPLES_PER_FULL_LOG: u64 = 64;
+const SIZE_SAMPLES_PER_BYTE_LIMIT: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
@@ -87,7 +87,7 @@ impl LogTruncation {
         // Sample the log's size at fixed steps, so that a size can be mapped to an index.
         let last_sample =
             self.log_size.appended_bytes_samples.back().map_or(self.log_size.truncated_bytes, |(_, total)| *total);
-        if self.log_size.appended_bytes - last_sample >= self.log_limits.bytes / SIZE_SAMPLES_PER_FULL_LOG {
+        if self.log_size.appended_bytes - last_sample >= self.log_limits.bytes / SIZE_SAMPLES_PER_BYTE_LIMIT {
             self.log_size.appended_bytes_samples.push_back((LogIndex(last.index), self.log_size.appended_bytes));
         }
     }

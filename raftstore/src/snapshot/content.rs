@@ -35,7 +35,7 @@ pub struct SnapshotMeta {
 }
 
 /// Encodes a snapshot's metadata, except for its position.
-pub(super) fn to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> wire::SnapshotContent {
+pub(super) fn snapshot_content_to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> wire::SnapshotContent {
     let part = |p: &Part| wire::SnapshotPart { cf: p.cf.into(), bytes: p.bytes, checksum: p.checksum };
     let merges = (!merges.is_empty()).then(|| merges.to_wire());
     wire::SnapshotContent {
@@ -47,7 +47,9 @@ pub(super) fn to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> w
 }
 
 /// Decodes a snapshot's region, merge state and list of files. Fails on an unknown format or an invalid file list.
-pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, MergeState, Vec<Part>), String> {
+pub(super) fn snapshot_content_from_wire(
+    content: wire::SnapshotContent,
+) -> Result<(Region, MergeState, Vec<Part>), String> {
     if content.format != FORMAT_VERSION {
         return Err(format!("it has format {}, this version knows {FORMAT_VERSION}", content.format));
     }
@@ -69,7 +71,7 @@ impl SnapshotMeta {
     /// Converts the metadata to raft-rs's snapshot type.
     pub(crate) fn to_raft(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
-        snapshot.set_data(to_wire(&self.region, &self.merges, &self.parts).encode_to_vec().into());
+        snapshot.set_data(snapshot_content_to_wire(&self.region, &self.merges, &self.parts).encode_to_vec().into());
         let metadata = snapshot.mut_metadata();
         metadata.index = self.position.index.0;
         metadata.term = self.position.term.0;
@@ -80,7 +82,7 @@ impl SnapshotMeta {
     /// Decodes and validates a snapshot from another store, because raft-rs panics on an inconsistent membership.
     pub(crate) fn from_raft(snapshot: &Snapshot) -> Result<SnapshotMeta, String> {
         let content = wire::SnapshotContent::decode(snapshot.data.clone()).map_err(|e| e.to_string())?;
-        let (region, merges, parts) = from_wire(content)?;
+        let (region, merges, parts) = snapshot_content_from_wire(content)?;
 
         let metadata = snapshot.get_metadata();
         let (ids, stores): (BTreeSet<_>, BTreeSet<_>) = region.peers.iter().map(|peer| (peer.id, peer.store)).unzip();

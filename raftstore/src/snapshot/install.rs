@@ -25,7 +25,7 @@ use protobuf::Message as _;
 use raft::eraftpb::HardState;
 use tracing::info;
 
-use super::content::{SnapshotMeta, from_wire, to_wire};
+use super::content::{SnapshotMeta, snapshot_content_from_wire, snapshot_content_to_wire};
 use crate::{
     apply::tombstone_ops,
     engine::{Engine, EngineError, PART_FAMILIES, WriteBatch, WriteOp, check_parts},
@@ -83,7 +83,7 @@ impl From<InstallError> for BootError {
 fn encode_install_marker(task: &InstallTask) -> Bytes {
     let SnapshotMeta { position, region, merges, parts } = &task.content;
     let marker = wire::SnapshotMarker {
-        content: Some(to_wire(region, merges, parts)),
+        content: Some(snapshot_content_to_wire(region, merges, parts)),
         index: position.index.0,
         term: position.term.0,
         hard_state: task.hard_state.write_to_bytes().expect("three numbers").into(),
@@ -126,7 +126,7 @@ fn decode_install_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
     };
 
     let marker = wire::SnapshotMarker::decode(body).map_err(|e| corrupt(e.to_string()))?;
-    let (region, merges, parts) = from_wire(marker.content.unwrap_or_default()).map_err(corrupt)?;
+    let (region, merges, parts) = snapshot_content_from_wire(marker.content.unwrap_or_default()).map_err(corrupt)?;
     let hard_state = HardState::parse_from_bytes(&marker.hard_state).map_err(|e| corrupt(e.to_string()))?;
     let position = Position { index: LogIndex(marker.index), term: Term(marker.term) };
     Ok(InstallTask {
@@ -180,7 +180,7 @@ impl SnapshotInstaller {
             // Once the marker is durable, startup finishes the installation after a crash.
             InstallStep::Mark => {
                 let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(region), encode_install_marker(&self.task));
-                self.write(vec![marker])?;
+                self.write_to_engine(vec![marker])?;
                 self.engine.sync()?;
                 InstallStep::Cut
             }
@@ -204,20 +204,20 @@ impl SnapshotInstaller {
         Ok(false)
     }
 
-    fn write(&self, ops: Vec<WriteOp>) -> Result<(), EngineError> {
+    fn write_to_engine(&self, ops: Vec<WriteOp>) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops })
     }
 
     /// Replaces the old records of one column family by those of the snapshot.
     fn replace_column_family(&self, cf: Cf) -> Result<(), EngineError> {
         let clear = |range: &KeyRange| WriteOp::DeleteRange(cf, range.start.clone(), range.end.clone());
-        self.write(self.task.cleared.iter().map(clear).collect())?;
+        self.write_to_engine(self.task.cleared.iter().map(clear).collect())?;
         self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
 
         // Ingested records bypass the write path, so the index of runs and the observer have not seen them.
         let range = &self.task.content.region.range;
         if cf == Cf::Lock {
-            self.engine.run_tracker().index_runs_in_range(&*self.engine.snapshot(), range)?;
+            self.engine.run_tracker().index_lock_runs_in_range(&*self.engine.snapshot(), range)?;
         }
         self.engine.observer().after_snapshot_ingest(range);
         Ok(())
@@ -258,7 +258,7 @@ impl SnapshotInstaller {
             ops.extend(tombstone_ops(source.region, source.tombstone));
         }
 
-        self.write(ops)?;
+        self.write_to_engine(ops)?;
         self.engine.sync()
     }
 }

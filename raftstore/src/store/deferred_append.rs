@@ -34,23 +34,23 @@ struct StoreMessageQueue {
 #[derive(Default)]
 pub(super) struct DeferredAppends {
     /// The followers' stores, ordered by how recently a commit needed their acknowledgement, the most recent first.
-    stores_by_quorum_recency: Vec<StoreId>,
+    stores_by_latest_quorum_ack: Vec<StoreId>,
     queues_by_store: BTreeMap<StoreId, StoreMessageQueue>,
 }
 
 impl DeferredAppends {
     /// Ranks `store` first, because a quorum needed its acknowledgement.
     pub(super) fn mark_needed_for_quorum(&mut self, store: StoreId) {
-        if self.stores_by_quorum_recency.first() != Some(&store) {
-            self.stores_by_quorum_recency.retain(|queued_store| *queued_store != store);
-            self.stores_by_quorum_recency.insert(0, store);
+        if self.stores_by_latest_quorum_ack.first() != Some(&store) {
+            self.stores_by_latest_quorum_ack.retain(|queued_store| *queued_store != store);
+            self.stores_by_latest_quorum_ack.insert(0, store);
         }
     }
 
     /// Returns the rank of a follower's store, which decides whose appends are delayed. Rank 0 is the store whose
     /// acknowledgement most recently helped to commit an entry. A store that never did ranks last.
-    pub(super) fn quorum_recency_rank(&self, store: StoreId) -> usize {
-        self.stores_by_quorum_recency.iter().position(|queued_store| *queued_store == store).unwrap_or(usize::MAX)
+    pub(super) fn rank_by_latest_quorum_ack(&self, store: StoreId) -> usize {
+        self.stores_by_latest_quorum_ack.iter().position(|queued_store| *queued_store == store).unwrap_or(usize::MAX)
     }
 
     /// Queues a Raft message for `store`. If `may_wait` is true, it may be delayed for batching. Otherwise the store's

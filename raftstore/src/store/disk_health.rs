@@ -26,7 +26,7 @@ use crate::{clock::Instant, region::membership};
 
 /// The store stops appending to its Raft log when only a quarter of `StoreConfig::disk_reserve` is free. That last part
 /// is needed to flush the memtables.
-const LOG_STOP_RESERVE_DIVISOR: u64 = 4;
+const DISK_RESERVE_DIVISOR_TO_STOP_LOG: u64 = 4;
 /// A store that was short of disk space counts as recovered only once it is an eighth of its disk reserve above the
 /// threshold. This hysteresis keeps leaders from moving back and forth.
 const DISK_SPACE_HYSTERESIS_DIVISOR: u64 = 8;
@@ -40,7 +40,7 @@ const MAX_LEADER_TRANSFERS_PER_TICK: usize = 100;
 fn disk_space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
     let threshold =
         |limit: u64, was_below: bool| if was_below { limit + reserve / DISK_SPACE_HYSTERESIS_DIVISOR } else { limit };
-    if free < threshold(reserve / LOG_STOP_RESERVE_DIVISOR, before == DiskRoom::None) {
+    if free < threshold(reserve / DISK_RESERVE_DIVISOR_TO_STOP_LOG, before == DiskRoom::None) {
         DiskRoom::None
     } else if free < threshold(reserve, before != DiskRoom::Enough) {
         DiskRoom::Reserve
@@ -122,7 +122,7 @@ impl StoreCore {
         let lacks_pd = if store == self.config.store {
             self.store_liveness.is_pd_unreachable
         } else {
-            self.store_liveness.reports_pd_unreachable(store)
+            self.store_liveness.has_store_lost_pd(store)
         };
         lacks_pd.then(|| format!("{store} cannot reach PD: it takes no leadership"))
     }

@@ -38,7 +38,7 @@ use crate::{
         log_storage::{LogStorage, cache_bytes_per_replica},
         membership, message,
         outbox::{Outbox, ReplicaRemoval},
-        snapshot::ReplicaToDestroy,
+        snapshot::MergeSourceToDestroy,
     },
 };
 
@@ -58,7 +58,7 @@ pub(super) struct AbsentReplicaRecords {
     pub(super) unsynced_merge_sources: Vec<RegionId>,
     /// The merged-away regions whose Raft logs can be deleted once the running state engine sync has made their merge
     /// durable.
-    pub(super) merge_sources_in_running_sync: Vec<RegionId>,
+    pub(super) merge_sources_awaiting_sync: Vec<RegionId>,
     /// The terms and votes that uninitialised replicas had before the restart. A region's next replica inherits them.
     uninitialised_hard_states: BTreeMap<RegionId, HardState>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
@@ -71,7 +71,7 @@ impl AbsentReplicaRecords {
     }
 
     /// Advances the expiry timers of the buffered vote requests by one tick, and drops the expired requests.
-    pub(super) fn tick(&mut self) {
+    pub(super) fn tick_buffered_vote_expiry(&mut self) {
         self.buffered_vote_requests.retain(|_, (ticks, _)| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
@@ -134,7 +134,7 @@ impl StoreCore {
         };
         if is_newer && to.is_some_and(|to| to.id != own_id) {
             let reason = "another peer takes its place on this store";
-            return out.pending_removals.push(ReplicaRemoval { region, epoch, reason, merged_into: None });
+            return out.replicas_to_remove.push(ReplicaRemoval { region, epoch, reason, merged_into: None });
         }
 
         // `gone` is a removal notice. Any other message goes to Raft, unless its sender is a removed peer that only
@@ -172,8 +172,8 @@ impl StoreCore {
         let rules_out = |tombstone: &Tombstone| {
             tombstone.merged.is_some() || to.id == tombstone.peer || epoch.conf_ver < tombstone.epoch.conf_ver
         };
-        if self.absent_replicas.regions_being_destroyed.contains_key(&region)
-            || self.absent_replicas.tombstones.get(&region).is_some_and(rules_out)
+        if self.absent_replica_records.regions_being_destroyed.contains_key(&region)
+            || self.absent_replica_records.tombstones.get(&region).is_some_and(rules_out)
         {
             return debug!(region = region.0, peer = to.id.0, "a Raft message for a replica that was destroyed");
         }
@@ -191,7 +191,12 @@ impl StoreCore {
             envelope.range.clone().is_some_and(|range| self.find_overlapping_region(&range.into(), &[]).is_none());
         if !is_range_free {
             if asks_for_vote {
-                self.absent_replicas.buffer_vote_request(region, message.from, self.config.election_ticks, envelope);
+                self.absent_replica_records.buffer_vote_request(
+                    region,
+                    message.from,
+                    self.config.election_ticks,
+                    envelope,
+                );
             }
             return debug!(region = region.0, "a new replica has to wait for room");
         }
@@ -211,7 +216,7 @@ impl StoreCore {
         let live_regions = regions.chain(installing).filter(|region| !ignored.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
         live_regions
-            .chain(self.absent_replicas.regions_being_destroyed.values().map(|region| &**region))
+            .chain(self.absent_replica_records.regions_being_destroyed.values().map(|region| &**region))
             .find(overlaps)
             .map(|region| region.id)
     }
@@ -220,7 +225,7 @@ impl StoreCore {
     fn create_uninitialised_replica(&mut self, region: RegionId, to: Peer, from: Peer) {
         // A vote from before a restart is kept, so that the peer cannot vote twice in one term.
         let state = LogState {
-            hard_state: self.absent_replicas.uninitialised_hard_states.remove(&region).unwrap_or_default(),
+            hard_state: self.absent_replica_records.uninitialised_hard_states.remove(&region).unwrap_or_default(),
             ..LogState::default()
         };
         let cache_bytes = cache_bytes_per_replica(self.replicas.len());
@@ -260,7 +265,7 @@ impl StoreCore {
     fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, leads_parent: bool, out: &mut Outbox) {
         let id = region.id;
         // An uninitialised replica was removed while the split waited to be applied. That deletes the new state too.
-        if self.absent_replicas.regions_being_destroyed.contains_key(&id) {
+        if self.absent_replica_records.regions_being_destroyed.contains_key(&id) {
             return;
         }
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
@@ -270,7 +275,7 @@ impl StoreCore {
             .replicas
             .get(&id)
             .map(Replica::hard_state)
-            .or_else(|| self.absent_replicas.uninitialised_hard_states.remove(&id));
+            .or_else(|| self.absent_replica_records.uninitialised_hard_states.remove(&id));
         let vote = vote.filter(|vote| vote.term > INITIAL.term.0);
         self.in_flight_log_writes.drop_region_messages(id);
         out.reset_log(id, initial_log_write(vote.as_ref()));
@@ -282,11 +287,11 @@ impl StoreCore {
         let replica = Replica::new(self.config.clone(), region, peer, storage, INITIAL);
         let mut replica = replica.expect("the membership of a region is one for Raft");
         if let Some(vote) = &vote {
-            replica.inherit_vote(vote);
+            replica.inherit_term_and_vote(vote);
         }
 
         // Other stores may have applied the split sooner, and already asked for this replica's vote.
-        for envelope in self.absent_replicas.take_buffered_vote_requests(id) {
+        for envelope in self.absent_replica_records.take_buffered_vote_requests(id) {
             replica.receive_raft_message(now, &envelope, out);
         }
         // This campaign overrides leases, so it is safe only in a region that has had no election.
@@ -298,10 +303,10 @@ impl StoreCore {
         self.regions_with_output.insert(id);
     }
 
-    /// Stops the replicas that have been removed from this store (`out.pending_removals`), and schedules the deletion
+    /// Stops the replicas that have been removed from this store (`out.replicas_to_remove`), and schedules the deletion
     /// of their data.
     pub(super) fn stop_removed_replicas(&mut self, out: &mut Outbox) {
-        for removal in std::mem::take(&mut out.pending_removals) {
+        for removal in std::mem::take(&mut out.replicas_to_remove) {
             // A running installation cannot be stopped, and would write the replica's state again after its deletion.
             if self.replicas.get(&removal.region).is_some_and(Replica::is_installing_snapshot) {
                 self.snapshots.defer_replica_removal(removal);
@@ -315,7 +320,7 @@ impl StoreCore {
 
             // The replica may have taken over the deletion of merged neighbours, for a snapshot that it now never
             // installs.
-            for ReplicaToDestroy { region, tombstone } in replica.take_replicas_to_destroy() {
+            for MergeSourceToDestroy { region, tombstone } in replica.take_merge_sources_to_destroy() {
                 out.apply_tasks.push(ApplyTask { region, work: ApplyWork::Destroy(tombstone) });
             }
             replica.fail_pending_requests(out);
@@ -324,18 +329,18 @@ impl StoreCore {
             // Drop the removed replica's messages that still wait for a log write. The replica's data is deleted later,
             // after the apply tasks that are already queued.
             self.in_flight_log_writes.drop_region_messages(region);
-            self.absent_replicas.regions_being_destroyed.insert(region, replica.region().clone());
-            self.absent_replicas.tombstones.insert(region, tombstone);
+            self.absent_replica_records.regions_being_destroyed.insert(region, replica.region().clone());
+            self.absent_replica_records.tombstones.insert(region, tombstone);
             let work = ApplyWork::Destroy(tombstone);
             out.apply_tasks.push(ApplyTask { region: replica.region().clone(), work });
             let merge_target = None;
-            out.removed_regions.push((region, merge_target));
+            out.regions_already_removed.push((region, merge_target));
         }
     }
 
     /// Deletes a destroyed replica's log, now that its tombstone is durable.
     pub(super) fn on_replica_destroyed(&mut self, region: RegionId, out: &mut Outbox) {
-        self.absent_replicas.regions_being_destroyed.remove(&region);
+        self.absent_replica_records.regions_being_destroyed.remove(&region);
         out.reset_log(region, RegionLog { removed: true, ..RegionLog::default() });
     }
 }

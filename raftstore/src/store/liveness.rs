@@ -24,7 +24,7 @@ struct RemoteStore {
     last_heartbeat_at: Instant,
     is_unresponsive: bool,
     disk_space: DiskRoom,
-    is_pd_unreachable: bool,
+    cannot_reach_pd: bool,
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
@@ -82,8 +82,8 @@ impl StoreLiveness {
     }
 
     /// Returns whether another store has last reported that it cannot reach PD.
-    pub(super) fn reports_pd_unreachable(&self, store: StoreId) -> bool {
-        self.remote_stores.get(&store).is_some_and(|remote| remote.is_pd_unreachable)
+    pub(super) fn has_store_lost_pd(&self, store: StoreId) -> bool {
+        self.remote_stores.get(&store).is_some_and(|remote| remote.cannot_reach_pd)
     }
 
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
@@ -119,7 +119,7 @@ impl StoreLiveness {
             last_heartbeat_at: now,
             is_unresponsive: false,
             disk_space: room,
-            is_pd_unreachable: beat.lacks_pd,
+            cannot_reach_pd: beat.lacks_pd,
         };
         let before = self.remote_stores.insert(store, remote);
         self.set_damaged(store, beat.damaged);
@@ -156,7 +156,7 @@ impl StoreCore {
     pub(super) fn tick_store_heartbeats(&mut self, now: Instant, out: &mut Outbox) {
         let election_timeout = self.config.election_timeout();
         for store in self.store_liveness.detect_unresponsive(now, election_timeout) {
-            self.on_store_lost(now, store);
+            self.wake_replicas_depending_on(now, store);
         }
 
         // A store whose log does not sync falls silent, so that the followers of its hibernating leaders wake up.
@@ -202,12 +202,12 @@ impl StoreCore {
     /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
     pub(super) fn on_store_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) {
         if self.store_liveness.on_heartbeat(now, beat) {
-            self.on_store_lost(now, StoreId(beat.store_id));
+            self.wake_replicas_depending_on(now, StoreId(beat.store_id));
         }
     }
 
     /// Wakes the hibernating replicas that depend on `store`, which has fallen silent, restarted or newly appeared.
-    fn on_store_lost(&mut self, now: Instant, store: StoreId) {
+    fn wake_replicas_depending_on(&mut self, now: Instant, store: StoreId) {
         // Only tests plant this bug: the replicas go on hibernating.
         if self.config.has_planted_bug(Planted::SleepThroughRestart) {
             return;

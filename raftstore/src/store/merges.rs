@@ -23,10 +23,10 @@ use crate::{
     log::RegionLog,
     region::{
         Replica,
-        merge::{CommitMergePrecondition, is_newer_epoch},
+        merge::{CommitMergeWaitCondition, is_newer_epoch},
         message,
         outbox::{Outbox, ReplicaRemoval},
-        snapshot::ReplicaToDestroy,
+        snapshot::MergeSourceToDestroy,
     },
 };
 
@@ -40,7 +40,7 @@ impl StoreCore {
     /// Lets each deferred CommitMerge entry be applied, once the local replica of the merge's source has caught up.
     pub(super) fn release_deferred_merges(&mut self, out: &mut Outbox) {
         for id in std::mem::take(&mut self.regions_awaiting_merge_source) {
-            let Some(wait) = self.replicas.get(&id).and_then(|target| target.commit_merge_precondition()) else {
+            let Some(wait) = self.replicas.get(&id).and_then(|target| target.commit_merge_wait_condition()) else {
                 continue;
             };
             if self.catch_up_merge_source(wait)
@@ -56,17 +56,17 @@ impl StoreCore {
 
     /// Returns whether a deferred CommitMerge entry may be applied now. If the source's replica lags, tells it that its
     /// PrepareMerge entry is committed, so that it can catch up without a leader.
-    fn catch_up_merge_source(&mut self, wait: CommitMergePrecondition) -> bool {
+    fn catch_up_merge_source(&mut self, wait: CommitMergeWaitCondition) -> bool {
         let (source, prepare_position, epoch) = match wait {
-            CommitMergePrecondition::EarlierEntries => return false,
-            CommitMergePrecondition::Nothing => return true,
-            CommitMergePrecondition::Source(source, position, epoch) => (source, position, epoch),
+            CommitMergeWaitCondition::EarlierEntries => return false,
+            CommitMergeWaitCondition::Nothing => return true,
+            CommitMergeWaitCondition::Source(source, position, epoch) => (source, position, epoch),
         };
 
         let Some(replica) = self.replicas.get_mut(&source) else {
             // A missing source replica means corruption. Release the entry, so that the applier reports the error. It
             // would not notice while the apply thread has yet to delete the source's data.
-            return !self.absent_replicas.regions_being_destroyed.contains_key(&source);
+            return !self.absent_replica_records.regions_being_destroyed.contains_key(&source);
         };
         if replica.is_caught_up_merge_source(prepare_position, epoch) {
             return true;
@@ -88,7 +88,7 @@ impl StoreCore {
         if self.config.has_planted_bug(Planted::MergePurgesUnsynced) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         } else {
-            self.absent_replicas.unsynced_merge_sources.push(source);
+            self.absent_replica_records.unsynced_merge_sources.push(source);
         }
     }
 
@@ -98,7 +98,7 @@ impl StoreCore {
         source: RegionId,
         target: &Region,
         out: &mut Outbox,
-    ) -> Option<ReplicaToDestroy> {
+    ) -> Option<MergeSourceToDestroy> {
         let mut replica = self.replicas.remove(&source)?;
         let peer = replica.peer();
         info!(store = self.config.store.0, region = source.0, peer = peer.id.0, into = target.id.0, "merged away");
@@ -111,15 +111,15 @@ impl StoreCore {
         let merged = replica.merged_into().unwrap_or((target.id, target.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
         self.in_flight_log_writes.drop_region_messages(source);
-        self.absent_replicas.tombstones.insert(source, tombstone);
+        self.absent_replica_records.tombstones.insert(source, tombstone);
         self.regions_with_output.remove(&source);
-        out.removed_regions.push((source, Some(target.id)));
-        Some(ReplicaToDestroy { region: replica.region().clone(), tombstone })
+        out.regions_already_removed.push((source, Some(target.id)));
+        Some(MergeSourceToDestroy { region: replica.region().clone(), tombstone })
     }
 
     /// Deletes the logs of the merge sources whose merge the last engine sync made durable.
     pub(super) fn purge_merge_source_logs(&mut self, out: &mut Outbox) {
-        for source in std::mem::take(&mut self.absent_replicas.merge_sources_in_running_sync) {
+        for source in std::mem::take(&mut self.absent_replica_records.merge_sources_awaiting_sync) {
             out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         }
     }
@@ -152,7 +152,8 @@ impl StoreCore {
     fn on_merge_request(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
         // A tombstone of the source that names this target proves that the merge has committed.
         let source = RegionId(request.source_id);
-        let source_merged_into = self.absent_replicas.tombstones.get(&source).and_then(|tombstone| tombstone.merged);
+        let source_merged_into =
+            self.absent_replica_records.tombstones.get(&source).and_then(|tombstone| tombstone.merged);
         let absorbed = source_merged_into.filter(|(into, _)| *into == target);
 
         // Once the target has left the epoch that the merge was prepared for, any of its replicas knows the outcome.
@@ -193,7 +194,7 @@ impl StoreCore {
                 && tombstone.merged.is_some()
                 && is_newer_epoch(tombstone.epoch, prepared_epoch)
         };
-        self.absent_replicas.tombstones.get(&target).is_some_and(is_proof)
+        self.absent_replica_records.tombstones.get(&target).is_some_and(is_proof)
     }
 
     /// Tells the source's local peer `to` whether its merge was rejected or has committed (`absorbed`). After a commit
@@ -224,7 +225,7 @@ impl StoreCore {
         }
 
         let reason = "its region was merged into another one";
-        out.pending_removals.push(ReplicaRemoval {
+        out.replicas_to_remove.push(ReplicaRemoval {
             region: source,
             epoch,
             reason,
@@ -241,7 +242,7 @@ impl StoreCore {
         envelope: &wire::RaftMessage,
         out: &mut Outbox,
     ) {
-        let Some(tombstone) = self.absent_replicas.tombstones.get(&region) else { return };
+        let Some(tombstone) = self.absent_replica_records.tombstones.get(&region) else { return };
         let Some((into, version)) = tombstone.merged else { return };
         let Some(own_peer) = envelope.to.and_then(|peer| Peer::try_from(peer).ok()) else { return };
 

@@ -73,7 +73,7 @@ pub struct StoreCore {
     /// The replicas that were not hibernating when last checked. A tick skips the hibernating ones, which may be
     /// thousands.
     awake_regions: BTreeSet<RegionId>,
-    absent_replicas: AbsentReplicaRecords,
+    absent_replica_records: AbsentReplicaRecords,
     in_flight_log_writes: InFlightLogWrites,
     last_tick_at: Instant,
     engine_sync_schedule: EngineSyncSchedule,
@@ -105,7 +105,7 @@ impl StoreCore {
         // The handle, through which other threads use the store, starts with each replica's current state.
         let observations = replicas.iter().map(|replica| replica.state_to_publish(now)).collect();
         let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, observations);
-        let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
+        let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.region_id(), replica)).collect();
         let core = StoreCore {
             engine_sync_schedule: EngineSyncSchedule::new(config.sync_every, now),
             regions_with_output: replicas.keys().copied().collect(),
@@ -113,7 +113,7 @@ impl StoreCore {
             _fail_requests_on_drop: closer,
             log_engine: log,
             replicas,
-            absent_replicas: absent,
+            absent_replica_records: absent,
             in_flight_log_writes: InFlightLogWrites::new(SlowScore::new(now, config.election_timeout())),
             last_tick_at: now,
             snapshots: StoreSnapshots::default(),
@@ -146,7 +146,7 @@ impl StoreCore {
     /// Processes a batch of events and returns the I/O to perform. `now` must be read from the clock before the call,
     /// and must not decrease between calls.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
-        let mut out = Outbox::new(self.snapshots.new_task_batch(self.store_liveness.disk_full_stores()));
+        let mut out = Outbox::new(self.snapshots.new_snapshot_task_batch(self.store_liveness.disk_full_stores()));
         for event in events {
             self.handle_event(now, event, &mut out);
             self.stop_removed_replicas(&mut out);
@@ -177,7 +177,7 @@ impl StoreCore {
             self.stop_removed_replicas(&mut out);
         }
 
-        Effects { slow_score, ..self.build_io_effects(now, out) }
+        Effects { slow_score, ..self.outbox_into_io_effects(now, out) }
     }
 
     /// Advances the Raft timers of all replicas that are not hibernating, and expires buffered vote requests.
@@ -196,7 +196,7 @@ impl StoreCore {
             }
         }
 
-        self.absent_replicas.tick();
+        self.absent_replica_records.tick_buffered_vote_expiry();
     }
 
     /// Moves a replica's pending messages, log writes and committed entries to `out`, with its state for readers.
@@ -205,7 +205,7 @@ impl StoreCore {
         let target = self.merge_target(region);
         let Some(replica) = self.replicas.get_mut(&region) else { return };
         replica.advance_merge(now, target.as_deref(), out);
-        replica.collect_output(now, out);
+        replica.flush_to_outbox(now, out);
 
         if !replica.is_hibernating() {
             self.awake_regions.insert(region);
@@ -380,11 +380,11 @@ impl StoreCore {
     }
 
     /// Turns what the replicas have put into `out` into the I/O that the driver must perform.
-    fn build_io_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
+    fn outbox_into_io_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_log_batch();
         let Outbox {
             replica_states_to_publish: observations,
-            removed_regions,
+            regions_already_removed: removed_regions,
             resolved_ts_updates: resolved,
             replies,
             apply_tasks,
@@ -412,7 +412,7 @@ impl StoreCore {
         }
         for (store, envelope) in out.messages {
             let is_spare = |replica: &Replica| {
-                replica.can_defer_appends(store, |store| self.deferred_appends.quorum_recency_rank(store))
+                replica.can_defer_appends(store, |store| self.deferred_appends.rank_by_latest_quorum_ack(store))
             };
             let may_wait =
                 message::is_append(&envelope) && self.replicas.get(&RegionId(envelope.region_id)).is_some_and(is_spare);
@@ -453,7 +453,9 @@ impl StoreCore {
         }
 
         // A merge that is applied later may miss this sync, so only these sources' logs may be deleted after it.
-        self.absent_replicas.merge_sources_in_running_sync.append(&mut self.absent_replicas.unsynced_merge_sources);
+        self.absent_replica_records
+            .merge_sources_awaiting_sync
+            .append(&mut self.absent_replica_records.unsynced_merge_sources);
         true
     }
 }

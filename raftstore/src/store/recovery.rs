@@ -318,7 +318,7 @@ mod tests {
 
     fn split_at(index: u64, epoch: Epoch, start: &'static str, id: u64) -> Entry {
         let peers = [1, 2, 3].map(|i| PeerId(id * 10 + i)).to_vec();
-        let kind = split::to_wire(&[NewRegion { start: start.into(), id: RegionId(id), peers }]);
+        let kind = split::new_regions_to_wire(&[NewRegion { start: start.into(), id: RegionId(id), peers }]);
         let kind = Some(wire::region_change::Kind::Split(kind));
         command(index, vec![], Some(wire::RegionChange { epoch: Some(epoch.into()), term: 6, kind }))
     }

@@ -26,7 +26,7 @@ const MAX_SLOW_SCORE: f64 = 100.0;
 const SLOW_WRITE_TIMEOUT_DIVISOR: u32 = 10;
 /// At most this much time in slow writes is counted per tick. Otherwise a paused process (in a debugger, or suspended)
 /// would be mistaken for a slow disk.
-const MAX_SLOW_TIME_PER_TICK: Duration = Duration::from_secs(3);
+const MAX_COUNTED_STALL_PER_TICK: Duration = Duration::from_secs(3);
 
 /// Rates how slow one disk is, from 0 (healthy) to 100.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl SlowScore {
     /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
     pub(super) fn update_score(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.updated_at, now));
-        let slow = std::mem::take(&mut self.time_in_slow_writes).min(MAX_SLOW_TIME_PER_TICK);
+        let slow = std::mem::take(&mut self.time_in_slow_writes).min(MAX_COUNTED_STALL_PER_TICK);
         let healthy = elapsed.saturating_sub(slow);
         let change = slow.as_secs_f64() * SCORE_RISE_PER_SECOND - healthy.as_secs_f64() * SCORE_DECAY_PER_SECOND;
         self.score = (self.score + change).clamp(0.0, MAX_SLOW_SCORE);

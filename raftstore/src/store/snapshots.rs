@@ -26,18 +26,18 @@ pub(super) struct StoreSnapshots {
     /// An installation writes the region's log too, so it must not run concurrently with an earlier log write.
     pending_installs: Vec<(u64, SnapshotTask)>,
     /// Removals deferred until the replica's snapshot is installed, since nothing else may write its state meanwhile.
-    deferred_removals: Vec<ReplicaRemoval>,
+    deferred_replica_removals: Vec<ReplicaRemoval>,
 }
 
 impl StoreSnapshots {
     /// Defers the removal of a replica that is installing a snapshot.
     pub(super) fn defer_replica_removal(&mut self, removal: ReplicaRemoval) {
-        self.deferred_removals.push(removal);
+        self.deferred_replica_removals.push(removal);
     }
 
     /// Returns an empty `SnapshotTaskBatch`, in which the replicas collect their snapshot tasks during one batch of
     /// events. `full` lists the stores whose disks are too full to receive a snapshot.
-    pub(super) fn new_task_batch(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotTaskBatch {
+    pub(super) fn new_snapshot_task_batch(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotTaskBatch {
         let fresh = SnapshotTaskBatch::default();
         SnapshotTaskBatch {
             free_outgoing_slots: self.free_outgoing_slots.unwrap_or(fresh.free_outgoing_slots),
@@ -96,12 +96,12 @@ impl StoreCore {
         let mut stopped_sources = Vec::new();
         for source in sources {
             if let Some(stopped) = self.stop_merge_source(source, &region, out) {
-                self.absent_replicas.regions_being_destroyed.insert(source, stopped.region.clone());
+                self.absent_replica_records.regions_being_destroyed.insert(source, stopped.region.clone());
                 stopped_sources.push(stopped);
             }
         }
         if let Some(replica) = self.replicas.get_mut(&id) {
-            replica.set_replicas_to_destroy(stopped_sources);
+            replica.set_merge_sources_to_destroy(stopped_sources);
         }
     }
 
@@ -122,8 +122,8 @@ impl StoreCore {
 
     /// Completes a snapshot installation, and resumes any deferred removal of the replica.
     pub(super) fn on_snapshot_installed(&mut self, region: RegionId, out: &mut Outbox) {
-        out.pending_removals
-            .extend(self.snapshots.deferred_removals.extract_if(.., |removal| removal.region == region));
+        out.replicas_to_remove
+            .extend(self.snapshots.deferred_replica_removals.extract_if(.., |removal| removal.region == region));
         let destroyed_sources =
             self.replica_mut_noting_output(region).map(Replica::on_snapshot_installed).unwrap_or_default();
         for source in destroyed_sources {
@@ -135,10 +135,10 @@ impl StoreCore {
     /// Fails if any other replica overlaps the snapshot, or if one of the merged replicas is still applying entries.
     fn replicas_replaced_by_snapshot(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let is_replaced = |other: &&Replica| {
-            let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();
+            let overlaps = other.region_id() != region.id && other.region().range.intersect(&region.range).is_some();
             overlaps && other.is_merged_into(region) && other.is_apply_idle()
         };
-        let sources: Vec<_> = self.replicas.values().filter(is_replaced).map(Replica::id).collect();
+        let sources: Vec<_> = self.replicas.values().filter(is_replaced).map(Replica::region_id).collect();
 
         let ignored: Vec<_> = sources.iter().copied().chain([region.id]).collect();
         match self.find_overlapping_region(&region.range, &ignored) {

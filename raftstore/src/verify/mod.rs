@@ -65,15 +65,15 @@ impl HashTask {
     /// Hashes the region. It reads all of its data, so never call it on the store loop.
     pub fn hash(self) -> HashedReplica {
         let tree = tree_of(&*self.snapshot, &self.region).map(Arc::new).map_err(|e| e.to_string());
-        self.into_hashed_replica(tree)
+        self.into_replica_hash_result(tree)
     }
 
     /// Returns a result that says why the region was not hashed.
     pub fn refuse(self, reason: &str) -> HashedReplica {
-        self.into_hashed_replica(Err(reason.into()))
+        self.into_replica_hash_result(Err(reason.into()))
     }
 
-    fn into_hashed_replica(self, tree: Result<Arc<MerkleTree>, String>) -> HashedReplica {
+    fn into_replica_hash_result(self, tree: Result<Arc<MerkleTree>, String>) -> HashedReplica {
         HashedReplica { id: self.id, region: self.region, index: self.position.index, tree }
     }
 }

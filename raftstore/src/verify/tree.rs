@@ -24,7 +24,7 @@ const ZERO_BITS_PER_LEVEL: u32 = 2;
 /// A leaf starts at each key whose CRC-32 ends in this many zero bits, which gives it 16 records on average.
 const LEAF_BOUNDARY_ZERO_BITS: u32 = 4;
 /// The largest possible `Level::bits` of a Merkle tree level, since a key's CRC-32 has only 32 bits.
-const MAX_BOUNDARY_ZERO_BITS: u32 = 32;
+const MAX_NODE_BOUNDARY_HASH_BITS: u32 = 32;
 /// The maximum number of nodes in one level of a finished Merkle tree. Larger levels are dropped to bound its size, but
 /// the top level is always kept.
 pub const NODES_KEPT: usize = 4096;
@@ -66,7 +66,7 @@ pub struct MerkleTree {
 
 /// Builds a `MerkleTree` from records in key order.
 pub struct Builder {
-    range: KeyRange,
+    tree_key_range: KeyRange,
     record_count: u64,
     leaf_hasher: Sha256,
     leaf_start_key: Bytes,
@@ -88,7 +88,7 @@ impl Builder {
     pub fn new(range: KeyRange) -> Builder {
         let start = range.start.clone();
         Builder {
-            range,
+            tree_key_range: range,
             record_count: 0,
             leaf_hasher: Sha256::new(),
             leaf_start_key: start,
@@ -136,7 +136,7 @@ impl Builder {
         // Drop the lowest levels of a large tree to bound its size. Differences are then located less exactly.
         let kept_levels = levels.iter().take_while(|level| level.nodes.len() <= NODES_KEPT).count();
         levels.truncate(kept_levels.max(1));
-        MerkleTree { range: self.range, records: self.record_count, root, levels }
+        MerkleTree { range: self.tree_key_range, records: self.record_count, root, levels }
     }
 }
 
@@ -152,7 +152,7 @@ fn hash_children(children: &[Node]) -> Hash {
 /// Builds the level above `level`; `None` if that is the highest possible.
 fn build_parent_level(level: &Level) -> Option<Level> {
     let bits = level.bits + ZERO_BITS_PER_LEVEL;
-    if bits > MAX_BOUNDARY_ZERO_BITS {
+    if bits > MAX_NODE_BOUNDARY_HASH_BITS {
         return None;
     }
 

@@ -28,7 +28,7 @@ impl DiskFiles {
     }
 
     /// Returns a folder's path. Folder names never come from another store, so they need no sanitizing.
-    pub(in crate::engine) fn path(&self, folder: &str) -> PathBuf {
+    pub(in crate::engine) fn folder_path(&self, folder: &str) -> PathBuf {
         self.root.join(folder)
     }
 
@@ -39,18 +39,18 @@ impl DiskFiles {
 
 impl Files for DiskFiles {
     fn create(&self, folder: &str) -> Result<(), EngineError> {
-        let path = self.path(folder);
+        let path = self.folder_path(folder);
         fs::create_dir_all(&path).map_err(|e| io_error(&path, e))
     }
 
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError> {
-        let path = self.path(folder).join(file);
+        let path = self.folder_path(folder).join(file);
         let mut file = OpenOptions::new().create(true).append(true).open(&path).map_err(|e| io_error(&path, e))?;
         file.write_all(bytes).map_err(|e| io_error(&path, e))
     }
 
     fn read(&self, folder: &str, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError> {
-        let path = self.path(folder).join(file);
+        let path = self.folder_path(folder).join(file);
         let mut file = File::open(&path).map_err(|e| io_error(&path, e))?;
         file.seek(SeekFrom::Start(offset)).map_err(|e| io_error(&path, e))?;
 
@@ -60,7 +60,7 @@ impl Files for DiskFiles {
     }
 
     fn sync(&self, folder: &str) -> Result<(), EngineError> {
-        let path = self.path(folder);
+        let path = self.folder_path(folder);
         for entry in fs::read_dir(&path).map_err(|e| io_error(&path, e))? {
             let file = entry.map_err(|e| io_error(&path, e))?.path();
             File::open(&file).and_then(|f| f.sync_all()).map_err(|e| io_error(&file, e))?;
@@ -72,7 +72,7 @@ impl Files for DiskFiles {
     }
 
     fn remove(&self, folder: &str) -> Result<(), EngineError> {
-        let path = self.path(folder);
+        let path = self.folder_path(folder);
         match fs::remove_dir_all(&path) {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(io_error(&path, e)),
             _ => Ok(()),

@@ -30,10 +30,10 @@ use crate::{
 };
 
 /// Enters the state engine's syncs in the ledger.
-pub(super) struct RocksSyncRecorder {
+pub(super) struct SyncLedgerRecorder {
     ledger: Arc<SyncLedger>,
     /// The number of the last sync. The lock also lets only one thread at a time record files.
-    last_sync_number: Mutex<u64>,
+    last_sync_sequence_number: Mutex<u64>,
 }
 
 /// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
@@ -57,7 +57,7 @@ fn is_wal(path: &Path) -> bool {
 /// before the database is opened, because RocksDB then deletes that log, and the files that its manifest does not name.
 pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
     let (wals, manifests): (Vec<_>, Vec<_>) =
-        ledger.synced_prefixes_in(directory).into_iter().partition(|file| is_wal(&file.path));
+        ledger.synced_prefixes_in_directory(directory).into_iter().partition(|file| is_wal(&file.path));
 
     // Only RocksDB knows whether it still needs a missing file of the log.
     for wal in wals.iter().filter(|wal| wal.path.exists()) {
@@ -81,28 +81,28 @@ pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> 
     }
 }
 
-impl RocksSyncRecorder {
+impl SyncLedgerRecorder {
     /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
-    pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<RocksSyncRecorder, EngineError> {
+    pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<SyncLedgerRecorder, EngineError> {
         // Each sync writes its number into the database and then into the ledger, so the database cannot be behind.
         let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::ENGINE_SYNC_COUNTER_KEY).map_err(engine_error)?;
         let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
-        if syncs < ledger.last_state_engine_sync() {
+        if syncs < ledger.last_engine_sync_number() {
             return Err(EngineError::Corrupt(format!(
                 "the write-ahead log in {} ends after sync {syncs} of {}",
                 db.path().display(),
-                ledger.last_state_engine_sync()
+                ledger.last_engine_sync_number()
             )));
         }
 
-        let state_ledger = RocksSyncRecorder { ledger, last_sync_number: Mutex::new(syncs) };
+        let state_ledger = SyncLedgerRecorder { ledger, last_sync_sequence_number: Mutex::new(syncs) };
         state_ledger.sync_and_record_files(db)?;
         Ok(state_ledger)
     }
 
     /// Syncs the write-ahead log, and enters that in the ledger.
     pub(super) fn sync_wal(&self, db: &DB) -> Result<(), EngineError> {
-        let mut syncs = self.last_sync_number.lock();
+        let mut syncs = self.last_sync_sequence_number.lock();
         *syncs += 1;
         db.put_cf(cf_handle(db, Cf::Meta)?, keys::ENGINE_SYNC_COUNTER_KEY, syncs.to_be_bytes())
             .map_err(engine_error)?;
@@ -117,7 +117,7 @@ impl RocksSyncRecorder {
 
     /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
     pub(super) fn sync_and_record_files(&self, db: &DB) -> Result<(), EngineError> {
-        let _only_recorder = self.last_sync_number.lock();
+        let _only_recorder = self.last_sync_sequence_number.lock();
         match self.record_manifest_and_wal(db.path()) {
             // RocksDB has just replaced the manifest. The next call records the new one.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -150,7 +150,7 @@ impl RocksSyncRecorder {
         }
 
         // Forget the files that RocksDB no longer uses, so that their absence is not taken for damage.
-        for file in self.ledger.synced_prefixes_in(directory) {
+        for file in self.ledger.synced_prefixes_in_directory(directory) {
             if !live_files.contains(&file.path) {
                 self.ledger.remove_file_entry(&file.path)?;
             }

@@ -34,7 +34,7 @@ use super::{
     run::{RunIndex, RunTracker},
 };
 use crate::damage::{DamageSlot, Severity};
-use integrity::RocksSyncRecorder;
+use integrity::SyncLedgerRecorder;
 use reclaim::SpaceReclaimer;
 
 /// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
@@ -79,10 +79,10 @@ const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
 
 /// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `level0_slowdown_writes_trigger`.
-const LEVEL_0_FILES_DEBT_RANGE: (u64, u64) = (10, 20);
+const LEVEL_0_FILES_THROTTLE_RANGE: (u64, u64) = (10, 20);
 /// The pending compaction bytes that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `soft_pending_compaction_bytes_limit`.
-const PENDING_BYTES_DEBT_RANGE: (u64, u64) = (16 << 30, 64 << 30);
+const PENDING_COMPACTION_THROTTLE_RANGE: (u64, u64) = (16 << 30, 64 << 30);
 
 /// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
 /// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
@@ -94,7 +94,7 @@ const FILE_CHECKSUMS_OPTION: &str = "file_checksum_gen_factory=FileChecksumGenCr
 
 /// A RocksDB option that turns write groups off. They would save no sync here, and a small batch of the store loop
 /// would wait for a large one of the apply thread that came after it.
-const NO_WRITE_GROUPS_OPTION: &str = "max_write_batch_group_size_bytes=1";
+const DISABLE_GROUP_COMMIT_OPTION: &str = "max_write_batch_group_size_bytes=1";
 
 /// A RocksDB option that turns the preallocation of files off. It would take a memtable's size, about 70 MB, for an
 /// empty write-ahead log. It only makes frequent syncs cheaper, and commits sync the Raft log instead.
@@ -119,12 +119,12 @@ pub struct RocksEngine {
     snapshot_files: Arc<DiskFiles>,
     scratch_file_counter: Arc<AtomicU64>,
     write_observer: Arc<ObserverSlot>,
-    run_lock_tracker: Arc<RunTracker>,
+    lock_run_tracker: Arc<RunTracker>,
     /// The keys whose runs could not be read at the start. Reads of their locks fail.
     unreadable_lock_range: Option<Arc<KeyRange>>,
     space_reclaimer: Arc<SpaceReclaimer>,
-    sync_recorder: Option<Arc<RocksSyncRecorder>>,
-    damage: Arc<DamageSlot>,
+    sync_recorder: Option<Arc<SyncLedgerRecorder>>,
+    detected_corruption: Arc<DamageSlot>,
     /// The last field, so that the directory is unlocked only after `db` is released. A snapshot may still keep the
     /// database open.
     _directory_lock: Arc<fs::File>,
@@ -169,7 +169,7 @@ impl RocksEngine {
         let db = DB::open_cf_descriptors(&database_options(options), directory, families)
             .map_err(|e| open_error(directory, &e))?;
         // The ledger, a separate file that records each sync, shows whether recovery has lost synced writes.
-        let ledger = ledger.map(|ledger| RocksSyncRecorder::open(&db, ledger)).transpose()?.map(Arc::new);
+        let ledger = ledger.map(|ledger| SyncLedgerRecorder::open(&db, ledger)).transpose()?.map(Arc::new);
 
         // Temporary files of an earlier process are of no use.
         let scratch = directory.join(SCRATCH_DIRECTORY);
@@ -179,7 +179,7 @@ impl RocksEngine {
         fs::create_dir(&scratch).map_err(|e| file_error(&scratch, &e))?;
 
         let engine = RocksEngine {
-            run_lock_tracker: Arc::default(),
+            lock_run_tracker: Arc::default(),
             unreadable_lock_range: None,
             db: Arc::new(db),
             scratch_file_counter: Arc::default(),
@@ -187,11 +187,12 @@ impl RocksEngine {
             space_reclaimer: Arc::default(),
             snapshot_files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
             sync_recorder: ledger,
-            damage,
+            detected_corruption: damage,
             _directory_lock: Arc::new(directory_lock),
         };
         // Rebuild the in-memory index of run locks. If a damaged block hides some, lock reads in their range must fail.
-        let unreadable_lock_range = engine.run_lock_tracker.index_readable_runs(&*engine.snapshot())?.map(Arc::new);
+        let unreadable_lock_range =
+            engine.lock_run_tracker.index_undamaged_lock_runs(&*engine.snapshot())?.map(Arc::new);
         Ok(RocksEngine { unreadable_lock_range, ..engine })
     }
 
@@ -219,7 +220,7 @@ impl RocksEngine {
         options.set_move_files(true);
         self.db
             .ingest_external_file_cf_opts(self.cf_handle(cf)?, &options, paths)
-            .map_err(damage_reporting_error_mapper(&self.damage))?;
+            .map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
         // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
         self.record_files_in_ledger()
     }
@@ -233,7 +234,7 @@ impl RocksEngine {
         end: &[u8],
         earlier_ops: &[WriteOp],
     ) -> Result<(), EngineError> {
-        let range = start..explicit_end_key(end);
+        let range = start..end_key_or_max(end);
         if range.is_empty() {
             return Ok(());
         }
@@ -274,11 +275,11 @@ fn start_background_threads() {
         }
     };
     // After a failure RocksDB starts the threads itself, with ordinary priority.
-    START.call_once(|| crate::driver::try_on_bulk_thread(start));
+    START.call_once(|| crate::driver::try_run_at_low_priority(start));
 }
 
 fn database_options(options: RocksOptions) -> Options {
-    let settings = [FILE_CHECKSUMS_OPTION, NO_WRITE_GROUPS_OPTION, NO_PREALLOCATION_OPTION].join(";");
+    let settings = [FILE_CHECKSUMS_OPTION, DISABLE_GROUP_COMMIT_OPTION, NO_PREALLOCATION_OPTION].join(";");
     let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
     // A writer that waits must sleep. If it yields on a busy machine, it loses its core for a whole time slice.
     db.set_enable_write_thread_adaptive_yield(false);
@@ -431,7 +432,7 @@ fn damage_reporting_error_mapper(damage: &DamageSlot) -> impl Fn(rocksdb::Error)
 
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
 /// a key above all stored keys.
-fn explicit_end_key(end: &[u8]) -> &[u8] {
+fn end_key_or_max(end: &[u8]) -> &[u8] {
     const MAX_KEY: [u8; 16] = [0xff; 16];
     if end.is_empty() { &MAX_KEY } else { end }
 }
@@ -476,7 +477,7 @@ fn keys_for_point_deletes(db: &DB, family: &ColumnFamily, range: &std::ops::Rang
 
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        Arc::new(self.run_lock_tracker.with_index(|runs| RocksSnapshot::new(self, runs)))
+        Arc::new(self.lock_run_tracker.with_lock_run_index(|runs| RocksSnapshot::new(self, runs)))
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
@@ -494,15 +495,15 @@ impl Engine for RocksEngine {
 
         // The index may name too many runs, but never too few. So a run enters it before the write, and leaves after.
         self.write_observer.before_write(&batch.ops);
-        self.run_lock_tracker.before_write(&batch.ops);
-        self.db.write(writes).map_err(damage_reporting_error_mapper(&self.damage))?;
-        self.run_lock_tracker.after_write(&batch.ops);
+        self.lock_run_tracker.index_runs_before_write(&batch.ops);
+        self.db.write(writes).map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
+        self.lock_run_tracker.update_index_after_write(&batch.ops);
         self.write_observer.after_write(&batch.ops);
         Ok(())
     }
 
     fn run_tracker(&self) -> &RunTracker {
-        &self.run_lock_tracker
+        &self.lock_run_tracker
     }
 
     fn observer(&self) -> &ObserverSlot {
@@ -510,7 +511,7 @@ impl Engine for RocksEngine {
     }
 
     fn damage(&self) -> &DamageSlot {
-        &self.damage
+        &self.detected_corruption
     }
 
     fn pause_compactions(&self) -> Result<(), EngineError> {
@@ -530,7 +531,7 @@ impl Engine for RocksEngine {
         };
 
         // RocksDB does not know about run locks, so their count comes from this engine's own index.
-        let values = vec![("lock", self.run_lock_tracker.with_index(|index| index.len() as u64))];
+        let values = vec![("lock", self.lock_run_tracker.with_lock_run_index(|index| index.len() as u64))];
         let runs = super::Statistic {
             name: "run_locks",
             help: "Records that each lock many keys of a large transaction.",
@@ -541,8 +542,8 @@ impl Engine for RocksEngine {
 
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         let measures = [
-            ("rocksdb.num-files-at-level0", LEVEL_0_FILES_DEBT_RANGE),
-            ("rocksdb.estimate-pending-compaction-bytes", PENDING_BYTES_DEBT_RANGE),
+            ("rocksdb.num-files-at-level0", LEVEL_0_FILES_THROTTLE_RANGE),
+            ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_THROTTLE_RANGE),
         ];
 
         // Each measure is scaled to 0..=100 between its two thresholds. The worst of any column family counts.
@@ -558,15 +559,17 @@ impl Engine for RocksEngine {
 
     fn sync(&self) -> Result<(), EngineError> {
         match &self.sync_recorder {
-            Some(ledger) => ledger.sync_wal(&self.db).map_err(|error| report_if_corruption(&self.damage, error)),
-            None => self.db.flush_wal(true).map_err(damage_reporting_error_mapper(&self.damage)),
+            Some(ledger) => {
+                ledger.sync_wal(&self.db).map_err(|error| report_if_corruption(&self.detected_corruption, error))
+            }
+            None => self.db.flush_wal(true).map_err(damage_reporting_error_mapper(&self.detected_corruption)),
         }
     }
 
     fn family_size(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
         Ok(self
             .db
-            .get_approximate_sizes_cf(self.cf_handle(cf)?, &[Range::new(start, explicit_end_key(end))])
+            .get_approximate_sizes_cf(self.cf_handle(cf)?, &[Range::new(start, end_key_or_max(end))])
             .iter()
             .sum())
     }
@@ -586,7 +589,7 @@ impl Engine for RocksEngine {
 
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError> {
         self.snapshot_files.create(folder)?;
-        let directory = self.snapshot_files.path(folder);
+        let directory = self.snapshot_files.folder_path(folder);
         // No column family is given, so that the files have filters for any of them.
         let options = sst_file_options(table_options(), None);
         parts::export_range(&*self.snapshot_files, snapshot, range, folder, &mut |file| {
@@ -597,7 +600,7 @@ impl Engine for RocksEngine {
     }
 
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
-        let directory = self.snapshot_files.path(folder);
+        let directory = self.snapshot_files.folder_path(folder);
         let mut links = Vec::new();
         for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
             let part = directory.join(part_name(index));
@@ -653,17 +656,17 @@ impl PartWriter for SstExportWriter<'_> {
 struct RocksSnapshot {
     // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
     snapshot: SnapshotWithThreadMode<'static, DB>,
-    run_lock_index: RunIndex,
-    unreadable_lock_range: Option<Arc<KeyRange>>,
+    lock_run_index: RunIndex,
+    corrupt_lock_range: Option<Arc<KeyRange>>,
     db: Arc<DB>,
-    damage: Arc<DamageSlot>,
+    detected_corruption: Arc<DamageSlot>,
 }
 
 impl RocksSnapshot {
     #[allow(unsafe_code)]
     fn new(engine: &RocksEngine, runs: RunIndex) -> Self {
         let db = engine.db.clone();
-        let damage = engine.damage.clone();
+        let damage = engine.detected_corruption.clone();
         let unreadable_lock_range = engine.unreadable_lock_range.clone();
         let snapshot = db.snapshot();
         // SAFETY: the snapshot borrows the DB behind the Arc, which does not move and which `self.db` keeps alive
@@ -671,12 +674,18 @@ impl RocksSnapshot {
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        RocksSnapshot { snapshot, run_lock_index: runs, unreadable_lock_range, db, damage }
+        RocksSnapshot {
+            snapshot,
+            lock_run_index: runs,
+            corrupt_lock_range: unreadable_lock_range,
+            db,
+            detected_corruption: damage,
+        }
     }
 
     /// Fails if a read of `cf` `touches` keys whose runs are unknown.
-    fn check_locks_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
-        if cf == Cf::Lock && self.unreadable_lock_range.as_deref().is_some_and(touches) {
+    fn check_lock_runs_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
+        if cf == Cf::Lock && self.corrupt_lock_range.as_deref().is_some_and(touches) {
             return Err(EngineError::Corrupt("a block of locks is damaged".into()));
         }
         Ok(())
@@ -687,29 +696,29 @@ impl RocksSnapshot {
             options.set_iterate_upper_bound(upper);
         }
         let iterator = cf_handle(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
-        Box::new(RocksCursor { iterator, damage: &self.damage })
+        Box::new(RocksCursor { iterator, detected_corruption: &self.detected_corruption })
     }
 }
 
 impl Snapshot for RocksSnapshot {
     fn runs(&self) -> &RunIndex {
-        &self.run_lock_index
+        &self.lock_run_index
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.check_locks_readable(cf, |range| range.contains(key))?;
+        self.check_lock_runs_readable(cf, |range| range.contains(key))?;
         let value = self
             .snapshot
             .get_pinned_cf(cf_handle(&self.db, cf)?, key)
-            .map_err(damage_reporting_error_mapper(&self.damage))?;
+            .map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
         Ok(value.map(|v| Bytes::copy_from_slice(&v)))
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         // Locks in a range with damaged run locks are unknown. The cursor then fails when it is moved.
         let overlaps = |range: &KeyRange| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some();
-        if let Err(error) = self.check_locks_readable(cf, overlaps) {
-            return Box::new(RocksCursor { iterator: Err(error), damage: &self.damage });
+        if let Err(error) = self.check_lock_runs_readable(cf, overlaps) {
+            return Box::new(RocksCursor { iterator: Err(error), detected_corruption: &self.detected_corruption });
         }
 
         let mut options = ReadOptions::default();
@@ -729,7 +738,7 @@ impl Snapshot for RocksSnapshot {
 struct RocksCursor<'a> {
     /// The iterator, or the error from creating it, which the first seek returns.
     iterator: Result<DBRawIterator<'a>, EngineError>,
-    damage: &'a DamageSlot,
+    detected_corruption: &'a DamageSlot,
 }
 
 impl<'a> RocksCursor<'a> {
@@ -739,7 +748,7 @@ impl<'a> RocksCursor<'a> {
         if iterator.valid() {
             return Ok(true);
         }
-        iterator.status().map_err(damage_reporting_error_mapper(self.damage))?;
+        iterator.status().map_err(damage_reporting_error_mapper(self.detected_corruption))?;
         Ok(false)
     }
 

@@ -2,24 +2,24 @@
 
 use proto::Cf;
 
-use super::{Run, RunBounds, index::DisjointRunLayer, user_key};
+use super::{Run, RunBounds, index::DisjointLockRunLayer, user_key};
 use crate::engine::{Cursor, EngineError, Snapshot};
 
 /// Finds keys in the runs of a snapshot. It keeps the last run of each layer, so ascending keys are cheap.
 pub struct RunLookup<'a> {
     snapshot: &'a dyn Snapshot,
-    layer_positions: Vec<LayerLookupPosition<'a>>,
+    lookup_position_by_layer: Vec<LockLayerLookupPosition<'a>>,
     last_lookup_key: Vec<u8>,
 }
 
 /// Where the last key lies in a layer.
 #[derive(Default)]
-struct LayerLookupPosition<'a> {
+struct LockLayerLookupPosition<'a> {
     /// The layer has no entry from the last key up to this one.
-    gap_end_key: Vec<u8>,
+    no_entries_until_key: Vec<u8>,
     /// The first run whose key lies above the last key, if it is known.
-    next_run_bounds: Option<RunBounds<'a>>,
-    cached_run: Option<Run>,
+    next_lock_run_bounds: Option<RunBounds<'a>>,
+    cached_lock_run: Option<Run>,
 }
 
 impl<'a> RunLookup<'a> {
@@ -28,45 +28,58 @@ impl<'a> RunLookup<'a> {
         RunLookup {
             snapshot,
             last_lookup_key: Vec::new(),
-            layer_positions: snapshot.runs().layers().iter().map(|_| LayerLookupPosition::default()).collect(),
+            lookup_position_by_layer: snapshot
+                .runs()
+                .disjoint_lock_run_layers()
+                .iter()
+                .map(|_| LockLayerLookupPosition::default())
+                .collect(),
         }
     }
 
     /// Returns the run that has an entry for `key`, and the entry's position.
     pub fn find(&mut self, key: &[u8]) -> Result<Option<(&Run, usize)>, EngineError> {
-        if self.layer_positions.is_empty() {
+        if self.lookup_position_by_layer.is_empty() {
             return Ok(None);
         }
 
         // The positions hold only for ascending keys.
         if *key < *self.last_lookup_key {
-            for position in &mut self.layer_positions {
-                position.gap_end_key.clear();
-                position.next_run_bounds = None;
+            for position in &mut self.lookup_position_by_layer {
+                position.no_entries_until_key.clear();
+                position.next_lock_run_bounds = None;
             }
         }
         key.clone_into(&mut self.last_lookup_key);
 
         // A layer is a set of runs that do not overlap, so at most one run of each layer can hold the key.
-        for (layer_index, LayerLookupPosition { gap_end_key: gap_end, next_run_bounds: bounds, cached_run: run }) in
-            self.layer_positions.iter_mut().enumerate()
+        for (
+            layer_index,
+            LockLayerLookupPosition {
+                no_entries_until_key: gap_end,
+                next_lock_run_bounds: bounds,
+                cached_lock_run: run,
+            },
+        ) in self.lookup_position_by_layer.iter_mut().enumerate()
         {
             if *key < **gap_end {
                 continue;
             }
             if bounds.is_none_or(|run| **run.key <= *key) {
-                *bounds = self.snapshot.runs().layers()[layer_index].runs_above(key).next();
+                *bounds = self.snapshot.runs().disjoint_lock_run_layers()[layer_index].runs_after_key(key).next();
             }
 
             // Unless the layer has the key, note where its next entry may be, so that keys before that skip the layer.
             match *bounds {
                 None => *gap_end = vec![u8::MAX],
                 Some(bounds) if *key < **bounds.first => bounds.first[..].clone_into(gap_end),
-                Some(bounds) => match read_run_cached(self.snapshot, bounds, run)?.map(|run| (run, run.search(key))) {
-                    Some((run, Ok(entry))) => return Ok(Some((run, entry))),
-                    Some((run, Err(entry))) if entry < run.entry_count() => run.key_into(entry, gap_end),
-                    _ => bounds.key[..].clone_into(gap_end),
-                },
+                Some(bounds) => {
+                    match read_lock_run_cached(self.snapshot, bounds, run)?.map(|run| (run, run.search(key))) {
+                        Some((run, Ok(entry))) => return Ok(Some((run, entry))),
+                        Some((run, Err(entry))) if entry < run.entry_count() => run.key_into(entry, gap_end),
+                        _ => bounds.key[..].clone_into(gap_end),
+                    }
+                }
             }
         }
         Ok(None)
@@ -74,7 +87,7 @@ impl<'a> RunLookup<'a> {
 }
 
 /// Returns the run at `bounds`, and reads it from the snapshot only if `cache` holds another one.
-fn read_run_cached<'r>(
+fn read_lock_run_cached<'r>(
     snapshot: &dyn Snapshot,
     bounds: RunBounds<'_>,
     cache: &'r mut Option<Run>,
@@ -93,12 +106,17 @@ pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -
     }
 
     // Each layer, a set of runs that do not overlap, gets its own cursor. They are merged with the single records.
-    let layer_cursor =
-        |layer| LayerCursor { snapshot, layer, current_run: None, entry_index: None, current_key: Vec::new() };
-    Box::new(MergingCursor {
-        single_lock_cursor: records,
-        is_single_lock_cursor_valid: false,
-        layer_cursors: snapshot.runs().layers_overlapping(lower, upper).map(layer_cursor).collect(),
+    let layer_cursor = |layer| LockLayerCursor {
+        snapshot,
+        disjoint_runs: layer,
+        current_lock_run: None,
+        entry_index_in_run: None,
+        current_key: Vec::new(),
+    };
+    Box::new(LockMergingCursor {
+        unpacked_locks_cursor: records,
+        is_unpacked_locks_cursor_valid: false,
+        layer_cursors: snapshot.runs().lock_layers_overlapping(lower, upper).map(layer_cursor).collect(),
         lower_bound: lower.to_vec(),
         upper_bound: (!upper.is_empty()).then(|| upper.to_vec()),
         is_forward: true,
@@ -108,28 +126,28 @@ pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -
 }
 
 /// A cursor over the entries of one layer.
-struct LayerCursor<'a> {
+struct LockLayerCursor<'a> {
     snapshot: &'a dyn Snapshot,
-    layer: &'a DisjointRunLayer,
-    current_run: Option<Run>,
-    /// The position of the current entry in `current_run`; `None` at the end.
-    entry_index: Option<usize>,
+    disjoint_runs: &'a DisjointLockRunLayer,
+    current_lock_run: Option<Run>,
+    /// The position of the current entry in `current_lock_run`; `None` at the end.
+    entry_index_in_run: Option<usize>,
     current_key: Vec<u8>,
 }
 
-impl LayerCursor<'_> {
+impl LockLayerCursor<'_> {
     /// Moves to the first of `runs` in which `choose` finds an entry.
-    fn enter_first_matching_run<'r>(
+    fn seek_first_entry_in_runs<'r>(
         &mut self,
         runs: impl Iterator<Item = RunBounds<'r>>,
         choose: impl Fn(&Run) -> Option<usize>,
     ) -> Result<(), EngineError> {
-        self.entry_index = None;
+        self.entry_index_in_run = None;
         for bounds in runs {
-            if let Some(run) = read_run_cached(self.snapshot, bounds, &mut self.current_run)?
+            if let Some(run) = read_lock_run_cached(self.snapshot, bounds, &mut self.current_lock_run)?
                 && let Some(entry) = choose(run).filter(|entry| *entry < run.entry_count())
             {
-                self.entry_index = Some(entry);
+                self.entry_index_in_run = Some(entry);
                 run.key_into(entry, &mut self.current_key);
                 break;
             }
@@ -138,7 +156,7 @@ impl LayerCursor<'_> {
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), EngineError> {
-        self.enter_first_matching_run(self.layer.runs_above(key), |run| {
+        self.seek_first_entry_in_runs(self.disjoint_runs.runs_after_key(key), |run| {
             Some(run.search(key).unwrap_or_else(|position| position))
         })
     }
@@ -146,16 +164,16 @@ impl LayerCursor<'_> {
     /// Moves to the last entry below `key`. `None` is above all keys.
     fn seek_before(&mut self, key: Option<&[u8]>) -> Result<(), EngineError> {
         let end = |run: &Run| key.map_or(run.entry_count(), |key| run.search(key).unwrap_or_else(|position| position));
-        self.enter_first_matching_run(self.layer.runs_up_to(key), |run| end(run).checked_sub(1))
+        self.seek_first_entry_in_runs(self.disjoint_runs.runs_descending_from_key(key), |run| end(run).checked_sub(1))
     }
 
     /// Moves to the next or previous entry, which may lie in the neighbouring run.
     fn step(&mut self, is_forward: bool) -> Result<(), EngineError> {
-        let (Some(run), Some(entry)) = (&self.current_run, self.entry_index) else { return Ok(()) };
+        let (Some(run), Some(entry)) = (&self.current_lock_run, self.entry_index_in_run) else { return Ok(()) };
         let next = if is_forward { entry.checked_add(1) } else { entry.checked_sub(1) };
         match next.filter(|next| *next < run.entry_count()) {
             Some(next) => {
-                self.entry_index = Some(next);
+                self.entry_index_in_run = Some(next);
                 run.key_into(next, &mut self.current_key);
             }
             None if is_forward => self.seek(&successor_key(&self.current_key))?,
@@ -169,7 +187,7 @@ fn successor_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// Where the current record of a [`MergingCursor`] comes from.
+/// Where the current record of a [`LockMergingCursor`] comes from.
 #[derive(Clone, Copy)]
 enum CurrentRecordSource {
     Records,
@@ -177,10 +195,10 @@ enum CurrentRecordSource {
 }
 
 /// Merges the single records with the layers. No key is in two of them.
-struct MergingCursor<'a> {
-    single_lock_cursor: Box<dyn Cursor + 'a>,
-    is_single_lock_cursor_valid: bool,
-    layer_cursors: Vec<LayerCursor<'a>>,
+struct LockMergingCursor<'a> {
+    unpacked_locks_cursor: Box<dyn Cursor + 'a>,
+    is_unpacked_locks_cursor_valid: bool,
+    layer_cursors: Vec<LockLayerCursor<'a>>,
     lower_bound: Vec<u8>,
     upper_bound: Option<Vec<u8>>,
     is_forward: bool,
@@ -188,8 +206,8 @@ struct MergingCursor<'a> {
     current_value: Vec<u8>,
 }
 
-impl MergingCursor<'_> {
-    /// Chooses the source with the nearest key. `single_lock_cursor` passes a run only then, so that it reads no
+impl LockMergingCursor<'_> {
+    /// Chooses the source with the nearest key. `unpacked_locks_cursor` passes a run only then, so that it reads no
     /// distant runs.
     fn select_next_key_source(&mut self) -> Result<bool, EngineError> {
         loop {
@@ -198,12 +216,12 @@ impl MergingCursor<'_> {
             match self.current_source {
                 // A run's own record is skipped, because a layer shows its entries.
                 Some(CurrentRecordSource::Records)
-                    if user_key(self.single_lock_cursor.key(), self.single_lock_cursor.value()).is_some() =>
+                    if user_key(self.unpacked_locks_cursor.key(), self.unpacked_locks_cursor.value()).is_some() =>
                 {
                     self.advance_current_source()?
                 }
                 Some(CurrentRecordSource::Layer(layer_index))
-                    if let LayerCursor { current_run: Some(run), entry_index: Some(entry), .. } =
+                    if let LockLayerCursor { current_lock_run: Some(run), entry_index_in_run: Some(entry), .. } =
                         &self.layer_cursors[layer_index] =>
                 {
                     run.value_into(*entry, &mut self.current_value);
@@ -222,9 +240,10 @@ impl MergingCursor<'_> {
             .layer_cursors
             .iter()
             .enumerate()
-            .filter(|(_, layer)| layer.entry_index.is_some() && is_inside(&layer.current_key));
-        let record =
-            self.is_single_lock_cursor_valid.then(|| (CurrentRecordSource::Records, self.single_lock_cursor.key()));
+            .filter(|(_, layer)| layer.entry_index_in_run.is_some() && is_inside(&layer.current_key));
+        let record = self
+            .is_unpacked_locks_cursor_valid
+            .then(|| (CurrentRecordSource::Records, self.unpacked_locks_cursor.key()));
         let heads = layers
             .map(|(layer_index, layer)| (CurrentRecordSource::Layer(layer_index), &layer.current_key[..]))
             .chain(record);
@@ -235,9 +254,11 @@ impl MergingCursor<'_> {
         match self.current_source {
             Some(CurrentRecordSource::Layer(layer_index)) => self.layer_cursors[layer_index].step(self.is_forward)?,
             Some(CurrentRecordSource::Records) if self.is_forward => {
-                self.is_single_lock_cursor_valid = self.single_lock_cursor.next()?
+                self.is_unpacked_locks_cursor_valid = self.unpacked_locks_cursor.next()?
             }
-            Some(CurrentRecordSource::Records) => self.is_single_lock_cursor_valid = self.single_lock_cursor.prev()?,
+            Some(CurrentRecordSource::Records) => {
+                self.is_unpacked_locks_cursor_valid = self.unpacked_locks_cursor.prev()?
+            }
             None => {}
         }
         Ok(())
@@ -268,10 +289,10 @@ impl MergingCursor<'_> {
     }
 }
 
-impl Cursor for MergingCursor<'_> {
+impl Cursor for LockMergingCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
         let key = key.max(&self.lower_bound);
-        self.is_single_lock_cursor_valid = self.single_lock_cursor.seek(key)?;
+        self.is_unpacked_locks_cursor_valid = self.unpacked_locks_cursor.seek(key)?;
         self.is_forward = true;
         for layer in &mut self.layer_cursors {
             layer.seek(key)?;
@@ -280,7 +301,7 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.is_single_lock_cursor_valid = self.single_lock_cursor.seek_for_prev(key)?;
+        self.is_unpacked_locks_cursor_valid = self.unpacked_locks_cursor.seek_for_prev(key)?;
         self.seek_layers_before(Some(&successor_key(key)))
     }
 
@@ -289,7 +310,7 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.is_single_lock_cursor_valid = self.single_lock_cursor.seek_to_last()?;
+        self.is_unpacked_locks_cursor_valid = self.unpacked_locks_cursor.seek_to_last()?;
         self.seek_layers_before(None)
     }
 
@@ -307,7 +328,7 @@ impl Cursor for MergingCursor<'_> {
         if let Some(CurrentRecordSource::Layer(layer_index)) = self.current_source {
             &self.layer_cursors[layer_index].current_key
         } else {
-            self.single_lock_cursor.key()
+            self.unpacked_locks_cursor.key()
         }
     }
 
@@ -315,7 +336,7 @@ impl Cursor for MergingCursor<'_> {
         if let Some(CurrentRecordSource::Layer(_)) = self.current_source {
             &self.current_value
         } else {
-            self.single_lock_cursor.value()
+            self.unpacked_locks_cursor.value()
         }
     }
 }

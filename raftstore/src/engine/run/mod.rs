@@ -28,18 +28,18 @@ pub use index::{RunBounds, RunIndex, RunTracker};
 /// The length of the id at the end of a run's key, in bytes.
 pub const ID_LEN: usize = 16;
 /// The first byte of a run. No other record of the family may begin with it.
-const RUN_TAG_BYTE: u8 = 0xF2;
-const RUN_HEADER_BYTES: usize = 1 + 3 * 2;
+const LOCK_RUN_TAG_BYTE: u8 = 0xF2;
+const LOCK_RUN_HEADER_BYTES: usize = 1 + 3 * 2;
 /// The bytes of an entry's two offsets.
-const ENTRY_OFFSETS_BYTES: usize = 4;
+const OFFSET_BYTES_PER_ENTRY: usize = 4;
 /// Maximum bytes of a run's record.
-const MAX_RUN_BYTES: usize = u16::MAX as usize;
+const MAX_LOCK_RUN_BYTES: usize = u16::MAX as usize;
 /// Maximum number of entries, which bounds the engine batch that unpacks a run.
-const MAX_RUN_ENTRIES: usize = 1024;
+const MAX_LOCK_RUN_ENTRIES: usize = 1024;
 
 /// Returns the key under which a record of the `lock` family is sorted, if the record is a run. No entry lies above it.
 pub fn user_key<'k>(key: &'k [u8], record: &[u8]) -> Option<&'k [u8]> {
-    if record.first() != Some(&RUN_TAG_BYTE) {
+    if record.first() != Some(&LOCK_RUN_TAG_BYTE) {
         return None;
     }
     key.split_last_chunk::<ID_LEN>().map(|(user_key, _)| user_key)
@@ -53,7 +53,7 @@ pub struct Run {
     /// The run as stored.
     pub record: Bytes,
     /// Where the value prefix, the offsets and the suffixes begin in `record`.
-    section_offsets: [usize; 3],
+    record_section_offsets: [usize; 3],
 }
 
 impl Run {
@@ -62,16 +62,16 @@ impl Run {
         user_key(key, record)?;
 
         // The header has the lengths of the two prefixes and the number of entries.
-        let value_prefix = RUN_HEADER_BYTES + read_u16_at(record, 1);
+        let value_prefix = LOCK_RUN_HEADER_BYTES + read_u16_at(record, 1);
         let offsets = value_prefix + read_u16_at(record, 3);
-        let suffixes = offsets + ENTRY_OFFSETS_BYTES * read_u16_at(record, 5);
+        let suffixes = offsets + OFFSET_BYTES_PER_ENTRY * read_u16_at(record, 5);
 
         // The last offset is the end of the last suffix, and so must be the record's end.
         let is_whole = suffixes > offsets && suffixes + read_u16_at(record, suffixes - 2) == record.len();
         is_whole.then(|| Run {
             key: key.clone(),
             record: record.clone(),
-            section_offsets: [value_prefix, offsets, suffixes],
+            record_section_offsets: [value_prefix, offsets, suffixes],
         })
     }
 
@@ -82,26 +82,29 @@ impl Run {
 
     /// Reads the run under `key`. Fails with `Corrupt` if another kind of record is there.
     pub fn read(snapshot: &dyn Snapshot, key: &Bytes) -> Result<Option<Run>, EngineError> {
-        snapshot.get(Cf::Lock, key)?.map(|record| Run::parse(key, &record).ok_or_else(malformed_run_error)).transpose()
+        snapshot
+            .get(Cf::Lock, key)?
+            .map(|record| Run::parse(key, &record).ok_or_else(malformed_lock_run_error))
+            .transpose()
     }
 
     /// The number of entries.
     pub fn entry_count(&self) -> usize {
-        (self.section_offsets[2] - self.section_offsets[1]) / ENTRY_OFFSETS_BYTES
+        (self.record_section_offsets[2] - self.record_section_offsets[1]) / OFFSET_BYTES_PER_ENTRY
     }
 
     fn key_prefix(&self) -> &[u8] {
-        &self.record[RUN_HEADER_BYTES..self.section_offsets[0]]
+        &self.record[LOCK_RUN_HEADER_BYTES..self.record_section_offsets[0]]
     }
 
-    fn value_prefix(&self) -> &[u8] {
-        &self.record[self.section_offsets[0]..self.section_offsets[1]]
+    fn common_value_prefix(&self) -> &[u8] {
+        &self.record[self.record_section_offsets[0]..self.record_section_offsets[1]]
     }
 
     /// Returns a suffix by its number. Those of keys have even numbers, and those of values odd ones.
     #[inline]
-    fn nth_suffix(&self, number: usize) -> &[u8] {
-        let [_, offsets, suffixes] = self.section_offsets;
+    fn nth_key_or_value_suffix(&self, number: usize) -> &[u8] {
+        let [_, offsets, suffixes] = self.record_section_offsets;
         let end = |number: usize| read_u16_at(&self.record, offsets + 2 * number);
         let start = if number == 0 { 0 } else { end(number - 1) };
         self.record[suffixes..].get(start..end(number)).unwrap_or_default()
@@ -110,28 +113,30 @@ impl Run {
     /// Overwrites `out` with the key of the entry at `position`.
     pub fn key_into(&self, position: usize, out: &mut Vec<u8>) {
         self.key_prefix().clone_into(out);
-        out.extend_from_slice(self.nth_suffix(2 * position));
+        out.extend_from_slice(self.nth_key_or_value_suffix(2 * position));
     }
 
     /// Overwrites `out` with the value of the entry at `position`.
     pub fn value_into(&self, position: usize, out: &mut Vec<u8>) {
-        self.value_prefix().clone_into(out);
-        out.extend_from_slice(self.nth_suffix(2 * position + 1));
+        self.common_value_prefix().clone_into(out);
+        out.extend_from_slice(self.nth_key_or_value_suffix(2 * position + 1));
     }
 
     /// The lowest key of the entries.
     pub fn first_key(&self) -> Bytes {
-        [self.key_prefix(), self.nth_suffix(0)].concat().into()
+        [self.key_prefix(), self.nth_key_or_value_suffix(0)].concat().into()
     }
 
     /// The highest key of the entries.
     pub fn last_key(&self) -> Bytes {
-        [self.key_prefix(), self.nth_suffix(2 * (self.entry_count() - 1))].concat().into()
+        [self.key_prefix(), self.nth_key_or_value_suffix(2 * (self.entry_count() - 1))].concat().into()
     }
 
     /// The keys of the entries in ascending order, as slices of one buffer.
     pub fn keys(&self) -> impl Iterator<Item = Bytes> {
-        concatenate_parts((0..self.entry_count()).map(|position| [self.key_prefix(), self.nth_suffix(2 * position)]))
+        concatenate_into_shared_buffer(
+            (0..self.entry_count()).map(|position| [self.key_prefix(), self.nth_key_or_value_suffix(2 * position)]),
+        )
     }
 
     /// Finds an entry, with the result of [`slice::binary_search`].
@@ -144,7 +149,7 @@ impl Run {
 
         while low < high {
             let middle = low.midpoint(high);
-            match self.nth_suffix(2 * middle).cmp(suffix) {
+            match self.nth_key_or_value_suffix(2 * middle).cmp(suffix) {
                 std::cmp::Ordering::Less => low = middle + 1,
                 std::cmp::Ordering::Equal => return Ok(middle),
                 std::cmp::Ordering::Greater => high = middle,
@@ -154,11 +159,11 @@ impl Run {
     }
 
     /// Returns the run of the entries at the ascending `positions`, under its own last key. `None` if there are none.
-    fn select_entries(&self, positions: impl Iterator<Item = usize>) -> Option<Run> {
-        let entries = Vec::from_iter(
-            positions.map(|position| [self.nth_suffix(2 * position), self.nth_suffix(2 * position + 1)]),
-        );
-        encode_run(&self.key[self.key.len() - ID_LEN..], self.key_prefix(), self.value_prefix(), &entries)
+    fn copy_with_entries_at(&self, positions: impl Iterator<Item = usize>) -> Option<Run> {
+        let entries = Vec::from_iter(positions.map(|position| {
+            [self.nth_key_or_value_suffix(2 * position), self.nth_key_or_value_suffix(2 * position + 1)]
+        }));
+        encode_lock_run(&self.key[self.key.len() - ID_LEN..], self.key_prefix(), self.common_value_prefix(), &entries)
     }
 
     /// Returns the pieces of the run between the sorted keys `split_keys`, each under its own last key.
@@ -167,7 +172,7 @@ impl Run {
         let mut pieces = Vec::new();
         let mut start = 0;
         for end in ends.chain([self.entry_count()]) {
-            pieces.extend(self.select_entries(start..end));
+            pieces.extend(self.copy_with_entries_at(start..end));
             start = end;
         }
         pieces
@@ -175,8 +180,9 @@ impl Run {
 
     /// Returns the writes that delete the run, and store its entries singly, except those of the sorted `omitted_keys`.
     pub fn dissolve(&self, omitted_keys: &[Bytes]) -> impl Iterator<Item = WriteOp> {
-        let values = concatenate_parts(
-            (0..self.entry_count()).map(|position| [self.value_prefix(), self.nth_suffix(2 * position + 1)]),
+        let values = concatenate_into_shared_buffer(
+            (0..self.entry_count())
+                .map(|position| [self.common_value_prefix(), self.nth_key_or_value_suffix(2 * position + 1)]),
         );
         let entries = self.keys().zip(values).filter(|(key, _)| omitted_keys.binary_search(key).is_err());
         entries
@@ -189,22 +195,23 @@ impl Run {
         let positions = 0..self.entry_count();
         // Each value loses its first `offset` bytes: those of the shared prefix first, and then those of its suffix.
         let offset = unpack.offset as usize;
-        let prefix = self.value_prefix().get(offset..).unwrap_or_default();
-        let suffix_offset = offset.saturating_sub(self.value_prefix().len());
+        let prefix = self.common_value_prefix().get(offset..).unwrap_or_default();
+        let suffix_offset = offset.saturating_sub(self.common_value_prefix().len());
 
         let keys = positions
             .clone()
-            .map(|position| [self.key_prefix(), self.nth_suffix(2 * position), &unpack.key_suffix[..]]);
-        let values = positions
-            .map(move |position| [prefix, self.nth_suffix(2 * position + 1).get(suffix_offset..).unwrap_or_default()]);
-        let puts = concatenate_parts(keys)
-            .zip(concatenate_parts(values))
+            .map(|position| [self.key_prefix(), self.nth_key_or_value_suffix(2 * position), &unpack.key_suffix[..]]);
+        let values = positions.map(move |position| {
+            [prefix, self.nth_key_or_value_suffix(2 * position + 1).get(suffix_offset..).unwrap_or_default()]
+        });
+        let puts = concatenate_into_shared_buffer(keys)
+            .zip(concatenate_into_shared_buffer(values))
             .map(|(key, value)| WriteOp::Put(Cf::Data, key, value));
         puts.chain([WriteOp::Delete(Cf::Lock, self.key.clone())])
     }
 }
 
-fn malformed_run_error() -> EngineError {
+fn malformed_lock_run_error() -> EngineError {
     EngineError::Corrupt("a run does not decode".into())
 }
 
@@ -215,7 +222,7 @@ fn read_u16_at(record: &[u8], offset: usize) -> usize {
 }
 
 /// Joins the parts of each item. The results share one buffer.
-fn concatenate_parts<'a, const N: usize>(
+fn concatenate_into_shared_buffer<'a, const N: usize>(
     items: impl Iterator<Item = [&'a [u8]; N]> + Clone,
 ) -> impl Iterator<Item = Bytes> {
     let lengths = Vec::from_iter(items.clone().map(|parts| parts.iter().map(|part| part.len()).sum::<usize>()));
@@ -229,13 +236,13 @@ fn concatenate_parts<'a, const N: usize>(
 }
 
 /// Encodes a run from the key suffix and the value suffix of each entry. Returns `None` without entries.
-fn encode_run(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
+fn encode_lock_run(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
     let key = [key_prefix, entries.last()?[0], id].concat();
     let suffixes = entries.as_flattened();
     let bytes: usize = suffixes.iter().map(|suffix| 2 + suffix.len()).sum();
-    let mut record = Vec::with_capacity(RUN_HEADER_BYTES + key_prefix.len() + value_prefix.len() + bytes);
+    let mut record = Vec::with_capacity(LOCK_RUN_HEADER_BYTES + key_prefix.len() + value_prefix.len() + bytes);
 
-    record.push(RUN_TAG_BYTE);
+    record.push(LOCK_RUN_TAG_BYTE);
     for number in [key_prefix.len(), value_prefix.len(), entries.len()] {
         record.put_u16_le(number as u16);
     }
@@ -259,16 +266,16 @@ fn encode_run(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u
 pub fn pack(id: [u8; ID_LEN], header: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
     let [mut key_prefix, mut value_prefix] = *entries.first()?;
     // Take entries while they fit. Each may shorten the prefixes that all keys and all values share.
-    let mut unshared_bytes = RUN_HEADER_BYTES + header.len();
+    let mut unshared_bytes = LOCK_RUN_HEADER_BYTES + header.len();
     let mut count = 0;
-    for [key, value] in entries.iter().take(MAX_RUN_ENTRIES) {
+    for [key, value] in entries.iter().take(MAX_LOCK_RUN_ENTRIES) {
         let next_key_prefix = common_prefix(key_prefix, key);
         let next_value_prefix = common_prefix(value_prefix, value);
-        unshared_bytes += ENTRY_OFFSETS_BYTES + key.len() + value.len();
+        unshared_bytes += OFFSET_BYTES_PER_ENTRY + key.len() + value.len();
 
         // The prefixes are stored once, so every entry but one saves them.
         let saved_bytes = count * (next_key_prefix.len() + next_value_prefix.len());
-        if unshared_bytes - saved_bytes > MAX_RUN_BYTES {
+        if unshared_bytes - saved_bytes > MAX_LOCK_RUN_BYTES {
             break;
         }
         key_prefix = next_key_prefix;
@@ -277,7 +284,7 @@ pub fn pack(id: [u8; ID_LEN], header: &[u8], entries: &[[&[u8]; 2]]) -> Option<R
     }
 
     let suffixes = entries[..count].iter().map(|[key, value]| [&key[key_prefix.len()..], &value[value_prefix.len()..]]);
-    encode_run(&id, key_prefix, &[header, value_prefix].concat(), &Vec::from_iter(suffixes))
+    encode_lock_run(&id, key_prefix, &[header, value_prefix].concat(), &Vec::from_iter(suffixes))
 }
 
 #[inline]

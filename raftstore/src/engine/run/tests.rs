@@ -98,7 +98,7 @@ proptest! {
 fn a_full_run_unpacks_to_its_entries() {
     let records = Vec::from_iter((0..3000).map(|n| (key(n), [n as u8; 90])));
     let run = pack([0; ID_LEN], b"header", &Vec::from_iter(records.iter().map(|(k, v)| [&k[..], v]))).unwrap();
-    assert!((MAX_RUN_BYTES - 100..=MAX_RUN_BYTES).contains(&run.record.len()));
+    assert!((MAX_LOCK_RUN_BYTES - 100..=MAX_LOCK_RUN_BYTES).contains(&run.record.len()));
     let unpack = wire::Unpack { key: run.key.clone(), offset: 8, key_suffix: Bytes::from_static(b"@") };
     let version =
         |(k, v): &(Bytes, [u8; 90])| WriteOp::Put(Cf::Data, [k, &b"@"[..]].concat().into(), v[2..].to_vec().into());
