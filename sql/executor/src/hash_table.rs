@@ -61,10 +61,10 @@ impl KeyTable {
 /// A hash set whose keys can spill to disk, while their hashes stay in memory. It is for callers that need the answer
 /// to each lookup immediately, and so cannot use an external sort.
 pub(crate) struct KeySet {
-    /// The hash of each key, and its index in `key_store`.
+    /// The hash of each key, and its index in `stored_keys`.
     hash_slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,
-    key_store: RecordStore,
+    stored_keys: RecordStore,
 }
 
 impl KeySet {
@@ -72,7 +72,7 @@ impl KeySet {
         KeySet {
             hash_slots: HashTable::new(),
             hasher: DefaultHashBuilder::default(),
-            key_store: RecordStore::new(space),
+            stored_keys: RecordStore::new(space),
         }
     }
 
@@ -83,7 +83,7 @@ impl KeySet {
     pub fn contains(&mut self, key: &[u8]) -> SqlResult<bool> {
         let hash = self.hasher.hash_one(key);
         for (_, number) in self.hash_slots.iter_hash(hash).filter(|slot| slot.0 == hash) {
-            if self.key_store.get(*number)? == Some(key) {
+            if self.stored_keys.get(*number)? == Some(key) {
                 return Ok(true);
             }
         }
@@ -98,7 +98,7 @@ impl KeySet {
 
         let hash = self.hasher.hash_one(key);
         let number = self.hash_slots.len();
-        self.key_store.push(key)?;
+        self.stored_keys.push(key)?;
         self.hash_slots.insert_unique(hash, (hash, number), |slot| slot.0);
         Ok(true)
     }
@@ -106,7 +106,7 @@ impl KeySet {
     /// Whether some key passes a test. Reads the keys one by one.
     pub fn any(&mut self, test: impl Fn(&[u8]) -> bool) -> SqlResult<bool> {
         let mut position = RecordCursor::default();
-        while let Some(key) = self.key_store.read(&mut position)? {
+        while let Some(key) = self.stored_keys.read(&mut position)? {
             if test(key) {
                 return Ok(true);
             }

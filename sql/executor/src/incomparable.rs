@@ -24,25 +24,25 @@ type OwnedSortKey = Vec<(SortOrder, Value)>;
 
 /// Tracks the sort or group keys that contain records, to detect two keys that PostgreSQL would fail to compare.
 #[derive(Default)]
-pub(crate) struct IncomparableKeys(Option<Box<RecordKeyChecker>>);
+pub(crate) struct RecordComparabilityCheck(Option<Box<RecordKeyChecker>>);
 
 struct RecordKeyChecker {
     /// For each sort key with a field whose type has no order (such as `json`): the key's encoding up to that field. If
     /// the same prefix occurs twice, PostgreSQL would have to compare that field, which is an error.
-    unorderable_prefixes: KeySet,
-    record_shapes: RowShapes,
+    prefixes_before_unorderable_field: KeySet,
+    first_record_field_types: RowShapes,
     /// The first keys seen, each with the id of its sort. They are kept in case a later record has different field
     /// types, and must be checked against them. `None` once that has happened.
-    retained_sort_keys: Option<Vec<(usize, OwnedSortKey)>>,
+    first_keys_to_recheck: Option<Vec<(usize, OwnedSortKey)>>,
     /// For each record field of each key: the key's encoding up to that field, followed by the field's type OID. The
     /// same prefix with two different types is an error. Empty while all records have the same field types.
-    typed_prefixes: KeySet,
+    key_prefixes_with_field_type: KeySet,
     seen_field_types: BTreeSet<u32>,
 }
 
-impl IncomparableKeys {
+impl RecordComparabilityCheck {
     /// Fails if PostgreSQL could not compare the current row's sort key with an earlier row's, because of a record
-    /// field. See [`IncomparableKeys::check`].
+    /// field. See [`RecordComparabilityCheck::check`].
     #[inline]
     pub fn check_current(&mut self, keys: &[SortKey], execution: &Execution) -> SqlResult<()> {
         self.check(0, keys.iter().map(|key| (&key.order, execution.get(key.column))), execution)
@@ -72,10 +72,10 @@ impl IncomparableKeys {
 impl RecordKeyChecker {
     fn new(execution: &Execution) -> Box<Self> {
         Box::new(RecordKeyChecker {
-            unorderable_prefixes: KeySet::new(&execution.state.spill),
-            record_shapes: RowShapes::default(),
-            retained_sort_keys: Some(Vec::new()),
-            typed_prefixes: KeySet::new(&execution.state.spill),
+            prefixes_before_unorderable_field: KeySet::new(&execution.state.spill),
+            first_record_field_types: RowShapes::default(),
+            first_keys_to_recheck: Some(Vec::new()),
+            key_prefixes_with_field_type: KeySet::new(&execution.state.spill),
             seen_field_types: BTreeSet::new(),
         })
     }
@@ -95,7 +95,7 @@ impl RecordKeyChecker {
         }
         order.encode(&leading_fields, execution.runtime, &mut prefix)?;
 
-        let is_new = self.unorderable_prefixes.insert(&prefix)?;
+        let is_new = self.prefixes_before_unorderable_field.insert(&prefix)?;
         if !is_new {
             return Err(eval::no_comparison(type_oid).into());
         }
@@ -111,8 +111,8 @@ impl RecordKeyChecker {
 
         // While all records have the same field types, no two keys can conflict, so the keys are only kept.
         let mut rows = (0..).zip(key).filter(|(_, (order, _))| order.has_anonymous_rows);
-        if let Some(first_keys) = &mut self.retained_sort_keys
-            && rows.all(|(place, (_, value))| self.record_shapes.agrees(place, value))
+        if let Some(first_keys) = &mut self.first_keys_to_recheck
+            && rows.all(|(place, (_, value))| self.first_record_field_types.agrees(place, value))
         {
             if first_keys.len() < MAX_RETAINED_SORT_KEYS {
                 first_keys.push((sort, key.iter().map(|&(order, value)| (order.clone(), value.clone())).collect()));
@@ -121,18 +121,19 @@ impl RecordKeyChecker {
         }
 
         // The field types vary. The first time, catch up on the keys that were kept.
-        for (sort, key) in self.retained_sort_keys.take().unwrap_or_default() {
-            self.check_and_add_typed_prefixes(
+        for (sort, key) in self.first_keys_to_recheck.take().unwrap_or_default() {
+            self.check_and_remember_field_types(
                 sort,
                 &Vec::from_iter(key.iter().map(|(order, value)| (order, value))),
                 execution,
             )?;
         }
-        self.check_and_add_typed_prefixes(sort, key, execution)
+        self.check_and_remember_field_types(sort, key, execution)
     }
 
-    /// Adds each record field of `key` to `typed_prefixes`. Fails if its prefix is there with another type.
-    fn check_and_add_typed_prefixes(
+    /// Adds each record field of `key` to `key_prefixes_with_field_type`. Fails if its prefix is there with another
+    /// type.
+    fn check_and_remember_field_types(
         &mut self,
         sort: usize,
         key: &[SortKeyPart],
@@ -154,13 +155,13 @@ impl RecordKeyChecker {
         for field in fields {
             let typed_prefix = |type_oid: u32| [&bytes[..field.offset], &type_oid.to_le_bytes()].concat();
             for other_type in self.seen_field_types.iter().filter(|other_type| **other_type != field.type_oid) {
-                if self.typed_prefixes.contains(&typed_prefix(*other_type))? {
+                if self.key_prefixes_with_field_type.contains(&typed_prefix(*other_type))? {
                     return Err(eval::dissimilar_fields(*other_type, field).into());
                 }
             }
 
             self.seen_field_types.insert(field.type_oid);
-            self.typed_prefixes.insert(&typed_prefix(field.type_oid))?;
+            self.key_prefixes_with_field_type.insert(&typed_prefix(field.type_oid))?;
         }
         Ok(())
     }

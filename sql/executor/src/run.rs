@@ -11,7 +11,7 @@ use table::{reader::Reader, spill::SpillSpace};
 
 use crate::{
     backend::Backend,
-    execution::{Demand, Execution, ExecutionState, Input},
+    execution::{Demand, Execution, ExecutionState, OperatorInput},
     operator::{
         self,
         reversible::{Direction, ReversibleNode, forward_only},
@@ -22,19 +22,19 @@ use crate::{
 /// suspended portal simply keeps its executor.
 pub struct Executor {
     plan: Arc<Plan>,
-    root: Input,
+    root: OperatorInput,
     /// How many rows the caller will request. It is passed to the root operator when that starts, and is `None`
     /// afterwards.
     requested_rows: Option<Demand>,
     /// What runs instead of `root` after [`Executor::make_reversible`].
-    reversible_root: Option<Box<ReversibleNode>>,
-    result_source: ResultSource,
+    backward_scannable_root: Option<Box<ReversibleNode>>,
+    active_engine: ActiveEngine,
     /// The state that the operators share.
     pub state: ExecutionState,
 }
 
 /// What computes an executor's result.
-enum ResultSource {
+enum ActiveEngine {
     /// The plan's root node.
     Root,
     /// The columnar engine, whose batches the caller takes; see [`Executor::start_batches`].
@@ -61,9 +61,16 @@ impl Executor {
         demand: Demand,
     ) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
-        let root = Input::default();
-        let source = ResultSource::Root;
-        Executor { plan, root, requested_rows: Some(demand), reversible_root: None, result_source: source, state }
+        let root = OperatorInput::default();
+        let source = ActiveEngine::Root;
+        Executor {
+            plan,
+            root,
+            requested_rows: Some(demand),
+            backward_scannable_root: None,
+            active_engine: source,
+            state,
+        }
     }
 
     /// The plan that runs.
@@ -82,9 +89,9 @@ impl Executor {
     #[inline]
     pub fn step(&mut self, direction: Direction, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
         // Forget the cached session settings: other statements may have changed them between two rows of a cursor.
-        self.state.expression_memo.forget_settings();
+        self.state.constant_subexpression_cache.forget_settings();
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
-        if let Some(root) = &mut self.reversible_root {
+        if let Some(root) = &mut self.backward_scannable_root {
             return root.step(direction, self.requested_rows.unwrap_or_default(), &mut execution);
         }
 
@@ -95,8 +102,8 @@ impl Executor {
         if let Some(demand) = self.requested_rows.take() {
             self.root.rescan(demand);
         }
-        match (&self.result_source, &*self.plan.root.kind) {
-            (ResultSource::RowPlan, NodeKind::Columnar(scan)) => self.root.next(&scan.row_plan, &mut execution),
+        match (&self.active_engine, &*self.plan.root.kind) {
+            (ActiveEngine::RowPlan, NodeKind::Columnar(scan)) => self.root.next(&scan.row_plan, &mut execution),
             _ => self.root.next(&self.plan.root, &mut execution),
         }
     }
@@ -116,23 +123,23 @@ impl Executor {
 
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         // The row plan is the fallback unless the engine starts.
-        self.result_source = ResultSource::RowPlan;
-        if let Some(mut run) = operator::columnar::open_columnar_run(scan, &mut execution, export)?
+        self.active_engine = ActiveEngine::RowPlan;
+        if let Some(mut run) = operator::columnar::start_columnar_execution(scan, &mut execution, export)?
             && execution.wait(run.start())?
         {
-            self.result_source = ResultSource::Batches(run);
+            self.active_engine = ActiveEngine::Batches(run);
         }
         Ok(())
     }
 
     /// Returns whether the result must be read with [`Executor::next_batch`] instead of [`Executor::next_row`].
     pub fn has_batches(&self) -> bool {
-        matches!(self.result_source, ResultSource::Batches(_))
+        matches!(self.active_engine, ActiveEngine::Batches(_))
     }
 
     /// Returns the next batch of the columnar engine with the types of its columns; `None` at the end.
     pub fn next_batch(&mut self, backend: &dyn Backend) -> SqlResult<Option<(RecordBatch, Vec<ColumnType>)>> {
-        let ResultSource::Batches(run) = &mut self.result_source else { return Ok(None) };
+        let ActiveEngine::Batches(run) = &mut self.active_engine else { return Ok(None) };
         let batch = backend.wait(run.next_batch())??;
         Ok(batch.map(|batch| (batch, run.column_types().to_vec())))
     }
@@ -141,18 +148,19 @@ impl Executor {
     /// that it passes. With `kept_bytes`, it can go back only over its most recent rows, at least that many bytes. The
     /// statement's functions must be registered on this thread.
     pub fn make_reversible(&mut self, kept_bytes: Option<usize>) {
-        self.reversible_root = Some(Box::new(ReversibleNode::new(&self.plan.root, kept_bytes, &self.state.spill)));
+        self.backward_scannable_root =
+            Some(Box::new(ReversibleNode::new(&self.plan.root, kept_bytes, &self.state.spill)));
     }
 
     /// Returns whether [`Executor::make_reversible`] was called.
     pub fn is_reversible(&self) -> bool {
-        self.reversible_root.is_some()
+        self.backward_scannable_root.is_some()
     }
 
     /// Moves before the first row. Returns `false`, and does nothing, unless the executor is reversible and has kept
     /// all rows.
     pub fn rewind(&mut self) -> bool {
-        let Some(root) = self.reversible_root.as_mut().filter(|root| root.can_rewind()) else { return false };
+        let Some(root) = self.backward_scannable_root.as_mut().filter(|root| root.can_rewind()) else { return false };
         root.rewind();
         true
     }
@@ -164,7 +172,7 @@ impl Executor {
         for node in self.plan.nodes() {
             if let NodeKind::Columnar(scan) = &*node.kind
                 && execution.state.instrumentation.get(node.id).is_some_and(|metrics| metrics.loops == 0)
-                && let Some(mut run) = operator::columnar::open_columnar_run(scan, &mut execution, None)?
+                && let Some(mut run) = operator::columnar::start_columnar_execution(scan, &mut execution, None)?
             {
                 execution.backend.wait(run.plan_only())?;
                 execution.record(node, |metrics| metrics.columnar = Some(run.explain()));

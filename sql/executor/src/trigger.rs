@@ -37,7 +37,7 @@ pub struct TriggerQueue {
     queued_triggers: Vec<QueuedTrigger>,
     /// Maps a trigger to its index in `queued_triggers`. The key is (trigger id, relation, operation, index in
     /// `statement_scopes`).
-    slot_by_trigger: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
+    queue_index_by_trigger: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     statement_scopes: Vec<StatementTriggerScope>,
     /// For each relation and operation, the index of the entry in `statement_scopes` whose transition tables currently
     /// collect the written rows.
@@ -47,7 +47,7 @@ pub struct TriggerQueue {
 /// A trigger that has events in the queue.
 struct QueuedTrigger {
     trigger: Trigger,
-    statement_scope: Option<usize>,
+    statement_scope_index: Option<usize>,
     /// The number of the trigger's events still queued. A statement trigger fires only for its last event.
     event_count: u64,
 }
@@ -64,7 +64,7 @@ impl TriggerQueue {
         TriggerQueue {
             events: EventQueue::new(spill),
             queued_triggers: Vec::new(),
-            slot_by_trigger: BTreeMap::new(),
+            queue_index_by_trigger: BTreeMap::new(),
             statement_scopes: Vec::new(),
             open_statement_scopes: BTreeMap::new(),
         }
@@ -72,7 +72,12 @@ impl TriggerQueue {
 
     /// Registers the start of a write to a relation. Returns whether the caller must fire the BEFORE STATEMENT
     /// triggers. It need not if another write with the same operation and relation has already fired them.
-    pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
+    pub(crate) fn register_write_statement(
+        &mut self,
+        relation: u32,
+        triggers: &StatementTriggers,
+        spill: &SpillSpace,
+    ) -> bool {
         // Writes of one kind to one relation form a round, which shares its statement triggers and transition tables.
         let next_round = self.statement_scopes.len();
         let round = *self.open_statement_scopes.entry((relation, triggers.operation as i16)).or_insert(next_round);
@@ -111,11 +116,13 @@ impl TriggerQueue {
         let relation = trigger.relation();
         let round = self.open_statement_scopes.get(&(relation, operation as i16)).copied();
         // An event may spill to disk, so it holds only a slot number that stands for its trigger and transition tables.
-        let slot =
-            *self.slot_by_trigger.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
+        let slot = *self
+            .queue_index_by_trigger
+            .entry((trigger.id(), relation, operation as i16, round))
+            .or_insert_with(|| {
                 self.queued_triggers.push(QueuedTrigger {
                     trigger: trigger.clone(),
-                    statement_scope: round,
+                    statement_scope_index: round,
                     event_count: 0,
                 });
                 self.queued_triggers.len() as u32 - 1
@@ -151,7 +158,8 @@ impl TriggerQueue {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
 
-        let QueuedTrigger { trigger, statement_scope: round, event_count } = &mut self.queued_triggers[slot as usize];
+        let QueuedTrigger { trigger, statement_scope_index: round, event_count } =
+            &mut self.queued_triggers[slot as usize];
         *event_count -= 1;
         // A statement trigger fires once, for the last write of its round.
         if trigger.timing() == Timing::AfterStatement && *event_count > 0 {

@@ -4,13 +4,13 @@ use catalog::error::SqlResult;
 use planner::plan::ColumnId;
 use table::spill::{RecordCursor, RecordStore};
 
-use super::{Demand, Execution, Input, OuterValueTracker};
+use super::{CorrelatedValueChangeDetector, Demand, Execution, OperatorInput};
 
 /// One WITH query: its running plan, and the rows that it has produced so far.
 pub(super) struct CteState {
-    input: Input,
+    input: OperatorInput,
     stored_rows: RecordStore,
-    outer_value_tracker: OuterValueTracker,
+    outer_value_tracker: CorrelatedValueChangeDetector,
     row_buffer: Vec<u8>,
 }
 
@@ -20,9 +20,9 @@ impl Execution<'_> {
         let mut state = self.state.cte_states[cte].take().unwrap_or_else(|| {
             let rows = RecordStore::new(&self.state.spill);
             Box::new(CteState {
-                input: Input::default(),
+                input: OperatorInput::default(),
                 stored_rows: rows,
-                outer_value_tracker: OuterValueTracker::default(),
+                outer_value_tracker: CorrelatedValueChangeDetector::default(),
                 row_buffer: Vec::new(),
             })
         });

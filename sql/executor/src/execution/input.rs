@@ -39,20 +39,20 @@ impl Demand {
 }
 
 /// A plan node together with the fields of its specific kind.
-pub(crate) struct NodeRef<'a, T> {
+pub(crate) struct TypedPlanNode<'a, T> {
     pub header: &'a Node,
     pub fields: &'a T,
 }
 
-impl<T> Clone for NodeRef<'_, T> {
+impl<T> Clone for TypedPlanNode<'_, T> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<T> Copy for NodeRef<'_, T> {}
+impl<T> Copy for TypedPlanNode<'_, T> {}
 
-impl<T> Deref for NodeRef<'_, T> {
+impl<T> Deref for TypedPlanNode<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
         self.fields
@@ -65,16 +65,16 @@ pub(crate) trait Operator: Default + Send + 'static {
 
     /// Starts or restarts the operator from its first row. Called before the first `next`, and possibly again before
     /// all rows have been read.
-    fn rescan(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution, demand: Demand) -> SqlResult<()>;
+    fn rescan(&mut self, node: TypedPlanNode<Self::Node>, execution: &mut Execution, demand: Demand) -> SqlResult<()>;
 
     /// Writes the next row into the output registers (value slots). Returns `false` at the end, and is not called again
     /// after that.
-    fn next(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution) -> SqlResult<bool>;
+    fn next(&mut self, node: TypedPlanNode<Self::Node>, execution: &mut Execution) -> SqlResult<bool>;
 
     /// Announces that this operator will be rescanned with the current values of the outer columns. It can then read
     /// the data for many rescans in one storage request. The rescans come in the order announced, but any may be
     /// skipped. This call must have no side effects and raise no error.
-    fn prefetch(&mut self, _node: NodeRef<Self::Node>, _execution: &mut Execution, _demand: Demand) {}
+    fn prefetch(&mut self, _node: TypedPlanNode<Self::Node>, _execution: &mut Execution, _demand: Demand) {}
 }
 
 /// A type-erased [`Operator`], for any kind of node.
@@ -84,9 +84,9 @@ pub(crate) trait AnyOperator: Send {
     fn prefetch_node(&mut self, node: &Node, execution: &mut Execution, demand: Demand);
 }
 
-/// How far an [`Input`] has been read.
+/// How far an [`OperatorInput`] has been read.
 #[derive(Clone, Copy, Default)]
-enum InputPhase {
+enum InputReadProgress {
     #[default]
     End,
     /// A rescan was requested, and the operator has not been told yet.
@@ -96,15 +96,15 @@ enum InputPhase {
 
 /// An input of an operator. The input's operator is created on first use, and starts when its first row is requested.
 #[derive(Default)]
-pub(crate) struct Input {
+pub(crate) struct OperatorInput {
     operator: Option<Box<dyn AnyOperator>>,
-    phase: InputPhase,
+    read_phase: InputReadProgress,
 }
 
-impl Input {
+impl OperatorInput {
     /// Restarts the input. The restart is lazy: it takes effect at the next call of [`Input::next`].
     pub fn rescan(&mut self, demand: Demand) {
-        self.phase = InputPhase::Start(demand);
+        self.read_phase = InputReadProgress::Start(demand);
     }
 
     /// Loads the input's next row into the registers (value slots), like [`Operator::next`]. Keeps returning `false`
@@ -130,21 +130,21 @@ impl Input {
     #[inline]
     fn fetch_row(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         let operator = self.operator.get_or_insert_with(|| (execution.state.create_operator)(node));
-        match self.phase {
-            InputPhase::End => return Ok(false),
-            InputPhase::Start(demand) => operator.rescan_node(node, execution, demand)?,
-            InputPhase::Rows => {}
+        match self.read_phase {
+            InputReadProgress::End => return Ok(false),
+            InputReadProgress::Start(demand) => operator.rescan_node(node, execution, demand)?,
+            InputReadProgress::Rows => {}
         }
 
         let has_row = operator.next_of_node(node, execution)?;
-        self.phase = if has_row { InputPhase::Rows } else { InputPhase::End };
+        self.read_phase = if has_row { InputReadProgress::Rows } else { InputReadProgress::End };
         Ok(has_row)
     }
 
     /// Like [`Input::fetch_row`], and also records the node's rows and time for EXPLAIN ANALYZE.
     #[cold]
     fn fetch_row_instrumented(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        let is_first_row = matches!(self.phase, InputPhase::Start(_));
+        let is_first_row = matches!(self.read_phase, InputReadProgress::Start(_));
         let start_time = execution.backend.elapsed();
         let has_row = self.fetch_row(node, execution)?;
         let time = execution.backend.elapsed().saturating_sub(start_time);

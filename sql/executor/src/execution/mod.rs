@@ -21,10 +21,10 @@ use table::{
 };
 
 pub use input::Demand;
-pub(crate) use input::{AnyOperator, Input, NodeRef, Operator};
-pub(crate) use outer_row::OuterValueTracker;
+pub(crate) use input::{AnyOperator, Operator, OperatorInput, TypedPlanNode};
+pub(crate) use outer_row::CorrelatedValueChangeDetector;
 pub use write::{CarriedKeys, WriteState};
-pub(crate) use write::{LockingRead, WriteSession};
+pub(crate) use write::{ReadAndLockState, StatementWriteContext};
 
 use crate::backend::Backend;
 
@@ -57,7 +57,7 @@ pub struct ExecutionState {
     pub parameters: Vec<Value>,
     /// Reads the tables at the statement's snapshot.
     pub reader: TableAccess,
-    parameter_index: JsonbIndex,
+    parameter_jsonb_index: JsonbIndex,
     /// The memory pool and spill files for operators that buffer rows.
     pub(crate) spill: SpillSpace,
     /// EXPLAIN ANALYZE metrics by [`Node::id`]. Collected only if the caller resizes this to [`Plan::node_count`].
@@ -70,11 +70,11 @@ pub struct ExecutionState {
     subplan_states: Vec<Option<Box<subplan::SubplanState>>>,
     cte_states: Vec<Option<Box<cte::CteState>>>,
     create_operator: fn(&Node) -> Box<dyn AnyOperator>,
-    outer_row_tracker: outer_row::OuterRowTracker,
+    volatile_outer_row_tracker: outer_row::CurrentOuterRowTracker,
     /// For each table (by storage id), how many full scans were made to find `ctid`s whose keys were unknown.
-    pub(crate) ctid_search_counts: BTreeMap<u32, u32>,
+    pub(crate) ctid_full_scans_by_table: BTreeMap<u32, u32>,
     interrupt_check_counter: u32,
-    pub(crate) expression_memo: eval::Memo,
+    pub(crate) constant_subexpression_cache: eval::Memo,
     /// The error of a failed subplan. Expressions can only propagate a `pg::Error`, which loses details, so the
     /// original is saved here until the expression has returned.
     subplan_error: Option<SqlError>,
@@ -91,7 +91,7 @@ impl ExecutionState {
         ExecutionState {
             registers: Registers::new(plan.columns.len()),
             parameters,
-            parameter_index: JsonbIndex::default(),
+            parameter_jsonb_index: JsonbIndex::default(),
             reader: TableAccess(reader),
             spill,
             instrumentation: Vec::new(),
@@ -100,10 +100,10 @@ impl ExecutionState {
             subplan_states: plan.subplans.iter().map(|_| None).collect(),
             cte_states: plan.ctes.iter().map(|_| None).collect(),
             create_operator: create,
-            outer_row_tracker: Default::default(),
-            ctid_search_counts: BTreeMap::new(),
+            volatile_outer_row_tracker: Default::default(),
+            ctid_full_scans_by_table: BTreeMap::new(),
             interrupt_check_counter: 0,
-            expression_memo: eval::Memo::default(),
+            constant_subexpression_cache: eval::Memo::default(),
             subplan_error: None,
         }
     }
@@ -163,7 +163,7 @@ impl Execution<'_> {
 
     /// Loads the registers (value slots) `columns` from bytes that [`Execution::serialize`] wrote.
     pub fn deserialize(&mut self, columns: &[ColumnId], bytes: &[u8]) -> SqlResult<()> {
-        deserialize_into(&mut self.state.registers, columns, bytes)
+        deserialize_into_registers(&mut self.state.registers, columns, bytes)
     }
 
     /// Encodes the current row's sort key into `bytes`, replacing their contents. Rows compare by these bytes as they
@@ -262,7 +262,11 @@ impl Execution<'_> {
 
 /// Loads the registers (value slots) `columns` from serialized `bytes`. Unlike [`Execution::deserialize`] it does not
 /// borrow the whole execution, so `bytes` may be borrowed from another of its fields.
-pub(crate) fn deserialize_into(registers: &mut Registers, columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
+pub(crate) fn deserialize_into_registers(
+    registers: &mut Registers,
+    columns: &[ColumnId],
+    mut bytes: &[u8],
+) -> SqlResult<()> {
     for column in columns {
         registers[column.index()] = eval::deserialize(&mut bytes)?;
     }
@@ -279,11 +283,15 @@ impl Environment for Execution<'_> {
     }
 
     fn parameter_index(&self) -> Option<&JsonbIndex> {
-        Some(&self.state.parameter_index)
+        Some(&self.state.parameter_jsonb_index)
     }
 
     fn stored_subplan(&self, id: SubplanId) -> Option<Operand<'_>> {
-        self.state.subplan_states.get(id.index())?.as_ref()?.final_result(self.plan.subplans.get(id.index())?)
+        self.state
+            .subplan_states
+            .get(id.index())?
+            .as_ref()?
+            .cached_uncorrelated_result(self.plan.subplans.get(id.index())?)
     }
 
     fn parameters(&self) -> &[Value] {
@@ -295,7 +303,7 @@ impl Environment for Execution<'_> {
     }
 
     fn memo(&mut self) -> Option<&mut eval::Memo> {
-        Some(&mut self.state.expression_memo)
+        Some(&mut self.state.constant_subexpression_cache)
     }
 
     fn subplan(&mut self, id: SubplanId) -> pg::Result<Value> {

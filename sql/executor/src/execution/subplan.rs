@@ -6,17 +6,17 @@ use pg::{Value, eval};
 use planner::plan::{JoinKey, Scalar, Subplan, SubplanId, SubplanKind};
 use table::spill::{RecordCursor, RecordStore};
 
-use super::{Demand, Execution, Input, OuterValueTracker};
+use super::{CorrelatedValueChangeDetector, Demand, Execution, OperatorInput};
 use crate::hash_table::KeySet;
 
 #[derive(Default)]
 pub(super) struct SubplanState {
-    input: Input,
-    outer_value_tracker: OuterValueTracker,
+    input: OperatorInput,
+    outer_value_tracker: CorrelatedValueChangeDetector,
     /// The cached result of an EXISTS, scalar, row or array subquery.
     cached_result: Option<Value>,
-    /// The index of [`SubplanState::final_result`].
-    result_index: eval::JsonbIndex,
+    /// The index of [`SubplanState::cached_uncorrelated_result`].
+    result_jsonb_index: eval::JsonbIndex,
     /// The rows read so far of an ANY, ALL or row-comparison subquery.
     cached_rows: Option<RecordStore>,
     /// For [`SubplanKind::Hashed`]: the set of keys without a NULL field, and the set of keys with one.
@@ -39,9 +39,9 @@ impl Execution<'_> {
 
 impl SubplanState {
     /// Lends the result of an uncorrelated subquery, once it has run.
-    pub(super) fn final_result(&self, plan: &Subplan) -> Option<eval::Operand<'_>> {
+    pub(super) fn cached_uncorrelated_result(&self, plan: &Subplan) -> Option<eval::Operand<'_>> {
         let value = self.cached_result.as_ref().filter(|_| plan.outer_columns.is_empty() && !plan.reruns)?;
-        Some(eval::Operand { value, index: Some(&self.result_index) })
+        Some(eval::Operand { value, index: Some(&self.result_jsonb_index) })
     }
 
     /// Returns the subquery's value: the cached one if it is still valid, or else a newly computed one.
@@ -233,8 +233,8 @@ impl SubplanState {
 
         // A NULL field could stand for any value, so a hash lookup cannot find these keys.
         let may_equal = |other: &[u8]| {
-            split_key_fields(key)
-                .zip(split_key_fields(other))
+            decode_key_fields(key)
+                .zip(decode_key_fields(other))
                 .all(|(left, right)| left.is_empty() || right.is_empty() || left == right)
         };
         let is_unknown = partial.any(may_equal)? || (!is_complete && complete.any(may_equal)?);
@@ -264,7 +264,7 @@ fn encode_key_fields(
 }
 
 /// Splits a key from [`encode_key_fields`] into its fields. An empty field is NULL.
-fn split_key_fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn decode_key_fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
         let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

@@ -36,15 +36,15 @@ pub struct WriteState {
     /// The queued AFTER triggers and constraint checks, which [`crate::Executor::finish`] fires. A foreign key action
     /// such as ON DELETE CASCADE uses the queue of the statement that caused it.
     pub queue: Option<Box<TriggerQueue>>,
-    session: Option<Arc<WriteSession>>,
-    pub(crate) unchecked_keys: UncheckedKeysByTable,
-    pub(crate) locking_read: LockingRead,
+    write_context: Option<Arc<StatementWriteContext>>,
+    pub(crate) unchecked_unique_keys: UncheckedKeysByTable,
+    pub(crate) read_and_lock_state: ReadAndLockState,
 }
 
 /// The state of an optimisation for single-row UPDATE and DELETE: the primary key lookup locks the row in the same
 /// request that reads it, which saves a round trip.
 #[derive(Clone, Copy, Default)]
-pub(crate) enum LockingRead {
+pub(crate) enum ReadAndLockState {
     #[default]
     None,
     /// The scan with this plan node id should lock its row in this mode while reading it.
@@ -60,34 +60,35 @@ type UncheckedKeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
 /// duplicate is then reported late, so this may be used only if no exception handler can catch the error.
 #[derive(Default)]
 pub struct CarriedKeys {
-    unchecked_keys: UncheckedKeysByTable,
+    unchecked_unique_keys: UncheckedKeysByTable,
     /// The write session of the first statement that contributed keys, and the size in bytes of the transaction's write
     /// buffer at that time.
-    first_session_and_bytes: Option<(Arc<WriteSession>, usize)>,
+    first_context_and_buffer_bytes: Option<(Arc<StatementWriteContext>, usize)>,
 }
 
 impl CarriedKeys {
     /// The postponed duplicate key checks run once the transaction's write buffer has grown by this many bytes (about a
     /// thousand small rows).
-    const MAX_UNCHECKED_BYTES: usize = 128 << 10;
+    const MAX_WRITE_BYTES_BETWEEN_CHECKS: usize = 128 << 10;
 
     /// Takes over the postponed duplicate key checks of a finished statement. Runs all collected checks once the
-    /// transaction has written another `MAX_UNCHECKED_BYTES`.
+    /// transaction has written another `MAX_WRITE_BYTES_BETWEEN_CHECKS`.
     pub fn take_from(&mut self, statement: &mut WriteState, backend: &dyn Backend) -> SqlResult<()> {
-        let Some(session) = statement.session.take().filter(|_| !statement.unchecked_keys.is_empty()) else {
+        let Some(session) = statement.write_context.take().filter(|_| !statement.unchecked_unique_keys.is_empty())
+        else {
             return Ok(());
         };
 
-        for (storage_id, (target, keys)) in std::mem::take(&mut statement.unchecked_keys) {
+        for (storage_id, (target, keys)) in std::mem::take(&mut statement.unchecked_unique_keys) {
             let (_, carried_keys) =
-                self.unchecked_keys.entry(storage_id).or_insert_with(|| (target, PendingKeys::default()));
+                self.unchecked_unique_keys.entry(storage_id).or_insert_with(|| (target, PendingKeys::default()));
             carried_keys.append(keys);
         }
 
         // The first statement's buffer size is the baseline against which the transaction's growth is measured.
         let bytes = session.reader.main().write_bytes();
-        let (_, bytes_at_first_statement) = self.first_session_and_bytes.get_or_insert((session, bytes));
-        if bytes.abs_diff(*bytes_at_first_statement) < Self::MAX_UNCHECKED_BYTES {
+        let (_, bytes_at_first_statement) = self.first_context_and_buffer_bytes.get_or_insert((session, bytes));
+        if bytes.abs_diff(*bytes_at_first_statement) < Self::MAX_WRITE_BYTES_BETWEEN_CHECKS {
             return Ok(());
         }
         self.verify(backend)
@@ -96,23 +97,23 @@ impl CarriedKeys {
     /// Runs the postponed checks: locks the unique keys of the inserted rows, and fails with 23505 if one is a
     /// duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
-        let Some((session, _)) = self.first_session_and_bytes.take() else { return Ok(()) };
+        let Some((session, _)) = self.first_context_and_buffer_bytes.take() else { return Ok(()) };
         let at_commit = false;
-        backend.wait(session.verify_unique_keys(std::mem::take(&mut self.unchecked_keys), at_commit))?
+        backend.wait(session.verify_unique_keys(std::mem::take(&mut self.unchecked_unique_keys), at_commit))?
     }
 }
 
 /// The context in which a statement writes and locks rows: a table reader, and the state for enforcing constraints.
-pub(crate) struct WriteSession {
+pub(crate) struct StatementWriteContext {
     /// Reads the statement's snapshot, overlaid with the transaction's latest writes.
     pub reader: Reader,
     pub constraints: ConstraintState,
 }
 
-impl WriteSession {
+impl StatementWriteContext {
     /// Checks `pending` for duplicates, or with `at_commit` leaves that to the commit where possible.
     async fn verify_unique_keys(&self, mut pending: UncheckedKeysByTable, at_commit: bool) -> SqlResult<()> {
-        let WriteSession { reader, constraints } = self;
+        let StatementWriteContext { reader, constraints } = self;
         for (storage_id, (target, keys)) in &mut pending {
             let conflict_check = if reader.is_unpublished(*storage_id) {
                 // No other transaction can see this table, so its keys need no locks.
@@ -146,8 +147,8 @@ impl WriteSession {
 
 impl Execution<'_> {
     /// Returns the statement's context for writing rows, and creates it on first use.
-    pub fn write_session(&mut self) -> SqlResult<Arc<WriteSession>> {
-        match &self.state.writes.session {
+    pub fn write_session(&mut self) -> SqlResult<Arc<StatementWriteContext>> {
+        match &self.state.writes.write_context {
             Some(session) => Ok(Arc::clone(session)),
             None => self.lock_tables(&[]),
         }
@@ -155,10 +156,10 @@ impl Execution<'_> {
 
     /// Takes table locks, and returns a new context for writing rows. A new one is needed because the catalog may have
     /// changed during a lock wait.
-    pub fn lock_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<Arc<WriteSession>> {
+    pub fn lock_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<Arc<StatementWriteContext>> {
         let constraints = self.backend.lock_tables(tables)?;
         let reader = self.backend.with_unpublished_tables(self.state.reader.reading_newest())?;
-        Ok(Arc::clone(self.state.writes.session.insert(Arc::new(WriteSession { reader, constraints }))))
+        Ok(Arc::clone(self.state.writes.write_context.insert(Arc::new(StatementWriteContext { reader, constraints }))))
     }
 
     pub fn trigger_queue(&mut self) -> &mut TriggerQueue {
@@ -169,12 +170,12 @@ impl Execution<'_> {
     /// `at_commit`, the commit performs that check instead. This call may also flush a large write buffer to the
     /// stores.
     pub fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
-        if self.state.writes.unchecked_keys.is_empty() {
+        if self.state.writes.unchecked_unique_keys.is_empty() {
             return Ok(());
         }
 
         let session = self.write_session()?;
-        let pending = std::mem::take(&mut self.state.writes.unchecked_keys);
+        let pending = std::mem::take(&mut self.state.writes.unchecked_unique_keys);
         self.wait(session.verify_unique_keys(pending, at_commit))
     }
 

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 use catalog::error::SqlResult;
 use planner::plan::Append;
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 /// The next row of one input of a merging Append, with its sort key.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ struct BranchHead {
 
 #[derive(Default)]
 pub(super) struct AppendState {
-    inputs: Vec<Input>,
+    inputs: Vec<OperatorInput>,
     /// The indexes of the inputs (branches) to read from next, as a stack.
     pending_branches: Vec<usize>,
     /// When merging: the next row of each branch that is not in `pending_branches`, smallest key first.
@@ -28,8 +28,8 @@ pub(super) struct AppendState {
 impl Operator for AppendState {
     type Node = Append;
 
-    fn rescan(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.inputs.resize_with(node.branches.len(), Input::default);
+    fn rescan(&mut self, node: TypedPlanNode<Append>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        self.inputs.resize_with(node.branches.len(), OperatorInput::default);
         self.pending_branches = prune_branches(&node, execution)?;
         // The branches are taken from the end, so the first must come last.
         self.pending_branches.reverse();
@@ -40,7 +40,7 @@ impl Operator for AppendState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Append>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Append>, execution: &mut Execution) -> SqlResult<bool> {
         // A plain Append stays on a branch until it ends. A merge takes one row from each pending branch.
         while let Some(&index) = self.pending_branches.last() {
             let branch = &node.branches[index];
@@ -67,8 +67,8 @@ impl Operator for AppendState {
         Ok(true)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) {
-        self.inputs.resize_with(node.branches.len(), Input::default);
+    fn prefetch(&mut self, node: TypedPlanNode<Append>, execution: &mut Execution, demand: Demand) {
+        self.inputs.resize_with(node.branches.len(), OperatorInput::default);
         for index in prune_branches(&node, execution).unwrap_or_default() {
             self.inputs[index].prefetch(&node.branches[index].node, execution, demand);
         }

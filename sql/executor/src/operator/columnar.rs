@@ -9,7 +9,7 @@ use pg::Value;
 use planner::plan::{ColumnarInput, ColumnarRun, ColumnarScan};
 use table::read::arrow_values::values_of;
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 /// The number of rows converted to `Value`s at a time, small enough to stay in the CPU cache.
 const CONVERSION_CHUNK_ROWS: usize = 512;
@@ -17,8 +17,8 @@ const CONVERSION_CHUNK_ROWS: usize = 512;
 #[derive(Default)]
 pub(crate) struct ColumnarState {
     /// The query's execution on the columnar engine; `None` while the row-at-a-time fallback plan runs instead.
-    columnar_run: Option<Box<dyn ColumnarRun>>,
-    fallback_input: Input,
+    columnar_execution: Option<Box<dyn ColumnarRun>>,
+    fallback_input: OperatorInput,
     /// Whether the engine has declined the query once. Rescans then go straight to the fallback plan.
     uses_fallback_plan: bool,
     /// The remaining rows of the current Arrow batch, not yet converted into `chunk_columns`.
@@ -31,7 +31,7 @@ pub(crate) struct ColumnarState {
 /// Starts the query on the columnar engine. Returns `None` if the row-at-a-time fallback plan must run instead.
 ///
 /// An error in evaluating an argument also gives `None`, because the fallback plan may never evaluate that expression.
-pub(crate) fn open_columnar_run(
+pub(crate) fn start_columnar_execution(
     scan: &ColumnarScan,
     execution: &mut Execution,
     export: Option<bytes::Bytes>,
@@ -70,30 +70,37 @@ pub(crate) fn open_columnar_run(
 impl Operator for ColumnarState {
     type Node = ColumnarScan;
 
-    fn rescan(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.columnar_run = None;
+    fn rescan(
+        &mut self,
+        node: TypedPlanNode<ColumnarScan>,
+        execution: &mut Execution,
+        demand: Demand,
+    ) -> SqlResult<()> {
+        self.columnar_execution = None;
         self.remaining_batch = None;
         self.chunk_rows_left = 0;
 
         // The engine may decline the query, when it is opened or when it starts. The row-at-a-time plan then runs
         // instead.
         if !self.uses_fallback_plan
-            && let Some(mut run) = open_columnar_run(&node, execution, None)?
+            && let Some(mut run) = start_columnar_execution(&node, execution, None)?
         {
             let has_started = execution.wait(run.start())?;
             execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
             if has_started {
-                self.columnar_run = Some(run);
+                self.columnar_execution = Some(run);
             }
         }
 
-        self.uses_fallback_plan = self.columnar_run.is_none();
+        self.uses_fallback_plan = self.columnar_execution.is_none();
         self.fallback_input.rescan(demand);
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution) -> SqlResult<bool> {
-        let Some(run) = &mut self.columnar_run else { return self.fallback_input.next(&node.row_plan, execution) };
+    fn next(&mut self, node: TypedPlanNode<ColumnarScan>, execution: &mut Execution) -> SqlResult<bool> {
+        let Some(run) = &mut self.columnar_execution else {
+            return self.fallback_input.next(&node.row_plan, execution);
+        };
 
         while self.chunk_rows_left == 0 {
             if self.remaining_batch.is_none() {
@@ -101,7 +108,7 @@ impl Operator for ColumnarState {
             }
             let Some(batch) = self.remaining_batch.take() else {
                 execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
-                self.columnar_run = None;
+                self.columnar_execution = None;
                 return Ok(false);
             };
 

@@ -4,7 +4,7 @@ use catalog::error::SqlResult;
 use planner::plan::CteScan;
 use table::spill::RecordCursor;
 
-use crate::execution::{Demand, Execution, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct CteScanState {
@@ -14,13 +14,13 @@ pub(super) struct CteScanState {
 impl Operator for CteScanState {
     type Node = CteScan;
 
-    fn rescan(&mut self, node: NodeRef<CteScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<CteScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.read_position = RecordCursor::default();
         execution.open_cte(node.cte, demand);
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<CteScan>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<CteScan>, execution: &mut Execution) -> SqlResult<bool> {
         execution.read_cte(node.cte, &mut self.read_position, &node.columns)
     }
 }

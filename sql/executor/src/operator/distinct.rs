@@ -8,32 +8,32 @@ use planner::plan::Distinct;
 use table::spill::{Reservation, Sorter};
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator},
+    execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
     hash_table::KeyTable,
-    incomparable::IncomparableKeys,
+    incomparable::RecordComparabilityCheck,
 };
 
 #[derive(Default)]
 pub(super) struct DistinctState {
-    input: Input,
+    input: OperatorInput,
     key_buffer: Vec<u8>,
     previous_key: Option<Vec<u8>>,
     returned_keys: KeyTable,
     memory_reservation: Option<Reservation>,
     spilled_rows: Option<Sorter>,
-    comparability_check: IncomparableKeys,
+    comparability_check: RecordComparabilityCheck,
 }
 
 impl Operator for DistinctState {
     type Node = Distinct;
 
-    fn rescan(&mut self, _: NodeRef<Distinct>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, _: TypedPlanNode<Distinct>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         *self = DistinctState { input: std::mem::take(&mut self.input), ..Self::default() };
         self.input.rescan(demand.loose());
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Distinct>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Distinct>, execution: &mut Execution) -> SqlResult<bool> {
         while self.input.next(&node.input, execution)? {
             execution.encode_group(&node.keys, &mut self.key_buffer)?;
             self.comparability_check.check_current(&node.keys, execution)?;
@@ -74,7 +74,7 @@ impl Operator for DistinctState {
         Ok(false)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Distinct>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Distinct>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, demand.loose());
     }
 }

@@ -3,11 +3,11 @@
 use catalog::error::SqlResult;
 use planner::plan::Filter;
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct FilterState {
-    input: Input,
+    input: OperatorInput,
     /// Whether a one-time condition was not true, so that this run has no rows.
     has_failed_one_time_filter: bool,
 }
@@ -15,13 +15,13 @@ pub(super) struct FilterState {
 impl Operator for FilterState {
     type Node = Filter;
 
-    fn rescan(&mut self, node: NodeRef<Filter>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Filter>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.has_failed_one_time_filter = node.is_one_time && !execution.passes(&node.conditions)?;
         self.input.rescan(input_rows_needed(&node, demand));
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Filter>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Filter>, execution: &mut Execution) -> SqlResult<bool> {
         while !self.has_failed_one_time_filter && self.input.next(&node.input, execution)? {
             if node.is_one_time || execution.passes(&node.conditions)? {
                 return Ok(true);
@@ -31,7 +31,7 @@ impl Operator for FilterState {
         Ok(false)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Filter>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Filter>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, input_rows_needed(&node, demand));
     }
 }

@@ -9,7 +9,7 @@ use pg::{
 use planner::plan::{ColumnId, FunctionScan};
 use table::spill::{RecordCursor, RowStore};
 
-use crate::execution::{Demand, Execution, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct FunctionScanState {
@@ -20,7 +20,7 @@ pub(super) struct FunctionScanState {
 impl Operator for FunctionScanState {
     type Node = FunctionScan;
 
-    fn rescan(&mut self, node: NodeRef<FunctionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<FunctionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         self.ordinality = 0;
         if let [(only, _)] = &node.calls[..] {
             return self.calls.start([only].into_iter(), execution);
@@ -28,7 +28,7 @@ impl Operator for FunctionScanState {
         self.calls.restart(node.calls.iter().map(|(call, _)| call), execution)
     }
 
-    fn next(&mut self, node: NodeRef<FunctionScan>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<FunctionScan>, execution: &mut Execution) -> SqlResult<bool> {
         self.ordinality += 1;
         if let Some(column) = node.ordinality {
             execution.set(column, Value::Int8(self.ordinality));
@@ -51,8 +51,10 @@ impl SetReturningCalls {
         for call in calls {
             let stores_rows = false;
             let has_ended = false;
-            self.running_calls
-                .push((FunctionResultRows::start(call, stores_rows, &mut self.row_buffer, execution)?, has_ended));
+            self.running_calls.push((
+                FunctionResultRows::start_function_call(call, stores_rows, &mut self.row_buffer, execution)?,
+                has_ended,
+            ));
         }
         Ok(())
     }
@@ -70,7 +72,7 @@ impl SetReturningCalls {
                 Some((FunctionResultRows::Stored(store, _), _)) if runs_once => {
                     FunctionResultRows::Stored(store, RecordCursor::default())
                 }
-                _ => FunctionResultRows::start(call, runs_once, &mut self.row_buffer, execution)?,
+                _ => FunctionResultRows::start_function_call(call, runs_once, &mut self.row_buffer, execution)?,
             };
             let has_ended = false;
             self.running_calls.push((rows, has_ended));
@@ -112,7 +114,12 @@ enum FunctionResultRows {
 impl FunctionResultRows {
     /// Starts a function call. If `stores` is set or the function requires it, runs the call to completion and buffers
     /// its rows. `row` is a scratch buffer.
-    fn start(call: &SetCall, stores: bool, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
+    fn start_function_call(
+        call: &SetCall,
+        stores: bool,
+        row: &mut Vec<Value>,
+        execution: &mut Execution,
+    ) -> SqlResult<Self> {
         let rows = call.start(execution).map_err(|error| execution.error(error))?;
         let must_be_stored = stores || rows.must_be_stored;
         let mut rows = FunctionResultRows::Computed(rows);

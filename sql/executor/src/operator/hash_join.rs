@@ -19,7 +19,7 @@ use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, MatchCandidates, Scal
 use table::spill::{RecordCursor, RecordStore, Reservation, pack, unpack};
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator, OuterValueTracker},
+    execution::{CorrelatedValueChangeDetector, Demand, Execution, Operator, OperatorInput, TypedPlanNode},
     hash_table::KeyTable,
 };
 
@@ -40,12 +40,12 @@ enum HashJoinPhase {
 
 #[derive(Default)]
 pub(super) struct HashJoinState {
-    outer: Input,
-    inner: Input,
+    outer: OperatorInput,
+    inner: OperatorInput,
     hash_table: JoinHashTable,
     /// The values of the outer query's columns for which the hash table was built. A rescan with the same values can
     /// reuse the table, if it holds the whole inner side.
-    outer_value_tracker: OuterValueTracker,
+    outer_value_tracker: CorrelatedValueChangeDetector,
     /// The partitions on disk that are still to be joined, with the current one last. `None` if the join fits in
     /// memory.
     spilled_partitions: Option<Vec<SpilledPartition>>,
@@ -60,13 +60,13 @@ pub(super) struct HashJoinState {
 impl Operator for HashJoinState {
     type Node = HashJoin;
 
-    fn rescan(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<HashJoin>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.phase = HashJoinPhase::Outer;
         self.outer.rescan(demand.loose());
         // After a spill the table holds only the last chunk, so it cannot be reused.
         if self.spilled_partitions.take().is_some() {
             self.hash_table = JoinHashTable::default();
-            self.outer_value_tracker = OuterValueTracker::default();
+            self.outer_value_tracker = CorrelatedValueChangeDetector::default();
         }
 
         // As in PostgreSQL, fetch one outer row first if that is cheap: an empty outer side makes the build
@@ -96,7 +96,7 @@ impl Operator for HashJoinState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<HashJoin>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
             execution.tick()?;
             match self.phase {
@@ -123,7 +123,8 @@ impl Operator for HashJoinState {
 
                     // An outer row counts as unmatched only once it has probed every chunk of its partition.
                     let partition = self.spilled_partitions.as_mut().and_then(|partitions| partitions.last_mut());
-                    let is_final = partition.is_none_or(|partition| partition.end_outer_row(self.outer_row_has_match));
+                    let is_final =
+                        partition.is_none_or(|partition| partition.advance_outer_row(self.outer_row_has_match));
                     if is_final && !self.outer_row_has_match && emits_unmatched_outer(&node) {
                         execution.set_null(&node.inner.output);
                         return Ok(true);
@@ -149,7 +150,7 @@ impl Operator for HashJoinState {
         }
     }
 
-    fn prefetch(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<HashJoin>, execution: &mut Execution, demand: Demand) {
         self.outer.prefetch(&node.outer, execution, demand.loose());
     }
 }
@@ -164,7 +165,7 @@ impl HashJoinState {
                 return self.spill_to_partitions(node, execution);
             }
         }
-        self.hash_table.scatter_candidates(node);
+        self.hash_table.shuffle_row_chains(node);
         Ok(())
     }
 
@@ -201,7 +202,12 @@ impl HashJoinState {
         // The inner side: first the rows that are in the table, then those not read yet.
         for (index, row) in self.hash_table.rows.iter().enumerate() {
             self.hash_table.copy_row_to_registers(index, &node.inner.output, execution);
-            write(&mut inner, self.hash_table.distinct_keys.key(row.key_index), &node.inner.output, execution)?;
+            write(
+                &mut inner,
+                self.hash_table.distinct_keys.key(row.distinct_key_index),
+                &node.inner.output,
+                execution,
+            )?;
         }
 
         self.hash_table = JoinHashTable::default();
@@ -241,7 +247,7 @@ impl HashJoinState {
             has_room = self.hash_table.insert(key, node, execution)?;
         }
         partition.is_last_chunk = has_room;
-        self.hash_table.scatter_candidates(node);
+        self.hash_table.shuffle_row_chains(node);
         Ok(true)
     }
 
@@ -310,7 +316,7 @@ fn encode_join_key(
 
 struct InnerRow {
     /// The index of the row's key in `JoinHashTable::distinct_keys`.
-    key_index: usize,
+    distinct_key_index: usize,
     /// The next row with the same key.
     next_with_same_key: Option<usize>,
     has_match: bool,
@@ -348,10 +354,10 @@ impl JoinHashTable {
             }
             MatchCandidates::All => {
                 let row = self.push_row(key, columns, execution);
-                self.link_last(key, row);
+                self.append_to_key_chain(key, row);
             }
             MatchCandidates::First => return Ok(true),
-            MatchCandidates::Extremes(compared) => self.update_extremes(key, compared, columns, execution)?,
+            MatchCandidates::Extremes(compared) => self.keep_row_if_min_or_max(key, compared, columns, execution)?,
         }
 
         let bytes = self.distinct_keys.bytes()
@@ -364,19 +370,19 @@ impl JoinHashTable {
 
     /// Stores the current row, which is in no chain yet, and returns its index.
     fn push_row(&mut self, key: usize, columns: &[ColumnId], execution: &Execution) -> usize {
-        self.rows.push(InnerRow { key_index: key, next_with_same_key: None, has_match: false });
+        self.rows.push(InnerRow { distinct_key_index: key, next_with_same_key: None, has_match: false });
         self.flat_row_values.extend(execution.values(columns).cloned());
         self.row_bytes += execution.values(columns).map(eval::value_bytes).sum::<usize>();
         self.rows.len() - 1
     }
 
-    fn link_first(&mut self, key: usize, row: usize) {
+    fn prepend_to_key_chain(&mut self, key: usize, row: usize) {
         let (first_row, _) = &mut self.row_chains_by_key[key];
         self.rows[row].next_with_same_key = Some(*first_row);
         *first_row = row;
     }
 
-    fn link_last(&mut self, key: usize, row: usize) {
+    fn append_to_key_chain(&mut self, key: usize, row: usize) {
         let (_, last_row) = &mut self.row_chains_by_key[key];
         self.rows[*last_row].next_with_same_key = Some(row);
         *last_row = row;
@@ -384,7 +390,7 @@ impl JoinHashTable {
 
     /// Keeps the current row if its `compared` value is a new extreme of `key`. The key's chain has the row with the
     /// least value, and then the one with the greatest if that differs.
-    fn update_extremes(
+    fn keep_row_if_min_or_max(
         &mut self,
         key: usize,
         compared: &SortKey,
@@ -411,9 +417,9 @@ impl JoinHashTable {
 
         let row = self.push_row(key, columns, execution);
         if is_greatest {
-            self.link_last(key, row);
+            self.append_to_key_chain(key, row);
         } else {
-            self.link_first(key, row);
+            self.prepend_to_key_chain(key, row);
         }
         Ok(())
     }
@@ -428,7 +434,7 @@ impl JoinHashTable {
 
     /// For a semi or anti join that holds all rows: links each key's rows anew, in the order of their bit-reversed
     /// indexes. Any range with a share `s` of a key's rows is then reached after about `1 / s` tests.
-    fn scatter_candidates(&mut self, node: &HashJoin) {
+    fn shuffle_row_chains(&mut self, node: &HashJoin) {
         let has_repeated_keys = self.rows.len() > self.row_chains_by_key.len();
         if !stops_at_first_match(node) || node.candidates != MatchCandidates::All || !has_repeated_keys {
             return;
@@ -441,9 +447,9 @@ impl JoinHashTable {
         let slots = self.rows.len().next_power_of_two();
         for slot in 0..slots {
             let row = slot.reverse_bits() >> (usize::BITS - slots.ilog2());
-            let Some(&InnerRow { key_index, .. }) = self.rows.get(row) else { continue };
+            let Some(&InnerRow { distinct_key_index: key_index, .. }) = self.rows.get(row) else { continue };
             if row != self.row_chains_by_key[key_index].0 {
-                self.link_last(key_index, row);
+                self.append_to_key_chain(key_index, row);
             }
         }
 
@@ -493,7 +499,7 @@ impl SpilledPartition {
 
     /// Records whether the current outer row has matched, and advances to the next. Returns `true` if the hash table
     /// holds the last chunk of the inner rows, so that no later chunk can still match the row.
-    fn end_outer_row(&mut self, has_match: bool) -> bool {
+    fn advance_outer_row(&mut self, has_match: bool) -> bool {
         self.outer_row_index += 1;
         if has_match && !self.is_last_chunk {
             self.outer_match_flags.resize(self.outer_match_flags.len().max(self.outer_row_index), false);

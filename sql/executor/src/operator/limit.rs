@@ -4,37 +4,37 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::tree::ExprKind;
 use planner::plan::{Limit, Scalar};
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct LimitState {
-    input: Input,
+    input: OperatorInput,
     rows_to_skip: u64,
     /// The number of rows still to return; `None` without a limit.
     rows_to_return: Option<u64>,
     /// WITH TIES: the key of the last row within the limit.
     with_ties_key: Option<Vec<u8>>,
-    key_buffer: Vec<u8>,
+    ties_key_buffer: Vec<u8>,
 }
 
 impl Operator for LimitState {
     type Node = Limit;
 
-    fn rescan(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Limit>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         (self.rows_to_skip, self.rows_to_return) = evaluate_offset_limit(&node, execution)?;
         self.with_ties_key = None;
         self.input.rescan(input_rows_needed(&node, (self.rows_to_skip, self.rows_to_return), demand));
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Limit>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Limit>, execution: &mut Execution) -> SqlResult<bool> {
         // Past the limit, only WITH TIES returns more rows: those with the last row's key.
         if self.rows_to_return == Some(0) {
             if self.with_ties_key.is_none() || !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
-            execution.encode_group(&node.ties, &mut self.key_buffer)?;
-            return Ok(self.with_ties_key.as_ref() == Some(&self.key_buffer));
+            execution.encode_group(&node.ties, &mut self.ties_key_buffer)?;
+            return Ok(self.with_ties_key.as_ref() == Some(&self.ties_key_buffer));
         }
 
         // Skip the OFFSET, the first time, and read one more row to return.
@@ -51,7 +51,7 @@ impl Operator for LimitState {
         Ok(true)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Limit>, execution: &mut Execution, demand: Demand) {
         // A prefetch must have no side effects, so it evaluates only constants and parameters.
         let is_plain = |bound: &Scalar| matches!(bound.expr().kind, ExprKind::Const(_) | ExprKind::Param(_));
         if node.offset.iter().chain(&node.count).all(is_plain)

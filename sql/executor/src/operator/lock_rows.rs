@@ -19,7 +19,7 @@ use table::{
 };
 
 use super::row_buffer::{BATCH_ROWS, RowBuffer, passes_eval_plan_qual, table_oid_and_key};
-use crate::execution::{Demand, Execution, NodeRef, Operator, WriteSession};
+use crate::execution::{Demand, Execution, Operator, StatementWriteContext, TypedPlanNode};
 
 /// The spare rows in the first request of SKIP LOCKED, for each wanted row.
 const READ_AHEAD_ROWS_PER_WANTED_ROW: usize = 16;
@@ -33,10 +33,10 @@ pub(super) struct LockRowsState {
     /// yet.
     lock_results: VecDeque<Option<LockedRow>>,
     /// The number of further rows that the consumer is certain to request.
-    rows_wanted: u64,
+    min_rows_demanded: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     lock_batch_size: usize,
-    /// The number of rows that SKIP LOCKED reads beyond `rows_wanted`. It doubles whenever they run out.
+    /// The number of rows that SKIP LOCKED reads beyond `min_rows_demanded`. It doubles whenever they run out.
     read_ahead_rows: usize,
     /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
     /// row's key, so the newest version of the row must then be read.
@@ -46,11 +46,11 @@ pub(super) struct LockRowsState {
 impl Operator for LockRowsState {
     type Node = LockRows;
 
-    fn rescan(&mut self, node: NodeRef<LockRows>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<LockRows>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.lock_results.clear();
         self.lock_batch_size = BATCH_ROWS;
         // A lock outlasts the statement, so batches cover only rows that are certain to be read.
-        self.rows_wanted = match demand {
+        self.min_rows_demanded = match demand {
             Demand::All if node.is_batched => u64::MAX,
             Demand::AtMost(rows) if node.is_batched => rows,
             _ => 0,
@@ -62,7 +62,7 @@ impl Operator for LockRowsState {
         if node.read_ahead == LockReadAhead::Always
             && let Some(table) = node.tables.first().and_then(|table| table.members.values().next())
         {
-            self.begin_read_ahead(execution.state.reader.main(), &table.rows().start);
+            self.enable_skip_locked_read_ahead(execution.state.reader.main(), &table.rows().start);
         }
 
         let input_demand = demand.rows().map_or(Demand::All, |rows| Demand::About(rows + self.read_ahead_rows as u64));
@@ -70,14 +70,14 @@ impl Operator for LockRowsState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         loop {
             // Lock several rows in one request where possible. `lock_current_row` uses those results, or else locks its
             // row itself.
             if self.lock_results.is_empty() && self.read_ahead_rows > 0 {
                 self.lock_first_unlocked_rows(&node, &session, execution)?;
-            } else if self.lock_results.is_empty() && self.rows_wanted > 1 {
+            } else if self.lock_results.is_empty() && self.min_rows_demanded > 1 {
                 self.lock_batch(&node, &session, execution)?;
             }
 
@@ -85,7 +85,7 @@ impl Operator for LockRowsState {
                 return Ok(false);
             }
             if self.lock_current_row(&node, &session, execution)? {
-                self.rows_wanted = self.rows_wanted.saturating_sub(1);
+                self.min_rows_demanded = self.min_rows_demanded.saturating_sub(1);
                 return Ok(true);
             }
 
@@ -95,7 +95,7 @@ impl Operator for LockRowsState {
                 && let [table] = &node.tables[..]
                 && let pg::Value::Bytea(key) = execution.get(table.row.key)
             {
-                self.begin_read_ahead(session.reader.main(), key);
+                self.enable_skip_locked_read_ahead(session.reader.main(), key);
             }
         }
     }
@@ -103,22 +103,22 @@ impl Operator for LockRowsState {
 
 impl LockRowsState {
     /// Turns the spare rows on, if the node is under a LIMIT and another node leads `key`.
-    fn begin_read_ahead(&mut self, txn: &Txn, key: &[u8]) {
-        if self.rows_wanted < BATCH_ROWS as u64 && txn.client().is_remote(key) && txn.may_read_lock_candidates() {
+    fn enable_skip_locked_read_ahead(&mut self, txn: &Txn, key: &[u8]) {
+        if self.min_rows_demanded < BATCH_ROWS as u64 && txn.client().is_remote(key) && txn.may_read_lock_candidates() {
             self.read_ahead_rows =
-                MAX_FIRST_READ_AHEAD_ROWS.min(READ_AHEAD_ROWS_PER_WANTED_ROW * self.rows_wanted as usize);
+                MAX_FIRST_READ_AHEAD_ROWS.min(READ_AHEAD_ROWS_PER_WANTED_ROW * self.min_rows_demanded as usize);
         }
     }
 
-    /// For SKIP LOCKED: buffers the wanted and the spare rows, and locks the first `rows_wanted` that are free.
+    /// For SKIP LOCKED: buffers the wanted and the spare rows, and locks the first `min_rows_demanded` that are free.
     fn lock_first_unlocked_rows(
         &mut self,
         node: &LockRows,
-        session: &WriteSession,
+        session: &StatementWriteContext,
         execution: &mut Execution,
     ) -> SqlResult<()> {
         let [table] = &node.tables[..] else { return Ok(()) };
-        let limit = self.rows_wanted as usize;
+        let limit = self.min_rows_demanded as usize;
         self.input_buffer.fill(&node.input, execution, BATCH_ROWS.min(limit + self.read_ahead_rows));
         self.input_buffer.check_interruption()?;
 
@@ -142,7 +142,7 @@ impl LockRowsState {
         node: &LockRows,
         table: &LockedTable,
         row: usize,
-        session: &WriteSession,
+        session: &StatementWriteContext,
     ) -> Option<Bytes> {
         let value = |column| self.input_buffer.value(&node.input, row, column);
         let (oid, key) = table_oid_and_key(value(table.row.table_oid), value(table.row.key))?;
@@ -153,8 +153,13 @@ impl LockRowsState {
     }
 
     /// Buffers the next rows, locks as many as it can in one request without waiting, and fills `lock_results`.
-    fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
-        let count = self.rows_wanted.min(self.lock_batch_size as u64) as usize;
+    fn lock_batch(
+        &mut self,
+        node: &LockRows,
+        session: &StatementWriteContext,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        let count = self.min_rows_demanded.min(self.lock_batch_size as u64) as usize;
         self.input_buffer.fill(&node.input, execution, count);
 
         // `lock_results` has one entry for each table of each row. Remember which entry each request answers.
@@ -200,7 +205,7 @@ impl LockRowsState {
     fn lock_current_row(
         &mut self,
         node: &LockRows,
-        session: &WriteSession,
+        session: &StatementWriteContext,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
         let mut batch_results = self.lock_results.drain(..node.tables.len().min(self.lock_results.len()));
@@ -219,7 +224,7 @@ impl LockRowsState {
 
             if session.reader.is_unpublished(member.storage_id) {
                 // Such a table needs no locks. But other statements may run between the rows of a cursor.
-                if self.rows_wanted > 0 {
+                if self.min_rows_demanded > 0 {
                     continue;
                 }
                 match session.reader.txn(member.storage_id).own_change(&key) {
@@ -262,7 +267,7 @@ impl LockRowsState {
 /// Locks one row, and returns whether it has been updated or deleted since the snapshot. `batch_result` is the row's
 /// result from a batched lock request, if there was one; no new request is then needed to lock it.
 async fn lock_row(
-    session: &WriteSession,
+    session: &StatementWriteContext,
     table: &catalog::Table,
     key: &Bytes,
     lock: &RowLock,
@@ -307,7 +312,7 @@ fn lock_mode(table: &LockedTable) -> RowLockMode {
     }
 }
 
-fn lock_request(table: &LockedTable, session: &WriteSession) -> RowLock {
+fn lock_request(table: &LockedTable, session: &StatementWriteContext) -> RowLock {
     let on_locked = match table.wait {
         WaitPolicy::Block => OnLocked::Wait,
         WaitPolicy::Skip => OnLocked::Skip,

@@ -4,12 +4,12 @@ use catalog::error::SqlResult;
 use planner::plan::Materialize;
 use table::spill::{RecordCursor, RecordStore};
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator, OuterValueTracker};
+use crate::execution::{CorrelatedValueChangeDetector, Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct MaterializeState {
-    input: Input,
-    outer_value_tracker: OuterValueTracker,
+    input: OperatorInput,
+    outer_value_tracker: CorrelatedValueChangeDetector,
     stored_rows: Option<RecordStore>,
     read_position: RecordCursor,
     row_buffer: Vec<u8>,
@@ -18,7 +18,7 @@ pub(super) struct MaterializeState {
 impl Operator for MaterializeState {
     type Node = Materialize;
 
-    fn rescan(&mut self, node: NodeRef<Materialize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Materialize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         if self.outer_value_tracker.update(&node.input, &node.input.outer_columns, execution) {
             self.stored_rows = None;
             self.input.rescan(demand.loose());
@@ -27,7 +27,7 @@ impl Operator for MaterializeState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Materialize>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Materialize>, execution: &mut Execution) -> SqlResult<bool> {
         let rows = self.stored_rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
         if let Some(record) = rows.read(&mut self.read_position)? {
             return execution.deserialize(&node.input.output, record).map(|()| true);

@@ -31,7 +31,7 @@ mod work_table_scan;
 use catalog::error::{SqlError, SqlResult};
 use planner::plan::{Node, NodeKind};
 
-use crate::execution::{AnyOperator, Demand, Execution, NodeRef, Operator};
+use crate::execution::{AnyOperator, Demand, Execution, Operator, TypedPlanNode};
 
 /// Generates `create` and the `AnyOperator` impls from a list that maps each kind of plan node to its operator type.
 macro_rules! operators {
@@ -46,17 +46,17 @@ macro_rules! operators {
         $(impl AnyOperator for $state {
             fn rescan_node(&mut self, header: &Node, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
                 let NodeKind::$kind(fields) = &*header.kind else { return Err(wrong_node_error()) };
-                Operator::rescan(self, NodeRef { header, fields }, execution, demand)
+                Operator::rescan(self, TypedPlanNode { header, fields }, execution, demand)
             }
 
             fn next_of_node(&mut self, header: &Node, execution: &mut Execution) -> SqlResult<bool> {
                 let NodeKind::$kind(fields) = &*header.kind else { return Err(wrong_node_error()) };
-                Operator::next(self, NodeRef { header, fields }, execution)
+                Operator::next(self, TypedPlanNode { header, fields }, execution)
             }
 
             fn prefetch_node(&mut self, header: &Node, execution: &mut Execution, demand: Demand) {
                 if let NodeKind::$kind(fields) = &*header.kind {
-                    Operator::prefetch(self, NodeRef { header, fields }, execution, demand);
+                    Operator::prefetch(self, TypedPlanNode { header, fields }, execution, demand);
                 }
             }
         })*

@@ -7,7 +7,7 @@ use catalog::error::{SqlError, SqlResult};
 use pg::{Value, eval::value_bytes};
 use planner::plan::{JoinType, NestedLoop};
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 /// The number of outer rows in the first batch, unless a LIMIT suggests another. Each further batch doubles in size.
 const FIRST_BATCH_ROWS: u64 = 32;
@@ -17,8 +17,8 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct NestedLoopState {
-    outer: Input,
-    inner: Input,
+    outer: OperatorInput,
+    inner: OperatorInput,
     inner_rows_needed: Demand,
     /// A number that identifies the current outer row, so that volatile inner results are not reused for the next one;
     /// see [`Execution::number_outer_row`].
@@ -37,7 +37,7 @@ pub(super) struct NestedLoopState {
 impl Operator for NestedLoopState {
     type Node = NestedLoop;
 
-    fn rescan(&mut self, node: NodeRef<NestedLoop>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<NestedLoop>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.outer.rescan(demand.loose());
         self.inner_rows_needed = match node.join_type {
             // One match decides a semi or anti join. With conditions, finding it may take more inner rows.
@@ -54,7 +54,7 @@ impl Operator for NestedLoopState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<NestedLoop>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<NestedLoop>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
             // Between outer rows: fetch the next one, and restart the inner side for it.
             if self.outer_row_has_match.is_none() {
@@ -89,7 +89,7 @@ impl Operator for NestedLoopState {
         }
     }
 
-    fn prefetch(&mut self, node: NodeRef<NestedLoop>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<NestedLoop>, execution: &mut Execution, demand: Demand) {
         self.outer.prefetch(&node.outer, execution, demand.loose());
     }
 }

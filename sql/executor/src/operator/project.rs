@@ -4,13 +4,13 @@ use catalog::error::SqlResult;
 use planner::plan::{ColumnId, Project, Scalar};
 
 use super::row_buffer::{BATCH_ROWS, RowBuffer};
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct ProjectState {
-    input: Input,
+    input: OperatorInput,
     /// Takes the place of `input` in the node that draws sequence values in batches, which must count its rows.
-    nextval_batch_input: Option<Box<RowBuffer>>,
+    input_buffered_for_nextval: Option<Box<RowBuffer>>,
 }
 
 /// Computes a row whose calls of `nextval` also draw the values for `later_rows` more rows.
@@ -33,18 +33,18 @@ pub(super) fn project_with_batched_nextval<'a>(
 impl Operator for ProjectState {
     type Node = Project;
 
-    fn rescan(&mut self, node: NodeRef<Project>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Project>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         if execution.plan.nextval_batch_node == Some(node.header.id) {
-            self.nextval_batch_input.get_or_insert_default().rescan(demand)
+            self.input_buffered_for_nextval.get_or_insert_default().rescan(demand)
         } else {
             self.input.rescan(demand)
         }
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Project>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Project>, execution: &mut Execution) -> SqlResult<bool> {
         // Reading ahead tells how many rows follow, so that `nextval` can fetch all their values in one request.
-        if let Some(batch) = &mut self.nextval_batch_input {
+        if let Some(batch) = &mut self.input_buffered_for_nextval {
             batch.fill(&node.input, execution, BATCH_ROWS);
             if !batch.next(&node.input, execution)? {
                 return Ok(false);
@@ -63,7 +63,7 @@ impl Operator for ProjectState {
         Ok(true)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Project>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Project>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, demand);
     }
 }

@@ -4,26 +4,26 @@ use catalog::error::SqlResult;
 use planner::plan::ProjectSet;
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator},
+    execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
     operator::function_scan::SetReturningCalls,
 };
 
 #[derive(Default)]
 pub(super) struct ProjectSetState {
-    input: Input,
+    input: OperatorInput,
     set_returning_calls: SetReturningCalls,
 }
 
 impl Operator for ProjectSetState {
     type Node = ProjectSet;
 
-    fn rescan(&mut self, _: NodeRef<ProjectSet>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, _: TypedPlanNode<ProjectSet>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.set_returning_calls = SetReturningCalls::default();
         self.input.rescan(demand.loose());
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
             if self.set_returning_calls.is_running() && self.compute_next_row(&node, execution)? {
                 return Ok(true);
@@ -37,7 +37,7 @@ impl Operator for ProjectSetState {
         }
     }
 
-    fn prefetch(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<ProjectSet>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, demand.loose());
     }
 }

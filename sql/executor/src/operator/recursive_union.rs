@@ -7,14 +7,14 @@ use planner::plan::RecursiveUnion;
 use table::spill::RecordStore;
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator},
+    execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
     hash_table::KeySet,
 };
 
 #[derive(Default)]
 pub(super) struct RecursiveUnionState {
-    non_recursive_term: Input,
-    recursive_term: Input,
+    non_recursive_term: OperatorInput,
+    recursive_term: OperatorInput,
     is_recursing: bool,
     /// The iteration counter. It is not reset by a rescan, so that each work table gets a distinct number.
     iteration: i64,
@@ -27,7 +27,7 @@ pub(super) struct RecursiveUnionState {
 impl Operator for RecursiveUnionState {
     type Node = RecursiveUnion;
 
-    fn rescan(&mut self, _: NodeRef<RecursiveUnion>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, _: TypedPlanNode<RecursiveUnion>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.is_recursing = false;
         self.next_work_table = None;
         self.returned_row_keys = None;
@@ -35,7 +35,7 @@ impl Operator for RecursiveUnionState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<RecursiveUnion>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<RecursiveUnion>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
             let (input, branch) = if self.is_recursing {
                 (&mut self.recursive_term, &node.recursive)

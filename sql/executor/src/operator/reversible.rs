@@ -14,7 +14,7 @@ use planner::plan::{Append, ColumnId, Limit, Node, NodeKind, Scalar, Values};
 use table::spill::{RecordStore, SpillSpace};
 
 use super::{append, limit};
-use crate::execution::{Demand, Execution, Input};
+use crate::execution::{Demand, Execution, OperatorInput};
 
 /// The direction in which a cursor moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl ReversibleNode {
             NodeKind::Limit(limit) => Self::Limit(Box::new(ReversibleLimit::new(limit, reversible(&limit.input)))),
             NodeKind::Append(append) if append.merge_keys.is_empty() => Self::Append(Box::new(ReversibleAppend {
                 inputs: append.branches.iter().map(|branch| reversible(&branch.node)).collect(),
-                node: append.clone(),
+                plan_node: append.clone(),
                 unpruned_branches: None,
                 current_branch: 0,
             })),
@@ -210,17 +210,17 @@ fn split_volatile_filter(mut node: Node) -> (Node, Vec<Scalar>) {
     (node, conditions)
 }
 
-/// A node that runs forward only, and the rows that it has returned: first those discarded, then `older_rows` and
-/// `newer_rows`.
+/// A node that runs forward only, and the rows that it has returned: first those discarded, then `older_retained_rows`
+/// and `newer_retained_rows`.
 pub(crate) struct MaterializedNode {
-    node: Node,
+    plan_node: Node,
     /// The node's operator; `None` until it starts.
-    input: Option<Input>,
+    input: Option<OperatorInput>,
     discarded_row_count: usize,
-    older_rows: RecordStore,
-    newer_rows: RecordStore,
-    newer_rows_bytes: usize,
-    kept_bytes: Option<usize>,
+    older_retained_rows: RecordStore,
+    newer_retained_rows: RecordStore,
+    newer_retained_bytes: usize,
+    min_retained_bytes: Option<usize>,
     /// The number of the current row, from 1.
     current_row_number: usize,
     row_buffer: Vec<u8>,
@@ -229,13 +229,13 @@ pub(crate) struct MaterializedNode {
 impl MaterializedNode {
     fn new(node: Node, kept_bytes: Option<usize>, space: &SpillSpace) -> Self {
         MaterializedNode {
-            node,
+            plan_node: node,
             input: None,
             discarded_row_count: 0,
-            older_rows: RecordStore::new(space),
-            newer_rows: RecordStore::new(space),
-            newer_rows_bytes: 0,
-            kept_bytes,
+            older_retained_rows: RecordStore::new(space),
+            newer_retained_rows: RecordStore::new(space),
+            newer_retained_bytes: 0,
+            min_retained_bytes: kept_bytes,
             current_row_number: 0,
             row_buffer: Vec::new(),
         }
@@ -243,7 +243,7 @@ impl MaterializedNode {
 
     /// Moves one row in `direction` and loads it, from the stored rows or else the node. `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
-        let count = self.discarded_row_count + self.older_rows.len() + self.newer_rows.len();
+        let count = self.discarded_row_count + self.older_retained_rows.len() + self.newer_retained_rows.len();
         self.current_row_number = position_after_step(self.current_row_number, direction, count);
         if self.current_row_number > count {
             return self.read_new_row(demand, execution);
@@ -254,37 +254,37 @@ impl MaterializedNode {
             return if self.discarded_row_count == 0 { Ok(false) } else { Err(forward_only()) };
         };
 
-        let record = match index.checked_sub(self.older_rows.len()) {
-            Some(index) => self.newer_rows.get(index)?,
-            None => self.older_rows.get(index)?,
+        let record = match index.checked_sub(self.older_retained_rows.len()) {
+            Some(index) => self.newer_retained_rows.get(index)?,
+            None => self.older_retained_rows.get(index)?,
         };
         let record = record.ok_or_else(|| SqlError::internal("a cursor has lost a row"))?;
-        execution.deserialize(&self.node.output, record).map(|()| true)
+        execution.deserialize(&self.plan_node.output, record).map(|()| true)
     }
 
     /// Reads one more row from the node, and stores it.
     fn read_new_row(&mut self, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         let input = self.input.get_or_insert_with(|| {
-            let mut input = Input::default();
+            let mut input = OperatorInput::default();
             input.rescan(demand);
             input
         });
-        if !input.next(&self.node, execution)? {
+        if !input.next(&self.plan_node, execution)? {
             return Ok(false);
         }
 
-        // Rows are discarded a whole store at a time, so at least `kept_bytes` of them always remain.
-        if self.kept_bytes.is_some_and(|kept_bytes| self.newer_rows_bytes > kept_bytes) {
-            self.discarded_row_count += self.older_rows.len();
-            self.newer_rows_bytes = 0;
-            self.older_rows.clear();
-            mem::swap(&mut self.older_rows, &mut self.newer_rows);
+        // Rows are discarded a whole store at a time, so at least `min_retained_bytes` of them always remain.
+        if self.min_retained_bytes.is_some_and(|kept_bytes| self.newer_retained_bytes > kept_bytes) {
+            self.discarded_row_count += self.older_retained_rows.len();
+            self.newer_retained_bytes = 0;
+            self.older_retained_rows.clear();
+            mem::swap(&mut self.older_retained_rows, &mut self.newer_retained_rows);
         }
 
         self.row_buffer.clear();
-        execution.serialize(&self.node.output, &mut self.row_buffer);
-        self.newer_rows_bytes += size_of::<usize>() + self.row_buffer.len();
-        self.newer_rows.push(&self.row_buffer).map(|()| true)
+        execution.serialize(&self.plan_node.output, &mut self.row_buffer);
+        self.newer_retained_bytes += size_of::<usize>() + self.row_buffer.len();
+        self.newer_retained_rows.push(&self.row_buffer).map(|()| true)
     }
 }
 
@@ -352,7 +352,7 @@ impl ReversibleLimit {
             (Some(_), _) => self.input.step(direction, demand, execution),
             (None, Direction::Forward) => self.step_forward(bounds, demand, execution),
             (None, Direction::Backward) if self.current_row_number == 1 => {
-                Ok(self.stop_beyond_current_row(direction, execution))
+                Ok(self.step_off_limit_edge(direction, execution))
             }
             (None, Direction::Backward) => {
                 self.current_row_number -= 1;
@@ -370,7 +370,7 @@ impl ReversibleLimit {
     ) -> SqlResult<bool> {
         let has_ties = !self.node.ties.is_empty();
         if !has_ties && count == Some(self.current_row_number) {
-            return Ok(self.stop_beyond_current_row(Direction::Forward, execution));
+            return Ok(self.step_off_limit_edge(Direction::Forward, execution));
         }
 
         let rows_to_skip = if self.current_row_number == 0 { offset } else { 0 };
@@ -407,7 +407,7 @@ impl ReversibleLimit {
     }
 
     /// Moves beyond the current row in `direction`, while the input stays on it. Returns `false`.
-    fn stop_beyond_current_row(&mut self, direction: Direction, execution: &Execution) -> bool {
+    fn step_off_limit_edge(&mut self, direction: Direction, execution: &Execution) -> bool {
         let mut row = Vec::new();
         execution.serialize(&self.node.input.output, &mut row);
         self.stop_position = Some(LimitStopPosition { direction, serialized_input_row: Some(row) });
@@ -417,7 +417,7 @@ impl ReversibleLimit {
 
 /// The state of an Append that reads its inputs (branches) one after another.
 pub(crate) struct ReversibleAppend {
-    node: Append,
+    plan_node: Append,
     inputs: Vec<ReversibleNode>,
     /// The indexes of the inputs that partition pruning has left; `None` until the node starts.
     unpruned_branches: Option<Vec<usize>>,
@@ -429,13 +429,13 @@ impl ReversibleAppend {
     /// Moves one row in `direction`, on to the adjacent branch when one ends. Returns `false` beyond either end.
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         if self.unpruned_branches.is_none() {
-            self.unpruned_branches = Some(append::prune_branches(&self.node, execution)?);
+            self.unpruned_branches = Some(append::prune_branches(&self.plan_node, execution)?);
         }
 
         let branches = self.unpruned_branches.as_deref().unwrap_or_default();
         while let Some(&index) = branches.get(self.current_branch) {
             if self.inputs[index].step(direction, demand, execution)? {
-                execution.copy_from(&self.node.branches[index], self.node.columns.iter().copied());
+                execution.copy_from(&self.plan_node.branches[index], self.plan_node.columns.iter().copied());
                 return Ok(true);
             }
             match direction {

@@ -16,7 +16,7 @@ use table::{
     write::{Target, locking::concurrent_change},
 };
 
-use crate::execution::{Demand, Execution, Input};
+use crate::execution::{Demand, Execution, OperatorInput};
 
 /// The maximum number of rows that are read ahead and locked together.
 pub(super) const BATCH_ROWS: usize = 1024;
@@ -25,7 +25,7 @@ pub(super) const BATCH_BYTES: usize = 2 << 20;
 
 #[derive(Default)]
 pub(super) struct RowBuffer {
-    input: Input,
+    input: OperatorInput,
     /// The values of the input's [`Node::output`] columns in the rows that were read ahead, row after row.
     flat_row_values: VecDeque<Value>,
     row_count: usize,

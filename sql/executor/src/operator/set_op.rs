@@ -8,8 +8,8 @@ use planner::plan::SetOp;
 use table::spill::Sorter;
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator},
-    incomparable::IncomparableKeys,
+    execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
+    incomparable::RecordComparabilityCheck,
     operator::distinct::starts_group,
 };
 
@@ -19,8 +19,8 @@ const LEFT_INPUT_TAG: u8 = 1;
 
 #[derive(Default)]
 pub(super) struct SetOpState {
-    left: Input,
-    right: Input,
+    left: OperatorInput,
+    right: OperatorInput,
     sorter: Option<Sorter>,
     current_group_key: Option<Vec<u8>>,
     /// The numbers of left and right rows seen with `current_group_key`.
@@ -31,11 +31,11 @@ pub(super) struct SetOpState {
 impl Operator for SetOpState {
     type Node = SetOp;
 
-    fn rescan(&mut self, node: NodeRef<SetOp>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<SetOp>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         self.current_group_key = None;
         let sorter = self.sorter.insert(Sorter::new(&execution.state.spill, None));
         let mut key = Vec::new();
-        let mut incomparable = IncomparableKeys::default();
+        let mut incomparable = RecordComparabilityCheck::default();
 
         for (input, branch, side) in
             [(&mut self.left, &node.left, LEFT_INPUT_TAG), (&mut self.right, &node.right, RIGHT_INPUT_TAG)]
@@ -56,7 +56,7 @@ impl Operator for SetOpState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<SetOp>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<SetOp>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(sorter) = &mut self.sorter else { return Ok(false) };
         while let Some(([key @ .., side], row)) = sorter.read()? {
             execution.tick()?;

@@ -8,8 +8,8 @@ use planner::plan::{Sort, SortKey};
 use table::spill::Sorter;
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator},
-    incomparable::IncomparableKeys,
+    execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
+    incomparable::RecordComparabilityCheck,
 };
 
 /// The minimum number of rows in a batch of an incremental sort. Small groups are sorted together, because each batch
@@ -18,7 +18,7 @@ const MIN_INCREMENTAL_BATCH_ROWS: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct SortState {
-    input: Input,
+    input: OperatorInput,
     sorter: Option<Sorter>,
     /// The maximum number of further rows that the consumer may request.
     top_n_limit: Option<u64>,
@@ -29,7 +29,7 @@ pub(super) struct SortState {
 impl Operator for SortState {
     type Node = Sort;
 
-    fn rescan(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Sort>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.top_n_limit = if let Demand::AtMost(rows) = demand { Some(rows) } else { None };
         self.sorter = None;
         self.next_batch_first_row = None;
@@ -37,7 +37,7 @@ impl Operator for SortState {
         self.sort_batch(node, execution)
     }
 
-    fn next(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Sort>, execution: &mut Execution) -> SqlResult<bool> {
         while let Some(sorter) = &mut self.sorter {
             if let Some((_, row)) = sorter.read()? {
                 self.top_n_limit = self.top_n_limit.map(|rows| rows.saturating_sub(1));
@@ -53,14 +53,14 @@ impl Operator for SortState {
         Ok(false)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Sort>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, input_rows_needed(&node, demand));
     }
 }
 
 impl SortState {
     /// Sorts the whole input, or the next batch of an incremental sort.
-    fn sort_batch(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
+    fn sort_batch(&mut self, node: TypedPlanNode<Sort>, execution: &mut Execution) -> SqlResult<()> {
         let mut sorter = Sorter::new(&execution.state.spill, self.top_n_limit.and_then(|rows| rows.try_into().ok()));
         if node.keys.iter().all(|key| key.order.is_encodable()) {
             self.fill_sorter(&mut sorter, node, execution)?
@@ -76,12 +76,17 @@ impl SortState {
 
     /// Reads input rows into `sorter`. An incremental sort stops at the first change of the presorted keys after the
     /// batch has reached its minimum size.
-    fn fill_sorter(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
+    fn fill_sorter(
+        &mut self,
+        sorter: &mut Sorter,
+        node: TypedPlanNode<Sort>,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
         let min_batch_rows = self.top_n_limit.unwrap_or(u64::MAX).clamp(1, MIN_INCREMENTAL_BATCH_ROWS);
         let mut key = Vec::new();
         // The presorted keys of the batch's last group. It is empty, and so matches any key, until that is known.
         let mut last_group_prefix = Vec::new();
-        let mut incomparable = IncomparableKeys::default();
+        let mut incomparable = RecordComparabilityCheck::default();
 
         for count in 1.. {
             match self.next_batch_first_row.take() {
@@ -111,7 +116,7 @@ impl SortState {
     fn sort_by_operator_calls(
         &mut self,
         sorter: &mut Sorter,
-        node: NodeRef<Sort>,
+        node: TypedPlanNode<Sort>,
         execution: &mut Execution,
     ) -> SqlResult<()> {
         let mut rows = Vec::new();

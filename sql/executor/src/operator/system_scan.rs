@@ -7,7 +7,7 @@ use catalog::{error::SqlResult, oids, system_table::SystemTable};
 use pg::Value;
 use planner::plan::{SystemRelation, SystemScan};
 
-use crate::execution::{Demand, Execution, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct SystemScanState {
@@ -15,15 +15,15 @@ pub(super) struct SystemScanState {
     /// For each column that the node outputs, its position in the system table's rows.
     column_positions: Vec<Option<usize>>,
     /// The indexes of the rows that match the lookup key; `None` to scan all rows.
-    matching_rows: Option<Vec<usize>>,
-    /// The indexes that remain to be scanned: into `matching_rows` if that is set, else into the table's rows.
-    remaining_rows: Range<usize>,
+    matching_row_indexes: Option<Vec<usize>>,
+    /// The indexes that remain to be scanned: into `matching_row_indexes` if that is set, else into the table's rows.
+    remaining_row_indexes: Range<usize>,
 }
 
 impl Operator for SystemScanState {
     type Node = SystemScan;
 
-    fn rescan(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<SystemScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let table = match &mut self.table {
             Some(table) => table,
             empty_slot => {
@@ -33,18 +33,19 @@ impl Operator for SystemScanState {
             }
         };
 
-        self.matching_rows = match node.key.as_ref().filter(|_| !table.rows().is_empty()) {
+        self.matching_row_indexes = match node.key.as_ref().filter(|_| !table.rows().is_empty()) {
             Some(key) => table.find(&key.column, &execution.eval(&key.value)?),
             None => None,
         };
-        self.remaining_rows = 0..self.matching_rows.as_ref().map_or(table.rows().len(), Vec::len);
+        self.remaining_row_indexes = 0..self.matching_row_indexes.as_ref().map_or(table.rows().len(), Vec::len);
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<SystemScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(table) = &self.table else { return Ok(false) };
-        for position in self.remaining_rows.by_ref() {
-            let row_index = self.matching_rows.as_ref().map_or(position, |matching_rows| matching_rows[position]);
+        for position in self.remaining_row_indexes.by_ref() {
+            let row_index =
+                self.matching_row_indexes.as_ref().map_or(position, |matching_rows| matching_rows[position]);
             let row = &table.rows()[row_index];
             for ((register, name), column_position) in node.columns.iter().zip(&self.column_positions) {
                 let value = column_position.map(|position| &row[position]);

@@ -8,7 +8,7 @@ use planner::plan::TransitionScan;
 use table::spill::RecordCursor;
 
 use crate::{
-    execution::{Demand, Execution, NodeRef, Operator},
+    execution::{Demand, Execution, Operator, TypedPlanNode},
     trigger::TransitionTable,
 };
 
@@ -22,7 +22,7 @@ pub(super) struct TransitionScanState {
 impl Operator for TransitionScanState {
     type Node = TransitionScan;
 
-    fn rescan(&mut self, node: NodeRef<TransitionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<TransitionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let table = execution.runtime.transition_table(&node.name).and_then(|rows| rows.downcast().ok());
         let Some(table) = table else {
             return Err(SqlError::internal(format!("the transition table \"{}\" is missing", node.name)));
@@ -33,7 +33,7 @@ impl Operator for TransitionScanState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<TransitionScan>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<TransitionScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(table) = &self.table else { return Ok(false) };
         let has_row = table.lock().read(&mut self.read_position, &mut self.row_buffer)?;
         execution.assign(&node.columns, self.row_buffer.drain(..));

@@ -4,7 +4,7 @@ use catalog::error::SqlResult;
 use planner::plan::Values;
 
 use super::project::project_with_batched_nextval;
-use crate::execution::{Demand, Execution, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, TypedPlanNode};
 
 #[derive(Default)]
 pub(super) struct ValuesState {
@@ -14,12 +14,12 @@ pub(super) struct ValuesState {
 impl Operator for ValuesState {
     type Node = Values;
 
-    fn rescan(&mut self, _: NodeRef<Values>, _: &mut Execution, _: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, _: TypedPlanNode<Values>, _: &mut Execution, _: Demand) -> SqlResult<()> {
         self.next_row_index = 0;
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Values>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Values>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(row) = node.rows.get(self.next_row_index) else { return Ok(false) };
         self.next_row_index += 1;
 

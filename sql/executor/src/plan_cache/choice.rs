@@ -19,7 +19,7 @@ use super::CachedQuery;
 /// The votes needed to switch to the generic plan. Each execution adds a vote if the generic plan is as good as its
 /// custom plan, and removes one otherwise. The first execution does not vote, so five custom plans run, as in
 /// PostgreSQL.
-const VOTES_FOR_GENERIC_PLAN: u32 = 4;
+const GENERIC_PLAN_WINS_TO_SWITCH: u32 = 4;
 
 /// How a statement with parameters chooses its plan. The first three are the values of the setting `plan_cache_mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub struct CachedPlan {
     /// Whether the plan is valid for all parameter values.
     pub is_generic: bool,
     reads_by_unique_keys: bool,
-    outline_hash: OnceLock<u64>,
+    plan_shape_hash: OnceLock<u64>,
 }
 
 impl CachedPlan {
@@ -114,13 +114,13 @@ impl CachedPlan {
             is_private: false,
             is_generic: false,
             reads_by_unique_keys,
-            outline_hash: OnceLock::new(),
+            plan_shape_hash: OnceLock::new(),
         }
     }
 
     /// Returns a hash of the plan's [outline](planner::explain::outline). It is only valid within this process.
     pub fn outline_hash(&self) -> u64 {
-        *self.outline_hash.get_or_init(|| {
+        *self.plan_shape_hash.get_or_init(|| {
             let mut hasher = DefaultHasher::new();
             planner::explain::outline(&self.plan).hash(&mut hasher);
             hasher.finish()
@@ -139,8 +139,8 @@ pub(super) struct PlanHistory {
     lacks_generic_plan: bool,
     has_run: bool,
     /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
-    /// [`VOTES_FOR_GENERIC_PLAN`], the generic plan is used.
-    generic_plan_votes: u32,
+    /// [`GENERIC_PLAN_WINS_TO_SWITCH`], the generic plan is used.
+    generic_plan_preference_score: u32,
 }
 
 impl CachedQuery {
@@ -165,7 +165,7 @@ impl CachedQuery {
         }
 
         let uses_generic = match mode {
-            PlanCacheMode::Auto => history.generic_plan_votes >= VOTES_FOR_GENERIC_PLAN,
+            PlanCacheMode::Auto => history.generic_plan_preference_score >= GENERIC_PLAN_WINS_TO_SWITCH,
             PlanCacheMode::GenericByKeys => history.generic_plan.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
             PlanCacheMode::ForceGeneric => true,
             PlanCacheMode::ForceCustom => false,
@@ -203,7 +203,8 @@ impl CachedQuery {
         let repeats_calls = |generic: &CachedPlan| custom.is_private && calls_users_for_each_row(&generic.plan);
         let generic = history.generic_plan.as_deref().filter(|generic| !repeats_calls(generic));
         let is_as_good = generic.is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));
-        history.generic_plan_votes = history.generic_plan_votes.saturating_add_signed(if is_as_good { 1 } else { -1 });
+        history.generic_plan_preference_score =
+            history.generic_plan_preference_score.saturating_add_signed(if is_as_good { 1 } else { -1 });
         history.has_run = true;
         Ok(Arc::new(custom))
     }
@@ -219,7 +220,8 @@ impl CachedQuery {
         } else if history.settings == *settings {
             history.generic_plan = Some(Arc::clone(&plan));
             // A plan that reads only by unique keys suits all parameters, and so needs no votes.
-            history.generic_plan_votes = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC_PLAN } else { 0 };
+            history.generic_plan_preference_score =
+                if plan.reads_by_unique_keys { GENERIC_PLAN_WINS_TO_SWITCH } else { 0 };
         }
         Ok(plan)
     }

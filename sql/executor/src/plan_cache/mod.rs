@@ -57,7 +57,7 @@ pub struct CachedQuery {
     plan_history: Mutex<choice::PlanHistory>,
     is_shared: AtomicBool,
     /// The result of [`CachedQuery::for_cursor`], unless that is this query itself.
-    cursor_query: std::sync::OnceLock<Option<Arc<CachedQuery>>>,
+    query_variant_for_cursor: std::sync::OnceLock<Option<Arc<CachedQuery>>>,
 }
 
 impl AsRef<Statement> for CachedQuery {
@@ -128,7 +128,7 @@ impl CachedQuery {
             last_valid_catalog: ValidCatalog::default(),
             plan_history: Mutex::default(),
             is_shared: AtomicBool::new(false),
-            cursor_query: std::sync::OnceLock::new(),
+            query_variant_for_cursor: std::sync::OnceLock::new(),
             statement,
         }))
     }
@@ -136,7 +136,7 @@ impl CachedQuery {
     /// Returns the query that a cursor runs. Its rows may end with hidden columns for WHERE CURRENT OF, which
     /// [`CachedQuery::column_types`] does not count.
     pub fn for_cursor(self: &Arc<Self>) -> &Arc<Self> {
-        let cursor_query = self.cursor_query.get_or_init(|| {
+        let cursor_query = self.query_variant_for_cursor.get_or_init(|| {
             // WHERE CURRENT OF finds the row by its primary key if it can, so the query must also output the key's
             // columns.
             let key_positions = self.cursor_key_table().map(|table| {

@@ -1,7 +1,7 @@
 //! A session's cache of what it has analysed in the bodies of functions.
 //!
-//! Each session has its own thread, so the cache is thread-local. It has one entry, a [`CatalogView`], for each recent
-//! combination of catalog version, user and search path.
+//! Each session has its own thread, so the cache is thread-local. It has one entry, a [`AnalysisContext`], for each
+//! recent combination of catalog version, user and search path.
 
 use std::{
     any::Any,
@@ -17,13 +17,13 @@ use pg::{
 };
 
 use super::{
-    plpgsql::{self, DynamicQueries, TypeCache},
+    plpgsql::{self, DynamicQueryCache, TypeCache},
     sql::SqlFunction,
 };
 
-/// The maximum number of `CatalogView`s in one `RoutineCache`. There is one per combination of catalog version, user
-/// and search path, so functions with SECURITY DEFINER or SET clauses need several.
-const MAX_CATALOG_VIEWS: usize = 12;
+/// The maximum number of `AnalysisContext`s in one `RoutineCache`. There is one per combination of catalog version,
+/// user and search path, so functions with SECURITY DEFINER or SET clauses need several.
+const MAX_ANALYSIS_CONTEXTS: usize = 12;
 
 thread_local! {
     /// The cache of the session that runs on this thread.
@@ -34,7 +34,7 @@ thread_local! {
 /// Empties this thread's cache of compiled functions and their analysed statements. Functions that are currently
 /// running are not affected.
 pub(super) fn clear_session_cache() {
-    drop(SESSION_CACHE.with(|cache| cache.catalog_views.take()));
+    drop(SESSION_CACHE.with(|cache| cache.analysis_contexts.take()));
     plpgsql::clear_cache();
 }
 
@@ -42,23 +42,23 @@ pub(super) fn clear_session_cache() {
 #[derive(Default)]
 pub(super) struct RoutineCache {
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
-    catalog_views: RefCell<Vec<Rc<CatalogView>>>,
+    analysis_contexts: RefCell<Vec<Rc<AnalysisContext>>>,
 }
 
 /// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
-pub(super) struct CatalogView {
-    key: CatalogViewKey,
+pub(super) struct AnalysisContext {
+    validity_key: AnalysisContextKey,
     pub catalog: Arc<dyn Catalog>,
-    /// A number that identifies this `CatalogView` within the thread.
+    /// A number that identifies this `AnalysisContext` within the thread.
     pub generation: u64,
     pub types: TypeCache,
-    pub dynamic_queries: DynamicQueries,
+    pub dynamic_queries: DynamicQueryCache,
     /// The forms of each function in SQL, by its oid.
     pub sql_functions: RefCell<HashMap<u32, Vec<Rc<SqlFunction>>>>,
 }
 
-/// Identifies the catalog version, user and search path for which a `CatalogView` is valid.
-enum CatalogViewKey {
+/// Identifies the catalog version, user and search path for which a `AnalysisContext` is valid.
+enum AnalysisContextKey {
     Session(Arc<dyn Authority>),
     /// The key used when there is no session: just the search path.
     Path(Vec<String>),
@@ -82,7 +82,7 @@ impl PreparedStatement {
     /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE. Fails with 42501 if a privilege is missing.
     pub(super) fn prepare(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
         statement.check_privileges()?;
-        register_user_types(&statement);
+        register_user_types_with_kernels(&statement);
 
         let query = statement.query();
         let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
@@ -108,7 +108,7 @@ impl PreparedStatement {
 
 /// Makes the user-defined types of a statement known to the kernels, for evaluating its expressions directly.
 #[inline]
-pub(super) fn register_user_types(statement: &Statement) {
+pub(super) fn register_user_types_with_kernels(statement: &Statement) {
     for type_oid in statement.user_types().iter().copied() {
         pg::kernel::register_type(type_oid);
     }
@@ -116,7 +116,7 @@ pub(super) fn register_user_types(statement: &Statement) {
 
 impl RoutineCache {
     /// Returns the cache for the calling statement. Without a session it lasts only as long as `caller`.
-    pub(super) fn for_caller(caller: &Runtime<'_>) -> Result<Rc<Self>> {
+    pub(super) fn for_calling_statement(caller: &Runtime<'_>) -> Result<Rc<Self>> {
         if caller.host().statements().is_some() {
             return Ok(SESSION_CACHE.with(Rc::clone));
         }
@@ -126,23 +126,23 @@ impl RoutineCache {
     }
 
     /// Returns the entry for the session's current catalog version, user and search path.
-    pub(super) fn current_view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
+    pub(super) fn current_analysis_context(&self, runtime: &Runtime<'_>) -> Result<Rc<AnalysisContext>> {
         // With a session, one `authority` object stands for a catalog version, user and search path together.
         let session = runtime.host().statements().zip(runtime.host().authority());
         let key = match &session {
-            Some((_, authority)) => CatalogViewKey::Session(Arc::clone(authority)),
-            None => CatalogViewKey::Path(runtime.schemas()),
+            Some((_, authority)) => AnalysisContextKey::Session(Arc::clone(authority)),
+            None => AnalysisContextKey::Path(runtime.schemas()),
         };
 
-        let is_same = |view: &Rc<CatalogView>| match (&view.key, &key) {
-            (CatalogViewKey::Session(cached), CatalogViewKey::Session(now)) => Arc::ptr_eq(cached, now),
-            (CatalogViewKey::Path(cached), CatalogViewKey::Path(now)) => {
+        let is_same = |view: &Rc<AnalysisContext>| match (&view.validity_key, &key) {
+            (AnalysisContextKey::Session(cached), AnalysisContextKey::Session(now)) => Arc::ptr_eq(cached, now),
+            (AnalysisContextKey::Path(cached), AnalysisContextKey::Path(now)) => {
                 cached == now && Arc::ptr_eq(&view.catalog, runtime.catalog())
             }
             _ => false,
         };
 
-        let mut views = self.catalog_views.borrow_mut();
+        let mut views = self.analysis_contexts.borrow_mut();
         if let Some(index) = views.iter().position(is_same) {
             // Move the entry to the front, so that the least recently used one is dropped first.
             views[..=index].rotate_right(1);
@@ -157,16 +157,16 @@ impl RoutineCache {
             }
             None => Arc::clone(runtime.catalog()),
         };
-        let view = Rc::new(CatalogView {
-            key,
+        let view = Rc::new(AnalysisContext {
+            validity_key: key,
             catalog,
             generation: GENERATION.replace(GENERATION.get() + 1),
             types: TypeCache::default(),
-            dynamic_queries: DynamicQueries::default(),
+            dynamic_queries: DynamicQueryCache::default(),
             sql_functions: RefCell::default(),
         });
 
-        views.truncate(MAX_CATALOG_VIEWS - 1);
+        views.truncate(MAX_ANALYSIS_CONTEXTS - 1);
         views.insert(0, Rc::clone(&view));
         Ok(view)
     }

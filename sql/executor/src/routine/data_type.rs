@@ -9,7 +9,7 @@ pub(super) fn base_type_and_typmod(type_oid: u32, type_mod: i32) -> (u32, i32) {
 }
 
 /// Returns the type of the elements of an array type, or 0.
-pub(super) fn element(type_oid: u32) -> u32 {
+pub(super) fn array_element_type(type_oid: u32) -> u32 {
     catalog::type_of(type_oid).filter(|row| row.is_array()).map_or(0, |row| row.element)
 }
 

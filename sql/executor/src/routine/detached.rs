@@ -26,18 +26,22 @@ use crate::{
     trigger::TriggerQueue,
 };
 
-fn no_tables_error() -> pg::Error {
+fn table_access_unsupported_error() -> pg::Error {
     not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE")
 }
 
-fn fail_without_session<T>() -> SqlResult<T> {
-    Err(SqlError::from(no_tables_error()))
+fn fail_as_session_required<T>() -> SqlResult<T> {
+    Err(SqlError::from(table_access_unsupported_error()))
 }
 
 /// Returns the rows of a query. Fails with 0A000 if it uses a table.
-pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime<'_>) -> Result<Rows> {
+pub(super) fn run_query_without_session(
+    statement: &Statement,
+    parameters: &[Value],
+    runtime: &Runtime<'_>,
+) -> Result<Rows> {
     if !statement.relations().is_empty() {
-        return Err(no_tables_error());
+        return Err(table_access_unsupported_error());
     }
 
     let plan = planner::plan(PlanRequest {
@@ -72,7 +76,7 @@ impl Backend for SessionlessBackend<'_, '_> {
         // Without tables nothing should have to wait, so one poll is enough.
         match futures::FutureExt::now_or_never(future) {
             Some(()) => Ok(()),
-            None => fail_without_session(),
+            None => fail_as_session_required(),
         }
     }
 
@@ -85,7 +89,7 @@ impl Backend for SessionlessBackend<'_, '_> {
     }
 
     fn locator_keys(&self) -> SqlResult<crate::LocatorKeys> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn elapsed(&self) -> Duration {
@@ -93,17 +97,17 @@ impl Backend for SessionlessBackend<'_, '_> {
     }
 
     fn system_table(&self, _: &SystemScan, _: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
-        fail_without_session()
+        fail_as_session_required()
     }
 }
 
 impl WriteBackend for SessionlessBackend<'_, '_> {
     fn lock_tables(&self, _: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn with_unpublished_tables(&self, _: Reader) -> SqlResult<Reader> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn settings(&self) -> FormatSettings {
@@ -111,7 +115,7 @@ impl WriteBackend for SessionlessBackend<'_, '_> {
     }
 
     fn next_row_id(&self) -> SqlResult<i64> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn expect_nextval_calls(&self, _: usize) -> usize {
@@ -119,7 +123,7 @@ impl WriteBackend for SessionlessBackend<'_, '_> {
     }
 
     fn run_action(&self, _: foreign::Statement, _: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn current_user(&self) -> u32 {
@@ -127,7 +131,7 @@ impl WriteBackend for SessionlessBackend<'_, '_> {
     }
 
     fn run_trigger_as(&self, _: u32, _: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn is_nested(&self) -> bool {
@@ -135,10 +139,10 @@ impl WriteBackend for SessionlessBackend<'_, '_> {
     }
 
     fn begin_load(&self, _: &Table, _: bool) -> SqlResult<Option<LoadWriter>> {
-        fail_without_session()
+        fail_as_session_required()
     }
 
     fn end_load(&self, _: &mut EventQueue) -> SqlResult<()> {
-        fail_without_session()
+        fail_as_session_required()
     }
 }

@@ -11,22 +11,22 @@ use pg::{
 };
 
 use super::{
-    cache::{CatalogView, PreparedStatement, RoutineCache, register_user_types},
+    cache::{AnalysisContext, PreparedStatement, RoutineCache, register_user_types_with_kernels},
     detached,
 };
 
 /// The catalog and the runtime in which one call of a function runs its statements.
 pub(super) struct CallFrame<'a> {
     routine_cache: Rc<RoutineCache>,
-    catalog_view: RefCell<Rc<CatalogView>>,
-    /// The runtime for the catalog of `catalog_view`.
-    runtime: RefCell<Rc<Runtime<'a>>>,
+    analysis_context: RefCell<Rc<AnalysisContext>>,
+    /// The runtime for the catalog of `analysis_context`.
+    expression_runtime: RefCell<Rc<Runtime<'a>>>,
 }
 
 /// Returns the runtime in which a function's body evaluates its expressions.
-fn function_body_runtime<'a>(
+fn function_body_expression_runtime<'a>(
     caller: &Runtime<'a>,
-    view: &CatalogView,
+    view: &AnalysisContext,
     scope: &'a CallScope,
     routines: &Rc<RoutineCache>,
 ) -> Runtime<'a> {
@@ -37,77 +37,77 @@ fn function_body_runtime<'a>(
 impl<'a> CallFrame<'a> {
     /// Creates the call frame for one function call.
     pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope) -> Result<Self> {
-        let routines = RoutineCache::for_caller(caller)?;
-        let view = routines.current_view(caller)?;
-        let runtime = function_body_runtime(caller, &view, scope, &routines);
+        let routines = RoutineCache::for_calling_statement(caller)?;
+        let view = routines.current_analysis_context(caller)?;
+        let runtime = function_body_expression_runtime(caller, &view, scope, &routines);
         Ok(CallFrame {
             routine_cache: routines,
-            catalog_view: RefCell::new(view),
-            runtime: RefCell::new(Rc::new(runtime)),
+            analysis_context: RefCell::new(view),
+            expression_runtime: RefCell::new(Rc::new(runtime)),
         })
     }
 
     #[inline]
-    pub(super) fn runtime(&self) -> Rc<Runtime<'a>> {
-        Rc::clone(&self.runtime.borrow())
+    pub(super) fn expression_runtime(&self) -> Rc<Runtime<'a>> {
+        Rc::clone(&self.expression_runtime.borrow())
     }
 
-    /// Returns the number that identifies the current [`CatalogView`].
+    /// Returns the number that identifies the current [`AnalysisContext`].
     #[inline]
-    pub(super) fn catalog_view_generation(&self) -> u64 {
-        self.catalog_view.borrow().generation
+    pub(super) fn analysis_context_generation(&self) -> u64 {
+        self.analysis_context.borrow().generation
     }
 
     /// Returns the session's current user, search path and settings, for analysing a statement.
     pub(super) fn session_snapshot(&self) -> SessionSnapshot {
-        let runtime = self.runtime();
+        let runtime = self.expression_runtime();
         let user = runtime.authority().map_or_else(|| runtime.session_snapshot.user.clone(), User::of);
         SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_session_snapshot() }
     }
 
-    pub(super) fn catalog_view(&self) -> Rc<CatalogView> {
-        Rc::clone(&self.catalog_view.borrow())
+    pub(super) fn analysis_context(&self) -> Rc<AnalysisContext> {
+        Rc::clone(&self.analysis_context.borrow())
     }
 
     /// Returns the session's statement interface. Fails with 0A000 if there is no session.
     pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
-        self.runtime()
+        self.expression_runtime()
             .host()
             .statements()
             .ok_or_else(|| not_yet("a function that runs statements in an index, a constraint or a domain"))
     }
 
     /// Picks up changes to the session's catalog, user or search path, which any statement may have made.
-    pub(super) fn refresh_catalog_view(&self) -> Result<()> {
-        let runtime = self.runtime();
+    pub(super) fn refresh_analysis_context(&self) -> Result<()> {
+        let runtime = self.expression_runtime();
         if runtime.host().statements().is_some() {
-            let view = self.routine_cache.current_view(&runtime)?;
+            let view = self.routine_cache.current_analysis_context(&runtime)?;
             // A runtime is bound to one catalog, so a new catalog needs a new runtime.
-            if !Arc::ptr_eq(&view.catalog, &self.catalog_view.borrow().catalog) {
-                self.runtime.replace(Rc::new(function_body_runtime(
+            if !Arc::ptr_eq(&view.catalog, &self.analysis_context.borrow().catalog) {
+                self.expression_runtime.replace(Rc::new(function_body_expression_runtime(
                     &runtime,
                     &view,
                     runtime.call_scope(),
                     &self.routine_cache,
                 )));
             }
-            self.catalog_view.replace(view);
+            self.analysis_context.replace(view);
         }
 
         // A nested statement may have replaced the thread's current catalog and types.
-        self.runtime().activate();
+        self.expression_runtime().activate();
         Ok(())
     }
 
     /// Starts the analysis of a statement of the function, under `session`.
-    pub(super) fn analyzer<'s>(&self, view: &'s CatalogView, session: &'s SessionSnapshot) -> Analyzer<'s> {
-        let transition_tables = self.runtime().call_scope().transition_relations();
+    pub(super) fn analyzer<'s>(&self, view: &'s AnalysisContext, session: &'s SessionSnapshot) -> Analyzer<'s> {
+        let transition_tables = self.expression_runtime().call_scope().transition_relations();
         Analyzer::new(&view.catalog, session).with_transition_tables(transition_tables)
     }
 
     /// Sends the notices of an analysis to the client, and returns the rest of it.
     pub(super) fn send_analysis_notices(&self, analysis: Result<Analysis>) -> Result<Analysis> {
-        let runtime = self.runtime();
+        let runtime = self.expression_runtime();
         let mut analysis = analysis?;
         runtime.activate();
         for notice in analysis.notices.drain(..) {
@@ -118,7 +118,7 @@ impl<'a> CallFrame<'a> {
 
     /// Prepares a statement and locks its tables. If the catalog has changed by the time the locks are held, calls
     /// `prepare` again.
-    pub(super) fn prepare_and_lock_tables(
+    pub(super) fn prepare_statement_with_locks(
         &self,
         mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
     ) -> Result<Rc<PreparedStatement>> {
@@ -133,7 +133,7 @@ impl<'a> CallFrame<'a> {
     /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
     /// prepared again.
     pub(super) fn try_lock_tables(&self, prepared: &PreparedStatement) -> Result<bool> {
-        let runtime = self.runtime();
+        let runtime = self.expression_runtime();
         runtime.host().interrupted()?;
         // Only a VOLATILE function may write.
         if let Some(command) = prepared.writing_command {
@@ -145,7 +145,7 @@ impl<'a> CallFrame<'a> {
             && prepared.expressions.is_none()
             && !session.lock(&prepared.nested)?
         {
-            self.refresh_catalog_view()?;
+            self.refresh_analysis_context()?;
             return Ok(false);
         }
         Ok(true)
@@ -160,14 +160,14 @@ impl<'a> CallFrame<'a> {
         limit: Option<u64>,
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
-        let runtime = self.runtime();
+        let runtime = self.expression_runtime();
         let statement = &prepared.nested.statement;
         let atomic_scope = prepared.nested.is_dynamic.then(|| runtime.call_scope().to_atomic());
         let scope = atomic_scope.as_ref().unwrap_or(runtime.call_scope());
 
         let count = if let Some(expressions) = &prepared.expressions {
             // A plain select list is evaluated here, without a plan.
-            register_user_types(statement);
+            register_user_types_with_kernels(statement);
             let atomic_runtime = atomic_scope.as_ref().map(|scope| {
                 runtime.for_body(runtime.catalog(), scope, Rc::<RoutineCache>::clone(&self.routine_cache))
             });
@@ -176,7 +176,7 @@ impl<'a> CallFrame<'a> {
             1
         } else if runtime.host().statements().is_none() {
             // There is no session, as in an index expression. The query can run only if it reads no table.
-            let mut rows = detached::run(statement, parameters, &runtime)?;
+            let mut rows = detached::run_query_without_session(statement, parameters, &runtime)?;
             rows.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
             let count = rows.len() as u64;
             for row in rows {
@@ -188,7 +188,7 @@ impl<'a> CallFrame<'a> {
         };
 
         // The statement may have changed the catalog, the user or the search path.
-        self.refresh_catalog_view().map(|()| count)
+        self.refresh_analysis_context().map(|()| count)
     }
 
     /// Like [`CallFrame::run_into_sink`], but returns the rows.
@@ -208,19 +208,19 @@ impl<'a> CallFrame<'a> {
 
     /// Analyses and runs a statement without parameters. Returns its columns and its rows.
     pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<pg::Column>, Rows)> {
-        let prepared = self.prepare_and_lock_tables(|| {
+        let prepared = self.prepare_statement_with_locks(|| {
             let analysis =
-                analyzer::analyze(parsed, &self.catalog_view().catalog, &[], false, &self.session_snapshot());
-            PreparedStatement::new(self.send_analysis_notices(analysis)?.into_single()?, &self.runtime())
+                analyzer::analyze(parsed, &self.analysis_context().catalog, &[], false, &self.session_snapshot());
+            PreparedStatement::new(self.send_analysis_notices(analysis)?.into_single()?, &self.expression_runtime())
         })?;
         Ok((prepared.nested.statement.columns(), self.run_and_collect(&prepared, &[], None)?))
     }
 
     /// Runs a statement that is neither a query nor a change of rows.
     pub(super) fn run_utility(&self, text: &str) -> Result<u64> {
-        self.runtime().call_scope().check_writes(&command_name(text))?;
+        self.expression_runtime().call_scope().check_writes(&command_name(text))?;
         let count = self.session()?.utility(text)?;
-        self.refresh_catalog_view().map(|()| count)
+        self.refresh_analysis_context().map(|()| count)
     }
 }
 

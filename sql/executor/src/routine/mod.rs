@@ -216,7 +216,7 @@ impl Functions for UserFunctionExecutor {
                 check_execute_privilege(runtime, &call.function)?;
                 let rows = run_in_frame(runtime, &call.function, |frame| {
                     let is_lazy = true;
-                    sql::start(frame, call.as_function_call(), call.arguments, is_lazy)
+                    sql::run_body_statements(frame, call.as_function_call(), call.arguments, is_lazy)
                 })?;
                 Box::new(SuspendedSqlFunction { function: call.function, rows })
             }
@@ -284,7 +284,7 @@ impl Functions for UserFunctionExecutor {
     }
 
     fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
-        xml_mapping::call(runtime, name, arguments)
+        xml_mapping::call_xml_mapping_function(runtime, name, arguments)
     }
 }
 
@@ -304,7 +304,7 @@ impl ValueStream for SuspendedSqlFunction {
 
 /// Looks up a function. A session has its current definition, which may be newer than the calling statement's plan.
 fn look_up_function(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function>> {
-    let current_view = || cache::RoutineCache::for_caller(runtime)?.current_view(runtime);
+    let current_view = || cache::RoutineCache::for_calling_statement(runtime)?.current_analysis_context(runtime);
     let session_definition = runtime.host().statements().and_then(|_| current_view().ok()?.catalog.function(function));
     session_definition
         .or_else(|| runtime.catalog().function(function))

@@ -31,7 +31,7 @@ pub(super) struct SqlFunction {
     parsed_statements: Vec<ParsedStatement>,
     analysed_statements: Vec<OnceCell<Rc<BodyStatement>>>,
     /// If a statement has a literal such as `'today'`, the start of the client's statement in which that was read.
-    time_literal_read_at: Cell<Option<i64>>,
+    relative_time_literal_parsed_at: Cell<Option<i64>>,
 }
 
 /// An analysed statement of a body.
@@ -39,7 +39,7 @@ struct BodyStatement {
     /// The statement itself, or what rules have made of it.
     rewritten_statements: Vec<Rc<PreparedStatement>>,
     /// The part that yields the rows.
-    main_statement_index: Option<usize>,
+    result_statement_index: Option<usize>,
     result_shape: Option<ResultShape>,
 }
 
@@ -99,7 +99,7 @@ impl ResultRows {
 }
 
 /// Returns whether a statement has a constant that may have been read from a literal such as `'today'`.
-pub(super) fn has_time_constant(statement: &Statement) -> bool {
+pub(super) fn may_have_relative_time_literal(statement: &Statement) -> bool {
     let mut has_constant = false;
     tree::visit_exprs(statement.query(), &mut |expr| {
         has_constant =
@@ -139,18 +139,20 @@ impl SqlFunction {
             column_definitions: call.columns.map(<[_]>::to_vec),
             analysed_statements: (0..count).map(|_| OnceCell::new()).collect(),
             parsed_statements,
-            time_literal_read_at: Cell::new(None),
+            relative_time_literal_parsed_at: Cell::new(None),
         })
     }
 
     /// Returns the form of a function for a call in the frame's current catalog.
     fn get_or_parse(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Result<Rc<Self>> {
-        let view = frame.catalog_view();
+        let view = frame.analysis_context();
         let mut functions = view.sql_functions.borrow_mut();
         let forms = functions.entry(call.function.oid).or_default();
         // A form with a literal such as `'today'` lasts only for the client's statement in which that was read.
         forms.retain(|form| {
-            form.time_literal_read_at.get().is_none_or(|start| start == frame.runtime().statement_start())
+            form.relative_time_literal_parsed_at
+                .get()
+                .is_none_or(|start| start == frame.expression_runtime().statement_start())
         });
 
         let matches_call = |form: &&Rc<SqlFunction>| {
@@ -168,7 +170,7 @@ impl SqlFunction {
         Ok(form)
     }
 
-    fn as_function_call(&self) -> FunctionCall<'_> {
+    fn call_signature(&self) -> FunctionCall<'_> {
         let SqlFunction {
             definition: function,
             argument_types,
@@ -191,8 +193,8 @@ impl SqlFunction {
     /// Casts the columns of the last statement to the result.
     fn cast_to_result_shape(&self, analyzer: &mut Analyzer<'_>, query: &mut Query) -> Result<ResultShape> {
         // `is_packed` means that the query's columns are the fields of one composite result.
-        let is_packed = analyzer.cast_result(self.as_function_call(), Some(query))?;
-        let fields = if self.result_type == RECORD { analyzer.result_fields(self.as_function_call())? } else { None };
+        let is_packed = analyzer.cast_result(self.call_signature(), Some(query))?;
+        let fields = if self.result_type == RECORD { analyzer.result_fields(self.call_signature())? } else { None };
         let names = match &fields {
             Some(fields) => Some(fields.iter().map(|field| field.name.clone()).collect()),
             None => (self.result_type == RECORD).then(|| query.outputs().map(|target| target.name.clone()).collect()),
@@ -211,10 +213,10 @@ impl SqlFunction {
         frame: &CallFrame<'_>,
         index: usize,
     ) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
-        let view = frame.catalog_view();
+        let view = frame.analysis_context();
         let session = body_analysis_settings(frame, &self.definition);
         let mut analyzer = frame.analyzer(&view, &session);
-        let mut query = analyzer.function_statement(self.as_function_call(), self.statement_parse_tree(index)?)?;
+        let mut query = analyzer.function_statement(self.call_signature(), self.statement_parse_tree(index)?)?;
 
         let is_result = index + 1 == self.analysed_statements.len() && self.result_type != VOID;
         let shape = if is_result { Some(self.cast_to_result_shape(&mut analyzer, &mut query)?) } else { None };
@@ -222,8 +224,8 @@ impl SqlFunction {
 
         // A literal such as `'today'` has just become a constant, which is valid only for the client's current
         // statement.
-        if self.definition.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
-            self.time_literal_read_at.set(Some(frame.runtime().statement_start()));
+        if self.definition.sql_body.is_none() && analysis.statements.iter().any(may_have_relative_time_literal) {
+            self.relative_time_literal_parsed_at.set(Some(frame.expression_runtime().statement_start()));
         }
         Ok((analysis, shape))
     }
@@ -235,10 +237,11 @@ impl SqlFunction {
         }
 
         let (analysis, shape) = self.analyze_statement(frame, index)?;
-        let parts = analysis.statements.into_iter().map(|part| PreparedStatement::new(part, &frame.runtime()));
+        let parts =
+            analysis.statements.into_iter().map(|part| PreparedStatement::new(part, &frame.expression_runtime()));
         let statement = Rc::new(BodyStatement {
             rewritten_statements: parts.collect::<Result<_>>()?,
-            main_statement_index: analysis.main,
+            result_statement_index: analysis.main,
             result_shape: shape,
         });
         Ok(Rc::clone(self.analysed_statements[index].get_or_init(|| statement)))
@@ -247,7 +250,7 @@ impl SqlFunction {
     /// Runs a utility statement, whose query may read the arguments.
     fn run_utility(&self, frame: &CallFrame<'_>, parsed: &ParsedStatement, arguments: &[Value]) -> Result<()> {
         let text = utility::inline_parameter_values(frame, parsed, |mut analyzer, node| {
-            Ok((analyzer.function_statement(self.as_function_call(), node)?, arguments.to_vec()))
+            Ok((analyzer.function_statement(self.call_signature(), node)?, arguments.to_vec()))
         })?;
         frame.run_utility(&text).map(drop)
     }
@@ -277,24 +280,24 @@ pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> O
         && statement.writing_command().is_none()
         && !statement.locks_rows()
         && !statement.relations().into_iter().any(pg::oids::is_system)
-        && function.time_literal_read_at.get().is_none();
+        && function.relative_time_literal_parsed_at.get().is_none();
     is_plain.then(|| statement.into_query())
 }
 
 /// Runs the function. Returns its value, or all values of a set-returning function.
 pub(super) fn call(frame: &CallFrame<'_>, call: FunctionCall<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     let is_lazy = false;
-    let mut rows = start(frame, call, arguments, is_lazy)?;
+    let mut rows = run_body_statements(frame, call, arguments, is_lazy)?;
     if call.function.returns_set {
-        std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect()
+        std::iter::from_fn(|| rows.next(&frame.expression_runtime()).transpose()).collect()
     } else {
-        Ok(vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)])
+        Ok(vec![rows.next(&frame.expression_runtime())?.unwrap_or(Value::Null)])
     }
 }
 
 /// Runs the statements of an SQL function. With `is_lazy`, a read-only last statement is only started, and yields its
 /// rows on demand (manual, 36.5.9).
-pub(super) fn start(
+pub(super) fn run_body_statements(
     frame: &CallFrame<'_>,
     call: FunctionCall<'_>,
     arguments: &[Value],
@@ -307,13 +310,13 @@ pub(super) fn start(
     let function = SqlFunction::get_or_parse(frame, call).map_err(at_startup)?;
 
     let count = function.analysed_statements.len();
-    let generation = frame.catalog_view_generation();
+    let generation = frame.analysis_context_generation();
     let is_query =
         |index: usize| function.parsed_statements.get(index).is_none_or(|parsed| parsed.kind() == Kind::Rows);
 
     // Without a final query there is nothing to return. The analyser has the error for that.
     if call.result != VOID && !count.checked_sub(1).is_some_and(is_query) {
-        let view = frame.catalog_view();
+        let view = frame.analysis_context();
         let session = frame.session_snapshot();
         frame.analyzer(&view, &session).cast_result(call, None).map_err(at_startup)?;
     }
@@ -334,13 +337,13 @@ pub(super) fn start(
 
         // Analyse the statement and lock its tables, again if the catalog changes during the wait for the locks.
         let statement = loop {
-            let is_current = frame.catalog_view_generation() == generation;
+            let is_current = frame.analysis_context_generation() == generation;
             let form = if is_current { Rc::clone(&function) } else { SqlFunction::get_or_parse(frame, call)? };
             let statement = form
                 .get_or_prepare_statement(frame, index)
                 .map_err(|error| function.add_error_context(error, &stage()))?;
             for command in statement.rewritten_statements.iter().filter_map(|part| part.writing_command) {
-                frame.runtime().call_scope().check_writes(command).map_err(at_startup)?;
+                frame.expression_runtime().call_scope().check_writes(command).map_err(at_startup)?;
             }
             if try_lock_all_tables(frame, &statement.rewritten_statements).map_err(in_statement)? {
                 break statement;
@@ -350,7 +353,7 @@ pub(super) fn start(
         // Only the main part of the last statement gives the result. The rows of all others are dropped.
         for (part_index, part) in statement.rewritten_statements.iter().enumerate() {
             let Some(shape) =
-                statement.result_shape.as_ref().filter(|_| statement.main_statement_index == Some(part_index))
+                statement.result_shape.as_ref().filter(|_| statement.result_statement_index == Some(part_index))
             else {
                 frame.run_into_sink(part, arguments, None, &mut |_| Ok(())).map_err(in_statement)?;
                 continue;
@@ -359,10 +362,10 @@ pub(super) fn start(
             let query = part.nested.statement.query();
             let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
             if is_lazy && !writes && part.expressions.is_none() && statement.rewritten_statements.len() == 1 {
-                let query = frame.session()?.start(&part.nested, arguments, frame.runtime().call_scope());
+                let query = frame.session()?.start(&part.nested, arguments, frame.expression_runtime().call_scope());
                 let context_line = format!("SQL function \"{}\" {}", call.function.name, stage());
                 result.suspended_query = Some((query.map_err(in_statement)?, context_line));
-                frame.refresh_catalog_view()?;
+                frame.refresh_analysis_context()?;
             } else {
                 let limit = (!call.function.returns_set).then_some(1);
                 result.rows = frame.run_and_collect(part, arguments, limit).map_err(in_statement)?.into_iter();

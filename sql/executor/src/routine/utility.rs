@@ -62,7 +62,7 @@ pub(super) fn inline_parameter_values(
     outer: &ParsedStatement,
     analyze: impl FnOnce(Analyzer<'_>, &Node) -> Result<(Query, Vec<Value>)>,
 ) -> Result<String> {
-    let view = frame.catalog_view();
+    let view = frame.analysis_context();
     let session = frame.session_snapshot();
     let Some((parsed, range)) = query_within_utility(outer, &session.database)? else {
         return Ok(outer.text().to_owned());
@@ -93,7 +93,7 @@ pub(super) fn inline_parameter_values(
 
     // Turn the query back into SQL, and splice it between the text before and after it.
     let query_text = Deparser::stored(&view.catalog).statement(&query, Rows::None);
-    frame.runtime().activate();
+    frame.expression_runtime().activate();
     let (source, statement_range) = outer.source();
     let head = &source[statement_range.start..range.start];
     let tail = source.get(range.end..statement_range.end).unwrap_or_default();

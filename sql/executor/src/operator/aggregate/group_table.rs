@@ -8,9 +8,9 @@ use table::spill::{Reservation, Sorter, SpillSpace};
 
 use super::groups::{GroupStates, InputRow};
 use crate::{
-    execution::{Execution, NodeRef},
+    execution::{Execution, TypedPlanNode},
     hash_table::KeyTable,
-    incomparable::IncomparableKeys,
+    incomparable::RecordComparabilityCheck,
 };
 
 pub(super) struct GroupTable {
@@ -25,8 +25,8 @@ pub(super) struct GroupTable {
     key_buffer: Vec<u8>,
     row_buffer: Vec<u8>,
     /// Whether `key_buffer` and `row_buffer` hold the first row of the next group from `spilled_rows`.
-    has_spilled_row: bool,
-    comparability_check: IncomparableKeys,
+    has_next_spilled_group: bool,
+    incomparable_key_detector: RecordComparabilityCheck,
 }
 
 impl GroupTable {
@@ -40,18 +40,18 @@ impl GroupTable {
             returned_group_count: 0,
             key_buffer: Vec::new(),
             row_buffer: Vec::new(),
-            has_spilled_row: false,
-            comparability_check: IncomparableKeys::default(),
+            has_next_spilled_group: false,
+            incomparable_key_detector: RecordComparabilityCheck::default(),
         }
     }
 
     /// Adds the current input row to its group, or spills the row if its group is new and the table is full.
     #[inline]
-    pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
+    pub fn add(&mut self, node: TypedPlanNode<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
         execution.encode_group(&self.grouping_keys, &mut self.key_buffer)?;
         // Encoded keys always compare, so PostgreSQL's errors for records that cannot be compared need a check of their
         // own.
-        self.comparability_check.check_current(&self.grouping_keys, execution)?;
+        self.incomparable_key_detector.check_current(&self.grouping_keys, execution)?;
 
         // A full table still serves the groups that it has, but takes no new ones.
         if let Some(overflow) = &mut self.spilled_rows {
@@ -80,7 +80,7 @@ impl GroupTable {
     /// Returns the next complete group; `None` at the end. May overwrite the input's registers (value slots).
     pub fn next(
         &mut self,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<Option<(&mut GroupStates, usize)>> {
@@ -92,10 +92,10 @@ impl GroupTable {
 
         // Once the groups in memory are returned, the spilled ones follow, one at a time.
         if self.returned_group_count == self.groups.count {
-            if !self.has_spilled_row {
+            if !self.has_next_spilled_group {
                 self.read_spilled_row()?;
             }
-            if !self.has_spilled_row {
+            if !self.has_next_spilled_group {
                 return Ok(None);
             }
             self.aggregate_next_spilled_group(node, row, execution)?;
@@ -108,7 +108,7 @@ impl GroupTable {
     /// Clears the table, and aggregates the next group from `spilled_rows`.
     fn aggregate_next_spilled_group(
         &mut self,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<()> {
@@ -142,14 +142,14 @@ impl GroupTable {
     fn read_spilled_row(&mut self) -> SqlResult<bool> {
         let Some((key, record)) = self.spilled_rows.as_mut().map_or(Ok(None), Sorter::read)? else {
             self.spilled_rows = None;
-            self.has_spilled_row = false;
+            self.has_next_spilled_group = false;
             return Ok(false);
         };
 
         let is_same_group = key == self.key_buffer;
         key.clone_into(&mut self.key_buffer);
         record.clone_into(&mut self.row_buffer);
-        self.has_spilled_row = true;
+        self.has_next_spilled_group = true;
         Ok(is_same_group)
     }
 }

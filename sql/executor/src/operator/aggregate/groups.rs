@@ -14,8 +14,8 @@ use planner::plan::{Aggregate, ColumnId};
 use table::spill::Sorter;
 
 use crate::{
-    execution::{Execution, NodeRef},
-    incomparable::IncomparableKeys,
+    execution::{Execution, TypedPlanNode},
+    incomparable::RecordComparabilityCheck,
     operator::distinct::starts_group,
 };
 
@@ -25,15 +25,15 @@ const ACCUMULATOR_HEAP_BYTES: usize = 96;
 /// The parts of the current input row that aggregation needs: the aggregates' arguments, and the columns to output.
 pub(super) struct InputRow {
     /// The input columns whose values each group saves from its first row.
-    saved_columns: Vec<ColumnId>,
+    columns_saved_per_group: Vec<ColumnId>,
     /// The evaluated arguments of each aggregate call.
     call_arguments: Vec<AggregateInput>,
     /// The result of [`AggregateCall::shared_states`]. The later call of each pair gets no inputs.
-    state_sharing_calls: Vec<(usize, usize)>,
+    calls_sharing_transition_state: Vec<(usize, usize)>,
 }
 
 impl InputRow {
-    pub fn new(node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<Self> {
+    pub fn new(node: TypedPlanNode<Aggregate>, execution: &Execution) -> SqlResult<Self> {
         // Direct arguments, as in `percentile_cont(x) WITHIN GROUP`, are evaluated on the group's first row, and may
         // read columns that the node does not output.
         let mut keeps_all_columns = false;
@@ -43,9 +43,9 @@ impl InputRow {
 
         let is_kept = |column: &ColumnId| keeps_all_columns || node.header.output.contains(column);
         Ok(InputRow {
-            saved_columns: node.input.output.iter().copied().filter(is_kept).collect(),
+            columns_saved_per_group: node.input.output.iter().copied().filter(is_kept).collect(),
             call_arguments: node.calls.iter().map(|_| AggregateInput::default()).collect(),
-            state_sharing_calls: AggregateCall::shared_states(
+            calls_sharing_transition_state: AggregateCall::shared_states(
                 node.calls.iter().map(|(_, call)| call),
                 execution.runtime,
             )?,
@@ -54,10 +54,10 @@ impl InputRow {
 
     /// Evaluates the arguments of each aggregate call for the current input row.
     #[inline]
-    pub fn evaluate(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
+    pub fn evaluate(&mut self, node: TypedPlanNode<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
         for (call_index, ((_, call), input)) in node.calls.iter().zip(&mut self.call_arguments).enumerate() {
             // A call that shares an earlier call's state gets a copy of that at the end, and needs no inputs.
-            if self.state_sharing_calls.iter().all(|(_, sharer)| *sharer != call_index) {
+            if self.calls_sharing_transition_state.iter().all(|(_, sharer)| *sharer != call_index) {
                 call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
             }
         }
@@ -65,30 +65,35 @@ impl InputRow {
     }
 
     /// Appends the evaluated arguments and the saved columns to `bytes`, to spill the row.
-    pub fn serialize(&self, node: NodeRef<Aggregate>, execution: &Execution, bytes: &mut Vec<u8>) -> SqlResult<()> {
+    pub fn serialize(
+        &self,
+        node: TypedPlanNode<Aggregate>,
+        execution: &Execution,
+        bytes: &mut Vec<u8>,
+    ) -> SqlResult<()> {
         for ((_, call), input) in node.calls.iter().zip(&self.call_arguments) {
             call.function(execution.runtime)?.serialize(input, &execution.state.registers, bytes);
         }
-        execution.serialize(&self.saved_columns, bytes);
+        execution.serialize(&self.columns_saved_per_group, bytes);
         Ok(())
     }
 
     /// Restores a row that [`InputRow::serialize`] wrote.
     pub fn deserialize(
         &mut self,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         execution: &mut Execution,
         mut bytes: &[u8],
     ) -> SqlResult<()> {
         for ((_, call), input) in node.calls.iter().zip(&mut self.call_arguments) {
             input.deserialize(call.function(execution.runtime)?, &mut bytes)?;
         }
-        execution.deserialize(&self.saved_columns, bytes)
+        execution.deserialize(&self.columns_saved_per_group, bytes)
     }
 }
 
 /// The state of one aggregate call in one group.
-struct AggregateSlot {
+struct GroupAggregateState {
     accumulator: Accumulator,
     /// The number of this group's input values that are buffered in the aggregate call's sorter, not accumulated yet.
     buffered_input_count: u64,
@@ -101,21 +106,21 @@ pub(super) struct GroupStates {
     /// Whether the hash table has run out of memory. The inputs of aggregates with a growing state, such as
     /// `array_agg`, are then buffered in `input_sorters` instead of being accumulated.
     pub is_full: bool,
-    /// The first input row of each group (only the columns `InputRow::saved_columns`), flattened into one vector in
-    /// group order.
+    /// The first input row of each group (only the columns `InputRow::columns_saved_per_group`), flattened into one
+    /// vector in group order.
     first_rows: Vec<Value>,
     /// One slot for each aggregate call of each group, in group order.
-    aggregate_slots: Vec<AggregateSlot>,
+    aggregate_slots: Vec<GroupAggregateState>,
     /// For each aggregate call, the sorter that buffers its inputs, if it needs one.
     input_sorters: Vec<Option<Sorter>>,
     heap_bytes: usize,
     sort_key_buffer: Vec<u8>,
-    comparability_check: IncomparableKeys,
+    incomparable_key_detector: RecordComparabilityCheck,
 }
 
 impl GroupStates {
     pub fn clear(&mut self) {
-        self.comparability_check = IncomparableKeys::default();
+        self.incomparable_key_detector = RecordComparabilityCheck::default();
         self.first_rows.clear();
         self.aggregate_slots.clear();
         self.input_sorters.clear();
@@ -128,22 +133,22 @@ impl GroupStates {
     pub fn bytes(&self) -> usize {
         self.heap_bytes
             + self.first_rows.capacity() * size_of::<Value>()
-            + self.aggregate_slots.capacity() * size_of::<AggregateSlot>()
+            + self.aggregate_slots.capacity() * size_of::<GroupAggregateState>()
     }
 
     /// Starts the next group, with the current row as its first.
-    pub fn push(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &Execution) -> SqlResult<()> {
+    pub fn push(&mut self, node: TypedPlanNode<Aggregate>, row: &InputRow, execution: &Execution) -> SqlResult<()> {
         self.count += 1;
         self.heap_bytes += node.calls.len() * ACCUMULATOR_HEAP_BYTES
-            + execution.values(&row.saved_columns).map(value_bytes).sum::<usize>();
-        self.first_rows.extend(execution.values(&row.saved_columns).cloned());
+            + execution.values(&row.columns_saved_per_group).map(value_bytes).sum::<usize>();
+        self.first_rows.extend(execution.values(&row.columns_saved_per_group).cloned());
 
         for ((_, call), input) in node.calls.iter().zip(&row.call_arguments) {
             let function = call.function(execution.runtime)?;
             // Add the size of one input value to the memory estimate, because aggregates such as `min` keep a copy of
             // one.
             self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
-            self.aggregate_slots.push(AggregateSlot { accumulator: function.start(), buffered_input_count: 0 });
+            self.aggregate_slots.push(GroupAggregateState { accumulator: function.start(), buffered_input_count: 0 });
         }
         Ok(())
     }
@@ -153,7 +158,7 @@ impl GroupStates {
     pub fn advance(
         &mut self,
         group: usize,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &InputRow,
         execution: &Execution,
     ) -> SqlResult<()> {
@@ -185,7 +190,7 @@ impl GroupStates {
                 order.encode(&values[*argument], runtime, &mut self.sort_key_buffer)?;
             }
             let keys = function.sort_keys.iter().map(|(argument, order)| (order, &values[*argument]));
-            self.comparability_check.check(slot_index, keys, execution)?;
+            self.incomparable_key_detector.check(slot_index, keys, execution)?;
 
             self.input_sorters.resize_with(node.calls.len(), || None);
             let sorter =
@@ -197,7 +202,9 @@ impl GroupStates {
 
     /// Swaps the values in the input registers (value slots) with the saved first row of `group`.
     pub fn swap_first_row(&mut self, group: usize, row: &InputRow, execution: &mut Execution) {
-        for (column, value) in row.saved_columns.iter().zip(&mut self.first_rows[group * row.saved_columns.len()..]) {
+        for (column, value) in
+            row.columns_saved_per_group.iter().zip(&mut self.first_rows[group * row.columns_saved_per_group.len()..])
+        {
             std::mem::swap(&mut execution.state.registers[column.index()], value);
         }
     }
@@ -207,7 +214,7 @@ impl GroupStates {
     pub fn finish(
         &mut self,
         group: usize,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &InputRow,
         execution: &mut Execution,
     ) -> SqlResult<()> {
@@ -216,7 +223,7 @@ impl GroupStates {
             let slot_index = group * node.calls.len() + call_index;
             let (slots, later_slots) = self.aggregate_slots.split_at_mut(slot_index + 1);
             let function = call.function(runtime)?;
-            let AggregateSlot { accumulator, buffered_input_count: buffered_inputs } = &mut slots[slot_index];
+            let GroupAggregateState { accumulator, buffered_input_count: buffered_inputs } = &mut slots[slot_index];
             function.begin_sorted(accumulator, *buffered_inputs, execution).map_err(|error| execution.error(error))?;
 
             // Accumulate the buffered inputs, which are next in the sorter. DISTINCT skips those with equal keys.
@@ -235,7 +242,7 @@ impl GroupStates {
             }
 
             // Calls that share this state got no inputs. They copy it before the final function runs.
-            for (_, sharer) in row.state_sharing_calls.iter().filter(|(owner, _)| *owner == call_index) {
+            for (_, sharer) in row.calls_sharing_transition_state.iter().filter(|(owner, _)| *owner == call_index) {
                 later_slots[sharer - call_index - 1].accumulator.copy_state(accumulator);
             }
 

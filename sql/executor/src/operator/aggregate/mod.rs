@@ -11,13 +11,13 @@ use pg::Value;
 use planner::plan::{Aggregate, GroupingSets};
 
 use super::distinct::starts_group;
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
 use group_table::GroupTable;
 use groups::{GroupStates, InputRow};
 
 #[derive(Default)]
 pub(super) struct AggregateState {
-    input: Input,
+    input: OperatorInput,
     input_row: Option<InputRow>,
     /// The current group, when the input is sorted.
     current_group: GroupStates,
@@ -35,7 +35,7 @@ pub(super) struct AggregateState {
 impl Operator for AggregateState {
     type Node = Aggregate;
 
-    fn rescan(&mut self, node: NodeRef<Aggregate>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Aggregate>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.previous_group_key = None;
         self.has_next_group = false;
         self.is_started = false;
@@ -44,7 +44,7 @@ impl Operator for AggregateState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
         // The row buffer is taken out of `self` during the call, so that both can be borrowed.
         let mut row = match self.input_row.take() {
             Some(row) => row,
@@ -62,13 +62,13 @@ impl Operator for AggregateState {
         has_group
     }
 
-    fn prefetch(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Aggregate>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, input_rows_needed(node, demand));
     }
 }
 
 /// Estimates the input rows needed for `demand` groups. Only sorted grouping can stop before the input's end.
-fn input_rows_needed(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
+fn input_rows_needed(node: TypedPlanNode<Aggregate>, demand: Demand) -> Demand {
     let rows_per_group = (node.input.estimate.rows / node.header.estimate.rows.max(1.0)).max(1.0);
     match demand.rows() {
         Some(groups) if node.is_sorted && !node.keys.is_empty() => {
@@ -82,7 +82,7 @@ impl AggregateState {
     /// Outputs the next group of an input whose groups are contiguous. Returns `false` at the end.
     fn next_sorted_group(
         &mut self,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
@@ -122,7 +122,7 @@ impl AggregateState {
 
     /// Returns whether the current row's group key differs from the previous row's, and remembers it.
     #[inline]
-    fn starts_new_group(&mut self, node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<bool> {
+    fn starts_new_group(&mut self, node: TypedPlanNode<Aggregate>, execution: &Execution) -> SqlResult<bool> {
         if node.keys.is_empty() {
             return Ok(false);
         }
@@ -133,7 +133,7 @@ impl AggregateState {
     /// Outputs the next group from the hash tables, which the first call fills. Returns `false` at the end.
     fn next_hashed_group(
         &mut self,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
@@ -159,7 +159,7 @@ impl AggregateState {
     /// Reads the whole input into one hash table for each grouping set.
     fn fill_hash_tables(
         &mut self,
-        node: NodeRef<Aggregate>,
+        node: TypedPlanNode<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<()> {
@@ -184,7 +184,12 @@ impl AggregateState {
 
 /// Prepares an output row of the grouping set `number`: sets the group keys outside that set to NULL, and computes the
 /// results of the `GROUPING(…)` calls.
-fn set_grouping_set_columns(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
+fn set_grouping_set_columns(
+    node: TypedPlanNode<Aggregate>,
+    sets: &GroupingSets,
+    number: usize,
+    execution: &mut Execution,
+) {
     let set = &sets.sets[number];
     for key in node.keys.iter().filter(|key| set.iter().all(|index| node.keys[*index].column != key.column)) {
         execution.set(key.column, Value::Null);

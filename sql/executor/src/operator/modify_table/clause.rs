@@ -11,7 +11,7 @@ use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters,
 use planner::triggers::{Operation, Timing, Trigger};
 use table::{codec::Xmin, constraint::RowChange, write::target::failing_row};
 
-use super::ModifyTableCall;
+use super::ModifyTableContext;
 use crate::trigger::{self, TriggerRows};
 
 /// The name prefix of PostgreSQL's internal foreign key triggers. Triggers fire in name order, so this name decides
@@ -20,7 +20,7 @@ const FOREIGN_KEY_TRIGGER_PREFIX: &str = "RI_ConstraintTrigger";
 
 /// A row that the statement has written to a table or view, for clauses such as RETURNING to read.
 #[derive(Clone, Copy)]
-pub(super) enum WrittenRow<'a> {
+pub(super) enum WrittenTableOrViewRow<'a> {
     /// A row of a table, in that table's column order.
     Stored(&'a ResultTable, &'a [Datum]),
     /// Like `Stored`, for the existing version of the row that is being updated or deleted.
@@ -30,7 +30,7 @@ pub(super) enum WrittenRow<'a> {
 }
 
 /// Converts the columns of `row` at `positions` to values, in that order.
-fn column_values_at(
+fn column_values_at_positions(
     table: &TableDescriptor,
     row: &[Datum],
     positions: impl Iterator<Item = usize>,
@@ -43,12 +43,16 @@ fn column_values_at(
 }
 
 /// Returns a row's values in the column order of the statement's target table. A partition may have another order.
-pub(super) fn target_table_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
-    column_values_at(table.table(), row, table.positions.iter().copied())
+pub(super) fn values_in_target_column_order(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
+    column_values_at_positions(table.table(), row, table.positions.iter().copied())
 }
 
 /// Replaces the visible columns of a row.
-pub(super) fn set_visible_columns(table: &TableDescriptor, values: Vec<Value>, row: &mut [Datum]) -> SqlResult<()> {
+pub(super) fn assign_visible_column_values(
+    table: &TableDescriptor,
+    values: Vec<Value>,
+    row: &mut [Datum],
+) -> SqlResult<()> {
     for ((position, column), value) in table.visible().zip(values) {
         row[position] = values::datum(value, column.column_type)?;
     }
@@ -61,7 +65,7 @@ fn ctid_of_version(table: &ResultTable, row: &[Datum], value: &[u8]) -> SqlResul
     Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, value)?.value())
 }
 
-impl<'a> ModifyTableCall<'a, '_> {
+impl<'a> ModifyTableContext<'a, '_> {
     /// Returns OLD and NEW for the row triggers `triggers`, with `xmin` and `ctid` if one of them reads those.
     fn old_and_new_for_triggers(
         &self,
@@ -70,8 +74,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         rows: [Option<&[Datum]>; 2],
     ) -> SqlResult<TriggerRows> {
         let descriptor = table.table();
-        let visible =
-            |row: &[Datum]| column_values_at(descriptor, row, descriptor.visible().map(|(position, _)| position));
+        let visible = |row: &[Datum]| {
+            column_values_at_positions(descriptor, row, descriptor.visible().map(|(position, _)| position))
+        };
         let mut values = [rows[0].map(visible).transpose()?, rows[1].map(visible).transpose()?];
 
         // `xmin` and `ctid` follow the row's columns, and are computed only if a trigger reads them.
@@ -118,13 +123,14 @@ impl<'a> ModifyTableCall<'a, '_> {
             let rows = self.old_and_new_for_triggers(table, group, [old, new.as_deref()])?;
             // `replica` is true under `session_replication_role = replica`, which decides which triggers are enabled.
             let runtime = self.execution.runtime;
-            let Some(values) = trigger::fire_for_row(group, rows, self.session.constraints.replica, runtime)? else {
+            let Some(values) = trigger::fire_for_row(group, rows, self.write_context.constraints.replica, runtime)?
+            else {
                 return Ok(false);
             };
 
             let Some(new) = &mut new else { continue };
             let row_before = (is_routed && group[0].is_inherited()).then(|| new.to_vec());
-            set_visible_columns(table.table(), values, new)?;
+            assign_visible_column_values(table.table(), values, new)?;
             let has_changed = row_before.is_some_and(|row_before| row_before != **new);
             if has_changed && !table.target.is_within_bound(new, runtime)? {
                 return Err(moved_by_trigger_error(&group[0], table.table()));
@@ -154,7 +160,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                     relation.oid,
                     statement_operation,
                     side,
-                    &target_table_values(table, row)?,
+                    &values_in_target_column_order(table, row)?,
                 )?;
             }
         }
@@ -190,7 +196,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(());
         }
 
-        self.session.integrity().queue_row(&mut self.execution.trigger_queue().events, table, change)
+        self.write_context.integrity().queue_row(&mut self.execution.trigger_queue().events, table, change)
     }
 
     /// Queues those of the AFTER `triggers` that are enabled and whose WHEN condition holds.
@@ -201,7 +207,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         rows: &mut TriggerRows,
     ) -> SqlResult<()> {
         for trigger in triggers {
-            if trigger::applies(trigger, rows, self.session.constraints.replica, self.execution.runtime)? {
+            if trigger::applies(trigger, rows, self.write_context.constraints.replica, self.execution.runtime)? {
                 let role = self.execution.backend.current_user();
                 self.execution.trigger_queue().push(trigger, operation, role, rows)?;
             }
@@ -215,28 +221,36 @@ impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn copy_row_to_registers(
         &mut self,
         registers: &RowRegisters,
-        row: WrittenRow<'_>,
+        row: WrittenTableOrViewRow<'_>,
         has_xmax: bool,
     ) -> SqlResult<()> {
         for (register, column) in registers {
             let value = match (*column, row) {
-                (RowColumn::Column(index), WrittenRow::View(values)) => values[index].clone(),
+                (RowColumn::Column(index), WrittenTableOrViewRow::View(values)) => values[index].clone(),
                 (RowColumn::Presence, _) => Value::Bool(true),
-                (_, WrittenRow::View(_)) => Value::Null,
-                (RowColumn::Column(index), WrittenRow::Stored(table, row) | WrittenRow::Old(table, row)) => {
+                (_, WrittenTableOrViewRow::View(_)) => Value::Null,
+                (
+                    RowColumn::Column(index),
+                    WrittenTableOrViewRow::Stored(table, row) | WrittenTableOrViewRow::Old(table, row),
+                ) => {
                     let position = table.positions[index];
                     values::value(&row[position], table.table().columns[position].column_type)?
                 }
-                (RowColumn::TableOid, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) => {
-                    Value::Oid(table.oid)
-                }
-                (RowColumn::Ctid, WrittenRow::Stored(table, row)) => {
+                (
+                    RowColumn::TableOid,
+                    WrittenTableOrViewRow::Stored(table, _) | WrittenTableOrViewRow::Old(table, _),
+                ) => Value::Oid(table.oid),
+                (RowColumn::Ctid, WrittenTableOrViewRow::Stored(table, row)) => {
                     ctid_of_version(table, row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?
                 }
-                (RowColumn::Ctid, WrittenRow::Old(table, row)) => ctid_of_version(table, row, self.old_stored_value())?,
-                (RowColumn::Xmin, WrittenRow::Stored(table, _)) => self.new_xmin(table).value(),
-                (RowColumn::Xmin, WrittenRow::Old(..)) => Xmin::of_row(self.old_stored_value())?.value(),
-                (RowColumn::Xmax, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) if has_xmax => {
+                (RowColumn::Ctid, WrittenTableOrViewRow::Old(table, row)) => {
+                    ctid_of_version(table, row, self.old_stored_value())?
+                }
+                (RowColumn::Xmin, WrittenTableOrViewRow::Stored(table, _)) => self.new_xmin(table).value(),
+                (RowColumn::Xmin, WrittenTableOrViewRow::Old(..)) => Xmin::of_row(self.old_stored_value())?.value(),
+                (RowColumn::Xmax, WrittenTableOrViewRow::Stored(table, _) | WrittenTableOrViewRow::Old(table, _))
+                    if has_xmax =>
+                {
                     self.new_xmin(table).value()
                 }
                 (RowColumn::Xmax, _) => Value::Oid(0),
@@ -248,7 +262,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns the `xmin` of the row versions that the statement writes to `table`.
     fn new_xmin(&self, table: &ResultTable) -> Xmin {
-        Xmin::of_writer(self.session.reader.txn(table.table().storage_id))
+        Xmin::of_writer(self.write_context.reader.txn(table.table().storage_id))
     }
 
     /// Returns the stored value of the row that is being updated or deleted.
@@ -260,7 +274,11 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Returns the name of the first condition that `row` does not satisfy.
-    fn first_failed_condition(&mut self, check: &'a RowConditions, row: WrittenRow<'_>) -> SqlResult<Option<&'a str>> {
+    fn first_violated_condition_name(
+        &mut self,
+        check: &'a RowConditions,
+        row: WrittenTableOrViewRow<'_>,
+    ) -> SqlResult<Option<&'a str>> {
         let has_xmax = false;
         self.copy_row_to_registers(&check.row, row, has_xmax)?;
         for (name, condition) in &check.conditions {
@@ -278,8 +296,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         };
 
         let is_old = matches!(kind, RowCheck::BeforeUpdate | RowCheck::BeforeDelete);
-        let row = if is_old { WrittenRow::Old(table, row) } else { WrittenRow::Stored(table, row) };
-        if let Some(message) = self.first_failed_condition(check, row)? {
+        let row =
+            if is_old { WrittenTableOrViewRow::Old(table, row) } else { WrittenTableOrViewRow::Stored(table, row) };
+        if let Some(message) = self.first_violated_condition_name(check, row)? {
             return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
         Ok(())
@@ -289,11 +308,11 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// `old` is missing after an insert, and `new` after a delete.
     pub(super) fn check_view_and_compute_returning<'r>(
         &mut self,
-        old: Option<WrittenRow<'r>>,
-        new: Option<WrittenRow<'r>>,
+        old: Option<WrittenTableOrViewRow<'r>>,
+        new: Option<WrittenTableOrViewRow<'r>>,
     ) -> SqlResult<()> {
         if let Some((check, row)) = self.node.view_checks.as_ref().zip(new)
-            && let Some(view) = self.first_failed_condition(check, row)?
+            && let Some(view) = self.first_violated_condition_name(check, row)?
         {
             let error = SqlError::new(SqlState("44000"), format!("new row violates check option for view \"{view}\""));
             return Err(error.with_row_detail(self.failing_row_detail(row)?, Redaction::SUPERUSERS_ONLY));
@@ -338,10 +357,10 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns the "Failing row contains" detail of an error. It lists the columns of the statement's target relation,
     /// even if the row is in a partition or child table.
-    fn failing_row_detail(&self, row: WrittenRow<'_>) -> SqlResult<String> {
+    fn failing_row_detail(&self, row: WrittenTableOrViewRow<'_>) -> SqlResult<String> {
         let values = match row {
-            WrittenRow::View(values) => values,
-            WrittenRow::Stored(table, row) | WrittenRow::Old(table, row) => {
+            WrittenTableOrViewRow::View(values) => values,
+            WrittenTableOrViewRow::Stored(table, row) | WrittenTableOrViewRow::Old(table, row) => {
                 // Rearrange the row into the column order of the table that the statement names.
                 let named_table = self.node.relation.table.as_ref().unwrap_or(table.table());
                 let mut named_table_row = vec![Datum::Null; named_table.columns.len()];
@@ -380,7 +399,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             _ => None,
         };
 
-        let Some(WriteAction { command, .. }) = self.choose_action(old.is_some())? else { return Ok(false) };
+        let Some(WriteAction { command, .. }) = self.choose_merge_action(old.is_some())? else { return Ok(false) };
         let (operation, new) = match command {
             WriteCommand::Insert(values) => (Operation::Insert, Some(self.eval_expressions(values)?)),
             WriteCommand::Update(assignments) => {
@@ -393,14 +412,14 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         let triggers = node.relation.operations.iter().find(|triggers| triggers.operation == operation);
         let triggers = triggers.ok_or_else(|| SqlError::internal("an action without its triggers"))?;
-        let is_replica = self.session.constraints.replica;
+        let is_replica = self.write_context.constraints.replica;
         let runtime = self.execution.runtime;
         let Some(row) = trigger::fire_for_row(&triggers.instead, [old.clone(), new], is_replica, runtime)? else {
             return Ok(false);
         };
 
-        let new = (operation != Operation::Delete).then_some(WrittenRow::View(&row));
-        self.check_view_and_compute_returning(old.as_deref().map(WrittenRow::View), new).map(|()| true)
+        let new = (operation != Operation::Delete).then_some(WrittenTableOrViewRow::View(&row));
+        self.check_view_and_compute_returning(old.as_deref().map(WrittenTableOrViewRow::View), new).map(|()| true)
     }
 }
 

@@ -19,7 +19,7 @@ use table::{
     load::{LoadWriter, MIN_LOAD_ROWS},
 };
 
-use super::{ModifyTableCall, is_plain_insert, row::row_bytes};
+use super::{ModifyTableContext, is_plain_insert, row::estimated_row_bytes};
 use crate::operator::row_buffer::BATCH_ROWS;
 
 /// The number of rows from which a load of files is worthwhile.
@@ -27,7 +27,7 @@ const MIN_BULK_LOAD_ROWS: usize = 8192;
 /// The number of bytes from which a load of files is worthwhile.
 const MIN_BULK_LOAD_BYTES: usize = 4 << 20;
 /// A load of runs needs at most this many times [`kv::Client::min_run_keys`] rows.
-const RUN_LOAD_THRESHOLD_FACTOR: usize = 8;
+const SORTED_BATCH_LOAD_THRESHOLD_FACTOR: usize = 8;
 /// The maximum number of partitions with a writer. Each writer has its own sort buffers.
 const MAX_PARTITION_WRITERS: usize = 8;
 /// The total size, in bytes, of these buffers at which all partitions' writers are finished and started anew.
@@ -65,11 +65,11 @@ pub(super) fn can_bulk_load(node: &ModifyTable) -> bool {
         && node.relation.tables().all(|table| !table.has_deferrable_index() && !table.has_exclusion())
 }
 
-impl ModifyTableCall<'_, '_> {
+impl ModifyTableContext<'_, '_> {
     /// Buffers a new row for the load, and writes the buffer once it is full.
     pub(super) fn bulk_load_row(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>) -> SqlResult<()> {
         let Some(load) = &mut self.state.bulk_load else { return Ok(()) };
-        load.buffered_bytes += row_bytes(&row);
+        load.buffered_bytes += estimated_row_bytes(&row);
         load.buffered_rows.push((Arc::clone(table), row));
         if load.is_full() { self.flush_bulk_load() } else { Ok(()) }
     }
@@ -79,8 +79,8 @@ impl ModifyTableCall<'_, '_> {
         let Some(mut load) = self.state.bulk_load.take() else { return Ok(()) };
 
         // Setting up bulk writers pays only for a large batch. With `checks_rows`, one writer already takes all rows.
-        let min_keys = self.session.reader.main().client().min_run_keys();
-        let min_rows = MIN_LOAD_ROWS.min(RUN_LOAD_THRESHOLD_FACTOR * min_keys);
+        let min_keys = self.write_context.reader.main().client().min_run_keys();
+        let min_rows = MIN_LOAD_ROWS.min(SORTED_BATCH_LOAD_THRESHOLD_FACTOR * min_keys);
         if !load.checks_rows && (load.is_full() || load.buffered_rows.len() >= min_rows) {
             self.start_bulk_writers(&mut load)?;
         }
@@ -101,7 +101,7 @@ impl ModifyTableCall<'_, '_> {
     /// Starts the join, and writers for the tables that get many of the buffered rows.
     fn start_bulk_writers(&mut self, load: &mut BulkLoad) -> SqlResult<()> {
         let backend = self.execution.backend;
-        let session = self.session;
+        let session = self.write_context;
         let commit_follows = self.execution.state.writes.commit_follows;
 
         // Foreign keys are checked by one join with the parent tables instead of row by row. A statement that runs as a
@@ -187,7 +187,7 @@ impl ModifyTableCall<'_, '_> {
         self.verify_unique_keys(at_commit)?;
 
         let runtime = self.execution.runtime;
-        let reader = &self.session.reader;
+        let reader = &self.write_context.reader;
         // Hand each stretch of consecutive rows of one table to that table's writer, and count it in the statistics.
         let mut groups = Vec::from_iter(rows.chunk_by(|(left, _), (right, _)| left.oid == right.oid));
         groups.retain(|group| load.writers_by_table.contains_key(&group[0].0.oid));
@@ -221,7 +221,7 @@ impl ModifyTableCall<'_, '_> {
                 let backend = self.execution.backend;
                 // `end_load` runs the queued foreign key checks, which need the parent tables locked.
                 if !self.execution.trigger_queue().events.is_empty() {
-                    let table_locks = self.session.constraints.catalog.reached_by_insert(table.table().id);
+                    let table_locks = self.write_context.constraints.catalog.reached_by_insert(table.table().id);
                     self.execution.lock_tables(&table_locks)?;
                 }
                 backend.end_load(&mut self.execution.trigger_queue().events)?;

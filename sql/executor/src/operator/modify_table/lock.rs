@@ -13,23 +13,23 @@ use table::{
     write::locking::{RowVersion, concurrent_change, known_version},
 };
 
-use super::{INITIAL_UNBATCHED_ROWS, ModifyTableCall};
+use super::{INITIAL_UNBATCHED_ROWS, ModifyTableContext};
 use crate::{
-    execution::LockingRead,
+    execution::ReadAndLockState,
     operator::row_buffer::{BATCH_ROWS, table_oid_and_key},
 };
 
 /// The lock state of the rows that a ModifyTable node processes.
 #[derive(Default)]
 pub(super) struct RowLocks {
-    pub current: LockState,
+    pub current: RowLockProgress,
     /// The lock state of each read-ahead row that a batched request has covered.
-    pub ahead: VecDeque<LockState>,
+    pub ahead: VecDeque<RowLockProgress>,
     /// The maximum number of rows in the next batched lock request: twice the number in the previous batch.
     lock_batch_size: Option<usize>,
     /// The transaction of the last batched lock request, with its number of write buffer flushes ([`Txn::spill_count`])
     /// at that time. A later flush makes the request's results stale.
-    last_lock_request: Option<(Txn, u64)>,
+    last_request_txn_and_spill_count: Option<(Txn, u64)>,
     /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
     /// The keys of rows that were processed without a lock (optimistic mode): the first `BATCH_ROWS` and the latest
@@ -39,7 +39,7 @@ pub(super) struct RowLocks {
 
 /// The progress of locking one row.
 #[derive(Default)]
-pub(super) enum LockState {
+pub(super) enum RowLockProgress {
     #[default]
     None,
     /// A batched request has locked the row. The row still has to be checked for changes since the snapshot.
@@ -51,11 +51,11 @@ pub(super) enum LockState {
 impl RowLocks {
     /// Records that locks are being requested in `txn`, so that a later flush of its write buffer can be detected.
     pub fn note_lock_request(&mut self, txn: &Txn) {
-        self.last_lock_request = Some((txn.clone(), txn.spill_count()));
+        self.last_request_txn_and_spill_count = Some((txn.clone(), txn.spill_count()));
     }
 
-    fn has_spilled_since_request(&self) -> bool {
-        self.last_lock_request.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
+    fn has_txn_flushed_since_locking(&self) -> bool {
+        self.last_request_txn_and_spill_count.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
     }
 }
 
@@ -67,11 +67,11 @@ pub(super) fn lock_mode_by_set_list(table: &ResultTable) -> RowLockMode {
 
 /// Decides whether the scan below an UPDATE or DELETE may lock its row in the request that reads it, which saves a
 /// round trip. The scan must have no filter, so that only a row to be written gets locked.
-pub(super) fn choose_locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
+pub(super) fn choose_read_and_lock(node: &ModifyTable, plan: &Plan) -> ReadAndLockState {
     let mode = match node.kind {
         WriteKind::Update => RowLockMode::NoKeyWrite,
         WriteKind::Delete => RowLockMode::KeyWrite,
-        _ => return LockingRead::None,
+        _ => return ReadAndLockState::None,
     };
     // Lock during the read only if the statement has no subqueries, and no volatile or user-defined functions. Those
     // may block, so they must run before the row is locked, as in PostgreSQL.
@@ -79,39 +79,42 @@ pub(super) fn choose_locking_read(node: &ModifyTable, plan: &Plan) -> LockingRea
         !node.effects.is_volatile && !node.effects.calls_users && plan.subplans.is_empty() && plan.ctes.is_empty();
     match &*node.input.kind {
         NodeKind::Scan(scan) if is_pure && node.relation.table.is_some() && scan.filter.is_empty() => {
-            LockingRead::Wanted(node.input.id, mode)
+            ReadAndLockState::Wanted(node.input.id, mode)
         }
-        _ => LockingRead::None,
+        _ => ReadAndLockState::None,
     }
 }
 
-impl ModifyTableCall<'_, '_> {
+impl ModifyTableContext<'_, '_> {
     /// Loads the next input row. Rows are read ahead and locked in batches, unless a function could notice the early
     /// locks.
     pub(super) fn next_input_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
         // A flush of the write buffer makes the results of the last lock request stale.
-        if !self.state.row_locks.ahead.is_empty() && self.state.row_locks.has_spilled_since_request() {
+        if !self.state.row_locks.ahead.is_empty() && self.state.row_locks.has_txn_flushed_since_locking() {
             self.state.row_locks.ahead.clear();
         }
 
         // A large UPDATE or DELETE switches to writing ahead: it sends whole batches of rows to the stores, without
         // locking them first.
         let is_between_batches = self.state.input_row_count > 1 && self.state.input_buffer.len() == 0;
-        if is_between_batches && self.state.write_ahead.is_none() && node.kind != WriteKind::Insert {
-            self.try_begin_write_ahead()?;
+        if is_between_batches && self.state.pipelined_writes.is_none() && node.kind != WriteKind::Insert {
+            self.try_begin_pipelined_writes()?;
         }
-        if self.state.write_ahead.as_ref().is_some_and(|ahead| ahead.current_rows.is_empty()) {
-            self.send_and_prepare_batches()?;
+        if self.state.pipelined_writes.as_ref().is_some_and(|ahead| ahead.current_rows.is_empty()) {
+            self.write_batch_and_prepare_next()?;
         }
 
         // Once the last batch of locks is used up, read more rows, and lock them or look up their conflicts together.
         let next_row_index = 0;
-        if self.state.row_locks.ahead.is_empty() && !self.is_written_ahead(next_row_index) && self.may_read_ahead() {
+        if self.state.row_locks.ahead.is_empty()
+            && !self.is_row_already_written(next_row_index)
+            && self.should_batch_input_rows()
+        {
             let count = self.lock_batch_size();
             self.state.input_buffer.fill(&node.input, self.execution, count);
             // A single row gains nothing from a batch, unless its own request would end the postponed updates early.
-            let min_batch_rows = if self.state.unfinished_updates.is_empty() { 2 } else { 1 };
+            let min_batch_rows = if self.state.updates_awaiting_unique_keys.is_empty() { 2 } else { 1 };
             if self.state.input_buffer.len() >= min_batch_rows {
                 // The earlier rows report their duplicate keys before any later row is locked.
                 let at_commit = false;
@@ -127,26 +130,26 @@ impl ModifyTableCall<'_, '_> {
         let has_row = self.state.input_buffer.next(&node.input, self.execution)?;
 
         // The scan may have locked the row in the request that read it.
-        if let LockingRead::Granted(mode) = std::mem::take(&mut self.execution.state.writes.locking_read) {
-            self.state.row_locks.current = LockState::Current(mode);
+        if let ReadAndLockState::Granted(mode) = std::mem::take(&mut self.execution.state.writes.read_and_lock_state) {
+            self.state.row_locks.current = RowLockProgress::Current(mode);
         }
         Ok(has_row)
     }
 
     /// Returns whether the buffered row at `index` is already written, and so needs no lock.
-    fn is_written_ahead(&self, index: usize) -> bool {
-        let Some(write_ahead) = &self.state.write_ahead else { return false };
+    fn is_row_already_written(&self, index: usize) -> bool {
+        let Some(write_ahead) = &self.state.pipelined_writes else { return false };
         matches!(write_ahead.current_rows.get(index), Some(Some(row)) if row.is_written)
     }
 
     /// Returns whether input rows should be read ahead, to lock them or look up their conflicts in one request.
-    fn may_read_ahead(&self) -> bool {
+    fn should_batch_input_rows(&self) -> bool {
         let node = self.node;
         let effects = self.node.effects;
         // A batch helps only if each row would need a request: to lock it, or to find the row that it conflicts with.
         let saves_requests = match node.old_row {
             OldRow::Stored { .. } => {
-                !self.state.is_optimistic || self.must_ask_store_for_own_changes(self.session.reader.main())
+                !self.state.skips_row_locks || self.needs_remote_self_modified_check(self.write_context.reader.main())
             }
             _ => node.on_conflict.is_some() && node.relation.table.is_some(),
         };
@@ -170,26 +173,26 @@ impl ModifyTableCall<'_, '_> {
 
     /// Returns whether a request to the stores is needed to find out if this statement has already changed a row. It is
     /// needed if the statement can reach a row twice, and the transaction has flushed writes from its local buffer.
-    fn must_ask_store_for_own_changes(&self, txn: &Txn) -> bool {
+    fn needs_remote_self_modified_check(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_writing_node) && txn.has_spilled()
     }
 
     /// Returns whether a row of `table` needs a lock request before it is written.
     fn needs_row_lock(&self, table: &ResultTable) -> bool {
-        let reader = &self.session.reader;
+        let reader = &self.write_context.reader;
         let storage_id = table.table().storage_id;
         // An optimistic statement leaves conflicts to the commit. An unpublished table is visible to no other
         // transaction.
-        let can_skip_lock = self.state.is_optimistic || reader.is_unpublished(storage_id);
-        !can_skip_lock || self.must_ask_store_for_own_changes(reader.txn(storage_id))
+        let can_skip_lock = self.state.skips_row_locks || reader.is_unpublished(storage_id);
+        !can_skip_lock || self.needs_remote_self_modified_check(reader.txn(storage_id))
     }
 
     /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
-        let reader = &self.session.reader;
+        let reader = &self.write_context.reader;
         let input = &self.node.input;
-        let available_rows = match &self.state.write_ahead {
+        let available_rows = match &self.state.pipelined_writes {
             Some(write_ahead) => write_ahead.current_rows.len().min(BATCH_ROWS),
             None => self.state.input_buffer.len(),
         };
@@ -207,7 +210,7 @@ impl ModifyTableCall<'_, '_> {
             let table = self.open_result_table(oid)?;
             let txn = reader.txn(table.table().storage_id);
             // Ignore errors here. They are raised when the row itself is processed.
-            if !self.is_written_ahead(index)
+            if !self.is_row_already_written(index)
                 && self.needs_row_lock(&table)
                 && !is_dead(&key)
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
@@ -219,7 +222,8 @@ impl ModifyTableCall<'_, '_> {
         }
 
         let txn = batch_txn.unwrap_or(reader.main());
-        let rows = self.execution.wait(self.session.constraints.locking.lock_free_prefix(txn, &requests, false))?;
+        let rows =
+            self.execution.wait(self.write_context.constraints.locking.lock_free_prefix(txn, &requests, false))?;
 
         // The batch ends with the first row that could not be locked.
         count = row_indexes.get(rows.len()).map_or(count, |blocked| blocked + 1);
@@ -228,9 +232,9 @@ impl ModifyTableCall<'_, '_> {
         let locks = &mut self.state.row_locks;
         locks.note_lock_request(txn);
         locks.lock_batch_size = Some(2 * count);
-        locks.ahead.resize_with(count, LockState::default);
+        locks.ahead.resize_with(count, RowLockProgress::default);
         for ((index, (_, mode)), row) in row_indexes.into_iter().zip(requests).zip(rows) {
-            locks.ahead[index] = LockState::Granted(mode, row);
+            locks.ahead[index] = RowLockProgress::Granted(mode, row);
         }
         Ok(())
     }
@@ -251,7 +255,7 @@ impl ModifyTableCall<'_, '_> {
         if action.is_some_and(|action| action.condition.is_some()) {
             self.state.input_buffer.peek(&node.input, index, self.execution);
             let is_matched = true;
-            action = if is_pure { self.choose_action(is_matched)? } else { None };
+            action = if is_pure { self.choose_merge_action(is_matched)? } else { None };
         }
 
         // A delete or a change of a key column needs `KeyWrite`, which also conflicts with FOR KEY SHARE.
@@ -285,8 +289,8 @@ impl ModifyTableCall<'_, '_> {
 
     /// In optimistic mode, records that this row is processed without a lock. Call it before evaluating any expression
     /// on the row: if the expression fails, the row is checked for a concurrent write that may explain the error.
-    pub(super) fn record_unlocked_row(&mut self, key: &Bytes) {
-        if self.state.is_optimistic {
+    pub(super) fn record_optimistically_read_row(&mut self, key: &Bytes) {
+        if self.state.skips_row_locks {
             self.state.row_locks.unlocked.truncate(BATCH_ROWS);
             self.state.row_locks.unlocked.push(key.clone());
         }
@@ -306,7 +310,7 @@ impl ModifyTableCall<'_, '_> {
         }
 
         // Planted bugs, which tests switch on to prove that their checkers notice them.
-        let plant = self.session.constraints.plant;
+        let plant = self.write_context.constraints.plant;
         Ok(match self.lock_and_compare_version(table, key, mode)? {
             RowVersion::Updated(new_key, _) if new_key == *key && plant.has(Planted::SkipRecheck) => {
                 RowVersion::Unchanged
@@ -328,8 +332,8 @@ impl ModifyTableCall<'_, '_> {
         key: &Bytes,
         mode: RowLockMode,
     ) -> SqlResult<RowVersion> {
-        let txn = self.session.reader.txn(table.table().storage_id);
-        let locking = &self.session.constraints.locking;
+        let txn = self.write_context.reader.txn(table.table().storage_id);
+        let locking = &self.write_context.constraints.locking;
         let own_change = txn.own_change(key);
         let version_after =
             |change| if change == OwnChange::None { RowVersion::Unchanged } else { RowVersion::SelfModified(change) };
@@ -338,31 +342,33 @@ impl ModifyTableCall<'_, '_> {
         }
 
         // After a flush of the write buffer, only the stores know whether this transaction has changed the row.
-        let knows_own_change = own_change.is_some() || !self.state.row_locks.has_spilled_since_request();
-        let (held_mode, mut row) = match std::mem::replace(&mut self.state.row_locks.current, LockState::Current(mode))
-        {
-            // The row was locked and checked before, so only this transaction can have changed it since.
-            LockState::Current(held_mode) if held_mode >= mode && knows_own_change => {
-                self.state.row_locks.current = LockState::Current(held_mode);
-                return Ok(version_after(own_change.unwrap_or_default()));
-            }
-            LockState::Current(_) => return Ok(version_after(self.request_row_lock(txn, key, mode)?.own_change)),
-            LockState::Granted(held_mode, row) if held_mode >= mode && knows_own_change => (held_mode, row),
-            LockState::Granted(..) => (mode, self.request_row_lock(txn, key, mode)?),
-            LockState::None
-                if let Some(change) = own_change
-                    && self.is_locked_unchanged(txn, key, mode) =>
-            {
-                return Ok(version_after(change));
-            }
-            LockState::None => {
-                // This request may wait, so the earlier rows take their keys and report their errors first.
-                self.finish_postponed_key_checks()?;
-                (mode, self.request_row_lock(txn, key, mode)?)
-            }
-        };
+        let knows_own_change = own_change.is_some() || !self.state.row_locks.has_txn_flushed_since_locking();
+        let (held_mode, mut row) =
+            match std::mem::replace(&mut self.state.row_locks.current, RowLockProgress::Current(mode)) {
+                // The row was locked and checked before, so only this transaction can have changed it since.
+                RowLockProgress::Current(held_mode) if held_mode >= mode && knows_own_change => {
+                    self.state.row_locks.current = RowLockProgress::Current(held_mode);
+                    return Ok(version_after(own_change.unwrap_or_default()));
+                }
+                RowLockProgress::Current(_) => {
+                    return Ok(version_after(self.request_row_lock(txn, key, mode)?.own_change));
+                }
+                RowLockProgress::Granted(held_mode, row) if held_mode >= mode && knows_own_change => (held_mode, row),
+                RowLockProgress::Granted(..) => (mode, self.request_row_lock(txn, key, mode)?),
+                RowLockProgress::None
+                    if let Some(change) = own_change
+                        && self.is_locked_unchanged(txn, key, mode) =>
+                {
+                    return Ok(version_after(change));
+                }
+                RowLockProgress::None => {
+                    // This request may wait, so the earlier rows take their keys and report their errors first.
+                    self.finish_postponed_key_checks()?;
+                    (mode, self.request_row_lock(txn, key, mode)?)
+                }
+            };
 
-        self.state.row_locks.current = LockState::Current(held_mode);
+        self.state.row_locks.current = RowLockProgress::Current(held_mode);
         row.own_change = own_change.unwrap_or(row.own_change);
 
         // The lock's reply usually tells whether the row is unchanged. Only a change by another transaction needs more
@@ -396,30 +402,30 @@ impl ModifyTableCall<'_, '_> {
     /// Locks one row in a request of its own, waiting for other transactions.
     fn request_row_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
         // Drop stale batch results now, because `note_lock_request` forgets the flush that made them stale.
-        if self.state.row_locks.has_spilled_since_request() {
+        if self.state.row_locks.has_txn_flushed_since_locking() {
             self.state.row_locks.ahead.clear();
         }
 
         self.state.row_locks.note_lock_request(txn);
-        let lock = self.session.constraints.locking.request(mode, OnLocked::Wait);
+        let lock = self.write_context.constraints.locking.request(mode, OnLocked::Wait);
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
     }
 
     /// Records a row that was locked for a write but then left unchanged. Its lock is later downgraded, so that another
     /// transaction's ON CONFLICT DO NOTHING need not wait for it.
-    pub(super) fn record_unwritten_row(&mut self, key: Bytes) {
-        self.state.unverified_rows += 1;
+    pub(super) fn record_locked_unchanged_row(&mut self, key: Bytes) {
+        self.state.rows_since_unique_check += 1;
         if !self.execution.state.writes.commit_follows {
             self.state.row_locks.unwritten.push(key);
         }
     }
 
-    /// Downgrades the locks of the rows from [`Self::record_unwritten_row`].
+    /// Downgrades the locks of the rows from [`Self::record_locked_unchanged_row`].
     pub(super) fn downgrade_unwritten_row_locks(&mut self) -> SqlResult<()> {
         let keys = std::mem::take(&mut self.state.row_locks.unwritten);
         if keys.is_empty() {
             return Ok(());
         }
-        self.execution.backend.wait(self.session.reader.main().downgrade_unwritten(&keys))
+        self.execution.backend.wait(self.write_context.reader.main().downgrade_unwritten(&keys))
     }
 }

@@ -32,7 +32,7 @@ use table::{
 
 use super::row_buffer::{BATCH_BYTES, BATCH_ROWS, RowBuffer};
 use crate::{
-    execution::{Demand, Execution, NodeRef, Operator, WriteSession},
+    execution::{Demand, Execution, Operator, StatementWriteContext, TypedPlanNode},
     trigger,
 };
 
@@ -49,7 +49,7 @@ pub(super) struct ModifyTableState {
     /// Whether this is the only writing node of the statement.
     is_only_writing_node: bool,
     /// Whether rows are written without locking them. Conflicts and duplicate keys are then detected at commit.
-    is_optimistic: bool,
+    skips_row_locks: bool,
     /// Whether a concurrent update has taken the target row from the current source row of MERGE. After the target
     /// row's WHEN NOT MATCHED BY SOURCE, the source row still needs its WHEN NOT MATCHED.
     has_pending_merge_insert: bool,
@@ -57,51 +57,51 @@ pub(super) struct ModifyTableState {
     result_tables_by_oid: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
     partition_router: PartitionRouter,
     row_locks: lock::RowLocks,
-    conflict_cache: ConflictCache,
+    prelocked_unique_keys: ConflictCache,
     /// The stored value of the row that ON CONFLICT has found last.
     conflicting_row_value: bytes::Bytes,
-    unfinished_updates: row::UnfinishedUpdates,
-    write_ahead: Option<Box<write_ahead::WriteAhead>>,
+    updates_awaiting_unique_keys: row::UpdatesAwaitingUniqueKeys,
+    pipelined_writes: Option<Box<write_ahead::PipelinedWrites>>,
     bulk_load: Option<Box<load::BulkLoad>>,
     /// The number of rows written since the unique keys were last verified.
-    unverified_rows: usize,
+    rows_since_unique_check: usize,
     /// The approximate size of those rows, in bytes.
-    unverified_bytes: usize,
+    bytes_since_unique_check: usize,
 }
 
 /// A ModifyTable node with its state and execution context, borrowed for one call.
-struct ModifyTableCall<'a, 'e> {
+struct ModifyTableContext<'a, 'e> {
     node: &'a ModifyTable,
     state: &'a mut ModifyTableState,
-    session: &'a WriteSession,
+    write_context: &'a StatementWriteContext,
     execution: &'a mut Execution<'e>,
 }
 
 impl Operator for ModifyTableState {
     type Node = ModifyTable;
 
-    fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let effects = node.effects;
         let is_root = node.header.id == execution.plan.root.id;
 
         self.input_buffer.rescan(Demand::All);
-        self.write_ahead = None;
+        self.pipelined_writes = None;
         self.has_pending_merge_insert = false;
         self.is_only_writing_node = modify_table_nodes(execution.plan).count() == 1;
         // An optimistic statement takes no row locks and leaves conflicts to the commit, so its caller must be able to
         // rerun it.
-        self.is_optimistic = execution.state.writes.is_repeatable
-            && can_skip_locks(&node, execution.plan, is_root && self.is_only_writing_node)?;
+        self.skips_row_locks = execution.state.writes.is_repeatable
+            && can_write_without_locks(&node, execution.plan, is_root && self.is_only_writing_node)?;
 
         let session = execution.write_session()?;
         // A large INSERT may become a bulk load, unless this run is speculative and so may have to be undone.
         let may_load = is_root && self.is_only_writing_node && !session.reader.main().is_speculating();
         self.bulk_load = (may_load && load::can_bulk_load(&node)).then(Box::default);
-        check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
+        check_target_replica_identities(&node, execution.plan, &session.constraints.catalog)?;
 
         // Only READ COMMITTED may go on with a row's newest version, which is what a locking read returns.
-        if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
-            execution.state.writes.locking_read = lock::choose_locking_read(&node, execution.plan);
+        if !self.skips_row_locks && !session.constraints.locking.isolation.keeps_snapshot() {
+            execution.state.writes.read_and_lock_state = lock::choose_read_and_lock(&node, execution.plan);
         }
 
         // Foreign keys rely on the locks of the written rows. So a large transaction must verify that it still holds
@@ -115,8 +115,11 @@ impl Operator for ModifyTableState {
             // BEFORE STATEMENT triggers fire once per table and operation, even if several parts of the statement write
             // it.
             for triggers in &node.relation.operations {
-                let is_first_write =
-                    execution.trigger_queue().begin_write(node.relation.oid, triggers, &session.constraints.spill);
+                let is_first_write = execution.trigger_queue().register_write_statement(
+                    node.relation.oid,
+                    triggers,
+                    &session.constraints.spill,
+                );
                 if is_first_write {
                     trigger::fire_for_statement(&triggers.before, session.constraints.replica, execution.runtime)?;
                 }
@@ -125,17 +128,17 @@ impl Operator for ModifyTableState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<ModifyTable>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         let is_root = node.header.id == execution.plan.root.id;
-        let mut modify = ModifyTableCall { node: node.fields, state: self, session: &session, execution };
-        modify.write_until_returning_row(is_root).map_err(|error| modify.earliest_error(error))
+        let mut modify = ModifyTableContext { node: node.fields, state: self, write_context: &session, execution };
+        modify.write_until_returning_row(is_root).map_err(|error| modify.choose_error_to_report(error))
     }
 }
 
 /// Returns whether `node` can write its rows without locks, and leave conflicts to the commit. `is_whole_statement`
 /// says that it is the plan's root and its only writing node.
-fn can_skip_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> SqlResult<bool> {
+fn can_write_without_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> SqlResult<bool> {
     let effects = node.effects;
     let has_side_effects = effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events;
     Ok(match node.kind {
@@ -148,7 +151,7 @@ fn can_skip_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> 
         WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
         // An UPDATE that may change a key column cannot skip row locks. It must wait for FOR KEY SHARE locks, which the
         // conflict check at commit does not see.
-        WriteKind::Update if assigns_key_column(node)? => false,
+        WriteKind::Update if assigns_referenceable_column(node)? => false,
         _ => is_whole_statement && !effects.is_observed && inputs_take_no_locks(node, plan),
     })
 }
@@ -162,12 +165,12 @@ fn modify_table_nodes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
 /// Makes the checks of publications for a plan that does not run, as in EXPLAIN. Fails as
 /// [`CatalogSnapshot::check_replica_identity`] does.
 pub fn check_replica_identities(plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
-    modify_table_nodes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
+    modify_table_nodes(plan).try_for_each(|node| check_target_replica_identities(node, plan, catalog))
 }
 
 /// Checks the replica identity of the tables that a statement may change: its target, and those of the target's
 /// descendants that the plan scans.
-fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
+fn check_target_replica_identities(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
     if catalog.publications().next().is_none() {
         return Ok(());
     }
@@ -189,7 +192,7 @@ fn check_replica_identity(node: &ModifyTable, table: u32, catalog: &CatalogSnaps
 }
 
 /// Returns whether an UPDATE of a single table assigns a column that a foreign key could reference.
-fn assigns_key_column(node: &ModifyTable) -> SqlResult<bool> {
+fn assigns_referenceable_column(node: &ModifyTable) -> SqlResult<bool> {
     let relation = &node.relation;
     let Some(table) = relation.tables().next() else { return Ok(false) };
     Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key)
@@ -211,7 +214,7 @@ fn is_plain_insert(node: &ModifyTable) -> bool {
         && !node.effects.is_observed
 }
 
-impl ModifyTableCall<'_, '_> {
+impl ModifyTableContext<'_, '_> {
     /// Writes rows until RETURNING yields one (`true`) or the input ends (`false`).
     fn write_until_returning_row(&mut self, is_root: bool) -> SqlResult<bool> {
         while self.state.has_pending_merge_insert || self.next_input_row()? {
@@ -237,12 +240,16 @@ impl ModifyTableCall<'_, '_> {
             }
 
             // Check the unique keys once a batch of them has gathered.
-            let keys_are_full = self.execution.state.writes.unchecked_keys.values().any(|(_, keys)| keys.is_full());
+            let keys_are_full =
+                self.execution.state.writes.unchecked_unique_keys.values().any(|(_, keys)| keys.is_full());
             if keys_are_full {
                 self.finish_postponed_updates()?;
             }
-            if keys_are_full || self.state.unverified_rows >= BATCH_ROWS || self.state.unverified_bytes >= BATCH_BYTES {
-                self.verify_unique_keys(self.state.is_optimistic)?;
+            if keys_are_full
+                || self.state.rows_since_unique_check >= BATCH_ROWS
+                || self.state.bytes_since_unique_check >= BATCH_BYTES
+            {
+                self.verify_unique_keys(self.state.skips_row_locks)?;
             }
 
             if is_written && self.node.returning.is_some() {
@@ -266,9 +273,13 @@ impl ModifyTableCall<'_, '_> {
         let is_carried = writes.may_carry_keys
             && self.state.is_only_writing_node
             && is_plain_insert(self.node)
-            && !writes.unchecked_keys.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
-        let has_opaque_keys = writes.unchecked_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
-        if has_opaque_keys || !(self.state.is_optimistic || is_carried) {
+            && !writes
+                .unchecked_unique_keys
+                .keys()
+                .any(|storage_id| self.write_context.reader.is_unpublished(*storage_id));
+        let has_opaque_keys =
+            writes.unchecked_unique_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
+        if has_opaque_keys || !(self.state.skips_row_locks || is_carried) {
             let at_commit = false;
             self.verify_unique_keys(at_commit)?;
         }
@@ -281,7 +292,7 @@ impl ModifyTableCall<'_, '_> {
         for (table, counts) in self.state.result_tables_by_oid.values() {
             for (counter, rows) in [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts) {
                 if rows > 0 {
-                    self.session.reader.wrote(counter, table.table(), rows);
+                    self.write_context.reader.wrote(counter, table.table(), rows);
                 }
             }
         }
@@ -295,8 +306,8 @@ impl ModifyTableCall<'_, '_> {
 
     /// Ends a batch of rows: downgrades the locks of unwritten rows, and checks the new unique keys.
     fn verify_unique_keys(&mut self, at_commit: bool) -> SqlResult<()> {
-        self.state.unverified_rows = 0;
-        self.state.unverified_bytes = 0;
+        self.state.rows_since_unique_check = 0;
+        self.state.bytes_since_unique_check = 0;
         self.downgrade_unwritten_row_locks()?;
         self.execution.verify_keys(at_commit)
     }
@@ -314,7 +325,7 @@ impl ModifyTableCall<'_, '_> {
     /// 2. an error from the postponed checks of earlier rows;
     /// 3. `error` itself.
     #[cold]
-    fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
+    fn choose_error_to_report(&mut self, mut error: SqlError) -> SqlError {
         // An error that no row caused, such as a cancel request, is reported as it is.
         let is_about_row = |error: &SqlError| pg::host::is_about_row(error.sqlstate.0);
         if !is_about_row(&error) {
@@ -323,7 +334,8 @@ impl ModifyTableCall<'_, '_> {
 
         let unlocked_keys = std::mem::take(&mut self.state.row_locks.unlocked);
         if !unlocked_keys.is_empty()
-            && let Err(conflict) = self.execution.wait(check_uncontended(self.session.reader.main(), &unlocked_keys))
+            && let Err(conflict) =
+                self.execution.wait(check_uncontended(self.write_context.reader.main(), &unlocked_keys))
         {
             return conflict;
         }
@@ -363,7 +375,7 @@ impl ModifyTableCall<'_, '_> {
         if oid != relation.oid {
             // Lock the table and its ancestors below the statement's target, which is locked already.
             let planned_table = table.table();
-            let old_catalog = &self.session.constraints.catalog;
+            let old_catalog = &self.write_context.constraints.catalog;
             let path = old_catalog
                 .upwards(planned_table.id)
                 .take_while(|ancestor| pg::oids::oid_of(ancestor.id) != relation.oid);
@@ -400,8 +412,8 @@ impl ModifyTableCall<'_, '_> {
             }
         }
 
-        self.state.unverified_rows += 1;
-        self.state.unverified_bytes += bytes;
+        self.state.rows_since_unique_check += 1;
+        self.state.bytes_since_unique_check += bytes;
         if self.node.effects.is_observed && self.state.input_row_count <= INITIAL_UNBATCHED_ROWS {
             let at_commit = false;
             self.verify_unique_keys(at_commit)?;

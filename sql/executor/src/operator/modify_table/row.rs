@@ -29,28 +29,28 @@ use table::{
 };
 
 use super::{
-    ModifyTableCall,
-    clause::{WrittenRow, set_visible_columns, target_table_values},
+    ModifyTableContext,
+    clause::{WrittenTableOrViewRow, assign_visible_column_values, values_in_target_column_order},
     lock::lock_mode_by_set_list,
 };
 use crate::operator::row_buffer::{passes_eval_plan_qual, table_oid_and_key};
 
-/// The memory limit, in bytes, for updated rows whose new unique keys are not written yet ([`UnfinishedUpdates`]). In
-/// `SET id = id + 1`, one row needs the key that a later row gives up. That works only if both rows are buffered
-/// together.
-const MAX_UNFINISHED_UPDATE_BYTES: usize = 16 << 20;
+/// The memory limit, in bytes, for updated rows whose new unique keys are not written yet
+/// ([`UpdatesAwaitingUniqueKeys`]). In `SET id = id + 1`, one row needs the key that a later row gives up. That works
+/// only if both rows are buffered together.
+const MAX_POSTPONED_UPDATE_BYTES: usize = 16 << 20;
 
 /// Updated rows whose new unique keys are not written yet. Postponing that lets a row take a key that a later row
 /// frees, as in `SET id = id + 1`; see [`sequential_order`].
 #[derive(Default)]
-pub(super) struct UnfinishedUpdates {
-    rows: Vec<(Arc<ResultTable>, Change, NewVersion)>,
+pub(super) struct UpdatesAwaitingUniqueKeys {
+    rows_awaiting_unique_keys: Vec<(Arc<ResultTable>, Change, NewVersion)>,
     bytes: usize,
 }
 
-impl UnfinishedUpdates {
+impl UpdatesAwaitingUniqueKeys {
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.rows_awaiting_unique_keys.is_empty()
     }
 }
 
@@ -64,13 +64,13 @@ pub(super) enum ModifyOutcome {
 }
 
 /// Returns the approximate memory that a row takes in a transaction, in bytes.
-pub(super) fn row_bytes(row: &[Datum]) -> usize {
+pub(super) fn estimated_row_bytes(row: &[Datum]) -> usize {
     size_of_val(row) + row.iter().map(Datum::heap_bytes).sum::<usize>()
 }
 
-impl<'a> ModifyTableCall<'a, '_> {
+impl<'a> ModifyTableContext<'a, '_> {
     /// Returns the first action whose condition holds, among those for a row with, or without, a matching target row.
-    pub(super) fn choose_action(&mut self, is_matched: bool) -> SqlResult<Option<&'a WriteAction>> {
+    pub(super) fn choose_merge_action(&mut self, is_matched: bool) -> SqlResult<Option<&'a WriteAction>> {
         for action in self.node.actions.iter().filter(|action| action.is_matched == is_matched) {
             if self.execution.passes(action.condition.as_slice())? {
                 return Ok(Some(action));
@@ -82,7 +82,8 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Processes an input row of INSERT, or of MERGE's WHEN NOT MATCHED. Returns whether a row was written.
     pub(super) fn process_unmatched_row(&mut self) -> SqlResult<bool> {
         let is_matched = false;
-        let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(is_matched)? else {
+        let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_merge_action(is_matched)?
+        else {
             return Ok(false);
         };
 
@@ -100,9 +101,9 @@ impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn process_matched_row(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
         // A large statement sends batches of rows to the stores ahead of this step. Such a row only needs its index
         // entries, events and RETURNING.
-        let mut prepared_row = self.state.write_ahead.as_mut().and_then(|ahead| ahead.current_rows.pop_front()?);
+        let mut prepared_row = self.state.pipelined_writes.as_mut().and_then(|ahead| ahead.current_rows.pop_front()?);
         if let Some(row) = prepared_row.take_if(|row| row.is_written) {
-            return self.complete_written_row(row).map(|()| true);
+            return self.run_post_write_steps(row).map(|()| true);
         }
 
         let node = self.node;
@@ -111,7 +112,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             table_oid_and_key(self.execution.get(identity.table_oid), self.execution.get(identity.key))
         {
             let is_matched = true;
-            let command = match self.choose_action(is_matched)? {
+            let command = match self.choose_merge_action(is_matched)? {
                 None | Some(WriteAction { command: WriteCommand::Nothing, .. }) => return Ok(false),
                 Some(action) => &action.command,
             };
@@ -123,7 +124,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 None => (self.decode_stored_row(&table, &key, value)?, None),
             };
 
-            self.record_unlocked_row(&key);
+            self.record_optimistically_read_row(&key);
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_row_security(RowCheck::BeforeUpdate, &table, &old)?;
                 let change = match new {
@@ -169,7 +170,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 ModifyOutcome::Stale(_) if !self.has_source_row() => return Ok(false),
                 ModifyOutcome::Stale(_) => break,
             };
-            self.record_unwritten_row(unwritten_key);
+            self.record_locked_unchanged_row(unwritten_key);
             return Ok(false);
         }
 
@@ -247,7 +248,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         let table = self.open_result_table(oid)?;
         let mut row = vec![Datum::Null; table.table().columns.len()];
-        set_visible_columns(table.table(), values, &mut row)?;
+        assign_visible_column_values(table.table(), values, &mut row)?;
         Ok((table, row))
     }
 
@@ -307,16 +308,17 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns a writer for one row of `table`. It adds the row's unique keys to the statement's unchecked keys.
     fn row_writer<'w>(&'w mut self, table: &'w ResultTable) -> RowWriter<'w> {
-        let reader = &self.session.reader;
+        let reader = &self.write_context.reader;
         let storage_id = table.table().storage_id;
         let new_entry = || (Arc::clone(&table.target), PendingKeys::new(reader.is_unpublished(storage_id)));
-        let (_, pending) = self.execution.state.writes.unchecked_keys.entry(storage_id).or_insert_with(new_entry);
+        let (_, pending) =
+            self.execution.state.writes.unchecked_unique_keys.entry(storage_id).or_insert_with(new_entry);
         RowWriter {
             target: &table.target,
             txn: reader.txn(storage_id),
             pending,
             evaluator: self.execution.runtime,
-            plant: self.session.constraints.plant,
+            plant: self.write_context.constraints.plant,
         }
     }
 
@@ -326,7 +328,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let is_plain =
             self.state.is_only_writing_node && super::is_plain_insert(self.node) && !self.node.effects.calls_users;
         if !is_plain
-            || self.state.is_optimistic
+            || self.state.skips_row_locks
             || table.oid != self.node.relation.oid
             || table.table().foreign_keys.is_empty()
         {
@@ -341,7 +343,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         // Queue the key of each referenced row whose leader is on another node, under the table lock that a foreign key
         // check takes.
-        for (parent, key) in self.session.integrity().remote_parents(table.table(), row) {
+        for (parent, key) in self.write_context.integrity().remote_parents(table.table(), row) {
             self.execution.lock_tables(&[(parent, super::Mode::RowShare)])?;
             self.row_writer(table).pending.parent_keys.push(key);
         }
@@ -352,22 +354,22 @@ impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn insert(&mut self, table: &ResultTable, row: &[Datum], reserved: &[Bytes]) -> SqlResult<()> {
         self.queue_foreign_key_locks(table, row)?;
         self.row_writer(table).insert(row, reserved)?;
-        self.count_written_row(table, Operation::Insert, row_bytes(row))?;
+        self.count_written_row(table, Operation::Insert, estimated_row_bytes(row))?;
 
         let is_move = false;
         self.queue_after_row_events(table, Operation::Insert, [None, Some(row)], is_move)?;
         // In a published table, an exclusion conflict must be found before a function can remove it.
         if self.node.effects.is_observed {
-            self.check_exclusions_if_published(table)?;
+            self.check_published_table_exclusions(table)?;
         }
-        self.check_view_and_compute_returning(None, Some(WrittenRow::Stored(table, row)))
+        self.check_view_and_compute_returning(None, Some(WrittenTableOrViewRow::Stored(table, row)))
     }
 
     /// Locks and deletes a row. With `is_move`, the delete is the first half of a cross-partition update.
     fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], is_move: bool) -> SqlResult<ModifyOutcome> {
         if !table.triggers(Operation::Delete).before.is_empty() {
             // As in PostgreSQL, the row is locked first, so that the triggers see the version that is deleted.
-            if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
+            if let Some(stale) = self.lock_row_and_detect_change(table, key, RowLockMode::KeyWrite)? {
                 return Ok(stale);
             }
             if !self.fire_before_row_triggers(table, Operation::Delete, Some(row), None)? {
@@ -376,27 +378,27 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         // After triggers this is the second call, which finds out whether they have changed the row.
-        if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
+        if let Some(stale) = self.lock_row_and_detect_change(table, key, RowLockMode::KeyWrite)? {
             return Ok(stale);
         }
 
         // The delete frees unique keys, so earlier rows must claim theirs first, or they would miss a conflict with
         // this row. In a published table, the same holds for exclusion constraints.
         self.finish_postponed_updates()?;
-        self.check_exclusions_if_published(table)?;
+        self.check_published_table_exclusions(table)?;
         self.row_writer(table).delete(key, row, is_move)?;
-        self.count_written_row(table, Operation::Delete, row_bytes(row))?;
+        self.count_written_row(table, Operation::Delete, estimated_row_bytes(row))?;
 
         self.queue_after_row_events(table, Operation::Delete, [Some(row), None], is_move)?;
         if !is_move {
-            self.check_view_and_compute_returning(Some(WrittenRow::Old(table, row)), None)?;
+            self.check_view_and_compute_returning(Some(WrittenTableOrViewRow::Old(table, row)), None)?;
         }
         Ok(ModifyOutcome::Written)
     }
 
     /// Locks the current row. Returns `ModifyOutcome::Stale` if the row has changed since it was read, and otherwise
     /// `None`.
-    fn lock_and_check_stale(
+    fn lock_row_and_detect_change(
         &mut self,
         table: &ResultTable,
         key: &Bytes,
@@ -413,7 +415,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         let has_triggers = !table.triggers(Operation::Update).before.is_empty();
         if has_triggers {
             // As in PostgreSQL, the row is locked first, so that the triggers see the version that is replaced.
-            if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, lock_mode_by_set_list(table))? {
+            if let Some(stale) =
+                self.lock_row_and_detect_change(table, &change.old_key, lock_mode_by_set_list(table))?
+            {
                 return Ok(stale);
             }
             if !self.fire_before_row_triggers(table, Operation::Update, Some(&change.old), Some(&mut change.row))? {
@@ -433,26 +437,27 @@ impl<'a> ModifyTableCall<'a, '_> {
         // Only a change of a key column needs the stronger lock, which conflicts with FOR KEY SHARE.
         let changes_key = (has_triggers || table.assigns_key) && table.target.changes_key(&change);
         let mode = if changes_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite };
-        if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, mode)? {
+        if let Some(stale) = self.lock_row_and_detect_change(table, &change.old_key, mode)? {
             return Ok(stale);
         }
 
-        self.check_exclusions_if_published(table)?;
+        self.check_published_table_exclusions(table)?;
         let new_version = self.row_writer(table).begin_update(&change)?;
 
-        // The new unique keys may wait in `unfinished_updates` if nothing can notice. A trigger that reads versions
-        // rules that out, because the stored value of the old row is at hand only until the next row is read.
+        // The new unique keys may wait in `updates_awaiting_unique_keys` if nothing can notice. A trigger that reads
+        // versions rules that out, because the stored value of the old row is at hand only until the next row is read.
         let may_postpone = self.node.kind == WriteKind::Update
             && self.state.is_only_writing_node
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(planner::triggers::Trigger::reads_versions);
-        let old_row = Some(WrittenRow::Old(table, &change.old));
-        let new_row = Some(WrittenRow::Stored(table, &change.row));
-        let should_postpone = may_postpone && (!self.state.unfinished_updates.is_empty() || new_version.takes_keys());
+        let old_row = Some(WrittenTableOrViewRow::Old(table, &change.old));
+        let new_row = Some(WrittenTableOrViewRow::Stored(table, &change.row));
+        let should_postpone =
+            may_postpone && (!self.state.updates_awaiting_unique_keys.is_empty() || new_version.takes_keys());
         if !should_postpone {
-            record_updates(self.write_updated_keys(table, &change, new_version)?.as_slice())?;
+            record_updates(self.write_new_unique_keys(table, &change, new_version)?.as_slice())?;
             if self.node.effects.is_observed {
-                self.check_exclusions_if_published(table)?;
+                self.check_published_table_exclusions(table)?;
             }
             return self.check_view_and_compute_returning(old_row, new_row).map(|()| ModifyOutcome::Written);
         }
@@ -460,11 +465,15 @@ impl<'a> ModifyTableCall<'a, '_> {
         // The update is buffered even if `check_view_and_compute_returning` fails, so that its duplicate key can be
         // reported instead.
         let result = self.check_view_and_compute_returning(old_row, new_row);
-        self.state.unfinished_updates.bytes += 3 * row_bytes(&change.row);
-        self.state.unfinished_updates.rows.push((Arc::clone(table), change, new_version));
+        self.state.updates_awaiting_unique_keys.bytes += 3 * estimated_row_bytes(&change.row);
+        self.state.updates_awaiting_unique_keys.rows_awaiting_unique_keys.push((
+            Arc::clone(table),
+            change,
+            new_version,
+        ));
         result?;
 
-        if self.state.unfinished_updates.bytes > MAX_UNFINISHED_UPDATE_BYTES {
+        if self.state.updates_awaiting_unique_keys.bytes > MAX_POSTPONED_UPDATE_BYTES {
             self.finish_postponed_key_checks()?;
         }
         Ok(ModifyOutcome::Written)
@@ -472,34 +481,34 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Checks the rows of a published table whose order of changes is fixed, before another row or a function frees an
     /// excluded range. A subscriber would stop at a conflict that only a later change removes.
-    fn check_exclusions_if_published(&mut self, table: &ResultTable) -> SqlResult<()> {
+    fn check_published_table_exclusions(&mut self, table: &ResultTable) -> SqlResult<()> {
         let is_due = table.table().has_exclusion()
-            && self.state.unfinished_updates.is_empty()
-            && table.target.is_recorded(self.session.reader.txn(table.table().storage_id));
+            && self.state.updates_awaiting_unique_keys.is_empty()
+            && table.target.is_recorded(self.write_context.reader.txn(table.table().storage_id));
         if is_due { self.execution.check_immediate_exclusions() } else { Ok(()) }
     }
 
     /// Writes the new keys of an updated row. If the table is published, returns what [`record_updates`] needs.
-    fn write_updated_keys(
+    fn write_new_unique_keys(
         &mut self,
         table: &ResultTable,
         change: &Change,
         new: NewVersion,
     ) -> SqlResult<Option<(&'a Txn, RowUpdate)>> {
-        let session = self.session;
+        let session = self.write_context;
         let update = self.row_writer(table).finish_update(new, &change.row)?;
-        self.count_written_row(table, Operation::Update, row_bytes(&change.row))?;
+        self.count_written_row(table, Operation::Update, estimated_row_bytes(&change.row))?;
         let is_move = false;
         self.queue_after_row_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], is_move)?;
         Ok(update.map(|update| (session.reader.txn(table.table().storage_id), update)))
     }
 
-    /// Completes the updates in [`UnfinishedUpdates`] by writing their new unique keys.
+    /// Completes the updates in [`UpdatesAwaitingUniqueKeys`] by writing their new unique keys.
     pub(super) fn finish_postponed_updates(&mut self) -> SqlResult<()> {
-        if self.state.unfinished_updates.is_empty() {
+        if self.state.updates_awaiting_unique_keys.is_empty() {
             return Ok(());
         }
-        let rows = std::mem::take(&mut self.state.unfinished_updates).rows;
+        let rows = std::mem::take(&mut self.state.updates_awaiting_unique_keys).rows_awaiting_unique_keys;
         // Order the rows so that one which frees a unique key comes before the one which takes it.
         let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
 
@@ -507,7 +516,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let mut published_updates = Vec::new();
         for index in order {
             let Some((table, change, new)) = rows[index].take() else { continue };
-            published_updates.extend(self.write_updated_keys(&table, &change, new)?);
+            published_updates.extend(self.write_new_unique_keys(&table, &change, new)?);
         }
         // Updates of published tables are recorded for logical replication, in that same order.
         record_updates(&published_updates)
@@ -531,7 +540,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         let Some((new_table, row)) =
-            self.prepare_insert(target_table_values(table, &change.row)?, RowCheck::Updated)?
+            self.prepare_insert(values_in_target_column_order(table, &change.row)?, RowCheck::Updated)?
         else {
             // A trigger has skipped the insert, so the row is only deleted.
             return self
@@ -540,7 +549,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         };
 
         self.row_writer(&new_table).insert(&row, &[])?;
-        self.count_written_row(&new_table, Operation::Insert, row_bytes(&row))?;
+        self.count_written_row(&new_table, Operation::Insert, estimated_row_bytes(&row))?;
         self.queue_after_row_events(&new_table, Operation::Insert, [None, Some(&row)], is_move)?;
 
         // The foreign keys see the move as one change, with the new row in the old partition's column order.
@@ -552,8 +561,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.queue_constraint_checks(table, RowChange::Move(&change.old, &row_in_old_layout, target))?;
 
         self.check_view_and_compute_returning(
-            Some(WrittenRow::Old(table, &change.old)),
-            Some(WrittenRow::Stored(&new_table, &row)),
+            Some(WrittenTableOrViewRow::Old(table, &change.old)),
+            Some(WrittenTableOrViewRow::Stored(&new_table, &row)),
         )
         .map(|()| ModifyOutcome::Written)
     }

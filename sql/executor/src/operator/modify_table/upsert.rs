@@ -17,19 +17,19 @@ use table::write::{
 };
 
 use super::{
-    ModifyTableCall,
-    clause::WrittenRow,
-    lock::{LockState, lock_mode_by_set_list},
+    ModifyTableContext,
+    clause::WrittenTableOrViewRow,
+    lock::{RowLockProgress, lock_mode_by_set_list},
     row::ModifyOutcome,
 };
 
-impl<'a> ModifyTableCall<'a, '_> {
+impl<'a> ModifyTableContext<'a, '_> {
     /// Returns how to search `table` for conflicts. DO UPDATE locks the row that it finds, and DO NOTHING does not.
-    fn conflict_search(&self, table: &ResultTable) -> ConflictSearch<'a> {
+    fn conflict_search_options(&self, table: &ResultTable) -> ConflictSearch<'a> {
         let is_update = matches!(self.node.on_conflict, Some(OnConflict::Update { .. }));
         ConflictSearch {
-            txn: self.session.reader.txn(table.table().storage_id),
-            locking: &self.session.constraints.locking,
+            txn: self.write_context.reader.txn(table.table().storage_id),
+            locking: &self.write_context.constraints.locking,
             mode: if is_update { lock_mode_by_set_list(table) } else { RowLockMode::Probe },
         }
     }
@@ -39,7 +39,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
         let count = self.state.input_buffer.len();
         // One empty lock state per row marks the rows as covered, so that they are not read ahead again.
-        self.state.row_locks.ahead.resize_with(count, LockState::default);
+        self.state.row_locks.ahead.resize_with(count, RowLockProgress::default);
 
         // Stop at the first row whose keys cannot be computed. Its error is raised later, when the row is inserted.
         let rows = Vec::from_iter((0..count).map_while(|index| self.predict_arbiter_keys(index).ok()));
@@ -49,11 +49,11 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         // One request serves the rows that need the same KV transaction and lock mode as the first.
-        let Some(search) = rows.first().map(|(table, _)| self.conflict_search(table)) else { return Ok(()) };
+        let Some(search) = rows.first().map(|(table, _)| self.conflict_search_options(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
-        let alike_rows = rows.iter().filter(|(table, _)| is_alike(self.conflict_search(table)));
+        let alike_rows = rows.iter().filter(|(table, _)| is_alike(self.conflict_search_options(table)));
         let targets = Vec::from_iter(alike_rows.map(|(table, keys)| (&*table.target, keys.clone())));
-        self.state.conflict_cache = self.execution.wait(search.prefetch(&targets))?;
+        self.state.prelocked_unique_keys = self.execution.wait(search.prefetch(&targets))?;
         self.state.row_locks.note_lock_request(search.txn);
         Ok(())
     }
@@ -80,7 +80,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
         // Only DO NOTHING has exclusion constraints as arbiters. A skipped row keeps none of the locks taken for it.
         self.finish_postponed_key_checks()?;
-        let txn = self.conflict_search(table).txn;
+        let txn = self.conflict_search_options(table).txn;
         let locks_before = txn.lock_place();
         let is_written =
             !self.has_exclusion_conflict(table, &row)? && self.upsert_by_unique_keys(table, row, clause)?;
@@ -96,7 +96,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let evaluator = self.execution.runtime;
         for index in target.indexes.iter().filter(|index| table.arbiters.exclusions().contains(&index.descriptor.id)) {
             let search = ExclusionSearch { target, index, evaluator };
-            if self.execution.wait(self.session.integrity().is_excluded(&search, row))? {
+            if self.execution.wait(self.write_context.integrity().is_excluded(&search, row))? {
                 return Ok(true);
             }
         }
@@ -130,11 +130,11 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
 
         // The search has locked the existing row, and has returned its newest version.
-        self.state.row_locks.current = LockState::Current(lock_mode_by_set_list(table));
+        self.state.row_locks.current = RowLockProgress::Current(lock_mode_by_set_list(table));
         // Load both rows for the WHERE and SET clauses. Only the existing one is locked, and so has an `xmax`.
         let has_xmax = true;
-        self.copy_row_to_registers(existing, WrittenRow::Old(table, &old), has_xmax)?;
-        self.copy_row_to_registers(excluded, WrittenRow::Stored(table, &row), !has_xmax)?;
+        self.copy_row_to_registers(existing, WrittenTableOrViewRow::Old(table, &old), has_xmax)?;
+        self.copy_row_to_registers(excluded, WrittenTableOrViewRow::Stored(table, &row), !has_xmax)?;
 
         if self.execution.passes(condition.as_slice())? {
             self.check_row_security(RowCheck::BeforeUpdate, table, &old)?;
@@ -146,7 +146,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             }
         }
 
-        self.record_unwritten_row(key);
+        self.record_locked_unchanged_row(key);
         Ok(false)
     }
 
@@ -157,10 +157,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         table: &ResultTable,
         keys: &[Bytes],
     ) -> SqlResult<Option<(ConflictingRow, Vec<Datum>)>> {
-        let search = self.conflict_search(table);
+        let search = self.conflict_search_options(table);
         let target = &*table.target;
         for _ in 0..MAX_ROUNDS {
-            let conflict = match search.find_cached(target, keys, &self.state.conflict_cache)? {
+            let conflict = match search.find_cached(target, keys, &self.state.prelocked_unique_keys)? {
                 Some(conflict) => conflict,
                 None => {
                     // The prefetched results have no answer. A request may wait, so the earlier rows take their keys
@@ -186,7 +186,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 self.state.conflicting_row_value = conflict.value.clone();
                 return Ok(Some((conflict, row)));
             }
-            self.state.conflict_cache = ConflictCache::default();
+            self.state.prelocked_unique_keys = ConflictCache::default();
         }
         // Other transactions have changed the row in every attempt: give up with 40001.
         Err(restless())

@@ -24,11 +24,11 @@ use table::{
 };
 
 use super::{count_scan_in_statistics, cursor_over_spans, txn_of};
-use crate::execution::{Execution, NodeRef};
+use crate::execution::{Execution, TypedPlanNode};
 
 /// An index intersection starts from an input that matches few rows. To find one, it reads each input up to the first
 /// of these key counts, then up to the second, and so on, until an input ends early.
-const INTERSECTION_PROBE_KEY_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
+const INTERSECTION_KEY_LIMITS_BY_ROUND: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ROW_FETCH_COST_IN_INDEX_ENTRIES: usize = 8;
 /// Fewer keys than this are never read as a range.
@@ -43,22 +43,22 @@ pub(super) struct SortedRowKeys {
     sorter: Sorter,
     /// The lowest key that no cursor has covered; `None` at the end.
     next_key: Option<Vec<u8>>,
-    next_fetch_rows: usize,
+    next_batch_size: usize,
     may_read_as_range: bool,
     /// If the current cursor reads a range: the length of the set's keys in it, and their ascending last numbers.
-    range_key_suffixes: Option<(usize, VecDeque<u32>)>,
+    key_length_and_pending_suffixes: Option<(usize, VecDeque<u32>)>,
 }
 
 impl SortedRowKeys {
     /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch.
     pub(super) fn collect(
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         spans: KeySpans,
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let mut counted_indexes = Vec::new();
-        count_index_scans(&node, &spans, &mut counted_indexes, execution);
+        record_index_scan_statistics(&node, &spans, &mut counted_indexes, execution);
 
         // Sorting puts the keys in storage order, and makes duplicates adjacent.
         let mut sorter = Sorter::new(&execution.state.spill, None);
@@ -70,9 +70,9 @@ impl SortedRowKeys {
         Ok(SortedRowKeys {
             sorter,
             next_key,
-            next_fetch_rows: batch_rows,
+            next_batch_size: batch_rows,
             may_read_as_range: allows_ranges,
-            range_key_suffixes: None,
+            key_length_and_pending_suffixes: None,
         })
     }
 
@@ -94,13 +94,13 @@ impl SortedRowKeys {
 
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(None) };
         // Only the first fetch is sized for the consumer's limit. Later ones take full batches.
-        let batch_rows = std::mem::replace(&mut self.next_fetch_rows, MAX_BATCH_ROWS);
+        let batch_rows = std::mem::replace(&mut self.next_batch_size, MAX_BATCH_ROWS);
         let is_range = self.may_read_as_range
             && keys.len() >= MIN_KEYS_PER_RANGE_READ
             && are_keys_dense(first, last, keys.len())
             && keys.iter().all(|key| key.len() == first.len());
         if !is_range {
-            self.range_key_suffixes = None;
+            self.key_length_and_pending_suffixes = None;
             return Ok(Some(IndexCursor::of_keys(keys, batch_rows)));
         }
 
@@ -115,13 +115,13 @@ impl SortedRowKeys {
             self.advance_to_distinct_key()?;
         }
 
-        self.range_key_suffixes = Some((first.len(), numbers));
+        self.key_length_and_pending_suffixes = Some((first.len(), numbers));
         Ok(Some(IndexCursor::of_ranges(vec![KeyRange::new(first.clone(), prefix_end(&last))], batch_rows)))
     }
 
     /// Returns whether the current cursor's next row, which has this key, is in the set.
     pub(super) fn contains(&mut self, key: &[u8]) -> bool {
-        let Some((key_len, numbers)) = &mut self.range_key_suffixes else { return true };
+        let Some((key_len, numbers)) = &mut self.key_length_and_pending_suffixes else { return true };
         if key.len() != *key_len {
             return false;
         }
@@ -162,7 +162,12 @@ fn are_keys_dense(first: &[u8], last: &[u8], count: usize) -> bool {
 }
 
 /// Counts one scan of each index used, for the statistics views.
-fn count_index_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Option<u32>>, execution: &Execution) {
+fn record_index_scan_statistics(
+    node: &Scan,
+    spans: &KeySpans,
+    counted_indexes: &mut Vec<Option<u32>>,
+    execution: &Execution,
+) {
     let mut count = |index: Option<&IndexCodec>| {
         let id = index.map(|index| index.descriptor.id);
         if !counted_indexes.contains(&id) {
@@ -175,10 +180,10 @@ fn count_index_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Op
         KeySpans::Index(index, _) => count(index.as_deref()),
         KeySpans::Cells(index, ..) => count(Some(&**index)),
         KeySpans::Locators(_) => {}
-        KeySpans::AtLeast(_, part) => count_index_scans(node, part, counted_indexes, execution),
+        KeySpans::AtLeast(_, part) => record_index_scan_statistics(node, part, counted_indexes, execution),
         KeySpans::And(parts) | KeySpans::Or(parts) => {
             for part in parts {
-                count_index_scans(node, part, counted_indexes, execution);
+                record_index_scan_statistics(node, part, counted_indexes, execution);
             }
         }
     }
@@ -187,13 +192,13 @@ fn count_index_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Op
 /// Passes to `sink` the key of every row in `spans`, in any order, possibly with duplicates and extra keys. Returns
 /// `false` if `sink` asked to stop.
 fn visit_row_keys(
-    node: NodeRef<Scan>,
+    node: TypedPlanNode<Scan>,
     spans: &KeySpans,
     execution: &mut Execution,
     sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
     match spans {
-        KeySpans::Index(None, Spans::Keys(keys)) => try_all(keys, |key| sink(key)),
+        KeySpans::Index(None, Spans::Keys(keys)) => try_all_match(keys, |key| sink(key)),
         KeySpans::Index(index, spans) => {
             visit_index_row_keys(node, index.as_deref(), spans.clone(), None, execution, sink)
         }
@@ -201,18 +206,18 @@ fn visit_row_keys(
             visit_index_row_keys(node, Some(&**index), spans.clone(), Some(area), execution, sink)
         }
         KeySpans::Locators(locators) => visit_ctid_row_keys(node, locators, execution, sink),
-        KeySpans::AtLeast(count, part) => visit_repeated_keys(node, *count, part, execution, sink),
-        KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
+        KeySpans::AtLeast(count, part) => visit_keys_with_min_occurrences(node, *count, part, execution, sink),
+        KeySpans::Or(parts) => try_all_match(parts, |part| visit_row_keys(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect_index_searches(node, parts, execution)? {
-            Some(keys) => try_all(keys, |key| sink(&key)),
+            Some(keys) => try_all_match(keys, |key| sink(&key)),
             // Every search finds many rows. Any one of them will do, because the filter rechecks the others.
-            None => try_all(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
+            None => try_all_match(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
         },
     }
 }
 
 /// Like [`Iterator::all`], for a test that can fail.
-fn try_all<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
+fn try_all_match<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
     for item in items {
         if !test(item)? {
             return Ok(false);
@@ -222,8 +227,8 @@ fn try_all<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Sql
 }
 
 /// Passes the row keys that occur at least `count` times in `part` to `sink`.
-fn visit_repeated_keys(
-    node: NodeRef<Scan>,
+fn visit_keys_with_min_occurrences(
+    node: TypedPlanNode<Scan>,
     count: usize,
     part: &KeySpans,
     execution: &mut Execution,
@@ -252,7 +257,7 @@ fn visit_repeated_keys(
 /// Passes to `sink` the row key of each entry in `spans` of `index`, or of the primary key if that is `None`. With
 /// `area`, the entries of a spatial index that it does not admit are skipped.
 fn visit_index_row_keys(
-    node: NodeRef<Scan>,
+    node: TypedPlanNode<Scan>,
     index: Option<&IndexCodec>,
     spans: Spans,
     area: Option<&SearchArea>,
@@ -296,7 +301,7 @@ fn visit_index_row_keys(
 /// scan to find one that this transaction did not compute. A second such scan caches every row's `ctid`, so no third is
 /// needed.
 fn visit_ctid_row_keys(
-    node: NodeRef<Scan>,
+    node: TypedPlanNode<Scan>,
     locators: &[Locator],
     execution: &mut Execution,
     sink: RowKeyCallback<'_>,
@@ -307,16 +312,16 @@ fn visit_ctid_row_keys(
     // First serve the `ctid`s whose keys the transaction has recorded.
     let mut unknown_locators = BTreeSet::new();
     for locator in locators {
-        let keys = locator_keys.get(*locator, &table.rows().start)?;
+        let keys = locator_keys.row_keys_for_ctid(*locator, &table.rows().start)?;
         if keys.is_empty() {
             unknown_locators.insert(*locator);
         }
-        if !try_all(keys, |key| sink(&key))? {
+        if !try_all_match(keys, |key| sink(&key))? {
             return Ok(false);
         }
     }
 
-    let full_scans = execution.state.ctid_search_counts.get(&table.storage_id).copied().unwrap_or(0);
+    let full_scans = execution.state.ctid_full_scans_by_table.get(&table.storage_id).copied().unwrap_or(0);
     // After two full scans every row's `ctid` is cached, so an unknown one matches no row.
     if unknown_locators.is_empty() || full_scans > 1 {
         return Ok(true);
@@ -332,7 +337,7 @@ fn visit_ctid_row_keys(
             Step::Row(key, value) => {
                 let locator = Locator::of(table, &codec, key, value)?;
                 if full_scans == 1 && !locator.is_exact(table) {
-                    locator_keys.insert(locator, key)?;
+                    locator_keys.remember_row_key(locator, key)?;
                 }
                 if unknown_locators.contains(&locator) && !sink(key)? {
                     return Ok(false);
@@ -346,14 +351,14 @@ fn visit_ctid_row_keys(
         }
     }
 
-    execution.state.ctid_search_counts.insert(table.storage_id, full_scans + 1);
+    execution.state.ctid_full_scans_by_table.insert(table.storage_id, full_scans + 1);
     Ok(true)
 }
 
 /// Intersects the index searches `parts`. It starts with a search that finds few rows, and skips any other search that
 /// is too costly to read, so the result may have extra keys. Returns `None` if every search finds many rows.
 fn intersect_index_searches(
-    node: NodeRef<Scan>,
+    node: TypedPlanNode<Scan>,
     parts: &[KeySpans],
     execution: &mut Execution,
 ) -> SqlResult<Option<BTreeSet<Vec<u8>>>> {
@@ -370,7 +375,7 @@ fn intersect_index_searches(
         Ok(has_ended.then_some(keys))
     };
 
-    for limit in INTERSECTION_PROBE_KEY_LIMITS {
+    for limit in INTERSECTION_KEY_LIMITS_BY_ROUND {
         for (index, part) in parts.iter().enumerate() {
             let Some(mut keys) = read_keys(part, limit, None)? else { continue };
 

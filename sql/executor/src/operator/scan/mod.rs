@@ -26,10 +26,10 @@ use table::{
 };
 
 use self::{
-    corrections::CorrectionMerge, key_set::SortedRowKeys, nearest::VectorSearch, neighbours::NeighbourSearch,
+    corrections::OldVersionMerger, key_set::SortedRowKeys, nearest::VectorSearch, neighbours::SpatialKnnSearch,
     output::ScanProjection, sample::Sampler,
 };
-use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, ReadAndLockState, TypedPlanNode};
 
 /// The maximum number of future rescans that `prefetch` queues. It exceeds a lookup join's batch size, so it only
 /// matters if the join never runs the rescans that it announced.
@@ -51,20 +51,20 @@ pub(super) struct ScanState {
     prefetched_cursors: VecDeque<IndexCursor>,
     /// Whether a rescan has searched the prefetch queue since the last `prefetch` call. If so, the next call begins a
     /// new batch, and first clears the queue.
-    is_prefetch_queue_used: bool,
+    prefetch_queue_was_searched: bool,
     outer_values_buffer: Vec<u8>,
     /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
     bitmap_row_keys: Option<Box<SortedRowKeys>>,
     /// For a scan of a vector index: the search that supplies the keys for `cursor`.
     vector_search: Option<Box<VectorSearch>>,
     /// For a scan of a spatial index by distance: the search that supplies the rows for `cursor`.
-    neighbour_search: Option<Box<NeighbourSearch>>,
+    spatial_knn_search: Option<Box<SpatialKnnSearch>>,
     /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
     /// [`Scan::proves_last_condition`].
-    skips_last_condition: bool,
+    skips_last_filter_condition: bool,
     sampler: Option<Sampler>,
     projection: Option<ScanProjection>,
-    correction_merge: Option<Box<CorrectionMerge>>,
+    old_version_merger: Option<Box<OldVersionMerger>>,
     estimated_row_bytes: usize,
     /// For a full scan that has not ended: the count of its rows for `seq_tup_read`.
     seq_scan_counter: Option<ScanCounter>,
@@ -73,16 +73,17 @@ pub(super) struct ScanState {
 impl Operator for ScanState {
     type Node = Scan;
 
-    fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         // Corrections are the rows to add or hide where storage differs from what the snapshot must see.
         // The corrections are loaded once, by the first run. A search by distance loads its own.
         if self.projection.is_none() && !matches!(node.access, Access::Nearest(_)) {
-            self.correction_merge = CorrectionMerge::new(&node, execution)?;
+            self.old_version_merger = OldVersionMerger::new(&node, execution)?;
         }
-        let output = self.projection.get_or_insert_with(|| ScanProjection::new(&node, self.correction_merge.is_some()));
+        let output =
+            self.projection.get_or_insert_with(|| ScanProjection::new(&node, self.old_version_merger.is_some()));
         output.restart();
-        if let Some(merge) = &mut self.correction_merge {
-            merge.rescan(&node, execution)?;
+        if let Some(merge) = &mut self.old_version_merger {
+            merge.reset_for_rescan(&node, execution)?;
         }
         if let Some(sample) = &node.sample {
             self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
@@ -93,15 +94,15 @@ impl Operator for ScanState {
         let batch_rows = first_batch_rows(&node, demand);
         self.cursor = match &node.access {
             Access::Index(scan) => self.start_index_scan(node, scan, batch_rows, execution)?,
-            Access::Nearest(scan) => self.start_nearest_scan(node, scan, demand, batch_rows, execution)?,
+            Access::Nearest(scan) => self.start_knn_scan(node, scan, demand, batch_rows, execution)?,
             Access::KeySet(set) => self.start_key_set_scan(node, set, batch_rows, execution)?,
         };
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Scan>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
-            if self.correction_merge.is_some() && self.next_corrected_row(&node, execution)? {
+            if self.old_version_merger.is_some() && self.next_row_merging_old_versions(&node, execution)? {
                 return Ok(true);
             }
 
@@ -113,9 +114,9 @@ impl Operator for ScanState {
             match step {
                 // A cursor that reads a key set as a range also returns the rows between its keys.
                 Step::Row(key, _) if self.bitmap_row_keys.as_mut().is_some_and(|keys| !keys.contains(key)) => {}
-                // The merge returns this row later, through `next_corrected_row`.
-                Step::Row(key, value) if let Some(merge) = &mut self.correction_merge => {
-                    merge.push_scanned_row(&node, key, value, execution)?
+                // The merge returns this row later, through `next_row_merging_old_versions`.
+                Step::Row(key, value) if let Some(merge) = &mut self.old_version_merger => {
+                    merge.merge_next_index_row(&node, key, value, execution)?
                 }
                 Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.is_sampled(key)) => {}
                 Step::Row(key, value) => {
@@ -123,7 +124,7 @@ impl Operator for ScanState {
                         execution.set(scan.distance.column, nearest.distance_of(key));
                     }
                     if let Some(output) = &mut self.projection
-                        && output.decode_and_filter(&node, key, value, self.skips_last_condition, execution)?
+                        && output.decode_and_filter(&node, key, value, self.skips_last_filter_condition, execution)?
                     {
                         return Ok(true);
                     }
@@ -138,7 +139,9 @@ impl Operator for ScanState {
                     };
                     self.cursor = cursor;
                 }
-                Step::End if let (Some(search), Access::Nearest(scan)) = (&mut self.neighbour_search, &node.access) => {
+                Step::End
+                    if let (Some(search), Access::Nearest(scan)) = (&mut self.spatial_knn_search, &node.access) =>
+                {
                     let Some(cursor) = search.cursor_for_next_rows(node, scan, execution)? else { return Ok(false) };
                     self.cursor = cursor;
                 }
@@ -147,9 +150,9 @@ impl Operator for ScanState {
                         Some(cursor) => self.cursor = cursor,
                         // The old row versions that sort after the last stored row are still to be returned.
                         None if self
-                            .correction_merge
+                            .old_version_merger
                             .as_mut()
-                            .is_some_and(|merge| merge.queue_remaining_versions()) => {}
+                            .is_some_and(|merge| merge.queue_remaining_old_versions()) => {}
                         None => {
                             self.seq_scan_counter = None;
                             return Ok(false);
@@ -161,7 +164,7 @@ impl Operator for ScanState {
         }
     }
 
-    fn prefetch(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Scan>, execution: &mut Execution, demand: Demand) {
         let Access::Index(scan) = &node.access else { return };
         // A scan that does not depend on the outer row has nothing to batch.
         if scan.is_unbounded() || node.header.outer_columns.is_empty() {
@@ -169,7 +172,8 @@ impl Operator for ScanState {
         }
 
         // A used queue belongs to the previous batch of outer rows. A full one means that the rescans never came.
-        if std::mem::take(&mut self.is_prefetch_queue_used) || self.prefetched_cursors.len() == MAX_PREFETCH_HINTS {
+        if std::mem::take(&mut self.prefetch_queue_was_searched) || self.prefetched_cursors.len() == MAX_PREFETCH_HINTS
+        {
             self.prefetch_hints.clear();
             self.prefetched_cursors.clear();
         }
@@ -195,7 +199,7 @@ impl ScanState {
     /// Returns the cursor for a scan of one index, or of the table in primary key order.
     fn start_index_scan(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &IndexScan,
         batch_rows: usize,
         execution: &mut Execution,
@@ -214,7 +218,7 @@ impl ScanState {
 
         // An UPDATE or DELETE of one row may want it locked by the request that reads it.
         if is_primary_key
-            && self.correction_merge.is_none()
+            && self.old_version_merger.is_none()
             && let Some(key) = cursor.single_key()
             && let Some(locked_row) = read_with_lock(node, key, execution)?
         {
@@ -224,9 +228,9 @@ impl ScanState {
     }
 
     /// Starts a search by distance. Returns an empty cursor, at whose end `next` asks the search for the first rows.
-    fn start_nearest_scan(
+    fn start_knn_scan(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         demand: Demand,
         batch_rows: usize,
@@ -240,8 +244,8 @@ impl ScanState {
                 self.vector_search = Some(Box::new(search));
             }
             NearestIndex::Spatial(key_position, key) => {
-                let search = NeighbourSearch::new(node, scan, (key_position, key), batch_rows, execution)?;
-                self.neighbour_search = Some(Box::new(search));
+                let search = SpatialKnnSearch::new(node, scan, (key_position, key), batch_rows, execution)?;
+                self.spatial_knn_search = Some(Box::new(search));
             }
         }
         Ok(IndexCursor::default())
@@ -251,13 +255,13 @@ impl ScanState {
     /// the indexes cannot narrow down the rows, returns a cursor over the whole table instead.
     fn start_key_set_scan(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         set: &KeySet,
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<IndexCursor> {
         // An inverted index search may be exact, which makes rechecking its condition for each row needless.
-        self.skips_last_condition =
+        self.skips_last_filter_condition =
             node.proves_last_condition(execution).map_err(|error| execution.subplan_error_or(error))?;
 
         let spans = set.resolve(&node.table, execution).map_err(|error| execution.subplan_error_or(error))?;
@@ -272,14 +276,16 @@ impl ScanState {
         Ok(IndexCursor::of_ranges(vec![node.table.rows()], batch_rows))
     }
 
-    /// Loads the next row that passes the filter, for a scan that merges old row versions (`correction_merge`) into the
-    /// index's rows. Returns `false` if more rows must first be read from the index.
+    /// Loads the next row that passes the filter, for a scan that merges old row versions (`old_version_merger`) into
+    /// the index's rows. Returns `false` if more rows must first be read from the index.
     #[cold]
-    fn next_corrected_row(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
-        let (Some(merge), Some(output)) = (&mut self.correction_merge, &mut self.projection) else { return Ok(false) };
+    fn next_row_merging_old_versions(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
+        let (Some(merge), Some(output)) = (&mut self.old_version_merger, &mut self.projection) else {
+            return Ok(false);
+        };
         // The merged rows include old versions that the index search has not tested, so the whole filter applies.
         let skips_last_condition = false;
-        while let Some(row) = merge.pop_merged_row() {
+        while let Some(row) = merge.pop_next_row_in_index_order() {
             if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
                 && output.decode_and_filter(node, &row.key, &row.value, skips_last_condition, execution)?
             {
@@ -291,11 +297,15 @@ impl ScanState {
 
     /// Returns the cursor that `prefetch` queued for the rescan that is now starting; `None` if it queued none. Cursors
     /// queued before that one are dropped, because the join has skipped those rescans.
-    fn take_prefetched_cursor(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
+    fn take_prefetched_cursor(
+        &mut self,
+        node: TypedPlanNode<Scan>,
+        execution: &Execution,
+    ) -> Option<SqlResult<IndexCursor>> {
         if self.prefetch_hints.is_empty() {
             return None;
         }
-        self.is_prefetch_queue_used = true;
+        self.prefetch_queue_was_searched = true;
 
         self.outer_values_buffer.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values_buffer);
@@ -315,7 +325,7 @@ impl ScanState {
 
     /// Reads the next rows for `cursor` from storage, and in the same request those of the prefetched cursors.
     #[inline(never)]
-    fn fetch_batch(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
+    fn fetch_batch(&mut self, node: TypedPlanNode<Scan>, execution: &mut Execution) -> SqlResult<()> {
         let is_index_only = self.projection.as_ref().is_some_and(ScanProjection::is_index_only);
         // `rows_of` is the secondary index whose entries must be followed to their table rows, if any.
         let (rows_of, reverse) = match &node.access {
@@ -343,7 +353,7 @@ impl ScanState {
 
 /// Returns the transaction that a scan reads through. Under EXPLAIN ANALYZE, its requests are counted for the scan
 /// node.
-fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow<'a, kv::Txn> {
+fn txn_of<'a>(node: TypedPlanNode<Scan>, execution: &'a Execution) -> std::borrow::Cow<'a, kv::Txn> {
     let txn = execution.state.reader.txn(node.table.storage_id);
     match execution.state.instrumentation.get(node.header.id) {
         Some(metrics) => std::borrow::Cow::Owned(txn.counting(&metrics.round_trips)),
@@ -351,10 +361,10 @@ fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow
     }
 }
 
-/// Reads and locks a row in one request ([`LockingRead`]). Returns `None` if another transaction has locked the row, or
-/// has changed it since the snapshot; it is then read normally and locked later.
-fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -> SqlResult<Option<IndexCursor>> {
-    let LockingRead::Wanted(id, mode) = execution.state.writes.locking_read else { return Ok(None) };
+/// Reads and locks a row in one request ([`ReadAndLockState`]). Returns `None` if another transaction has locked the
+/// row, or has changed it since the snapshot; it is then read normally and locked later.
+fn read_with_lock(node: TypedPlanNode<Scan>, key: &Bytes, execution: &mut Execution) -> SqlResult<Option<IndexCursor>> {
+    let ReadAndLockState::Wanted(id, mode) = execution.state.writes.read_and_lock_state else { return Ok(None) };
     // The request may be meant for another scan. A table that no other transaction can see needs no locks.
     if id != node.header.id || execution.state.reader.is_unpublished(node.table.storage_id) {
         return Ok(None);
@@ -367,7 +377,7 @@ fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -
     };
 
     // Tell the writing node that the row is locked already.
-    execution.state.writes.locking_read = LockingRead::Granted(mode);
+    execution.state.writes.read_and_lock_state = ReadAndLockState::Granted(mode);
     Ok(Some(IndexCursor::of_row(key.clone(), value)))
 }
 

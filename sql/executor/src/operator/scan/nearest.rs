@@ -27,7 +27,7 @@ use table::{
 };
 
 use super::txn_of;
-use crate::execution::{Demand, Execution, NodeRef};
+use crate::execution::{Demand, Execution, TypedPlanNode};
 
 /// The factor by which each round asks for more entries than the one before.
 const CANDIDATE_GROWTH_FACTOR: usize = 4;
@@ -40,7 +40,7 @@ const RESPONSE_PAGE_BYTES: u64 = 4 << 20;
 /// The maximum number of regions that are searched at the same time.
 const MAX_PARALLEL_REGIONS: usize = 16;
 /// The maximum number of sorted row keys passed to one cursor.
-const MAX_KEYS_PER_CURSOR: usize = 1024;
+const MAX_ROW_KEYS_PER_FETCH: usize = 1024;
 
 /// A distance as an integer with the order of ORDER BY: numbers, then NaN, then NULL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +96,7 @@ pub(super) struct VectorSearch {
     /// The number of rows in the first fetch of a cursor.
     first_fetch_rows: usize,
     /// The rows that storage does not return as the snapshot sees them. If there are any, the scan sorts at once.
-    snapshot_corrections: RowCorrections,
+    snapshot_visibility_overrides: RowCorrections,
 }
 
 impl VectorSearch {
@@ -141,7 +141,7 @@ impl VectorSearch {
             returned_keys: HashSet::new(),
             pending_row_keys: VecDeque::new(),
             first_fetch_rows: batch_rows,
-            snapshot_corrections: corrections,
+            snapshot_visibility_overrides: corrections,
         })
     }
 
@@ -160,7 +160,7 @@ impl VectorSearch {
     /// return only their keys.
     pub(super) fn cursor_for_next_rows(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         needs_rows: bool,
         execution: &mut Execution,
@@ -176,7 +176,8 @@ impl VectorSearch {
                 }
                 SearchPhase::Sorted(sorter) => {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
-                    let max_keys = if self.snapshot_corrections.is_empty() { MAX_KEYS_PER_CURSOR } else { 1 };
+                    let max_keys =
+                        if self.snapshot_visibility_overrides.is_empty() { MAX_ROW_KEYS_PER_FETCH } else { 1 };
                     while self.pending_row_keys.len() < max_keys {
                         let record = sorter.read()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
                         let Some(((distance, key), row)) = record else { break };
@@ -202,7 +203,7 @@ impl VectorSearch {
         }
 
         let batch_rows = self.first_fetch_rows;
-        self.first_fetch_rows = MAX_KEYS_PER_CURSOR.min(batch_rows * CANDIDATE_GROWTH_FACTOR);
+        self.first_fetch_rows = MAX_ROW_KEYS_PER_FETCH.min(batch_rows * CANDIDATE_GROWTH_FACTOR);
         Ok(Some(IndexCursor::of_keys(keys, batch_rows)))
     }
 
@@ -220,7 +221,7 @@ impl VectorSearch {
     /// the batch. The others may be farther than entries that a region has left out.
     fn search_regions(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         count: usize,
         breadth: u32,
@@ -241,7 +242,7 @@ impl VectorSearch {
         let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
         for regions in regions.chunks(MAX_PARALLEL_REGIONS) {
             let scans = regions.iter().map(|region| scan_entries(&txn, region.part.clone()).nearest(search.clone()));
-            let searches = scans.map(|entries| self.nearest_entries_of(scan, entries, count));
+            let searches = scans.map(|entries| self.select_nearest_entries(scan, entries, count));
             nearest_entries.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
             keep_nearest(&mut nearest_entries, count);
         }
@@ -276,7 +277,7 @@ impl VectorSearch {
     }
 
     /// Returns the `count` nearest of `entries` that have a number as their distance.
-    async fn nearest_entries_of(
+    async fn select_nearest_entries(
         &self,
         scan: &NearestScan,
         mut entries: kv::Scan,
@@ -298,7 +299,7 @@ impl VectorSearch {
     /// Sorts the rows that no search has returned. A corrected row has its stored value as the record's payload.
     fn sort_remaining_rows(
         &self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         execution: &mut Execution,
     ) -> SqlResult<Sorter> {
@@ -308,7 +309,7 @@ impl VectorSearch {
         };
 
         // First the rows that the snapshot sees but storage lacks, then all stored index entries.
-        for row in &self.snapshot_corrections.extra {
+        for row in &self.snapshot_visibility_overrides.extra {
             let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
             if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {
                 let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
@@ -322,7 +323,7 @@ impl VectorSearch {
             for (key, value) in &page.rows {
                 let (distance, key) = self.entry_distance(scan, key, value)?;
                 if !self.returned_keys.contains(&key)
-                    && !self.snapshot_corrections.hides(&key)
+                    && !self.snapshot_visibility_overrides.hides(&key)
                     && is_within_distance_bounds(scan, distance, execution)?
                 {
                     push(distance, &key, &[])?;

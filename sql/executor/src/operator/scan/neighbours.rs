@@ -31,7 +31,7 @@ use super::{
     nearest::{Distance, scan_entries},
     txn_of,
 };
-use crate::execution::{Execution, NodeRef};
+use crate::execution::{Execution, TypedPlanNode};
 
 /// The factor by which the radius grows when everything within it has been returned.
 const RADIUS_GROWTH_FACTOR: f64 = 4.0;
@@ -44,9 +44,9 @@ const MAX_INDEX_RANGES_PER_REQUEST: usize = 64;
 /// The maximum number of rows that the first radius is chosen for, and that one request fetches.
 const MAX_BATCH_ROWS: usize = 1024;
 /// A cell is split if it has this many entries more than the wanted rows.
-const CELL_SPLIT_THRESHOLD: usize = 32;
+const EXTRA_ENTRIES_TO_SPLIT_CELL: usize = 32;
 /// A bound above all terms.
-const INDEX_TERM_UPPER_BOUND: [u8; 16] = [u8::MAX; 16];
+const MAX_INVERTED_INDEX_TERM: [u8; 16] = [u8::MAX; 16];
 
 /// A range of index entries that has not been read.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -54,22 +54,22 @@ struct UnreadIndexRange {
     start: Bytes,
     end: Bytes,
     /// The cell, if the range has the terms of all cells within it.
-    cell: Option<Cell>,
+    spatial_cell: Option<Cell>,
 }
 
 /// Items by ascending distance.
 type DistanceQueue<T> = BinaryHeap<Reverse<(Distance, T)>>;
 
 /// Returns the smallest distance in `queue`. An empty queue gives NULL, which sorts after every distance.
-fn least_distance_in<T: Ord>(queue: &DistanceQueue<T>) -> Distance {
+fn min_queued_distance<T: Ord>(queue: &DistanceQueue<T>) -> Distance {
     queue.peek().map_or(Distance::NULL, |Reverse((distance, _))| *distance)
 }
 
-pub(super) struct NeighbourSearch {
+pub(super) struct SpatialKnnSearch {
     /// The position of the searched key in the index.
     index_key_position: usize,
     /// `None` if no row has a distance.
-    query: Option<NeighbourQuery>,
+    spatial_query: Option<NeighbourQuery>,
     wanted_rows: usize,
     /// Each row within this distance has been returned, or is in one of the queues.
     radius: f64,
@@ -86,18 +86,18 @@ pub(super) struct NeighbourSearch {
     fallback_sorter: Option<Sorter>,
 }
 
-impl NeighbourSearch {
+impl SpatialKnnSearch {
     /// Starts a scan of the index's key at `key`. `batch_rows` is the number of rows that the consumer likely reads.
     pub(super) fn new(
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         (key, spatial_key): (usize, SpatialKey),
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<Self> {
-        let mut search = NeighbourSearch {
+        let mut search = SpatialKnnSearch {
             index_key_position: key,
-            query: NeighbourQuery::new(spatial_key, &execution.eval(&scan.query)?),
+            spatial_query: NeighbourQuery::new(spatial_key, &execution.eval(&scan.query)?),
             wanted_rows: batch_rows.clamp(1, MAX_BATCH_ROWS),
             radius: 0.0,
             radius_expansions: 0,
@@ -127,7 +127,7 @@ impl NeighbourSearch {
     /// Returns a cursor over the next row; `None` when all have been returned.
     pub(super) fn cursor_for_next_rows(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         execution: &mut Execution,
     ) -> SqlResult<Option<IndexCursor>> {
@@ -142,8 +142,9 @@ impl NeighbourSearch {
 
             // The nearest row can be returned once no entry, run or cell beyond the radius can hold a nearer one.
             let radius = Distance::from_f64(self.radius);
-            let least_unread = least_distance_in(&self.range_queue).min(radius);
-            if least_distance_in(&self.fetched_row_queue) <= least_distance_in(&self.row_key_queue).min(least_unread)
+            let least_unread = min_queued_distance(&self.range_queue).min(radius);
+            if min_queued_distance(&self.fetched_row_queue)
+                <= min_queued_distance(&self.row_key_queue).min(least_unread)
                 && let Some(Reverse((_, (key, row)))) = self.fetched_row_queue.pop()
             {
                 self.returned_keys.insert(key.clone());
@@ -153,10 +154,10 @@ impl NeighbourSearch {
             // Otherwise advance the stage that may hold the nearest row.
             if self.read_bytes > MAX_READ_BYTES || self.radius_expansions > MAX_RADIUS_EXPANSIONS {
                 self.sort_remaining_rows(node, scan, &RowCorrections::default(), execution)?;
-            } else if least_distance_in(&self.row_key_queue) <= least_unread {
+            } else if min_queued_distance(&self.row_key_queue) <= least_unread {
                 self.fetch_rows(node, scan, execution)?;
-            } else if least_distance_in(&self.range_queue) <= radius {
-                self.read_nearest_ranges(node, scan, execution)?;
+            } else if min_queued_distance(&self.range_queue) <= radius {
+                self.read_nearest_index_ranges(node, scan, execution)?;
             } else {
                 self.restart_with_radius(scan, self.radius * RADIUS_GROWTH_FACTOR)?;
             }
@@ -165,13 +166,18 @@ impl NeighbourSearch {
     }
 
     /// Returns a distance within which the wanted rows probably lie; `None` if the index has too few entries.
-    fn first_radius(&self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<Option<f64>> {
-        let Some(query) = &self.query else { return Ok(None) };
+    fn first_radius(
+        &self,
+        node: TypedPlanNode<Scan>,
+        scan: &NearestScan,
+        execution: &Execution,
+    ) -> SqlResult<Option<f64>> {
+        let Some(query) = &self.spatial_query else { return Ok(None) };
 
         // Sample the entries on both sides of the query's own term.
         let txn = txn_of(node, execution);
         let query_term = query.own_term();
-        let after = [scan.index.term_range(self.index_key_position, &query_term, &INDEX_TERM_UPPER_BOUND)?];
+        let after = [scan.index.term_range(self.index_key_position, &query_term, &MAX_INVERTED_INDEX_TERM)?];
         let before = [scan.index.term_range(self.index_key_position, &[], &query_term)?];
         let options = |reverse: bool| SpanOptions { limit: self.wanted_rows, reverse };
         let both_scans =
@@ -180,7 +186,7 @@ impl NeighbourSearch {
 
         let mut distances = Vec::new();
         for (key, _) in later.iter().chain(&earlier).flat_map(|page| page.rows.iter()) {
-            distances.push(query.likely_distance(cell_of_entry(query, scan, key)?));
+            distances.push(query.likely_distance(spatial_cell_of_entry(query, scan, key)?));
         }
         distances.sort_by(f64::total_cmp);
         let has_more = later.iter().chain(&earlier).any(|page| page.rest.is_some());
@@ -195,7 +201,7 @@ impl NeighbourSearch {
         self.range_queue.clear();
         self.row_key_queue.clear();
 
-        let (cells, larger_cells) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
+        let (cells, larger_cells) = self.spatial_query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
         // The covering cells are read with all cells inside them. The larger cells contribute only their own entries.
         let is_whole = true;
         for cell in cells {
@@ -209,22 +215,27 @@ impl NeighbourSearch {
 
     /// Queues the terms of a cell: with `is_whole` also those of the cells within it.
     fn queue_cell_range(&mut self, scan: &NearestScan, cell: Cell, is_whole: bool) -> SqlResult<()> {
-        let Some(query) = &self.query else { return Ok(()) };
+        let Some(query) = &self.spatial_query else { return Ok(()) };
         let last = if is_whole { cell.last_term() } else { cell.term() };
         let range = scan.index.term_range(self.index_key_position, &cell.term(), &last)?;
-        let run = UnreadIndexRange { start: range.start, end: range.end, cell: is_whole.then_some(cell) };
+        let run = UnreadIndexRange { start: range.start, end: range.end, spatial_cell: is_whole.then_some(cell) };
         self.range_queue.push(Reverse((Distance::from_f64(query.least_distance(cell)), run)));
         Ok(())
     }
 
     /// Reads the first entries of the nearest runs within the radius.
-    fn read_nearest_ranges(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+    fn read_nearest_index_ranges(
+        &mut self,
+        node: TypedPlanNode<Scan>,
+        scan: &NearestScan,
+        execution: &Execution,
+    ) -> SqlResult<()> {
         // A run is an unread key range of the index. One request reads the start of several.
         let mut runs = Vec::new();
-        let limit = self.wanted_rows + CELL_SPLIT_THRESHOLD;
+        let limit = self.wanted_rows + EXTRA_ENTRIES_TO_SPLIT_CELL;
         let farthest = Distance::from_f64(self.radius);
         while runs.len() < MAX_INDEX_RANGES_PER_REQUEST
-            && least_distance_in(&self.range_queue) <= farthest
+            && min_queued_distance(&self.range_queue) <= farthest
             && let Some(Reverse(run)) = self.range_queue.pop()
         {
             runs.push(run);
@@ -237,7 +248,7 @@ impl NeighbourSearch {
         for ((distance, run), page) in runs.into_iter().zip(pages) {
             // A crowded cell is split, so that its nearer children are read first.
             let is_crowded = page.rest.is_some() && page.rows.len() >= limit;
-            if is_crowded && let Some(cell) = run.cell {
+            if is_crowded && let Some(cell) = run.spatial_cell {
                 let children = cell.children();
                 if !children.is_empty() {
                     let is_whole = true;
@@ -249,9 +260,9 @@ impl NeighbourSearch {
                 }
             }
 
-            let Some(query) = &self.query else { break };
+            let Some(query) = &self.spatial_query else { break };
             for (key, value) in page.rows.iter() {
-                let bound = Distance::from_f64(query.least_distance(cell_of_entry(query, scan, key)?));
+                let bound = Distance::from_f64(query.least_distance(spatial_cell_of_entry(query, scan, key)?));
                 // A round with a greater radius reads the other entries again.
                 if bound <= farthest {
                     self.row_key_queue.push(Reverse((bound, scan.index.row_key(key, value)?)));
@@ -261,15 +272,17 @@ impl NeighbourSearch {
 
             // The unread rest of the range goes back into the queue.
             if let Some(rest) = page.rest {
-                self.range_queue
-                    .push(Reverse((distance, UnreadIndexRange { start: rest.start, end: rest.end, cell: run.cell })));
+                self.range_queue.push(Reverse((
+                    distance,
+                    UnreadIndexRange { start: rest.start, end: rest.end, spatial_cell: run.spatial_cell },
+                )));
             }
         }
         Ok(())
     }
 
     /// Fetches the rows of the nearest entries, and computes their distances.
-    fn fetch_rows(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+    fn fetch_rows(&mut self, node: TypedPlanNode<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
         // Batches grow with the number of rows fetched so far, to save round trips in a long search.
         let mut keys = Vec::new();
         let count = self.wanted_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1;
@@ -304,7 +317,7 @@ impl NeighbourSearch {
         (key, row): (&Bytes, &Bytes),
         execution: &Execution,
     ) -> SqlResult<Distance> {
-        let Some(query) = &self.query else { return Ok(Distance::NULL) };
+        let Some(query) = &self.spatial_query else { return Ok(Distance::NULL) };
         let values = Target::of(&node.table).codec.decode(key, row)?;
         let value = scan.index.key_value(self.index_key_position, &values, execution.runtime)?;
         Ok(query.distance(&value).map_or(Distance::NULL, Distance::from_f64))
@@ -313,7 +326,7 @@ impl NeighbourSearch {
     /// Sorts the table's rows that have not been returned.
     fn sort_remaining_rows(
         &mut self,
-        node: NodeRef<Scan>,
+        node: TypedPlanNode<Scan>,
         scan: &NearestScan,
         corrections: &RowCorrections,
         execution: &mut Execution,
@@ -350,6 +363,6 @@ impl NeighbourSearch {
 }
 
 /// Returns the cell of an index entry with this key.
-fn cell_of_entry(query: &NeighbourQuery, scan: &NearestScan, key: &[u8]) -> SqlResult<Cell> {
+fn spatial_cell_of_entry(query: &NeighbourQuery, scan: &NearestScan, key: &[u8]) -> SqlResult<Cell> {
     query.cell(&scan.index.term_in(key)?).ok_or_else(|| SqlError::internal("a term of a spatial index is no cell"))
 }

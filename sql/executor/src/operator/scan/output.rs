@@ -48,7 +48,7 @@ fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
 
 /// Returns all registers (value slots), for writing those of the scan.
 #[inline]
-fn registers_of<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
+fn writable_registers<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
     execution.state.registers.for_writing(node.columns.iter().map(|(register, _)| register.index()))
 }
 
@@ -119,13 +119,13 @@ impl ScanProjection {
     ) -> SqlResult<bool> {
         self.decoded_row_count += 1;
         if self.decoded_row_count.is_multiple_of(DECODER_TUNING_INTERVAL_ROWS) && self.index_only_decoder.is_none() {
-            self.tune_decoders(node, value)?;
+            self.optimize_decoders_for_long_scan(node, value)?;
         }
 
         // An index entry has its columns in its own key, and those of the primary key in the row key.
         let (key, value) = match &mut self.index_only_decoder {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
-                decoder.decode(key, registers_of(node, execution))?;
+                decoder.decode(key, writable_registers(node, execution))?;
                 row_key.clear();
                 index.append_row_key(key, value, row_key)?;
                 (&row_key[..], &[][..])
@@ -133,9 +133,9 @@ impl ScanProjection {
             _ => (key, value),
         };
 
-        self.pre_filter_decoder.decode(key, value, registers_of(node, execution))?;
+        self.pre_filter_decoder.decode(key, value, writable_registers(node, execution))?;
         if self.has_system_columns && !self.defers_system_columns {
-            assign_system_columns(node, key, value, &mut self.ctid_state, registers_of(node, execution))?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, writable_registers(node, execution))?;
         }
 
         let conditions = &node.filter[..node.filter.len() - usize::from(skips_last_condition)];
@@ -144,17 +144,17 @@ impl ScanProjection {
         }
 
         if let Some(late_decoder) = &self.post_filter_decoder {
-            late_decoder.decode(key, value, registers_of(node, execution))?;
+            late_decoder.decode(key, value, writable_registers(node, execution))?;
         }
         if self.defers_system_columns {
-            assign_system_columns(node, key, value, &mut self.ctid_state, registers_of(node, execution))?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, writable_registers(node, execution))?;
         }
 
         // A hashed `ctid` is recorded with its key, so that the transaction can find the row by it. It must be unique.
         if let Some(ctid_state) = &mut self.ctid_state
             && !ctid_state.current_ctid.is_exact(&node.table)
         {
-            execution.backend.locator_keys()?.insert(ctid_state.current_ctid, key)?;
+            execution.backend.locator_keys()?.remember_row_key(ctid_state.current_ctid, key)?;
             let returned_ctids = ctid_state.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
             let is_new = returned_ctids.insert(&ctid_state.current_ctid.to_bytes())?;
             if !is_new {
@@ -167,17 +167,17 @@ impl ScanProjection {
     /// Tunes the decoders of a long scan; see [`DECODER_TUNING_INTERVAL_ROWS`].
     /// `value` is the current row's stored value.
     #[cold]
-    fn tune_decoders(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
+    fn optimize_decoders_for_long_scan(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
         // The scan has proved long. From now on, columns that the filter does not read are decoded only for rows that
         // pass.
         if self.decoded_row_count == DECODER_TUNING_INTERVAL_ROWS && !node.filter.is_empty() {
             let (early, late): (Vec<_>, Vec<_>) =
-                stored_columns(node).partition(|(_, register)| filter_reads_register(node, *register));
+                stored_columns(node).partition(|(_, register)| filter_may_read_column(node, *register));
             self.pre_filter_decoder = RowDecoder::new(&node.table, early);
             self.post_filter_decoder = Some(Box::new(RowDecoder::new(&node.table, late)));
             let mut system_columns = node.columns.iter().filter(|(_, column)| !matches!(column, ScanColumn::Column(_)));
             self.defers_system_columns = self.has_system_columns
-                && !system_columns.any(|(register, _)| filter_reads_register(node, register.index()));
+                && !system_columns.any(|(register, _)| filter_may_read_column(node, register.index()));
         }
 
         // Cache this row's enum labels, which saves their lookup in later rows.
@@ -190,7 +190,7 @@ impl ScanProjection {
 
 /// Returns whether the scan's filter may read the column in `register` (a value slot). A subquery is assumed to read
 /// all columns.
-fn filter_reads_register(node: &Scan, register: usize) -> bool {
+fn filter_may_read_column(node: &Scan, register: usize) -> bool {
     node.filter.iter().any(|condition| {
         let reader = condition.expr().find(0, &mut |part, _| {
             let reads =

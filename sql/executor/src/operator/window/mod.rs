@@ -16,7 +16,7 @@ use pg::{
 };
 use planner::plan::{Scalar, Window};
 
-use crate::execution::{Demand, Execution, NodeRef, Operator};
+use crate::execution::{Demand, Execution, Operator, TypedPlanNode};
 use frame::{Frame, FrameRows};
 use partition::{Partition, PartitionReader};
 
@@ -32,7 +32,7 @@ pub(super) struct WindowState {
 impl Operator for WindowState {
     type Node = Window;
 
-    fn rescan(&mut self, node: NodeRef<Window>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+    fn rescan(&mut self, node: TypedPlanNode<Window>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         // The ranking functions look only at the current row, so with just those no row is buffered.
         let mut needs_other_rows = false;
         for (_, call) in &node.calls {
@@ -47,7 +47,7 @@ impl Operator for WindowState {
         Ok(())
     }
 
-    fn next(&mut self, node: NodeRef<Window>, execution: &mut Execution) -> SqlResult<bool> {
+    fn next(&mut self, node: TypedPlanNode<Window>, execution: &mut Execution) -> SqlResult<bool> {
         let mut rows = PartitionReader { partition: &mut self.partition, node, execution };
         if !rows.has(self.next_row_position)? {
             if !rows.next_partition()? {
@@ -75,7 +75,7 @@ impl Operator for WindowState {
         Ok(true)
     }
 
-    fn prefetch(&mut self, node: NodeRef<Window>, execution: &mut Execution, demand: Demand) {
+    fn prefetch(&mut self, node: TypedPlanNode<Window>, execution: &mut Execution, demand: Demand) {
         self.partition.input.prefetch(&node.input, execution, demand.loose());
     }
 }

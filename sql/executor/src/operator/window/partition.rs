@@ -9,12 +9,12 @@ use planner::plan::{Scalar, Window};
 use table::spill::{RecordStore, SpillSpace};
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef},
+    execution::{Demand, Execution, OperatorInput, TypedPlanNode},
     operator::distinct::starts_group,
 };
 
 #[derive(Clone, Copy, Default, PartialEq)]
-enum InputPosition {
+enum InputBoundaryState {
     /// The last row read from the input belongs to the current partition.
     #[default]
     Inside,
@@ -25,8 +25,8 @@ enum InputPosition {
 
 #[derive(Default)]
 pub(super) struct Partition {
-    pub input: Input,
-    input_position: InputPosition,
+    pub input: OperatorInput,
+    input_boundary_state: InputBoundaryState,
     /// The partition's rows, each prefixed with its peer group number. `None` if the window functions never look at any
     /// row but the last one read.
     buffered_rows: Option<RecordStore>,
@@ -54,7 +54,7 @@ impl Partition {
     }
 
     /// Returns the peer group number and the serialized values of a buffered row.
-    fn peer_group_and_row(&mut self, row: usize) -> SqlResult<(i64, &[u8])> {
+    fn peer_group_and_row_bytes(&mut self, row: usize) -> SqlResult<(i64, &[u8])> {
         let record = self.buffered_rows.as_mut().map_or(Ok(None), |store| store.get(row))?;
         let (group, bytes) =
             record.and_then(<[u8]>::split_first_chunk).ok_or_else(|| SqlError::internal("a window has lost a row"))?;
@@ -65,7 +65,7 @@ impl Partition {
 /// A partition with the context needed to read further input rows.
 pub(super) struct PartitionReader<'a, 'b> {
     pub partition: &'a mut Partition,
-    pub node: NodeRef<'a, Window>,
+    pub node: TypedPlanNode<'a, Window>,
     pub execution: &'a mut Execution<'b>,
 }
 
@@ -77,32 +77,32 @@ impl PartitionReader<'_, '_> {
             store.clear();
         }
 
-        if self.partition.input_position == InputPosition::End {
+        if self.partition.input_boundary_state == InputBoundaryState::End {
             return Ok(false);
         }
 
         // The input is already on the new partition's first row, which only has to be appended.
         self.restore_input_row();
         self.partition.row_count = 0;
-        self.partition.input_position = InputPosition::Inside;
+        self.partition.input_boundary_state = InputBoundaryState::Inside;
         self.append_input_row().map(|()| true)
     }
 
     /// Reads until the partition has `count` rows or ends. Returns the number of rows, at most `count`.
     pub fn read_up_to(&mut self, count: usize) -> SqlResult<usize> {
-        while self.partition.row_count < count && self.partition.input_position == InputPosition::Inside {
+        while self.partition.row_count < count && self.partition.input_boundary_state == InputBoundaryState::Inside {
             // The input relies on its registers, in which a buffered row may have been loaded.
             self.restore_input_row();
             let partition = &mut *self.partition;
             if !partition.input.next(&self.node.input, self.execution)? {
-                partition.input_position = InputPosition::End;
+                partition.input_boundary_state = InputBoundaryState::End;
                 break;
             }
 
             self.execution.encode_group(&self.node.partition, &mut partition.key_buffer)?;
             let has_new_key = starts_group(&mut partition.partition_key, &partition.key_buffer);
             if has_new_key && partition.row_count > 0 {
-                partition.input_position = InputPosition::NextPartition;
+                partition.input_boundary_state = InputBoundaryState::NextPartition;
             } else {
                 self.append_input_row()?;
             }
@@ -130,7 +130,7 @@ impl PartitionReader<'_, '_> {
         if row + 1 == self.partition.row_count {
             return Ok(Some(self.partition.last_peer_group));
         }
-        let (group, _) = self.partition.peer_group_and_row(row)?;
+        let (group, _) = self.partition.peer_group_and_row_bytes(row)?;
         Ok(Some(group))
     }
 
@@ -147,7 +147,7 @@ impl PartitionReader<'_, '_> {
     pub fn load(&mut self, row: usize) -> SqlResult<()> {
         self.execution.tick()?;
         // The newest row is the one that the input is on, so it need not be decoded.
-        if row + 1 == self.partition.row_count && self.partition.input_position == InputPosition::Inside {
+        if row + 1 == self.partition.row_count && self.partition.input_boundary_state == InputBoundaryState::Inside {
             self.restore_input_row();
             return Ok(());
         }
@@ -156,9 +156,9 @@ impl PartitionReader<'_, '_> {
         match self.partition.loaded_row_position.replace(row) {
             Some(loaded_row) if loaded_row == row => return Ok(()),
             Some(_) => {}
-            None => self.swap_input_row(),
+            None => self.swap_registers_with_saved_row(),
         }
-        self.execution.deserialize(&self.node.input.output, self.partition.peer_group_and_row(row)?.1)
+        self.execution.deserialize(&self.node.input.output, self.partition.peer_group_and_row_bytes(row)?.1)
     }
 
     pub fn eval(&mut self, scalar: &Scalar, row: usize) -> SqlResult<Value> {
@@ -211,12 +211,12 @@ impl PartitionReader<'_, '_> {
     /// Puts the input's current row back into the registers, if a buffered row has taken its place.
     fn restore_input_row(&mut self) {
         if self.partition.loaded_row_position.take().is_some() {
-            self.swap_input_row();
+            self.swap_registers_with_saved_row();
         }
     }
 
     /// Exchanges the input's registers with `saved_input_row`.
-    fn swap_input_row(&mut self) {
+    fn swap_registers_with_saved_row(&mut self) {
         let columns = &self.node.input.output;
         self.partition.saved_input_row.resize(columns.len(), Value::Null);
         for (column, value) in columns.iter().zip(&mut self.partition.saved_input_row) {

@@ -12,7 +12,7 @@ use pg::{
 };
 use plpgsql::VariableId;
 
-use super::{FunctionCall, bind::VariableBinding};
+use super::{FunctionCall, bind::VariableParamMap};
 
 #[derive(Clone, Copy)]
 pub(super) enum IntegerOperator {
@@ -152,7 +152,7 @@ impl IntegerExpr {
 
     /// Returns the expression's value for the current variables, unless it is NULL or an error.
     #[inline]
-    pub(super) fn evaluate(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
+    pub(super) fn evaluate(&self, call: &FunctionCall<'_, '_>, binding: &VariableParamMap) -> Option<i64> {
         match self {
             IntegerExpr::Constant(constant) => Some(*constant),
             IntegerExpr::Variable(id) => as_integer(call.variable_values.get(*id)?),
@@ -161,7 +161,7 @@ impl IntegerExpr {
     }
 
     /// The recursive cases of [`Self::evaluate`], kept apart so that its simple cases can be inlined.
-    fn evaluate_compound(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
+    fn evaluate_compound(&self, call: &FunctionCall<'_, '_>, binding: &VariableParamMap) -> Option<i64> {
         match self {
             IntegerExpr::Operation(operator, operands, result_type) => {
                 let result =

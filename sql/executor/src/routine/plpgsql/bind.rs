@@ -20,7 +20,7 @@ use crate::routine::data_type;
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 /// The position that stands for a system column of a trigger's row OLD or NEW.
-const SYSTEM_COLUMN_POSITION: usize = usize::MAX;
+const SYSTEM_COLUMN_POSITION_MARKER: usize = usize::MAX;
 
 /// The variable, or the field of one, that a parameter stands for.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,13 +46,13 @@ impl VariableParameter {
 
 /// The parameters that stand for the variables of a statement, and what their types depend on.
 #[derive(Default)]
-pub(super) struct VariableBinding {
+pub(super) struct VariableParamMap {
     pub parameters: Vec<VariableParameter>,
     /// The shapes that the variables had which are parameters as a whole, unless they are scalars.
     variable_row_shapes: Vec<(VariableId, Option<Rc<RowShape>>)>,
 }
 
-impl VariableBinding {
+impl VariableParamMap {
     /// Returns whether the analysed statement suits the current types of the variables.
     #[inline]
     pub(super) fn matches_variable_types(&self, call: &FunctionCall<'_, '_>) -> bool {
@@ -60,7 +60,7 @@ impl VariableBinding {
     }
 
     /// Adds the parameter that `read` computes from the one at the 0-based position `container`. Returns its position.
-    pub(super) fn add_element_read(&mut self, container: usize, read: Scalar) -> usize {
+    pub(super) fn add_subscript_parameter(&mut self, container: usize, read: Scalar) -> usize {
         let Expr { ty, typmod, collation, .. } = *read.expr();
         let parameter = VariableParameter::new(self.parameters[container].variable, None, ty, typmod, collation);
         let parameter = VariableParameter { element_read: Some(read), ..parameter };
@@ -75,7 +75,11 @@ impl VariableBinding {
 
     /// Lends the field that the parameter at a 0-based position stands for, if that is as it was at the analysis.
     #[inline]
-    pub(super) fn unchanged_field<'c>(&self, position: usize, call: &'c FunctionCall<'_, '_>) -> Option<Operand<'c>> {
+    pub(super) fn borrow_field_if_same_type<'c>(
+        &self,
+        position: usize,
+        call: &'c FunctionCall<'_, '_>,
+    ) -> Option<Operand<'c>> {
         let parameter = self.parameters.get(position)?;
         let (field_index, name) = parameter.field.as_ref()?;
         let field = call.variable_row_shapes[parameter.variable].as_ref()?.fields.get(*field_index)?;
@@ -84,7 +88,7 @@ impl VariableBinding {
         }
 
         let Value::Record(row) = &call.variable_values[parameter.variable] else { return None };
-        let index = call.variable_values.jsonb_index(parameter.variable);
+        let index = call.variable_values.jsonb_lookup_index(parameter.variable);
         Some(Operand { value: row.values.get(*field_index)?, index })
     }
 
@@ -94,7 +98,7 @@ impl VariableBinding {
     pub(super) fn parameter_value(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
         let VariableParameter { variable, field, oid: analysed_oid, element_read, .. } = &self.parameters[position];
         if let Some(read) = element_read {
-            return call.eval_on_variables(read, self);
+            return call.eval_bound_expression(read, self);
         }
         let Some((field_index, name)) = field else { return Ok(call.variable_values[*variable].clone()) };
 
@@ -104,7 +108,7 @@ impl VariableBinding {
             .filter(|candidate| candidate.fields.get(*field_index).is_some_and(|field| field.name == *name));
         let (shape, field_index) = match unchanged_shape {
             Some(shape) => (shape, *field_index),
-            None if *field_index == SYSTEM_COLUMN_POSITION => return call.system_column_value(*variable, name),
+            None if *field_index == SYSTEM_COLUMN_POSITION_MARKER => return call.system_column_value(*variable, name),
             None => call.find_record_field(*variable, name)?,
         };
 
@@ -135,7 +139,7 @@ impl VariableBinding {
 pub(super) struct VariableBinder<'c, 'a, 'b> {
     function_call: &'c FunctionCall<'a, 'b>,
     scope: Scope,
-    pub binding: RefCell<VariableBinding>,
+    pub binding: RefCell<VariableParamMap>,
 }
 
 impl<'c, 'a, 'b> VariableBinder<'c, 'a, 'b> {
@@ -237,7 +241,7 @@ impl FunctionCall<'_, '_> {
     /// Returns a system column of OLD or NEW, which is NULL if the trigger has no such row.
     #[cold]
     fn system_column_value(&self, variable: VariableId, name: &str) -> Result<Value> {
-        let columns = self.system_columns.get(variable).filter(|_| !self.variable_values[variable].is_null());
+        let columns = self.new_old_system_columns.get(variable).filter(|_| !self.variable_values[variable].is_null());
         columns.map_or(Ok(Value::Null), |columns| columns.get(name))
     }
 
@@ -252,9 +256,9 @@ impl FunctionCall<'_, '_> {
         let (shape, field_index) = match self.find_record_field(variable, name) {
             // Only NEW and OLD of a trigger have system columns.
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
-                let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
+                let column_type = SystemColumns::type_of(name).filter(|_| variable < self.new_old_system_columns.len());
                 let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
-                let field = Some((SYSTEM_COLUMN_POSITION, name.to_owned()));
+                let field = Some((SYSTEM_COLUMN_POSITION_MARKER, name.to_owned()));
                 return Ok(VariableParameter::new(variable, field, oid, -1, 0));
             }
             result => result?,

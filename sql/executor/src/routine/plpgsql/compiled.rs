@@ -21,7 +21,7 @@ use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
 
 use super::{
     parse::{self as parser, DeclaredTypes},
-    query::BoundQuery,
+    query::ParameterizedQuery,
     syntax::with_internal_query,
     types::RowShape,
 };
@@ -32,7 +32,7 @@ const MAX_CACHED_FUNCTIONS: usize = 1024;
 /// The most forms of one function that a thread keeps: for other argument types, triggers or sessions.
 const MAX_VARIANTS_PER_FUNCTION: usize = 128;
 /// The number of catalog views in which a function is remembered to be valid. Each calling statement has its own view.
-const MAX_CHECKED_GENERATIONS: usize = 32;
+const MAX_CHECKED_CATALOG_GENERATIONS: usize = 32;
 
 thread_local! {
     /// The forms of each function by its oid, the newest first.
@@ -46,9 +46,9 @@ pub(in crate::routine) fn clear_cache() {
 
 /// What a function is parsed for.
 #[derive(Default)]
-struct FunctionVariant {
+struct FunctionSpecialization {
     /// The session's process id. Sessions share nothing, because a statement keeps the objects that it first found.
-    session_pid: Option<i32>,
+    owner_session_pid: Option<i32>,
     argument_types: Vec<u32>,
     /// The oid of the collation that the arguments of the call have in common, unless it is the default.
     collation: Option<u32>,
@@ -72,8 +72,8 @@ pub(super) struct CompiledFunction {
     /// The row that the output parameters make up; `None` for a function with fewer than two.
     pub output_row: Option<Rc<RowShape>>,
     /// The analysed forms of each SQL text, by its number, the last used first.
-    pub queries: Vec<RefCell<Vec<Rc<BoundQuery>>>>,
-    variant: FunctionVariant,
+    pub queries: Vec<RefCell<Vec<Rc<ParameterizedQuery>>>>,
+    variant: FunctionSpecialization,
     /// `None` for the code of DO.
     definition: Option<Arc<Function>>,
     declared_types: DeclaredTypes,
@@ -81,8 +81,8 @@ pub(super) struct CompiledFunction {
     checked_catalog_generations: RefCell<VecDeque<u64>>,
     /// The row type of a trigger's table.
     trigger_row_shape: RefCell<Option<Rc<RowShape>>>,
-    /// The last argument of [`CompiledFunction::domain_and_element_type`], with its result.
-    last_type_properties: Cell<(u32, (bool, u32))>,
+    /// The last argument of [`CompiledFunction::is_domain_and_element_oid`], with its result.
+    cached_domain_and_element_type: Cell<(u32, (bool, u32))>,
 }
 
 /// Returns the value of one of PL/pgSQL's boolean settings.
@@ -101,7 +101,7 @@ fn parser_options(runtime: &Runtime<'_>) -> Options {
 
 /// Returns whether two definitions agree in everything that parsing depends on.
 fn is_same_definition(one: &Arc<Function>, other: &Arc<Function>) -> bool {
-    fn parser_inputs(function: &Function) -> impl PartialEq {
+    fn properties_affecting_parse(function: &Function) -> impl PartialEq {
         let arguments = function.arguments.iter().map(|argument| (&argument.name, argument.ty, argument.mode));
         (
             &function.source,
@@ -113,7 +113,7 @@ fn is_same_definition(one: &Arc<Function>, other: &Arc<Function>) -> bool {
         )
     }
 
-    Arc::ptr_eq(one, other) || parser_inputs(one) == parser_inputs(other)
+    Arc::ptr_eq(one, other) || properties_affecting_parse(one) == properties_affecting_parse(other)
 }
 
 impl CompiledFunction {
@@ -127,11 +127,11 @@ impl CompiledFunction {
         collation: Option<u32>,
         trigger: Option<u32>,
     ) -> Result<Rc<Self>> {
-        let runtime = frame.runtime();
+        let runtime = frame.expression_runtime();
         let session_pid = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
         let is_same_variant = |compiled: &CompiledFunction| {
             let variant = &compiled.variant;
-            variant.session_pid == session_pid
+            variant.owner_session_pid == session_pid
                 && variant.collation == collation
                 && variant.trigger_oid == trigger
                 && variant.argument_types == arguments
@@ -149,8 +149,12 @@ impl CompiledFunction {
             return Ok(cached);
         }
 
-        let variant =
-            FunctionVariant { session_pid, argument_types: arguments.to_vec(), collation, trigger_oid: trigger };
+        let variant = FunctionSpecialization {
+            owner_session_pid: session_pid,
+            argument_types: arguments.to_vec(),
+            collation,
+            trigger_oid: trigger,
+        };
         let compiled = Rc::new(CompiledFunction::compile_function(frame, function, variant, result_type)?);
 
         FUNCTIONS.with_borrow_mut(|functions| {
@@ -175,14 +179,14 @@ impl CompiledFunction {
         CompiledFunction::parse(
             frame,
             code,
-            &parser::do_block_signature(parser_options(&frame.runtime())),
+            &parser::do_block_signature(parser_options(&frame.expression_runtime())),
             checks_syntax,
         )
     }
 
     /// Parses a body. The fields that describe parameters and result keep the defaults that suit a DO block.
     fn parse(frame: &CallFrame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
-        let runtime = frame.runtime();
+        let runtime = frame.expression_runtime();
         runtime.activate();
         let parsed = parser::parse_body(source, signature, runtime.catalog(), &frame.session_snapshot(), checks_syntax);
         let (program, declared_types) = parsed.map_err(|error| with_internal_query(error, source))?;
@@ -196,12 +200,12 @@ impl CompiledFunction {
             outputs: Vec::new(),
             output_row: None,
             queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
-            variant: FunctionVariant::default(),
+            variant: FunctionSpecialization::default(),
             definition: None,
             declared_types,
-            checked_catalog_generations: RefCell::new([frame.catalog_view_generation()].into()),
+            checked_catalog_generations: RefCell::new([frame.analysis_context_generation()].into()),
             trigger_row_shape: RefCell::default(),
-            last_type_properties: Cell::default(),
+            cached_domain_and_element_type: Cell::default(),
             program,
         })
     }
@@ -210,7 +214,7 @@ impl CompiledFunction {
     fn compile_function(
         frame: &CallFrame<'_>,
         function: &Arc<Function>,
-        variant: FunctionVariant,
+        variant: FunctionSpecialization,
         result_type: u32,
     ) -> Result<Self> {
         if function.language != PLPGSQL {
@@ -229,8 +233,8 @@ impl CompiledFunction {
             );
         }
 
-        let runtime = frame.runtime();
-        let view = frame.catalog_view();
+        let runtime = frame.expression_runtime();
+        let view = frame.analysis_context();
         let session = frame.session_snapshot();
         let columns = frame.analyzer(&view, &session).resolve_outputs(function, &variant.argument_types)?;
 
@@ -269,15 +273,15 @@ impl CompiledFunction {
     /// Returns whether the declared types still mean the same. One that has left the search path is kept.
     fn has_same_declared_types(&self, frame: &CallFrame<'_>) -> bool {
         // A generation identifies one catalog version with its user and search path. Each needs checking only once.
-        let generation = frame.catalog_view_generation();
+        let generation = frame.analysis_context_generation();
         if self.declared_types.is_empty() || self.checked_catalog_generations.borrow().contains(&generation) {
             return true;
         }
 
         // Resolve each declared type name again. One that no longer resolves is fine while its old type exists.
-        let runtime = frame.runtime();
+        let runtime = frame.expression_runtime();
         runtime.activate();
-        let view = frame.catalog_view();
+        let view = frame.analysis_context();
         let session = frame.session_snapshot();
         let mut analyzer = frame.analyzer(&view, &session);
         let is_same =
@@ -288,7 +292,7 @@ impl CompiledFunction {
 
         if is_same {
             let mut checked_generations = self.checked_catalog_generations.borrow_mut();
-            checked_generations.truncate(MAX_CHECKED_GENERATIONS - 1);
+            checked_generations.truncate(MAX_CHECKED_CATALOG_GENERATIONS - 1);
             checked_generations.push_front(generation);
         }
         is_same
@@ -304,15 +308,15 @@ impl CompiledFunction {
 
     /// Returns whether a type is a domain, and the oid of its elements if it is an array, or else 0. Neither can change
     /// while the type exists.
-    pub(super) fn domain_and_element_type(&self, type_oid: u32) -> (bool, u32) {
-        let (cached_oid, cached_properties) = self.last_type_properties.get();
+    pub(super) fn is_domain_and_element_oid(&self, type_oid: u32) -> (bool, u32) {
+        let (cached_oid, cached_properties) = self.cached_domain_and_element_type.get();
         if cached_oid == type_oid {
             return cached_properties;
         }
 
         let is_domain = data_type::base(type_oid) != type_oid;
-        let properties = (is_domain, data_type::element(type_oid));
-        self.last_type_properties.set((type_oid, properties));
+        let properties = (is_domain, data_type::array_element_type(type_oid));
+        self.cached_domain_and_element_type.set((type_oid, properties));
         properties
     }
 

@@ -18,13 +18,13 @@ use plpgsql::{Sql, SqlMode};
 use super::{
     FunctionCall,
     bind::VariableBinder,
-    query::{AnalysedQuery, RowConsumer, RowSource, with_parsed_statement, with_sql_error_context},
+    query::{AnalysedQuery, ResultUsage, RowSource, with_parsed_statement, with_sql_error_context},
     syntax::do_block_code,
     types::{RowShape, TypedValue},
 };
 use crate::routine::{
     frame::{CallFrame, command_name},
-    sql::has_time_constant,
+    sql::may_have_relative_time_literal,
     utility::{self, parse_single_statement},
 };
 
@@ -38,9 +38,9 @@ type DynamicQuery = (Rc<str>, Vec<u32>, Rc<AnalysedQuery>);
 
 /// The latest statements of EXECUTE that another analysis would not change, the newest first.
 #[derive(Default)]
-pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
+pub(in crate::routine) struct DynamicQueryCache(RefCell<Vec<DynamicQuery>>);
 
-impl DynamicQueries {
+impl DynamicQueryCache {
     fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<AnalysedQuery>> {
         let queries = self.0.borrow();
         let types = || values.iter().map(|typed| &typed.oid);
@@ -53,7 +53,9 @@ impl DynamicQueries {
     /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
     fn insert(&self, text: &Rc<str>, values: &[TypedValue], query: &Rc<AnalysedQuery>) {
         let is_stable = text.len() <= MAX_CACHED_EXECUTE_TEXT_BYTES
-            && !query.statements().any(|statement| statement.calls_users() || has_time_constant(statement));
+            && !query
+                .statements()
+                .any(|statement| statement.calls_users() || may_have_relative_time_literal(statement));
         if is_stable {
             let mut queries = self.0.borrow_mut();
             queries.truncate(MAX_CACHED_EXECUTE_QUERIES - 1);
@@ -75,12 +77,12 @@ pub(super) fn execute(
     frame: &CallFrame<'_>,
     text: &Rc<str>,
     values: &[TypedValue],
-    purpose: RowConsumer,
+    purpose: ResultUsage,
 ) -> Result<RowSource> {
     // The name of a transition table means something else in each trigger.
-    let is_cacheable = frame.runtime().call_scope().transition_tables.is_empty();
-    if is_cacheable && let Some(query) = frame.catalog_view().dynamic_queries.get(text, values) {
-        purpose.check_query_returns_rows(&query, text)?;
+    let is_cacheable = frame.expression_runtime().call_scope().transition_tables.is_empty();
+    if is_cacheable && let Some(query) = frame.analysis_context().dynamic_queries.get(text, values) {
+        purpose.fail_if_required_rows_missing(&query, text)?;
         // Locking fails if the catalog has changed meanwhile. The text is then analysed again.
         if with_sql_error_context(SqlMode::Statement, text, || query.try_lock_tables(frame))? {
             return Ok(query_row_source(query, values));
@@ -90,14 +92,14 @@ pub(super) fn execute(
     let statements = with_sql_error_context(SqlMode::Statement, text, || parse(text))?;
     if statements.len() != 1 {
         match purpose {
-            RowConsumer::Execute => {}
-            RowConsumer::Cursor => {
+            ResultUsage::Execute => {}
+            ResultUsage::Cursor => {
                 return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
             }
-            RowConsumer::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
+            ResultUsage::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
         }
     }
-    if purpose == RowConsumer::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
+    if purpose == ResultUsage::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
             .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
     }
@@ -105,7 +107,7 @@ pub(super) fn execute(
     let mut source = RowSource::Count(0);
     for parsed in &statements {
         // The previous statement runs before this one is analysed, because it may create what this one needs.
-        with_sql_error_context(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
+        with_sql_error_context(SqlMode::Statement, text, || source.send_rows_to(frame, None, &mut |_| Ok(())))?;
         source = if parsed.kind() == Kind::Rows {
             with_sql_error_context(SqlMode::Statement, text, || analyse_and_lock_tables(frame, parsed, values))?
         } else {
@@ -114,9 +116,9 @@ pub(super) fn execute(
             with_sql_error_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, may_commit))?
         };
         if let RowSource::Query(query, _) = &source {
-            purpose.check_query_returns_rows(query, text)?;
+            purpose.fail_if_required_rows_missing(query, text)?;
             if is_cacheable && statements.len() == 1 && parsed.kind() == Kind::Rows {
-                frame.catalog_view().dynamic_queries.insert(text, values, query);
+                frame.analysis_context().dynamic_queries.insert(text, values, query);
             }
         }
     }
@@ -130,7 +132,7 @@ pub(super) fn analyse_and_lock_tables(
     values: &[TypedValue],
 ) -> Result<RowSource> {
     loop {
-        let view = frame.catalog_view();
+        let view = frame.analysis_context();
         let session = frame.session_snapshot();
         let analyzer = frame.analyzer(&view, &session).with_parameters(parameter_types_of(values));
         let is_dynamic = true;
@@ -144,13 +146,13 @@ pub(super) fn analyse_and_lock_tables(
 
 /// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transaction_message`
 /// is the message for a transaction command.
-fn check_utility_allowed(parsed: &ParsedStatement, purpose: RowConsumer, transaction_message: &str) -> Result<()> {
+fn check_utility_allowed(parsed: &ParsedStatement, purpose: ResultUsage, transaction_message: &str) -> Result<()> {
     match parsed.node() {
         Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
         Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
-        _ if parsed.select_into().is_some() => purpose.check_rows_not_needed("SELECT INTO", parsed.text()),
-        _ if purpose != RowConsumer::Execute => {
-            purpose.check_rows_not_needed(&command_name(parsed.text()), parsed.text())
+        _ if parsed.select_into().is_some() => purpose.fail_if_caller_needs_rows("SELECT INTO", parsed.text()),
+        _ if purpose != ResultUsage::Execute => {
+            purpose.fail_if_caller_needs_rows(&command_name(parsed.text()), parsed.text())
         }
         Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transaction_message)),
         Node::CopyStmt(copy) if copy.filename.is_none() => {
@@ -167,7 +169,7 @@ fn execute_utility(
     values: &[TypedValue],
     may_commit: bool,
 ) -> Result<RowSource> {
-    let runtime = frame.runtime();
+    let runtime = frame.expression_runtime();
     let check_writes = |command: &str| runtime.call_scope().check_writes(command);
     let source = match parsed.node() {
         Node::DoStmt(statement) => {
@@ -178,11 +180,11 @@ fn execute_utility(
             let checks_syntax = true;
             let result =
                 StackGuard::run(|| super::run_do_block(&CallFrame::new(&runtime, &scope)?, code, checks_syntax));
-            result.and_then(|_| frame.refresh_catalog_view()).map(|()| RowSource::Count(0))
+            result.and_then(|_| frame.refresh_analysis_context()).map(|()| RowSource::Count(0))
         }
         Node::ExplainStmt(statement) => {
             check_writes("EXPLAIN")?;
-            explain(frame, statement, &text_with_inlined_parameters(frame, parsed, values)?)
+            run_explain(frame, statement, &text_with_inlined_parameters(frame, parsed, values)?)
         }
         Node::VariableShowStmt(show) => {
             // SHOW runs as the equivalent query.
@@ -201,7 +203,7 @@ fn execute_utility(
             let session = frame.session()?;
             let shape = RowShape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
             let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
-            frame.refresh_catalog_view()?;
+            frame.refresh_analysis_context()?;
             if fetch.moves {
                 // As in PostgreSQL, EXECUTE of a MOVE sets ROW_COUNT to 0.
                 return Ok(RowSource::Count(0));
@@ -225,8 +227,8 @@ fn text_with_inlined_parameters(
     parsed: &ParsedStatement,
     values: &[TypedValue],
 ) -> Result<String> {
-    let explains_in_trigger =
-        matches!(parsed.node(), Node::ExplainStmt(_)) && !frame.runtime().call_scope().transition_tables.is_empty();
+    let explains_in_trigger = matches!(parsed.node(), Node::ExplainStmt(_))
+        && !frame.expression_runtime().call_scope().transition_tables.is_empty();
 
     if values.is_empty() && !explains_in_trigger {
         return Ok(parsed.text().to_owned());
@@ -247,7 +249,7 @@ fn text_with_inlined_parameters(
 }
 
 /// Runs EXPLAIN, whose text is `text`.
-fn explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
+fn run_explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
     // The last FORMAT option decides the type of the result's column.
     let format = statement.options.iter().flatten().rev().find_map(|option| match option {
         Node::DefElem(option) if option.defname.as_deref() == Some("format") => option.arg.as_ref(),
@@ -262,7 +264,7 @@ fn explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result
 
     let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
     let column = ResultColumn { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
-    frame.refresh_catalog_view().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
+    frame.refresh_analysis_context().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
 }
 
 /// Makes a statement of PREPARE ready to run. Fails with 26000 for an unknown name, and with 42601 or 42804 for wrong
@@ -281,8 +283,8 @@ fn bind_prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Re
         return Err(not_yet("EXECUTE of a statement that is no query or change"));
     }
 
-    let runtime = frame.runtime();
-    let view = frame.catalog_view();
+    let runtime = frame.expression_runtime();
+    let view = frame.analysis_context();
     let session = frame.session_snapshot();
     let mut analyzer = frame.analyzer(&view, &session);
 
@@ -311,7 +313,7 @@ fn bind_prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Re
 
 impl FunctionCall<'_, '_> {
     /// Runs a utility statement of the body.
-    pub(super) fn run_utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
+    pub(super) fn run_utility(&self, sql: &Sql, purpose: ResultUsage) -> Result<RowSource> {
         // A utility statement takes no parameters, so the values of variables are written into its text as constants.
         let parsed = with_parsed_statement(sql, |parsed| {
             let binder = VariableBinder::new(self, sql.scope);

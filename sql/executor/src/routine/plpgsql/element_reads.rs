@@ -10,18 +10,18 @@ use pg::{
     tree::{self, Expr, ExprKind, Query},
 };
 
-use super::{bind::VariableBinding, query::params_to_variables};
+use super::{bind::VariableParamMap, query::params_to_variables};
 
 /// The functions that may compute a subscript or a key, from integers and texts.
-const KEY_FUNCTIONS: [&str; 5] = ["int4pl", "int4mi", "textcat", "anytextcat", "textanycat"];
+const FUNCTIONS_ALLOWED_IN_SUBSCRIPTS: [&str; 5] = ["int4pl", "int4mi", "textcat", "anytextcat", "textanycat"];
 
 /// Replaces the element reads in `query` that depend on variables alone by new parameters of `binding`.
-pub(super) fn hoist(query: &mut Query, binding: &mut VariableBinding) {
+pub(super) fn hoist_subscripts_into_parameters(query: &mut Query, binding: &mut VariableParamMap) {
     let mut containers = Vec::new();
     let mut replace = |expr: &mut Expr, _: usize| {
-        let Some(container) = container_parameter(expr) else { return false };
+        let Some(container) = subscripted_parameter_number(expr) else { return false };
         let read = Scalar::new(params_to_variables(expr.clone(), binding));
-        expr.kind = ExprKind::Param(binding.add_element_read(container - 1, read) + 1);
+        expr.kind = ExprKind::Param(binding.add_subscript_parameter(container - 1, read) + 1);
         containers.push(container);
         true
     };
@@ -39,22 +39,23 @@ pub(super) fn hoist(query: &mut Query, binding: &mut VariableBinding) {
     }
 }
 
-/// If the expression is a chain of element reads that can be hoisted, returns the number of the parameter that it reads.
-fn container_parameter(expr: &Expr) -> Option<usize> {
+/// If the expression is a chain of element reads that can be hoisted, returns the number of the parameter that it
+/// reads.
+fn subscripted_parameter_number(expr: &Expr) -> Option<usize> {
     if !eval::is_element_read(expr) {
         return None;
     }
 
     let container = match &expr.kind {
-        ExprKind::Subscript(subscript) if subscript.bounds().all(is_plain_key) => &subscript.container,
-        ExprKind::Func(call) if call.args.iter().skip(1).all(is_plain_key) => call.args.first()?,
+        ExprKind::Subscript(subscript) if subscript.bounds().all(is_hoistable_subscript) => &subscript.container,
+        ExprKind::Func(call) if call.args.iter().skip(1).all(is_hoistable_subscript) => call.args.first()?,
         _ => return None,
     };
-    if let ExprKind::Param(number) = container.kind { Some(number) } else { container_parameter(container) }
+    if let ExprKind::Param(number) = container.kind { Some(number) } else { subscripted_parameter_number(container) }
 }
 
 /// Returns whether the expression computes a subscript, a key or a path from variables and constants.
-fn is_plain_key(expr: &Expr) -> bool {
+fn is_hoistable_subscript(expr: &Expr) -> bool {
     if !matches!(expr.ty, oid::INT4 | oid::INT8 | oid::TEXT | oid::VARCHAR | oid::TEXT_ARRAY) {
         return false;
     }
@@ -63,10 +64,10 @@ fn is_plain_key(expr: &Expr) -> bool {
         ExprKind::Const(_) | ExprKind::Param(_) | ExprKind::Relabel(..) => true,
         ExprKind::Array { multidims, .. } => !multidims,
         ExprKind::CoerceViaIo(..) => expr.ty == oid::TEXT,
-        ExprKind::Func(call) => {
-            builtin::function(call.oid).is_some_and(|function| KEY_FUNCTIONS.contains(&function.name.as_str()))
-        }
+        ExprKind::Func(call) => builtin::function(call.oid)
+            .is_some_and(|function| FUNCTIONS_ALLOWED_IN_SUBSCRIPTS.contains(&function.name.as_str())),
         _ => false,
     };
-    (is_plain_operation && expr.children().into_iter().all(is_plain_key)) || container_parameter(expr).is_some()
+    (is_plain_operation && expr.children().into_iter().all(is_hoistable_subscript))
+        || subscripted_parameter_number(expr).is_some()
 }

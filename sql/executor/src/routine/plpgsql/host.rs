@@ -7,22 +7,22 @@ use super::{
     FunctionCall,
     compiled::boolean_setting,
     rows::LoopRows,
-    syntax::{error_to_report, extra_check_level, report_to_error, sqlstates_for_condition},
+    syntax::{error_to_plpgsql_report, extra_check_level, plpgsql_report_to_error, sqlstates_for_condition},
     types::{TypedValue, cast},
-    variables::Row,
+    variables::QueryResultRow,
 };
 
 impl Host for FunctionCall<'_, '_> {
     type Error = Error;
     type Value = TypedValue;
-    type Row = Row;
+    type Row = QueryResultRow;
     type Rows = LoopRows;
 
     fn error(report: Report) -> Error {
-        report_to_error(report)
+        plpgsql_report_to_error(report)
     }
     fn error_in_handler(report: Report, cause: &Error) -> Error {
-        let error = report_to_error(report);
+        let error = plpgsql_report_to_error(report);
 
         // A handler that passes a DETAIL on must not thereby show its row values to a caller with fewer privileges.
         let copies_detail = error.detail().zip(cause.detail()).is_some_and(|(new, old)| new.starts_with(old));
@@ -32,7 +32,7 @@ impl Host for FunctionCall<'_, '_> {
         }
     }
     fn report(error: &Error) -> Report {
-        error_to_report(error)
+        error_to_plpgsql_report(error)
     }
     fn with_context(error: Error, line: String) -> Error {
         error.with_position(None).with_context(line)
@@ -53,16 +53,16 @@ impl Host for FunctionCall<'_, '_> {
     }
 
     fn check_interrupts(&self) -> Result<()> {
-        self.frame.runtime().host().interrupted()
+        self.frame.expression_runtime().host().interrupted()
     }
     fn routine_oid(&self) -> u32 {
         self.function.oid()
     }
     fn checks_assertions(&self) -> bool {
-        boolean_setting("plpgsql.check_asserts", true, &self.frame.runtime())
+        boolean_setting("plpgsql.check_asserts", true, &self.frame.expression_runtime())
     }
     fn extra_check(&self, name: &str) -> Option<ExtraCheck> {
-        let runtime = self.frame.runtime();
+        let runtime = self.frame.expression_runtime();
         let current_settings = runtime.host().value_settings();
         extra_check_level(
             name,
@@ -78,8 +78,8 @@ impl Host for FunctionCall<'_, '_> {
             plpgsql::Level::Warning => Level::Warning,
         };
 
-        let host = self.frame.runtime().host();
-        let notice = report_to_error(report).with_level(level);
+        let host = self.frame.expression_runtime().host();
+        let notice = plpgsql_report_to_error(report).with_level(level);
         host.check_notice(&notice)?;
         host.notice(notice);
         Ok(())
@@ -98,7 +98,7 @@ impl Host for FunctionCall<'_, '_> {
     fn assign_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
         self.run_assignment(target, expression)
     }
-    fn assign_row(&mut self, destination: &Destination, row: Row) -> Result<()> {
+    fn assign_row(&mut self, destination: &Destination, row: QueryResultRow) -> Result<()> {
         self.assign_row_values(destination, &row.shape, row.values)
     }
     fn assign_element(&mut self, destination: &Destination, value: TypedValue) -> Result<()> {
@@ -120,7 +120,7 @@ impl Host for FunctionCall<'_, '_> {
             return Ok(Some(text.clone()));
         }
 
-        let runtime = self.frame.runtime();
+        let runtime = self.frame.expression_runtime();
         runtime.activate();
         if typed.value.is_null() {
             return Ok(None);
@@ -131,7 +131,7 @@ impl Host for FunctionCall<'_, '_> {
         self.split_foreach_array(array, slice, destination)
     }
 
-    fn execute(&mut self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<Row>> {
+    fn execute(&mut self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<QueryResultRow>> {
         self.run_for_first_row(command, limit)
     }
     fn describe_parameters(&mut self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
@@ -166,7 +166,7 @@ impl Host for FunctionCall<'_, '_> {
         self.open_named_cursor(name, command, scroll)
     }
     fn fetch(&mut self, cursor: &str, motion: (Direction, i64), destination: Option<&Destination>) -> Result<u64> {
-        self.move_cursor(cursor, motion, destination)
+        self.fetch_or_move_cursor(cursor, motion, destination)
     }
     fn close_cursor(&mut self, cursor: &str) -> Result<()> {
         self.frame.session()?.close_cursor(cursor)
@@ -189,17 +189,17 @@ impl Host for FunctionCall<'_, '_> {
 
     // Without a session a function cannot write, so there is nothing to undo.
     fn begin_subtransaction(&mut self) -> Result<usize> {
-        self.frame.runtime().host().statements().map_or(Ok(0), |session| session.begin_subtransaction())
+        self.frame.expression_runtime().host().statements().map_or(Ok(0), |session| session.begin_subtransaction())
     }
     fn end_subtransaction(&mut self, handle: usize, keeps: bool) -> Result<()> {
-        if let Some(session) = self.frame.runtime().host().statements() {
+        if let Some(session) = self.frame.expression_runtime().host().statements() {
             session.end_subtransaction(handle, keeps)?;
         }
-        self.frame.refresh_catalog_view()
+        self.frame.refresh_analysis_context()
     }
     fn end_transaction(&mut self, commits: bool, chains: bool) -> Result<()> {
         // In an atomic context, such as a function or a transaction block, the caller owns the transaction.
-        if self.frame.runtime().call_scope().is_atomic {
+        if self.frame.expression_runtime().call_scope().is_atomic {
             return Err(invalid_termination());
         }
         if self.data_modifying_loop_count > 0 {
@@ -208,6 +208,6 @@ impl Host for FunctionCall<'_, '_> {
         }
 
         self.frame.session()?.end_transaction(commits, chains)?;
-        self.frame.refresh_catalog_view()
+        self.frame.refresh_analysis_context()
     }
 }

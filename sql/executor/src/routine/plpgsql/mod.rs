@@ -41,13 +41,13 @@ use plpgsql::TypeClass;
 pub use self::parse::validate;
 use self::{
     compiled::CompiledFunction,
-    results::CallResult,
+    results::ReturnValueCollector,
     types::{RowShape, TypedValue},
     values::VariableValues,
 };
 pub(super) use self::{
     compiled::clear_cache,
-    dynamic::DynamicQueries,
+    dynamic::DynamicQueryCache,
     parse::{DO_BLOCK_NAME, validate_do_block},
     results::ResultSet,
     types::TypeCache,
@@ -62,17 +62,17 @@ struct FunctionCall<'a, 'b> {
     variable_values: VariableValues<'a>,
     /// For each variable that is not a scalar: the type and the fields of its current value.
     variable_row_shapes: Vec<Option<Rc<RowShape>>>,
-    call_result: CallResult,
+    call_result: ReturnValueCollector,
     /// The number of running FOR loops over a statement that writes.
     data_modifying_loop_count: usize,
     /// The statement of the cursor that was fetched from last, with its columns.
-    last_fetched_statement: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
+    last_fetched_cursor_query: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
     /// In a trigger function: the system columns of the first two variables, NEW and OLD. Otherwise empty.
-    system_columns: &'a [SystemColumns],
+    new_old_system_columns: &'a [SystemColumns],
 }
 
 impl<'a, 'b> FunctionCall<'a, 'b> {
-    fn new(frame: &'a CallFrame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
+    fn new(frame: &'a CallFrame<'b>, function: &'a CompiledFunction, results: ReturnValueCollector) -> Self {
         let count = function.program.variables.len();
         let values = VariableValues::new(count);
         let shapes = vec![None; count];
@@ -83,8 +83,8 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
             variable_row_shapes: shapes,
             call_result: results,
             data_modifying_loop_count: 0,
-            last_fetched_statement: None,
-            system_columns: &[],
+            last_fetched_cursor_query: None,
+            new_old_system_columns: &[],
         }
     }
 
@@ -105,7 +105,8 @@ pub(super) fn run_function<'a>(
     let column_definitions = form.columns.map(<[_]>::to_vec);
     let collation = Some(form.collation).filter(|oid| *oid != 0);
     let function = CompiledFunction::get_or_compile(frame, form.function, types, form.result, collation, None)?;
-    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, column_definitions)?);
+    let mut call =
+        FunctionCall::new(frame, &function, ReturnValueCollector::for_function(frame, &function, column_definitions)?);
 
     // Output parameters start as NULL. The inputs come second, so that an INOUT parameter gets its argument.
     let outputs = function.outputs.iter().map(|id| (*id, Operand { value: &Value::Null, index: None }, oid::RECORD));
@@ -127,7 +128,7 @@ pub(super) fn run_function<'a>(
 /// Runs the code of DO. `checks_syntax` is false if its SQL has been parsed before.
 pub(super) fn run_do_block(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
     let function = CompiledFunction::compile_do_block(frame, code, checks_syntax)?;
-    FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?).run()
+    FunctionCall::new(frame, &function, ReturnValueCollector::for_function(frame, &function, None)?).run()
 }
 
 /// Runs a trigger function. Returns its row, or `None` for NULL.
@@ -149,8 +150,8 @@ pub(super) fn run_trigger(
 
     let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::TRIGGER, None, Some(trigger.oid))?;
     let shape = function.trigger_table_shape(table);
-    let mut call = FunctionCall::new(frame, &function, CallResult::for_trigger(Rc::clone(&shape)));
-    call.system_columns = &system_columns;
+    let mut call = FunctionCall::new(frame, &function, ReturnValueCollector::for_trigger(Rc::clone(&shape)));
+    call.new_old_system_columns = &system_columns;
 
     // Set the trigger's variables, in the order of `TRIGGER_VARIABLES`.
     let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.make_row(row)));
@@ -188,7 +189,7 @@ pub(super) fn run_trigger(
 pub(super) fn run_event_trigger(frame: &CallFrame<'_>, definition: &Arc<Function>, variables: [&str; 2]) -> Result<()> {
     // An event trigger has no trigger oid. `Some(0)` still marks the call as one by a trigger.
     let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::VOID, None, Some(0))?;
-    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
+    let mut call = FunctionCall::new(frame, &function, ReturnValueCollector::for_function(frame, &function, None)?);
     for (id, value) in variables.into_iter().enumerate() {
         call.variable_values[id] = Value::text(value);
     }

@@ -12,7 +12,9 @@ use plpgsql::{
     ExtraCheck, Options, Parameter, Program, Report, Resolver, Returns, Signature, Type, TypeClass, TypeName,
 };
 
-use super::syntax::{error_to_report, extra_check_level, report_to_error, sqlstates_for_condition, tokenize};
+use super::syntax::{
+    error_to_plpgsql_report, extra_check_level, plpgsql_report_to_error, sqlstates_for_condition, tokenize,
+};
 use crate::routine::data_type;
 
 /// The name under which the code of DO appears in messages.
@@ -39,7 +41,7 @@ const EVENT_TRIGGER_VARIABLES: [(&str, u32); 2] = [("tg_event", oid::TEXT), ("tg
 pub(super) type DeclaredTypes = Vec<(TypeName, Option<Type>)>;
 
 /// Describes a type as the type of a variable.
-fn describe_variable_type(type_oid: u32, modifier: i32) -> Type {
+fn variable_type_from_oid(type_oid: u32, modifier: i32) -> Type {
     let class = match type_oid {
         oid::RECORD => TypeClass::Record,
         _ if data_type::is_composite(data_type::base(type_oid)) => TypeClass::Composite,
@@ -58,7 +60,7 @@ fn look_up_column_type(parts: &[&str], analyzer: &Analyzer<'_>) -> Result<Option
     };
 
     let collation = if column.collation == pg::collation::DEFAULT { 0 } else { column.collation };
-    Ok(Some(Type { collation, ..describe_variable_type(column.ty, column.typmod) }))
+    Ok(Some(Type { collation, ..variable_type_from_oid(column.ty, column.typmod) }))
 }
 
 /// Looks up the type of a declaration; see [`Resolver::data_type`].
@@ -67,7 +69,7 @@ pub(super) fn look_up_declared_type(name: &TypeName, analyzer: &mut Analyzer<'_>
         TypeName::Written(text) => {
             let (type_oid, modifier) =
                 analyzer.type_name(&pg::parsed::type_name(text)?).map_err(|error| error.at(0))?;
-            Ok(Some(describe_variable_type(type_oid, modifier)))
+            Ok(Some(variable_type_from_oid(type_oid, modifier)))
         }
         TypeName::Column(parts) => look_up_column_type(&Vec::from_iter(parts.iter().map(String::as_str)), analyzer),
         TypeName::Row(parts) => {
@@ -76,7 +78,7 @@ pub(super) fn look_up_declared_type(name: &TypeName, analyzer: &mut Analyzer<'_>
                 let message = format!("relation \"{}\" does not have a composite type", table.name);
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            Ok(Some(describe_variable_type(table.row_type, -1)))
+            Ok(Some(variable_type_from_oid(table.row_type, -1)))
         }
     }
 }
@@ -90,8 +92,8 @@ struct CatalogResolver<'a> {
 
 impl Resolver for CatalogResolver<'_> {
     fn data_type(&self, name: &TypeName) -> Result<Option<Type>, Report> {
-        let data_type =
-            look_up_declared_type(name, &mut self.analyzer.borrow_mut()).map_err(|error| error_to_report(&error))?;
+        let data_type = look_up_declared_type(name, &mut self.analyzer.borrow_mut())
+            .map_err(|error| error_to_plpgsql_report(&error))?;
         self.declared_types.borrow_mut().push((name.clone(), data_type));
         Ok(data_type)
     }
@@ -106,7 +108,7 @@ impl Resolver for CatalogResolver<'_> {
         match self.analyzer.borrow().array_type(element.oid).unwrap_or(0) {
             0 => {
                 let message = format!("could not find array type for data type {}", data_type::name(element.oid));
-                Err(error_to_report(&Error::new(SqlState::UNDEFINED_OBJECT, message)))
+                Err(error_to_plpgsql_report(&Error::new(SqlState::UNDEFINED_OBJECT, message)))
             }
             array => Ok(Type { oid: array, class: TypeClass::Scalar, ..element }),
         }
@@ -120,22 +122,26 @@ impl Resolver for CatalogResolver<'_> {
         }
 
         let message = format!("variable \"{name}\" has pseudo-type {}", data_type::name(data_type.oid));
-        Err(error_to_report(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
+        Err(error_to_plpgsql_report(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
     }
 
     fn collation(&self, name: &[&str], data_type: Type) -> Result<u32, Report> {
         let analyzer = self.analyzer.borrow();
-        let collation = analyzer.collation_name(name, None).map_err(|error| error_to_report(&error))?;
+        let collation = analyzer.collation_name(name, None).map_err(|error| error_to_plpgsql_report(&error))?;
         if analyzer.type_collation(data_type.oid) != 0 {
             return Ok(collation);
         }
 
         let message = format!("collations are not supported by type {}", analyzer.type_text(data_type.oid));
-        Err(error_to_report(&Error::new(SqlState::DATATYPE_MISMATCH, message)))
+        Err(error_to_plpgsql_report(&Error::new(SqlState::DATATYPE_MISMATCH, message)))
     }
 
     fn check_syntax(&self, statement: &str) -> Result<(), Report> {
-        if self.checks_syntax { parse(statement).map(drop).map_err(|error| error_to_report(&error)) } else { Ok(()) }
+        if self.checks_syntax {
+            parse(statement).map(drop).map_err(|error| error_to_plpgsql_report(&error))
+        } else {
+            Ok(())
+        }
     }
 
     fn condition(&self, name: &str) -> Vec<String> {
@@ -156,14 +162,14 @@ pub(super) fn parse_body(
 
     let tokens = tokenize(source)?;
     let program = pg::catalog::with_current(catalog, || plpgsql::parse(source, tokens, signature, &resolver))
-        .map_err(report_to_error)?;
+        .map_err(plpgsql_report_to_error)?;
     Ok((program, resolver.declared_types.into_inner()))
 }
 
 /// Returns the signature of a function for these types of all its parameters, and this type of its result.
 pub(super) fn signature(function: &Function, parameters: &[u32], result_type: u32, options: Options) -> Signature {
     let variable =
-        |names: Vec<String>, type_oid: u32| Parameter { names, data_type: describe_variable_type(type_oid, -1) };
+        |names: Vec<String>, type_oid: u32| Parameter { names, data_type: variable_type_from_oid(type_oid, -1) };
     // Each parameter is known as `$n`, and by its name if it has one.
     let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(index, type_oid)| {
         let name = function.arguments.get(index).map(|argument| argument.name.clone()).filter(|name| !name.is_empty());
@@ -214,8 +220,8 @@ pub fn validate(
     catalog: &Arc<dyn Catalog>,
     session: &SessionSnapshot,
 ) -> Result<Vec<Error>> {
-    const INT4_RANGE: u32 = 3904;
-    const INT4_MULTIRANGE: u32 = 4451;
+    const INT4RANGE_OID: u32 = 3904;
+    const INT4_MULTIRANGE_OID: u32 = 4451;
     if !session.check_bodies {
         return Ok(Vec::new());
     }
@@ -235,8 +241,8 @@ pub fn validate(
 
     let stand_in_for = |type_oid: u32| match type_oid {
         oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY => oid::INT4_ARRAY,
-        oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => INT4_RANGE,
-        oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE => INT4_MULTIRANGE,
+        oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => INT4RANGE_OID,
+        oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE => INT4_MULTIRANGE_OID,
         _ if is_polymorphic(type_oid) => oid::INT4,
         _ => type_oid,
     };
@@ -247,7 +253,7 @@ pub fn validate(
     let (program, _) = parse_body(&function.source, &signature, catalog, session, true).map_err(locate)?;
 
     // Variables that hide others are reported as `plpgsql.extra_errors` and `plpgsql.extra_warnings` say.
-    let mut shadowing = program.shadowing.into_iter().map(report_to_error).map(locate);
+    let mut shadowing = program.shadowing.into_iter().map(plpgsql_report_to_error).map(locate);
     match extra_check_level("shadowed_variables", &session.extensions) {
         Some(ExtraCheck::Error) => shadowing.next().map_or(Ok(Vec::new()), Err),
         Some(ExtraCheck::Warning) => Ok(shadowing.collect()),

@@ -25,14 +25,14 @@ use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEnt
 use super::{
     FunctionCall,
     arithmetic::IntegerExpr,
-    bind::{VariableBinder, VariableBinding},
+    bind::{VariableBinder, VariableParamMap},
     dynamic, element_reads,
-    syntax::{report_to_error, with_internal_query},
+    syntax::{plpgsql_report_to_error, with_internal_query},
     types::{RowShape, TypedValue, cast},
-    variables::Row,
+    variables::QueryResultRow,
 };
 use crate::routine::{
-    cache::{PreparedStatement, register_user_types},
+    cache::{PreparedStatement, register_user_types_with_kernels},
     data_type,
     frame::CallFrame,
     utility::parse_single_statement,
@@ -62,7 +62,7 @@ pub(super) struct AnalysedQuery {
     /// The statement itself, or what rules have made of it.
     rewritten_statements: Vec<Rc<PreparedStatement>>,
     /// The part that yields the rows and the count; `None` if rules have removed it.
-    main_statement_index: Option<usize>,
+    result_statement_index: Option<usize>,
     /// The columns of the result; `None` if the statement returns no rows by its form.
     pub columns: Option<Rc<RowShape>>,
     pub kind: CommandKind,
@@ -121,7 +121,7 @@ impl AnalysedQuery {
         };
 
         let prepare = |statement: Statement| {
-            PreparedStatement::prepare(statement, is_dynamic, &frame.runtime())
+            PreparedStatement::prepare(statement, is_dynamic, &frame.expression_runtime())
                 .map_err(|error| error.with_position(None))
         };
         let has_effects = statements.iter().any(|part| part.is_volatile() || part.calls_users() || part.locks_rows());
@@ -129,7 +129,7 @@ impl AnalysedQuery {
         let parts = statements.into_iter().map(prepare).collect::<Result<_>>()?;
         Ok(AnalysedQuery {
             rewritten_statements: parts,
-            main_statement_index: main,
+            result_statement_index: main,
             columns,
             kind,
             has_effects,
@@ -169,7 +169,7 @@ impl AnalysedQuery {
     ) -> Result<u64> {
         let mut count = 0;
         for (index, part) in self.rewritten_statements.iter().enumerate() {
-            if self.main_statement_index == Some(index) {
+            if self.result_statement_index == Some(index) {
                 count = frame.run_into_sink(part, parameters, limit, sink)?;
             } else {
                 // The other statements come from rules, and their rows are dropped.
@@ -181,9 +181,9 @@ impl AnalysedQuery {
 }
 
 /// A query of a function's body, with its variables as parameters.
-pub(super) struct BoundQuery {
+pub(super) struct ParameterizedQuery {
     query: Rc<AnalysedQuery>,
-    pub binding: VariableBinding,
+    pub binding: VariableParamMap,
     /// A simple expression with its type and type modifier. Its registers are the variables, and its subplans are the
     /// parameters that stand for fields.
     simple_expr: Option<(Scalar, u32, i32)>,
@@ -194,7 +194,7 @@ pub(super) struct BoundQuery {
     /// If the expression appends to the array in a variable: that variable, and the new element or array.
     pub append: Option<(VariableId, Scalar)>,
     /// The generation of the catalog view in which the query was last found to be valid.
-    checked_view_generation: Cell<u64>,
+    checked_catalog_view_generation: Cell<u64>,
     /// The catalog and the search path at the time of analysis.
     catalog_generation: u64,
     search_path: Vec<String>,
@@ -202,10 +202,10 @@ pub(super) struct BoundQuery {
     may_look_up_catalog: bool,
 }
 
-impl BoundQuery {
+impl ParameterizedQuery {
     /// Pairs an analysed query with its variables, and prepares the shortcuts that evaluate it without the executor.
-    fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
-        let runtime = frame.runtime();
+    fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableParamMap, mode: SqlMode) -> Result<Self> {
+        let runtime = frame.expression_runtime();
         // An expression is simple if its query is a select list of one column and nothing else.
         let simple_expr = match query.single_statement().and_then(|only| only.expressions.as_deref()) {
             Some([only]) if mode != SqlMode::Statement => Some(params_to_variables(only.expr().clone(), &binding)),
@@ -228,15 +228,15 @@ impl BoundQuery {
             }
         }
 
-        Ok(BoundQuery {
+        Ok(ParameterizedQuery {
             query: Rc::new(query),
             binding,
             simple_expr,
             integer_expr,
             literal: None,
             append,
-            checked_view_generation: Cell::new(frame.catalog_view_generation()),
-            catalog_generation: frame.catalog_view().catalog.generation(),
+            checked_catalog_view_generation: Cell::new(frame.analysis_context_generation()),
+            catalog_generation: frame.analysis_context().catalog.generation(),
             search_path: runtime.schemas(),
             may_look_up_catalog: looks_up_objects,
         })
@@ -244,8 +244,8 @@ impl BoundQuery {
 
     /// Returns whether the analysis still holds for the frame's current catalog, user and search path.
     fn is_valid(&self, frame: &CallFrame<'_>) -> Result<bool> {
-        let runtime = frame.runtime();
-        let has_same_catalog = self.catalog_generation == frame.catalog_view().catalog.generation();
+        let runtime = frame.expression_runtime();
+        let has_same_catalog = self.catalog_generation == frame.analysis_context().catalog.generation();
 
         let Some(session) = runtime.host().statements() else {
             return Ok(has_same_catalog && self.search_path == runtime.schemas());
@@ -266,7 +266,7 @@ impl BoundQuery {
 fn as_array_append(expr: &Expr) -> Option<(VariableId, Scalar)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let appended_type = match overrides::original_oid(call.oid) {
-        ARRAY_APPEND_OID => data_type::element(expr.ty),
+        ARRAY_APPEND_OID => data_type::array_element_type(expr.ty),
         ARRAY_CAT_OID => expr.ty,
         _ => return None,
     };
@@ -280,7 +280,7 @@ fn as_array_append(expr: &Expr) -> Option<(VariableId, Scalar)> {
 }
 
 /// Makes an expression read the variables themselves instead of its parameters.
-pub(super) fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
+pub(super) fn params_to_variables(mut expr: Expr, binding: &VariableParamMap) -> Expr {
     expr.each_mut(0, &mut |expr, _| {
         let ExprKind::Param(number) = expr.kind else { return false };
         let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
@@ -298,7 +298,7 @@ pub(super) fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> 
 /// The inputs of a simple expression.
 struct ExpressionInputs<'a, 'b> {
     call: &'a FunctionCall<'a, 'b>,
-    binding: &'a VariableBinding,
+    binding: &'a VariableParamMap,
     runtime: &'a Runtime<'a>,
 }
 
@@ -311,10 +311,10 @@ impl Environment for ExpressionInputs<'_, '_> {
         self.call.variable_values.get(position)
     }
     fn register_index(&self, position: usize) -> Option<&JsonbIndex> {
-        self.call.variable_values.jsonb_index(position)
+        self.call.variable_values.jsonb_lookup_index(position)
     }
     fn stored_subplan(&self, id: SubplanId) -> Option<Operand<'_>> {
-        self.binding.unchanged_field(id.index(), self.call)
+        self.binding.borrow_field_if_same_type(id.index(), self.call)
     }
     fn parameters(&self) -> &[Value] {
         &[]
@@ -336,9 +336,10 @@ fn sole_string_literal(parsed: &ParsedStatement) -> Option<String> {
 }
 
 /// Returns whether the input and the output of a type look up an object of the catalog.
-pub(super) fn is_object_id_type(type_oid: u32) -> bool {
+pub(super) fn is_oid_alias_type(type_oid: u32) -> bool {
     let base_oid = data_type::base(type_oid);
-    OBJECT_ID_TYPES.contains(&base_oid) || OBJECT_ID_TYPES.contains(&data_type::base(data_type::element(base_oid)))
+    OBJECT_ID_TYPES.contains(&base_oid)
+        || OBJECT_ID_TYPES.contains(&data_type::base(data_type::array_element_type(base_oid)))
 }
 
 /// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
@@ -357,7 +358,7 @@ fn may_look_up_catalog(statement: &Statement) -> bool {
 
     let mut has_lookup =
         statement.function_oids().iter().any(is_lookup) || statement.parameters().contains(&oid::RECORD);
-    tree::visit_exprs(statement.query(), &mut |expr| has_lookup = has_lookup || is_object_id_type(expr.ty));
+    tree::visit_exprs(statement.query(), &mut |expr| has_lookup = has_lookup || is_oid_alias_type(expr.ty));
     has_lookup
 }
 
@@ -377,7 +378,7 @@ pub(super) fn with_sql_error_context<T>(mode: SqlMode, text: &Rc<str>, work: imp
 }
 
 /// Returns the mode and the text of a command, for [`with_sql_error_context`].
-pub(super) fn mode_and_text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
+pub(super) fn parse_mode_and_sql_text<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
     match command {
         Command::Static(sql) => (sql.mode, &sql.text),
         Command::Dynamic(text, _) => (SqlMode::Statement, text),
@@ -397,7 +398,7 @@ pub(super) fn with_parsed_statement<T>(sql: &Sql, work: impl FnOnce(&ParsedState
 
 /// What the caller of a statement does with its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RowConsumer {
+pub(super) enum ResultUsage {
     /// It takes any statement.
     Execute,
     /// FOR or OPEN.
@@ -405,15 +406,15 @@ pub(super) enum RowConsumer {
     ReturnQuery,
 }
 
-impl RowConsumer {
+impl ResultUsage {
     /// Fails if the caller needs rows. `tag` names the command that returns none, and `text` is its text.
-    pub(super) fn check_rows_not_needed(self, tag: &str, text: &str) -> Result<()> {
+    pub(super) fn fail_if_caller_needs_rows(self, tag: &str, text: &str) -> Result<()> {
         match self {
-            RowConsumer::Execute => Ok(()),
-            RowConsumer::Cursor => {
+            ResultUsage::Execute => Ok(()),
+            ResultUsage::Cursor => {
                 Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, format!("cannot open {tag} query as cursor")))
             }
-            RowConsumer::ReturnQuery => {
+            ResultUsage::ReturnQuery => {
                 let error = Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples"));
                 Err(error.with_context(SqlMode::Statement.describe(text)))
             }
@@ -421,8 +422,8 @@ impl RowConsumer {
     }
 
     /// Fails if the caller needs rows and `query` returns none.
-    pub(super) fn check_query_returns_rows(self, query: &AnalysedQuery, text: &str) -> Result<()> {
-        if query.columns.is_some() { Ok(()) } else { self.check_rows_not_needed(query.command_tag, text) }
+    pub(super) fn fail_if_required_rows_missing(self, query: &AnalysedQuery, text: &str) -> Result<()> {
+        if query.columns.is_some() { Ok(()) } else { self.fail_if_caller_needs_rows(query.command_tag, text) }
     }
 }
 
@@ -446,7 +447,7 @@ impl RowSource {
     }
 
     /// Hands the rows to `sink`, and returns the row count.
-    pub(super) fn run(self, frame: &CallFrame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
+    pub(super) fn send_rows_to(self, frame: &CallFrame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
         match self {
             RowSource::Query(query, parameters) => query.run(frame, &parameters, limit, sink),
             RowSource::Rows(_, rows) => {
@@ -460,7 +461,7 @@ impl RowSource {
     /// Returns all rows.
     pub(super) fn collect(self, frame: &CallFrame<'_>) -> Result<Rows> {
         let mut rows = Rows::new();
-        self.run(frame, None, &mut |row| {
+        self.send_rows_to(frame, None, &mut |row| {
             rows.push(row);
             Ok(())
         })?;
@@ -471,28 +472,30 @@ impl RowSource {
 impl FunctionCall<'_, '_> {
     /// Returns the analysed form of an SQL text for the current catalog and variables; `None` for a utility statement.
     #[inline]
-    pub(super) fn bound_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
-        let is_current = |query: &&Rc<BoundQuery>| {
-            query.checked_view_generation.get() == self.frame.catalog_view_generation()
+    pub(super) fn analyse_and_bind_query(&self, sql: &Sql) -> Result<Option<Rc<ParameterizedQuery>>> {
+        let is_current = |query: &&Rc<ParameterizedQuery>| {
+            query.checked_catalog_view_generation.get() == self.frame.analysis_context_generation()
                 && query.binding.matches_variable_types(self)
         };
         let latest_form = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
         if latest_form.is_some() { Ok(latest_form) } else { self.revalidate_query(sql) }
     }
 
-    /// The slow path of [`Self::bound_query`]: finds a cached form that is still valid, or analyses the text again.
+    /// The slow path of [`Self::analyse_and_bind_query`]: finds a cached form that is still valid, or analyses the text
+    /// again.
     #[cold]
-    fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+    fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<ParameterizedQuery>>> {
         let frame = self.frame;
         let slot = &self.function.queries[sql.id];
-        frame.refresh_catalog_view()?;
+        frame.refresh_analysis_context()?;
 
         // The list is copied, so that the slot is not borrowed during an analysis, which may run user functions.
         let mut forms = slot.borrow().clone();
         let mut valid_index = None;
         for (index, form) in forms.iter().enumerate() {
             if form.binding.matches_variable_types(self)
-                && (form.checked_view_generation.get() == frame.catalog_view_generation() || form.is_valid(frame)?)
+                && (form.checked_catalog_view_generation.get() == frame.analysis_context_generation()
+                    || form.is_valid(frame)?)
             {
                 valid_index = Some(index);
                 break;
@@ -508,7 +511,7 @@ impl FunctionCall<'_, '_> {
         };
 
         // Put the form first, where the fast path looks, and drop the least recently used.
-        bound.checked_view_generation.set(frame.catalog_view_generation());
+        bound.checked_catalog_view_generation.set(frame.analysis_context_generation());
         forms.truncate(MAX_VARIANTS_PER_STATEMENT - 1);
         forms.insert(0, Rc::clone(&bound));
         slot.replace(forms);
@@ -516,12 +519,12 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Analyses an SQL text with the variables in its scope as parameters; `None` for a utility statement.
-    fn analyse_sql(&self, sql: &Sql, parsed: &ParsedStatement) -> Result<Option<BoundQuery>> {
+    fn analyse_sql(&self, sql: &Sql, parsed: &ParsedStatement) -> Result<Option<ParameterizedQuery>> {
         if parsed.kind() != Kind::Rows {
             return Ok(None);
         }
 
-        let view = self.frame.catalog_view();
+        let view = self.frame.analysis_context();
         let session = self.frame.session_snapshot();
         let binder = VariableBinder::new(self, sql.scope);
         let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
@@ -529,47 +532,48 @@ impl FunctionCall<'_, '_> {
         let query = AnalysedQuery::new(self.frame, parsed, analyzer, is_dynamic, |query| {
             // A simple expression reads the variables in place anyway.
             if sql.mode == SqlMode::Statement || !tree::is_select_list(query) {
-                self.frame.runtime().activate();
-                element_reads::hoist(query, &mut binder.binding.borrow_mut());
+                self.frame.expression_runtime().activate();
+                element_reads::hoist_subscripts_into_parameters(query, &mut binder.binding.borrow_mut());
             }
         })?;
-        let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
+        let bound = ParameterizedQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
 
         // An assigned string constant is kept as text, to be read later as the target's type.
         let literal =
             sole_string_literal(parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
-        Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
+        Ok(Some(ParameterizedQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
     }
 
-    /// Like [`Self::bound_query`], for an expression. Only an INTO clause can make that a utility statement.
+    /// Like [`Self::analyse_and_bind_query`], for an expression. Only an INTO clause can make that a utility statement.
     #[inline]
-    pub(super) fn bound_expression(&self, sql: &Sql) -> Result<Rc<BoundQuery>> {
-        self.bound_query(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
+    pub(super) fn analysed_expression(&self, sql: &Sql) -> Result<Rc<ParameterizedQuery>> {
+        self.analyse_and_bind_query(sql)?
+            .ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
     }
 
     /// Evaluates a result of [`params_to_variables`].
     #[inline]
-    pub(super) fn eval_on_variables(&self, expression: &Scalar, binding: &VariableBinding) -> Result<Value> {
-        let runtime = self.frame.runtime();
+    pub(super) fn eval_bound_expression(&self, expression: &Scalar, binding: &VariableParamMap) -> Result<Value> {
+        let runtime = self.frame.expression_runtime();
         expression.eval(&mut ExpressionInputs { call: self, binding, runtime: &runtime })
     }
 
     /// Evaluates a simple expression of `bound`.
     #[inline]
-    pub(super) fn eval_simple_expression(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
-        bound.query.statements().for_each(register_user_types);
-        let value = self.eval_on_variables(expression, &bound.binding)?;
+    pub(super) fn eval_simple_expression(&self, expression: &Scalar, bound: &ParameterizedQuery) -> Result<Value> {
+        bound.query.statements().for_each(register_user_types_with_kernels);
+        let value = self.eval_bound_expression(expression, &bound.binding)?;
 
         // A function in the expression may have changed the catalog, the user or the search path.
         if bound.query.has_effects {
-            self.frame.refresh_catalog_view()?;
+            self.frame.refresh_analysis_context()?;
         }
         Ok(value)
     }
 
     /// Computes an expression as the integer type `type_oid`, if the shortcut for integers can.
     #[inline]
-    pub(super) fn try_eval_as_integer(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
+    pub(super) fn try_eval_as_integer(&self, bound: &ParameterizedQuery, type_oid: u32) -> Option<Value> {
         let integer_expr =
             bound.integer_expr.as_ref().filter(|_| !matches!(bound.simple_expr, Some((_, oid::BOOL, _))))?;
         eval::integer_value(integer_expr.evaluate(self, &bound.binding)?, type_oid)
@@ -581,7 +585,7 @@ impl FunctionCall<'_, '_> {
         let value = match sql.variable {
             Some(id) => self.variable_value(id),
             None => {
-                let bound = self.bound_expression(sql)?;
+                let bound = self.analysed_expression(sql)?;
                 // A condition over integers and booleans can be computed on machine integers.
                 if let (Some(integer_expr), Some((_, oid::BOOL, _))) = (&bound.integer_expr, &bound.simple_expr)
                     && let Some(truth) = integer_expr.evaluate(self, &bound.binding)
@@ -598,12 +602,12 @@ impl FunctionCall<'_, '_> {
     pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<TypedValue> {
         match sql.variable {
             Some(id) => Ok(self.variable_value(id)),
-            None => self.value_of_query(sql, &*self.bound_expression(sql)?),
+            None => self.value_of_query(sql, &*self.analysed_expression(sql)?),
         }
     }
 
     #[inline]
-    pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
+    pub(super) fn value_of_query(&self, sql: &Sql, bound: &ParameterizedQuery) -> Result<TypedValue> {
         match &bound.simple_expr {
             Some((_, oid, _)) if let Some(value) = self.try_eval_as_integer(bound, *oid) => {
                 Ok(TypedValue::new(value, *oid))
@@ -620,7 +624,8 @@ impl FunctionCall<'_, '_> {
     fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
         // A second row is read only to report that there is more than one.
         let Outcome { count, first, .. } = self.run_for_first_row(&Command::Static(sql), Some(2))?;
-        let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
+        let QueryResultRow { shape, values } =
+            first.ok_or_else(|| Error::internal("an expression without a result"))?;
 
         let width = shape.fields.len();
         let context_line = || format!("query: {}", sql.text);
@@ -639,10 +644,10 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns the analysed form of a statement with its tables locked; `None` for a utility statement.
-    fn analyse_and_lock_tables(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
+    fn analyse_and_lock_tables(&self, sql: &Sql, purpose: ResultUsage) -> Result<Option<Rc<ParameterizedQuery>>> {
         loop {
-            let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
-            purpose.check_query_returns_rows(&bound.query, &sql.text)?;
+            let Some(bound) = self.analyse_and_bind_query(sql)? else { return Ok(None) };
+            purpose.fail_if_required_rows_missing(&bound.query, &sql.text)?;
             // If the catalog has changed during the wait for the locks, the statement is analysed again.
             if with_sql_error_context(sql.mode, &sql.text, || bound.query.try_lock_tables(self.frame))? {
                 return Ok(Some(bound));
@@ -651,7 +656,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Pairs a bound query with the current values of its parameters.
-    fn query_row_source(&self, sql: &Sql, bound: &BoundQuery) -> Result<RowSource> {
+    fn query_row_source(&self, sql: &Sql, bound: &ParameterizedQuery) -> Result<RowSource> {
         let arguments =
             bound.binding.parameter_values(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
         Ok(RowSource::Query(Rc::clone(&bound.query), arguments?))
@@ -661,7 +666,7 @@ impl FunctionCall<'_, '_> {
     pub(super) fn prepare_row_source(
         &self,
         command: &Command<'_, TypedValue>,
-        purpose: RowConsumer,
+        purpose: ResultUsage,
     ) -> Result<RowSource> {
         match command {
             Command::Static(sql) => match self.analyse_and_lock_tables(sql, purpose)? {
@@ -677,21 +682,21 @@ impl FunctionCall<'_, '_> {
         &self,
         command: &Command<'_, TypedValue>,
         limit: Option<u64>,
-    ) -> Result<Outcome<Row>> {
-        self.run_source_for_first_row(
-            self.prepare_row_source(command, RowConsumer::Execute)?,
-            mode_and_text_of(command),
+    ) -> Result<Outcome<QueryResultRow>> {
+        self.run_for_count_and_first_row(
+            self.prepare_row_source(command, ResultUsage::Execute)?,
+            parse_mode_and_sql_text(command),
             limit,
         )
     }
 
     /// Runs `source`, and returns its row count and its first row. That is all NULL if a query has returned no row.
-    fn run_source_for_first_row(
+    fn run_for_count_and_first_row(
         &self,
         source: RowSource,
         (mode, text): (SqlMode, &Rc<str>),
         limit: Option<u64>,
-    ) -> Result<Outcome<Row>> {
+    ) -> Result<Outcome<QueryResultRow>> {
         let kind = if let RowSource::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
 
         let columns = source.columns();
@@ -700,15 +705,16 @@ impl FunctionCall<'_, '_> {
             values.get_or_insert(row);
             Ok(())
         };
-        let count = with_sql_error_context(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
-        let first = columns.map(|shape| Row { values: values.unwrap_or_else(|| shape.null_values()), shape });
+        let count = with_sql_error_context(mode, text, || source.send_rows_to(self.frame, limit, &mut keep_first))?;
+        let first =
+            columns.map(|shape| QueryResultRow { values: values.unwrap_or_else(|| shape.null_values()), shape });
         Ok(Outcome { kind, count, first })
     }
 
     /// Runs CALL, and assigns the output parameters (manual, 43.6.3).
     pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
         let bound = self
-            .analyse_and_lock_tables(sql, RowConsumer::Execute)?
+            .analyse_and_lock_tables(sql, ResultUsage::Execute)?
             .ok_or_else(|| Error::internal("CALL is no query"))?;
 
         // Each output parameter is assigned to the variable or field that was passed for it.
@@ -721,12 +727,13 @@ impl FunctionCall<'_, '_> {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             };
             let variable = parameter.variable;
-            self.function.program.variables[variable].check_assignable().map_err(report_to_error)?;
+            self.function.program.variables[variable].check_assignable().map_err(plpgsql_report_to_error)?;
             let path = Vec::from_iter(parameter.field.iter().map(|(_, name)| Step::Field(name.clone())));
             targets.push(Target { variable, path });
         }
 
-        match self.run_source_for_first_row(self.query_row_source(sql, &bound)?, (sql.mode, &sql.text), None)?.first {
+        match self.run_for_count_and_first_row(self.query_row_source(sql, &bound)?, (sql.mode, &sql.text), None)?.first
+        {
             Some(row) => self.assign_row_values(&Destination::List(targets), &row.shape, row.values),
             None => Ok(()),
         }
@@ -736,7 +743,7 @@ impl FunctionCall<'_, '_> {
     pub(super) fn format_strict_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
         let parameters: Vec<(String, TypedValue)> = match command {
             Command::Static(sql) => {
-                let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
+                let Some(bound) = self.analyse_and_bind_query(sql)? else { return Ok(None) };
                 let mut ids = Vec::from_iter(bound.binding.parameters.iter().map(|parameter| parameter.variable));
                 ids.sort_unstable();
                 ids.dedup();
@@ -751,7 +758,10 @@ impl FunctionCall<'_, '_> {
         for (name, typed) in parameters {
             let item = match typed.value {
                 Value::Null => format!("{name} = NULL"),
-                value => format!("{name} = '{}'", self.frame.runtime().output(typed.oid, &value)?.replace('\'', "''")),
+                value => format!(
+                    "{name} = '{}'",
+                    self.frame.expression_runtime().output(typed.oid, &value)?.replace('\'', "''")
+                ),
             };
             items.push(item);
         }

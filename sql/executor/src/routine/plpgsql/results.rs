@@ -14,7 +14,7 @@ use plpgsql::{Command, Sql, TypeClass};
 use super::{
     FunctionCall,
     compiled::CompiledFunction,
-    query::{RowConsumer, mode_and_text_of, with_sql_error_context},
+    query::{ResultUsage, parse_mode_and_sql_text, with_sql_error_context},
     types::{RowShape, TypedValue, cast},
 };
 use crate::routine::{data_type, frame::CallFrame};
@@ -34,7 +34,7 @@ pub(in crate::routine) struct ResultSet {
 
 impl ResultSet {
     /// Creates a set whose values can spill to disk, if there is a session.
-    fn with_spill(frame: &CallFrame<'_>) -> Self {
+    fn new_spillable(frame: &CallFrame<'_>) -> Self {
         ResultSet { spilled_values: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
     }
 
@@ -49,7 +49,7 @@ impl ResultSet {
         Ok(())
     }
 
-    fn pop(&mut self) -> Result<Option<Value>> {
+    fn pop_front(&mut self) -> Result<Option<Value>> {
         match (self.buffered_values.pop_front(), &mut self.spilled_values) {
             (None, Some(rest)) => rest.pop(),
             (value, _) => Ok(value),
@@ -58,7 +58,7 @@ impl ResultSet {
 
     pub(in crate::routine) fn into_values(mut self) -> Result<Vec<Value>> {
         match self.spilled_values {
-            Some(_) => std::iter::from_fn(|| self.pop().transpose()).collect(),
+            Some(_) => std::iter::from_fn(|| self.pop_front().transpose()).collect(),
             None => Ok(self.buffered_values.into()),
         }
     }
@@ -69,7 +69,7 @@ impl ValueStream for ResultSet {
         if self.buffered_values.len() >= max_values {
             return Ok(self.buffered_values.drain(..max_values).collect());
         }
-        std::iter::from_fn(|| self.pop().transpose()).take(max_values).collect()
+        std::iter::from_fn(|| self.pop_front().transpose()).take(max_values).collect()
     }
 
     fn is_complete(&self) -> bool {
@@ -79,15 +79,15 @@ impl ValueStream for ResultSet {
 
 /// What a call must return, and what it has returned so far.
 #[derive(Default)]
-pub(super) struct CallResult {
+pub(super) struct ReturnValueCollector {
     pub values: ResultSet,
     /// Whether the function returns rows rather than scalars.
-    returns_rows: bool,
+    returns_composite: bool,
     /// The fields that those rows must have; `None` if any will do.
     expected_shape: Option<Rc<RowShape>>,
 }
 
-impl CallResult {
+impl ReturnValueCollector {
     /// `listed_columns` is the column definition list of a call in FROM.
     pub(super) fn for_function(
         frame: &CallFrame<'_>,
@@ -103,16 +103,16 @@ impl CallResult {
             result_type if function.returns_composite => Some(RowShape::of_type(frame, result_type)?),
             _ => None,
         };
-        let values = if function.is_set { ResultSet::with_spill(frame) } else { ResultSet::default() };
-        Ok(CallResult {
+        let values = if function.is_set { ResultSet::new_spillable(frame) } else { ResultSet::default() };
+        Ok(ReturnValueCollector {
             values,
-            returns_rows: expected.is_some() || function.result_type == oid::RECORD,
+            returns_composite: expected.is_some() || function.result_type == oid::RECORD,
             expected_shape: expected,
         })
     }
 
     pub(super) fn for_trigger(table: Rc<RowShape>) -> Self {
-        CallResult { returns_rows: true, expected_shape: Some(table), ..CallResult::default() }
+        ReturnValueCollector { returns_composite: true, expected_shape: Some(table), ..ReturnValueCollector::default() }
     }
 }
 
@@ -138,7 +138,7 @@ fn check_result_column_types(returned: &[u32], expected: &[ResultColumn], messag
 impl FunctionCall<'_, '_> {
     /// Fails with 42804 if the function returns rows and `typed` is neither a row nor NULL.
     pub(super) fn check_result_is_row(&self, typed: &TypedValue) -> Result<()> {
-        if !self.call_result.returns_rows || matches!(typed.value, Value::Null | Value::Record(_)) {
+        if !self.call_result.returns_composite || matches!(typed.value, Value::Null | Value::Record(_)) {
             return Ok(());
         }
         let message = "cannot return non-composite value from function returning composite type";
@@ -203,7 +203,7 @@ impl FunctionCall<'_, '_> {
     pub(super) fn add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
         match typed {
             Some(typed)
-                if !self.call_result.returns_rows
+                if !self.call_result.returns_composite
                     && typed.oid == self.function.result_type
                     && typed.oid != oid::VOID =>
             {
@@ -226,11 +226,11 @@ impl FunctionCall<'_, '_> {
 
     /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
     pub(super) fn run_return_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
-        let source = self.prepare_row_source(command, RowConsumer::ReturnQuery)?;
-        let (mode, text) = mode_and_text_of(command);
+        let source = self.prepare_row_source(command, ResultUsage::ReturnQuery)?;
+        let (mode, text) = parse_mode_and_sql_text(command);
         let frame = self.frame;
         let result_type = self.function.result_type;
-        let is_row = self.call_result.returns_rows;
+        let is_row = self.call_result.returns_composite;
 
         let returned_shape = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
         let expected_shape = match &self.call_result.expected_shape {
@@ -254,15 +254,15 @@ impl FunctionCall<'_, '_> {
                 && field_pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod);
             if needs_no_cast {
                 let values = &mut self.call_result.values;
-                return source.run(frame, None, &mut |mut row: Vec<Value>| {
+                return source.send_rows_to(frame, None, &mut |mut row: Vec<Value>| {
                     values.push(if is_row { expected_shape.make_row(row) } else { row.pop().unwrap_or(Value::Null) })
                 });
             }
 
             // A cast may call a function, which the session cannot run while it hands out rows.
-            let mut rows = ResultSet::with_spill(frame);
-            let count = source.run(frame, None, &mut |row| rows.push(returned_shape.make_row(row)))?;
-            while let Some(row) = rows.pop()? {
+            let mut rows = ResultSet::new_spillable(frame);
+            let count = source.send_rows_to(frame, None, &mut |row| rows.push(returned_shape.make_row(row)))?;
+            while let Some(row) = rows.pop_front()? {
                 self.add_result(Some(TypedValue::new(row, oid::RECORD)))?;
             }
             Ok(count)

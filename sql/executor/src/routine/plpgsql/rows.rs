@@ -15,7 +15,7 @@ use plpgsql::{Command, CommandKind, Destination, Direction};
 
 use super::{
     FunctionCall, dynamic,
-    query::{RowConsumer, RowSource, mode_and_text_of, with_sql_error_context},
+    query::{ResultUsage, RowSource, parse_mode_and_sql_text, with_sql_error_context},
     types::{RowShape, TypedValue},
 };
 use crate::routine::{frame::CallFrame, utility::parse_single_statement};
@@ -23,10 +23,11 @@ use crate::routine::{frame::CallFrame, utility::parse_single_statement};
 /// The size of a loop's first batch. It is PostgreSQL's, because functions and row locks show how far a query has run.
 const FIRST_BATCH_ROWS: u64 = 10;
 /// PostgreSQL's size of the later batches.
-const LATER_BATCH_ROWS: u64 = 50;
+const SUBSEQUENT_FETCH_BATCH_ROWS: u64 = 50;
 /// The sizes of the first and of the later batches of a query that has no visible effects. Each ends where one of
 /// PostgreSQL's does.
-const EFFECT_FREE_BATCH_ROWS: [u64; 2] = [FIRST_BATCH_ROWS + LATER_BATCH_ROWS, 10 * LATER_BATCH_ROWS];
+const READ_ONLY_QUERY_BATCH_SIZES: [u64; 2] =
+    [FIRST_BATCH_ROWS + SUBSEQUENT_FETCH_BATCH_ROWS, 10 * SUBSEQUENT_FETCH_BATCH_ROWS];
 
 /// The remaining rows of a FOR loop.
 pub(super) struct LoopRows {
@@ -41,7 +42,7 @@ pub(super) struct LoopRows {
     /// Whether the cursor may have such rows.
     has_more_rows: bool,
     /// The sizes of the next batch and of all later ones.
-    batch_sizes: [u64; 2],
+    next_and_later_batch_sizes: [u64; 2],
     /// Whether PostgreSQL would read the rows one by one.
     reads_row_by_row: bool,
     /// The error to raise at the end of `batch`.
@@ -60,7 +61,7 @@ impl LoopRows {
             rows_before_batch: 0,
             cursor_name: cursor,
             has_more_rows: true,
-            batch_sizes: [1, 1],
+            next_and_later_batch_sizes: [1, 1],
             reads_row_by_row: true,
             deferred_error: None,
             has_started: false,
@@ -75,16 +76,17 @@ impl LoopRows {
         if let Some(cursor) = &self.cursor_name
             && self.has_more_rows
         {
-            let defers_errors = self.reads_row_by_row || self.batch_sizes[0] > LATER_BATCH_ROWS;
+            let defers_errors =
+                self.reads_row_by_row || self.next_and_later_batch_sizes[0] > SUBSEQUENT_FETCH_BATCH_ROWS;
             self.rows_before_batch += self.batch.count;
             self.batch.count = 0;
             self.batch_position = 0;
 
-            match frame.session()?.read_cursor(cursor, self.batch_sizes[0], &mut self.batch) {
+            match frame.session()?.read_cursor(cursor, self.next_and_later_batch_sizes[0], &mut self.batch) {
                 Err(error) if defers_errors && is_about_row(error.state().as_str()) => {
                     // PostgreSQL loses the whole batch with the failing row, so the loop must not see its other rows.
                     if !self.reads_row_by_row {
-                        self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
+                        self.batch.count = round_down_to_batch_boundary(self.rows_before_batch + self.batch.count)
                             .saturating_sub(self.rows_before_batch);
                     }
                     self.deferred_error = Some(error);
@@ -93,8 +95,8 @@ impl LoopRows {
                 result => self.has_more_rows = result?,
             }
 
-            self.batch_sizes[0] = self.batch_sizes[1];
-            frame.refresh_catalog_view()?;
+            self.next_and_later_batch_sizes[0] = self.next_and_later_batch_sizes[1];
+            frame.refresh_analysis_context()?;
         }
 
         // A deferred error is due once no row before it is left.
@@ -103,13 +105,13 @@ impl LoopRows {
 }
 
 /// Returns how many of a loop's first `rows` rows lie in batches that PostgreSQL would have read completely.
-fn rows_in_whole_batches(rows: u64) -> u64 {
-    rows.checked_sub(FIRST_BATCH_ROWS).map_or(0, |later| rows - later % LATER_BATCH_ROWS)
+fn round_down_to_batch_boundary(rows: u64) -> u64 {
+    rows.checked_sub(FIRST_BATCH_ROWS).map_or(0, |later| rows - later % SUBSEQUENT_FETCH_BATCH_ROWS)
 }
 
 /// Returns a query that yields the given rows.
-fn query_returning_rows(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
-    let runtime = frame.runtime();
+fn values_query_from_rows(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
+    let runtime = frame.expression_runtime();
     // The rows are passed as one array of records, which `unnest` expands with a column definition list.
     let types =
         shape.fields.iter().map(|field| format_type(&**runtime.catalog(), &[], field.oid, Some(field.type_mod)));
@@ -135,11 +137,11 @@ impl FunctionCall<'_, '_> {
     /// Starts a FOR loop over a statement's rows: through a cursor if possible, or else by collecting them all now.
     pub(super) fn start_query_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
         let frame = self.frame;
-        let source = self.prepare_row_source(command, RowConsumer::Cursor)?;
-        let (mode, text) = mode_and_text_of(command);
+        let source = self.prepare_row_source(command, ResultUsage::Cursor)?;
+        let (mode, text) = parse_mode_and_sql_text(command);
         let shape = result_columns_of(&source)?;
 
-        let runtime = frame.runtime();
+        let runtime = frame.expression_runtime();
         let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
         // So such a query runs to its end now, as does anything else that the session cannot open as a cursor.
@@ -150,18 +152,22 @@ impl FunctionCall<'_, '_> {
             let name = with_sql_error_context(mode, text, || {
                 session.open_loop(&prepared.nested, parameters, runtime.call_scope())
             })?;
-            frame.refresh_catalog_view()?;
+            frame.refresh_analysis_context()?;
 
             // Where COMMIT is possible, PostgreSQL reads one row at a time.
             let reads_row_by_row = !runtime.call_scope().is_atomic;
             let batch_sizes = if !query.has_effects {
-                EFFECT_FREE_BATCH_ROWS
+                READ_ONLY_QUERY_BATCH_SIZES
             } else if reads_row_by_row {
                 [1, 1]
             } else {
-                [FIRST_BATCH_ROWS, LATER_BATCH_ROWS]
+                [FIRST_BATCH_ROWS, SUBSEQUENT_FETCH_BATCH_ROWS]
             };
-            LoopRows { batch_sizes, reads_row_by_row, ..LoopRows::new(shape, Rows::new(), Some(name)) }
+            LoopRows {
+                next_and_later_batch_sizes: batch_sizes,
+                reads_row_by_row,
+                ..LoopRows::new(shape, Rows::new(), Some(name))
+            }
         } else {
             LoopRows::new(shape, with_sql_error_context(mode, text, || source.collect(frame))?, None)
         };
@@ -220,21 +226,27 @@ impl FunctionCall<'_, '_> {
         scroll: Option<bool>,
     ) -> Result<String> {
         let frame = self.frame;
-        let mut source = self.prepare_row_source(command, RowConsumer::Cursor)?;
-        let (mode, text) = mode_and_text_of(command);
+        let mut source = self.prepare_row_source(command, ResultUsage::Cursor)?;
+        let (mode, text) = parse_mode_and_sql_text(command);
         with_sql_error_context(mode, text, || {
             // A cursor needs a single query. Anything else runs now, and the cursor reads its stored rows.
             if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
                 let shape = result_columns_of(&source)?;
-                source = query_returning_rows(frame, &shape, source.collect(frame)?)?;
+                source = values_query_from_rows(frame, &shape, source.collect(frame)?)?;
             }
 
             match &source {
                 RowSource::Query(query, parameters) if let Some(prepared) = query.single_statement() => {
                     let session = frame.session()?;
                     let name = name.unwrap_or_else(|| session.new_cursor_name());
-                    session.open_cursor(&name, &prepared.nested, parameters, frame.runtime().call_scope(), scroll)?;
-                    frame.refresh_catalog_view().map(|()| name)
+                    session.open_cursor(
+                        &name,
+                        &prepared.nested,
+                        parameters,
+                        frame.expression_runtime().call_scope(),
+                        scroll,
+                    )?;
+                    frame.refresh_analysis_context().map(|()| name)
                 }
                 _ => Err(Error::internal("a cursor without a query")),
             }
@@ -242,7 +254,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Runs FETCH, or MOVE if there is no `destination`. Returns the row count.
-    pub(super) fn move_cursor(
+    pub(super) fn fetch_or_move_cursor(
         &mut self,
         name: &str,
         (direction, distance): (Direction, i64),
@@ -257,18 +269,18 @@ impl FunctionCall<'_, '_> {
 
         let session = self.frame.session()?;
         let RowBatch { values, count } = session.fetch_cursor(name, motion, destination.is_some())?;
-        self.frame.refresh_catalog_view()?;
+        self.frame.refresh_analysis_context()?;
 
         if let Some(destination) = destination {
             let statement = session.cursor_statement(name)?;
             // Repeated fetches from one cursor reuse the description of its columns.
-            let shape = match self.last_fetched_statement.take() {
+            let shape = match self.last_fetched_cursor_query.take() {
                 Some((cached, shape)) if Arc::ptr_eq(&cached, &statement) => shape,
                 _ => RowShape::of_result((*statement).as_ref()),
             };
             let values = if count == 0 { shape.null_values() } else { values };
             self.assign_row_values(destination, &shape, values)?;
-            self.last_fetched_statement = Some((statement, shape));
+            self.last_fetched_cursor_query = Some((statement, shape));
         }
         Ok(count)
     }

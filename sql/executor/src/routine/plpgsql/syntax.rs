@@ -10,7 +10,7 @@ use pg::{
 use plpgsql::{ExtraCheck, Item, Report, Token, TokenKind};
 
 /// The items of a report that name an object.
-const OBJECT_NAME_ITEMS: [(Item, Object); 5] = [
+const OBJECT_NAME_DIAGNOSTIC_ITEMS: [(Item, Object); 5] = [
     (Item::Schema, Object::Schema),
     (Item::Table, Object::Table),
     (Item::Column, Object::Column),
@@ -19,7 +19,7 @@ const OBJECT_NAME_ITEMS: [(Item, Object); 5] = [
 ];
 
 /// Converts a report of the crate `plpgsql` to an error.
-pub(in crate::routine) fn report_to_error(report: Report) -> Error {
+pub(in crate::routine) fn plpgsql_report_to_error(report: Report) -> Error {
     let state = report.get(Item::SqlState).and_then(SqlState::parse).unwrap_or(SqlState::INTERNAL_ERROR);
     let mut error = Error::new(state, report.get(Item::Message).unwrap_or_default()).with_position(report.position);
     if let Some(detail) = report.get(Item::Detail) {
@@ -31,7 +31,7 @@ pub(in crate::routine) fn report_to_error(report: Report) -> Error {
     if let Some(stack) = report.get(Item::Stack) {
         error = error.with_context(stack);
     }
-    for (item, object) in OBJECT_NAME_ITEMS {
+    for (item, object) in OBJECT_NAME_DIAGNOSTIC_ITEMS {
         if let Some(name) = report.get(item) {
             error = error.with_object(object, name);
         }
@@ -39,10 +39,10 @@ pub(in crate::routine) fn report_to_error(report: Report) -> Error {
     error
 }
 
-/// The inverse of [`report_to_error`].
-pub(in crate::routine) fn error_to_report(error: &Error) -> Report {
+/// The inverse of [`plpgsql_report_to_error`].
+pub(in crate::routine) fn error_to_plpgsql_report(error: &Error) -> Report {
     let texts = [(Item::Detail, error.detail()), (Item::Hint, error.hint()), (Item::Stack, error.context())];
-    let names = OBJECT_NAME_ITEMS.map(|(item, object)| (item, pg::error_object_name(error, object)));
+    let names = OBJECT_NAME_DIAGNOSTIC_ITEMS.map(|(item, object)| (item, pg::error_object_name(error, object)));
     let mut report = Report::new(error.state().as_str(), error.message());
     for (item, text) in texts.into_iter().chain(names) {
         if let Some(text) = text {

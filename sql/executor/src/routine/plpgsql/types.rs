@@ -44,17 +44,17 @@ pub(super) struct RowShape {
     /// The oid of each field's collation, or 0. Empty if all fields follow their types.
     collations: Vec<u32>,
     /// The names that a row without a named type carries.
-    anonymous_field_names: Option<Arc<[String]>>,
+    anonymous_record_field_names: Option<Arc<[String]>>,
 }
 
 impl RowShape {
     pub(super) fn new(oid: u32, fields: Vec<ResultColumn>) -> Rc<Self> {
-        RowShape::with_collations(oid, fields, Vec::new())
+        RowShape::from_fields_and_collations(oid, fields, Vec::new())
     }
 
-    fn with_collations(oid: u32, fields: Vec<ResultColumn>, collations: Vec<u32>) -> Rc<Self> {
+    fn from_fields_and_collations(oid: u32, fields: Vec<ResultColumn>, collations: Vec<u32>) -> Rc<Self> {
         let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
-        Rc::new(RowShape { oid, fields, collations, anonymous_field_names: names })
+        Rc::new(RowShape { oid, fields, collations, anonymous_record_field_names: names })
     }
 
     pub(super) fn of_result(statement: &Statement) -> Rc<Self> {
@@ -62,7 +62,7 @@ impl RowShape {
         let fields = Vec::from_iter(statement.columns().into_iter().map(field));
         let collations =
             (0..fields.len()).map(|index| statement.collation(index).map_or(0, |collation| collation.oid)).collect();
-        RowShape::with_collations(oid::RECORD, fields, collations)
+        RowShape::from_fields_and_collations(oid::RECORD, fields, collations)
     }
 
     /// Returns the shape of a relation's row type.
@@ -70,7 +70,11 @@ impl RowShape {
         let field =
             |column: &Attribute| ResultColumn { name: column.name.clone(), oid: column.ty, type_mod: column.typmod };
         let collations = relation.columns.iter().map(|column| column.collation).collect();
-        RowShape::with_collations(relation.row_type, relation.columns.iter().map(field).collect(), collations)
+        RowShape::from_fields_and_collations(
+            relation.row_type,
+            relation.columns.iter().map(field).collect(),
+            collations,
+        )
     }
 
     /// Returns the oid of the collation of the field at this position, or 0 for that of its type.
@@ -99,7 +103,7 @@ impl RowShape {
 
     /// Returns the shape of a composite type, or of a domain over one.
     pub(super) fn of_type(frame: &CallFrame<'_>, type_oid: u32) -> Result<Rc<Self>> {
-        let view = frame.catalog_view();
+        let view = frame.analysis_context();
         if let Some(cached) = view.types.row_shapes_by_type.borrow().get(&type_oid) {
             return Ok(Rc::clone(cached));
         }
@@ -113,7 +117,7 @@ impl RowShape {
 
     pub(super) fn make_row(&self, values: Vec<Value>) -> Value {
         let types = self.fields.iter().map(|field| field.oid).collect();
-        Value::Record(Box::new(Record { types, values, names: self.anonymous_field_names.clone() }))
+        Value::Record(Box::new(Record { types, values, names: self.anonymous_record_field_names.clone() }))
     }
 
     pub(super) fn null_values(&self) -> Vec<Value> {
@@ -172,8 +176,12 @@ pub(super) fn cast(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: 
 
 /// Reads a string constant as a value of the type that it is assigned to, like the analyser. The constraints of a
 /// domain are not checked.
-pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<TypedValue> {
-    let runtime = frame.runtime();
+pub(super) fn parse_literal_as_type(
+    frame: &CallFrame<'_>,
+    text: &str,
+    (to, type_mod): (u32, i32),
+) -> Result<TypedValue> {
+    let runtime = frame.expression_runtime();
     runtime.activate();
 
     let (base, type_mod) = data_type::base_type_and_typmod(to, type_mod);
@@ -185,7 +193,7 @@ pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u
 
 /// The general case of [`cast`], for rows, domains and conversions that need a cast expression.
 fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
-    let runtime = frame.runtime();
+    let runtime = frame.expression_runtime();
     runtime.activate();
 
     let from = if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid };
@@ -213,7 +221,7 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
 
 /// Returns the expression that casts `$1` as `key` says, from the cache if it is there.
 fn cast_expression(frame: &CallFrame<'_>, key: CastKey) -> Result<Scalar> {
-    let view = frame.catalog_view();
+    let view = frame.analysis_context();
     let (from, to, type_mod) = key;
     if let Some(cast) = view.types.cast_expressions.borrow().get(&key) {
         return Ok(cast.clone());

@@ -10,15 +10,15 @@ use plpgsql::VariableId;
 
 /// The values of the variables. A large argument stays with the caller until the function changes its parameter.
 pub(super) struct VariableValues<'a> {
-    own_values: Registers,
+    owned_values: Registers,
     /// The borrowed arguments, by the variable of their parameter. It ends after the last one.
-    arguments: Vec<Option<Operand<'a>>>,
+    borrowed_arguments: Vec<Option<Operand<'a>>>,
 }
 
 impl<'a> VariableValues<'a> {
     /// Creates `count` variables that are NULL.
     pub(super) fn new(count: usize) -> Self {
-        VariableValues { own_values: Registers::new(count), arguments: Vec::new() }
+        VariableValues { owned_values: Registers::new(count), borrowed_arguments: Vec::new() }
     }
 
     /// Gives a parameter its argument.
@@ -28,24 +28,24 @@ impl<'a> VariableValues<'a> {
             return;
         }
 
-        if self.arguments.len() <= id {
-            self.arguments.resize(id + 1, None);
+        if self.borrowed_arguments.len() <= id {
+            self.borrowed_arguments.resize(id + 1, None);
         }
-        self.arguments[id] = Some(argument);
+        self.borrowed_arguments[id] = Some(argument);
     }
 
     #[inline]
     pub(super) fn get(&self, id: VariableId) -> Option<&Value> {
-        match self.arguments.get(id) {
+        match self.borrowed_arguments.get(id) {
             Some(Some(argument)) => Some(argument.value),
-            _ => self.own_values.get(id),
+            _ => self.owned_values.get(id),
         }
     }
 
     /// Returns the index of a variable's value. The caller's index of an argument lasts from call to call.
-    pub(super) fn jsonb_index(&self, id: VariableId) -> Option<&JsonbIndex> {
-        let of_caller = self.arguments.get(id).and_then(|argument| argument.as_ref()?.index);
-        of_caller.or_else(|| self.own_values.jsonb_index(id))
+    pub(super) fn jsonb_lookup_index(&self, id: VariableId) -> Option<&JsonbIndex> {
+        let of_caller = self.borrowed_arguments.get(id).and_then(|argument| argument.as_ref()?.index);
+        of_caller.or_else(|| self.owned_values.jsonb_index(id))
     }
 }
 
@@ -54,9 +54,9 @@ impl Index<VariableId> for VariableValues<'_> {
 
     #[inline]
     fn index(&self, id: VariableId) -> &Value {
-        match self.arguments.get(id) {
+        match self.borrowed_arguments.get(id) {
             Some(Some(argument)) => argument.value,
-            _ => &self.own_values[id],
+            _ => &self.owned_values[id],
         }
     }
 }
@@ -64,9 +64,9 @@ impl Index<VariableId> for VariableValues<'_> {
 impl IndexMut<VariableId> for VariableValues<'_> {
     #[inline]
     fn index_mut(&mut self, id: VariableId) -> &mut Value {
-        if let Some(argument) = self.arguments.get_mut(id).and_then(Option::take) {
-            self.own_values[id] = argument.value.clone();
+        if let Some(argument) = self.borrowed_arguments.get_mut(id).and_then(Option::take) {
+            self.owned_values[id] = argument.value.clone();
         }
-        &mut self.own_values[id]
+        &mut self.owned_values[id]
     }
 }

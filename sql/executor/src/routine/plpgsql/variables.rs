@@ -14,9 +14,9 @@ use plpgsql::{
 
 use super::{
     FunctionCall,
-    query::{ARRAY_CAT_OID, BoundQuery, is_object_id_type, with_sql_error_context},
-    syntax::report_to_error,
-    types::{RowShape, TypedValue, cast, read_literal},
+    query::{ARRAY_CAT_OID, ParameterizedQuery, is_oid_alias_type, with_sql_error_context},
+    syntax::plpgsql_report_to_error,
+    types::{RowShape, TypedValue, cast, parse_literal_as_type},
 };
 use crate::routine::data_type;
 
@@ -27,7 +27,7 @@ fn is_hstore(type_oid: u32) -> bool {
 }
 
 /// A row of a query.
-pub(super) struct Row {
+pub(super) struct QueryResultRow {
     pub shape: Rc<RowShape>,
     pub values: Vec<Value>,
 }
@@ -108,7 +108,7 @@ impl FunctionCall<'_, '_> {
         let variable = &self.function.program.variables[id];
         let declared = variable.data_type;
         if declared.class != TypeClass::Scalar || variable.is_not_null {
-            return self.assign_row_or_not_null(id, typed);
+            return self.assign_composite_or_not_null_variable(id, typed);
         }
         overwrite(&mut self.variable_values[id], cast(self.frame, typed, declared.oid, declared.modifier)?);
         Ok(())
@@ -116,7 +116,7 @@ impl FunctionCall<'_, '_> {
 
     /// Assigns a whole variable that has a shape, or is declared NOT NULL.
     #[inline(never)]
-    fn assign_row_or_not_null(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
+    fn assign_composite_or_not_null_variable(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
         let frame = self.frame;
         let function = self.function;
         let variable = &function.program.variables[id];
@@ -176,7 +176,7 @@ impl FunctionCall<'_, '_> {
     fn assign_field_or_subscript(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         let id = target.variable;
         let (variable_type, type_mod) = self.variable_type(target.variable);
-        let (is_domain, element_type) = self.function.domain_and_element_type(variable_type);
+        let (is_domain, element_type) = self.function.is_domain_and_element_oid(variable_type);
 
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
@@ -260,7 +260,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Appends the array `tail` to the array in a variable, in place if both have one dimension.
-    fn append_array(&mut self, id: VariableId, mut tail: Value) -> Result<()> {
+    fn extend_array_variable(&mut self, id: VariableId, mut tail: Value) -> Result<()> {
         if let (Value::Array(array), Value::Array(tail)) = (&mut self.variable_values[id], &mut tail)
             && tail.dims.len() <= 1
             && append_elements(array, &mut tail.values)
@@ -272,7 +272,7 @@ impl FunctionCall<'_, '_> {
         let operands = [self.variable_values[id].clone(), tail];
         let operands = Vec::from(operands.map(|value| Expr::new(ExprKind::Const(value), array_type)));
         let concatenation = Scalar::new(Expr::call(ARRAY_CAT_OID, operands, array_type));
-        let array = concatenation.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))?;
+        let array = concatenation.eval(&mut RowEnvironment::new(&[], &[], &self.frame.expression_runtime()))?;
         self.variable_values[id] = array;
         Ok(())
     }
@@ -301,7 +301,7 @@ impl FunctionCall<'_, '_> {
             return self.assign_target(target, self.variable_value(source));
         }
 
-        let bound = self.bound_expression(expression)?;
+        let bound = self.analysed_expression(expression)?;
         // The shortcut for integer arithmetic.
         if target.path.is_empty()
             && declared.class == TypeClass::Scalar
@@ -322,7 +322,7 @@ impl FunctionCall<'_, '_> {
         {
             let value = self.eval_simple_expression(appended, &bound)?;
             if appended.expr().ty == self.variable_type(id).0 {
-                return self.append_array(id, value);
+                return self.extend_array_variable(id, value);
             }
             return self.assign_array_element(id, &[index], value);
         }
@@ -337,7 +337,7 @@ impl FunctionCall<'_, '_> {
     /// Returns the value of an assignment's string constant. As in PostgreSQL it is read only once, so `'now'` stays
     /// the time of the first assignment.
     #[inline(never)]
-    fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
+    fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &ParameterizedQuery) -> Result<TypedValue> {
         let declared = self.function.program.variables[target.variable].data_type;
         let target_type = match &target.path[..] {
             [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
@@ -360,10 +360,10 @@ impl FunctionCall<'_, '_> {
             error.with_position(position)
         };
         let value = with_sql_error_context(sql.mode, &sql.text, || {
-            read_literal(self.frame, text, target_type).map_err(locate)
+            parse_literal_as_type(self.frame, text, target_type).map_err(locate)
         })?;
         // The name of an object is read each time, because the object may be dropped and created again.
-        Ok(if is_object_id_type(target_type.0) { value } else { cached_value.get_or_init(|| value).clone() })
+        Ok(if is_oid_alias_type(target_type.0) { value } else { cached_value.get_or_init(|| value).clone() })
     }
 
     fn eval_subscript(&self, expression: &Sql) -> Result<i32> {
@@ -463,7 +463,7 @@ impl FunctionCall<'_, '_> {
         let mut access = tree::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
         let evaluate = |access: tree::Subscript, type_oid: u32| {
             let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), type_oid));
-            expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
+            expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.expression_runtime()))
         };
 
         // The old part is needed only if the path goes on inside of it.
@@ -503,7 +503,7 @@ impl FunctionCall<'_, '_> {
         let assign = Some(constant(cast(self.frame, new, part_type, -1)?, part_type));
         let access = tree::Subscript { container: constant(old, container), upper, lower: None, assign };
         let assignment = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), container));
-        assignment.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
+        assignment.eval(&mut RowEnvironment::new(&[], &[], &self.frame.expression_runtime()))
     }
 
     /// Assigns a row whose columns are `shape`.
@@ -552,19 +552,19 @@ impl FunctionCall<'_, '_> {
 
     /// Applies the extra check `strict_multi_assignment` to an assignment of `columns` values to `targets` variables.
     fn check_multi_assignment(&self, columns: usize, targets: usize) -> Result<()> {
-        const EXTRA_CHECK_NAME: &str = "strict_multi_assignment";
+        const STRICT_MULTI_ASSIGNMENT_CHECK: &str = "strict_multi_assignment";
         if columns == targets {
             return Ok(());
         }
-        let Some(check) = self.extra_check(EXTRA_CHECK_NAME) else { return Ok(()) };
+        let Some(check) = self.extra_check(STRICT_MULTI_ASSIGNMENT_CHECK) else { return Ok(()) };
 
         let setting = if check == ExtraCheck::Error { "extra_errors" } else { "extra_warnings" };
         let message = "number of source and target fields in assignment does not match";
         let report = Report::new(SqlState::DATATYPE_MISMATCH.as_str(), message)
-            .with(Item::Detail, format!("{EXTRA_CHECK_NAME} check of {setting} is active."))
+            .with(Item::Detail, format!("{STRICT_MULTI_ASSIGNMENT_CHECK} check of {setting} is active."))
             .with(Item::Hint, "Make sure the query returns the exact list of columns.");
         if check == ExtraCheck::Error {
-            return Err(report_to_error(report));
+            return Err(plpgsql_report_to_error(report));
         }
 
         let report = report.with(Item::Stack, plpgsql::call_stack());
@@ -639,9 +639,9 @@ impl FunctionCall<'_, '_> {
         };
 
         // An element type of 0 means that the loop variable is no array.
-        match (slice, data_type::element(variable_type)) {
+        match (slice, data_type::array_element_type(variable_type)) {
             (0, 0) => {
-                let oid = data_type::element(base_oid);
+                let oid = data_type::array_element_type(base_oid);
                 Ok(array
                     .values
                     .into_iter()

@@ -36,7 +36,7 @@ impl Relation {
 
 /// One call of a mapping function, with the arguments that all of them have.
 struct XmlMapping<'r, 'a> {
-    runtime: &'r Runtime<'a>,
+    eval_context: &'r Runtime<'a>,
     /// NULL becomes an element with `xsi:nil`, instead of no element.
     includes_nulls: bool,
     /// Each row is an element with the table's name, and no element encloses the rows.
@@ -47,14 +47,14 @@ struct XmlMapping<'r, 'a> {
 
 /// The place of an element in the result.
 #[derive(Clone, Copy)]
-enum ElementNesting<'s> {
+enum ElementPlacement<'s> {
     /// The element declares the namespaces, and begins with this XML Schema document.
     Outermost(Option<&'s str>),
     Inner,
 }
 
 /// Runs the mapping function with this name.
-pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
+pub(super) fn call_xml_mapping_function(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
     // The name says what is mapped to what, as in `table_to_xmlschema`. The last three arguments are always the same.
     let ([source @ .., Value::Bool(nulls), Value::Bool(forest), Value::Text(namespace)], Some((kind, result))) =
         (arguments, name.split_once("_to_"))
@@ -62,7 +62,12 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
         return Ok(Value::Null);
     };
 
-    let mapping = XmlMapping { runtime, includes_nulls: *nulls, is_table_forest: *forest, target_namespace: namespace };
+    let mapping = XmlMapping {
+        eval_context: runtime,
+        includes_nulls: *nulls,
+        is_table_forest: *forest,
+        target_namespace: namespace,
+    };
     let has_schema = result != "xml";
     let has_data = result != "xmlschema";
 
@@ -73,14 +78,14 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
             let table = mapping.relations_where(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
             let xsd = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
             if has_data {
-                mapping.write_table(&table, ElementNesting::Outermost(xsd.as_deref()), &mut out)?;
+                mapping.write_table(&table, ElementPlacement::Outermost(xsd.as_deref()), &mut out)?;
             }
             xsd
         }
         ("query", [Value::Text(query)]) => mapping.run_read_only_query(query, |runtime, columns, rows| {
             let xsd = has_schema.then(|| schema::result_xsd(&mapping, &columns)).transpose()?;
             if has_data {
-                let nesting = ElementNesting::Outermost(xsd.as_deref());
+                let nesting = ElementPlacement::Outermost(xsd.as_deref());
                 mapping.write_rows(runtime, &columns, &rows, None, nesting, &mut out)?;
             }
             Ok(xsd)
@@ -96,14 +101,14 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
             let tables = mapping.readable_tables_in(name)?;
             let xsd = has_schema.then(|| schema::schema_xsd(&mapping, name, &tables)).transpose()?;
             if has_data {
-                mapping.write_schema(name, &tables, ElementNesting::Outermost(xsd.as_deref()), &mut out)?;
+                mapping.write_schema(name, &tables, ElementPlacement::Outermost(xsd.as_deref()), &mut out)?;
             }
             xsd
         }
         _ => {
             let xsd = has_schema.then(|| schema::database_xsd(&mapping)).transpose()?;
             if has_data {
-                mapping.write_database(ElementNesting::Outermost(xsd.as_deref()), &mut out)?;
+                mapping.write_database(ElementPlacement::Outermost(xsd.as_deref()), &mut out)?;
             }
             xsd
         }
@@ -117,17 +122,17 @@ fn element_name(name: &str) -> String {
     xml_name(name, true, false)
 }
 
-fn text_at(row: &[Value], index: usize) -> String {
+fn column_as_text(row: &[Value], index: usize) -> String {
     row.get(index).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-fn oid_at(row: &[Value], index: usize) -> u32 {
+fn column_as_oid(row: &[Value], index: usize) -> u32 {
     row.get(index).and_then(Value::as_oid).unwrap_or_default()
 }
 
 impl XmlMapping<'_, '_> {
     fn session(&self) -> Result<&dyn StatementHost> {
-        self.runtime.host().statements().ok_or_else(|| not_yet("a cursor in this place"))
+        self.eval_context.host().statements().ok_or_else(|| not_yet("a cursor in this place"))
     }
 
     /// Runs read-only statements. Hands the result of the last one to `consume`, with a runtime that knows its types.
@@ -143,9 +148,9 @@ impl XmlMapping<'_, '_> {
 
         let is_volatile = false;
         let may_commit = false;
-        let scope = self.runtime.call_scope().for_function(is_volatile, may_commit);
+        let scope = self.eval_context.call_scope().for_function(is_volatile, may_commit);
         let result = StackGuard::run(|| {
-            let frame = CallFrame::new(self.runtime, &scope)?;
+            let frame = CallFrame::new(self.eval_context, &scope)?;
             let mut last_result = None;
             for parsed in parse(text).map_err(in_query)? {
                 if parsed.kind() != Kind::Rows {
@@ -155,11 +160,11 @@ impl XmlMapping<'_, '_> {
             }
 
             let (columns, rows) = last_result.ok_or_else(|| Error::new(SqlState::DATA_EXCEPTION, "invalid query"))?;
-            let runtime = frame.runtime();
+            let runtime = frame.expression_runtime();
             consume(&runtime, columns, rows)
         });
         // The statements have replaced the thread's current catalog. Restore the caller's.
-        self.runtime.activate();
+        self.eval_context.activate();
         result
     }
 
@@ -175,7 +180,11 @@ impl XmlMapping<'_, '_> {
         ))?;
         Ok(rows
             .iter()
-            .map(|row| Relation { oid: oid_at(row, 0), schema: text_at(row, 1), name: text_at(row, 2) })
+            .map(|row| Relation {
+                oid: column_as_oid(row, 0),
+                schema: column_as_text(row, 1),
+                name: column_as_text(row, 2),
+            })
             .collect())
     }
 
@@ -194,12 +203,12 @@ impl XmlMapping<'_, '_> {
     fn visible_schemas(&self) -> Result<Vec<String>> {
         let query =
             format!("SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE {VISIBLE_SCHEMA_CONDITION} ORDER BY 1");
-        Ok(self.select_rows(&query)?.iter().map(|row| text_at(row, 0)).collect())
+        Ok(self.select_rows(&query)?.iter().map(|row| column_as_text(row, 0)).collect())
     }
 
-    fn write_start_tag(&self, name: &str, nesting: ElementNesting<'_>, out: &mut String) {
+    fn write_start_tag(&self, name: &str, nesting: ElementPlacement<'_>, out: &mut String) {
         _ = write!(out, "<{name}");
-        if let ElementNesting::Outermost(schema) = nesting {
+        if let ElementPlacement::Outermost(schema) = nesting {
             out.push_str(" xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\"");
             match (self.target_namespace, schema) {
                 ("", None) => {}
@@ -215,7 +224,7 @@ impl XmlMapping<'_, '_> {
     fn write_element(
         &self,
         name: Option<&str>,
-        nesting: ElementNesting<'_>,
+        nesting: ElementPlacement<'_>,
         out: &mut String,
         content: impl FnOnce(&mut String) -> Result<()>,
     ) -> Result<()> {
@@ -223,7 +232,7 @@ impl XmlMapping<'_, '_> {
             self.write_start_tag(name, nesting, out);
             out.push('\n');
         }
-        if let ElementNesting::Outermost(Some(schema)) = nesting {
+        if let ElementPlacement::Outermost(Some(schema)) = nesting {
             _ = writeln!(out, "{schema}\n");
         }
         content(out)?;
@@ -240,21 +249,21 @@ impl XmlMapping<'_, '_> {
         columns: &[Column],
         rows: &[Vec<Value>],
         table: Option<&str>,
-        nesting: ElementNesting<'_>,
+        nesting: ElementPlacement<'_>,
         out: &mut String,
     ) -> Result<()> {
         let names = Vec::from_iter(columns.iter().map(|column| element_name(&column.name)));
         let row_name = table.filter(|_| self.is_table_forest).unwrap_or("row");
         // In a forest no element encloses the rows, so each row declares the namespaces itself.
         let row_nesting = match nesting {
-            ElementNesting::Outermost(_) if self.is_table_forest => ElementNesting::Outermost(None),
-            _ => ElementNesting::Inner,
+            ElementPlacement::Outermost(_) if self.is_table_forest => ElementPlacement::Outermost(None),
+            _ => ElementPlacement::Inner,
         };
 
         let root_name = if self.is_table_forest { None } else { Some(table.unwrap_or("table")) };
         self.write_element(root_name, nesting, out, |out| {
             for row in rows {
-                self.runtime.host().interrupted()?;
+                self.eval_context.host().interrupted()?;
                 runtime.activate();
                 self.write_start_tag(row_name, row_nesting, out);
                 for ((column, name), value) in columns.iter().zip(&names).zip(row) {
@@ -282,12 +291,12 @@ impl XmlMapping<'_, '_> {
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
 
         // The cursor's own catalog knows the types of its columns.
-        let session_snapshot = self.runtime.current_session_snapshot();
-        let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.runtime.host());
-        self.write_rows(&runtime, &columns, &rows, None, ElementNesting::Outermost(None), out)
+        let session_snapshot = self.eval_context.current_session_snapshot();
+        let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.eval_context.host());
+        self.write_rows(&runtime, &columns, &rows, None, ElementPlacement::Outermost(None), out)
     }
 
-    fn write_table(&self, table: &Relation, nesting: ElementNesting<'_>, out: &mut String) -> Result<()> {
+    fn write_table(&self, table: &Relation, nesting: ElementPlacement<'_>, out: &mut String) -> Result<()> {
         let name = element_name(&table.name);
         self.run_read_only_query(&table.select_sql(), |runtime, columns, rows| {
             self.write_rows(runtime, &columns, &rows, Some(&name), nesting, out)
@@ -298,22 +307,22 @@ impl XmlMapping<'_, '_> {
         &self,
         name: &str,
         tables: &[Relation],
-        nesting: ElementNesting<'_>,
+        nesting: ElementPlacement<'_>,
         out: &mut String,
     ) -> Result<()> {
         self.write_element(Some(&element_name(name)), nesting, out, |out| {
             for table in tables {
-                self.write_table(table, ElementNesting::Inner, out)?;
+                self.write_table(table, ElementPlacement::Inner, out)?;
                 out.push('\n');
             }
             Ok(())
         })
     }
 
-    fn write_database(&self, nesting: ElementNesting<'_>, out: &mut String) -> Result<()> {
-        self.write_element(Some(&element_name(&self.runtime.session_snapshot.database)), nesting, out, |out| {
+    fn write_database(&self, nesting: ElementPlacement<'_>, out: &mut String) -> Result<()> {
+        self.write_element(Some(&element_name(&self.eval_context.session_snapshot.database)), nesting, out, |out| {
             for name in self.visible_schemas()? {
-                self.write_schema(&name, &self.readable_tables_in(&name)?, ElementNesting::Inner, out)?;
+                self.write_schema(&name, &self.readable_tables_in(&name)?, ElementPlacement::Inner, out)?;
                 out.push('\n');
             }
             Ok(())

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use pg::{Column, Error, Result, Value, oid, xml_name};
 
-use super::{Relation, VISIBLE_SCHEMA_CONDITION, VISIBLE_TABLE_CONDITION, XmlMapping, element_name, oid_at, text_at};
+use super::{
+    Relation, VISIBLE_SCHEMA_CONDITION, VISIBLE_TABLE_CONDITION, XmlMapping, column_as_oid, column_as_text,
+    element_name,
+};
 
 const DATE_PATTERN: &str = r"\p{Nd}{4}-\p{Nd}{2}-\p{Nd}{2}";
 const TIME_PATTERN: &str = r"\p{Nd}{2}:\p{Nd}{2}:\p{Nd}{2}(.\p{Nd}+)?";
@@ -36,13 +39,13 @@ struct SchemaWriter<'m> {
 /// Describes a table.
 pub(super) fn table_xsd(mapping: &XmlMapping<'_, '_>, table: &Relation) -> Result<String> {
     let columns = columns_of(mapping, &[table.oid])?;
-    SchemaWriter::new(mapping, &columns)?.finish_for_rows(&columns, Some(table))
+    SchemaWriter::new(mapping, &columns)?.finish_table_or_query_xsd(&columns, Some(table))
 }
 
 /// Describes the result of a query.
 pub(super) fn result_xsd(mapping: &XmlMapping<'_, '_>, columns: &[Column]) -> Result<String> {
     let columns = Vec::from_iter(columns.iter().map(|column| (column.name.clone(), column.oid)));
-    SchemaWriter::new(mapping, &columns)?.finish_for_rows(&columns, None)
+    SchemaWriter::new(mapping, &columns)?.finish_table_or_query_xsd(&columns, None)
 }
 
 /// Describes a schema with these tables.
@@ -73,7 +76,7 @@ pub(super) fn database_xsd(mapping: &XmlMapping<'_, '_>) -> Result<String> {
     let member = |schema: &String| element_declaration(schema, &xml_type_name(mapping, "SchemaType", &[schema]), "");
     let catalog_type = xml_type_name(mapping, "CatalogType", &[]);
     writer.write_complex_type(&catalog_type, "all", mapping.visible_schemas()?.iter().map(member));
-    Ok(writer.finish(mapping.runtime.session_snapshot.database.as_str(), &catalog_type))
+    Ok(writer.finish(mapping.eval_context.session_snapshot.database.as_str(), &catalog_type))
 }
 
 /// Returns the name and the type of each column of these tables, in their order.
@@ -84,12 +87,12 @@ fn columns_of(mapping: &XmlMapping<'_, '_>, tables: &[u32]) -> Result<Vec<(Strin
          JOIN pg_catalog.unnest('{{{list}}}'::pg_catalog.oid[]) WITH ORDINALITY AS t (id, place) ON attrelid = id \
          WHERE attnum > 0 AND NOT attisdropped ORDER BY place, attnum"
     ))?;
-    Ok(rows.iter().map(|row| (text_at(row, 0), oid_at(row, 1))).collect())
+    Ok(rows.iter().map(|row| (column_as_text(row, 0), column_as_oid(row, 1))).collect())
 }
 
 /// Returns the name of an object's XML type: `kind`, the database and the object's `names`, separated by periods.
 fn xml_type_name(mapping: &XmlMapping<'_, '_>, kind: &str, names: &[&str]) -> String {
-    let parts = std::iter::once(mapping.runtime.session_snapshot.database.as_str()).chain(names.iter().copied());
+    let parts = std::iter::once(mapping.eval_context.session_snapshot.database.as_str()).chain(names.iter().copied());
     parts.fold(kind.to_owned(), |prefix, part| format!("{prefix}.{}", xml_name(part, true, true)))
 }
 
@@ -134,7 +137,10 @@ impl<'m> SchemaWriter<'m> {
             } else {
                 None
             };
-            (oid_at(row, 0), SqlType { schema: text_at(row, 1), name: text_at(row, 2), domain_base: base })
+            (
+                column_as_oid(row, 0),
+                SqlType { schema: column_as_text(row, 1), name: column_as_text(row, 2), domain_base: base },
+            )
         };
 
         let mut out = "<xsd:schema\n    xmlns:xsd=\"http://www.w3.org/2001/XMLSchema\"".to_owned();
@@ -209,7 +215,7 @@ impl<'m> SchemaWriter<'m> {
             return Ok(());
         }
 
-        let shows_hex = self.mapping.runtime.setting("xmlbinary").as_deref() == Some("hex");
+        let shows_hex = self.mapping.eval_context.setting("xmlbinary").as_deref() == Some("hex");
         let content = match (xsd_restriction(type_oid, shows_hex), self.domain_base_type(type_oid)) {
             (Some((base, facets)), _) => format!("  <xsd:restriction base=\"xsd:{base}\">{facets}</xsd:restriction>\n"),
             (_, Some((base, modifier))) => {
@@ -230,7 +236,7 @@ impl<'m> SchemaWriter<'m> {
     }
 
     /// Finishes the document for the rows of a table, or of a query if `table` is `None`.
-    fn finish_for_rows(mut self, columns: &[(String, u32)], table: Option<&Relation>) -> Result<String> {
+    fn finish_table_or_query_xsd(mut self, columns: &[(String, u32)], table: Option<&Relation>) -> Result<String> {
         let mapping = self.mapping;
         let [row_type, table_type] = ["RowType", "TableType"].map(|kind| {
             table.map_or_else(|| kind.to_owned(), |table| xml_type_name(mapping, kind, &[&table.schema, &table.name]))
