@@ -28,10 +28,10 @@ const MAX_POINT_KEYS: usize = 1000;
 /// An expression that a key column is compared with. Its value is cast to the column's type when the statement runs.
 #[derive(Clone, Debug)]
 pub struct KeyValue {
-    scalar: Scalar,
+    value_expr: Scalar,
     /// The column's type.
     column_type: PgType,
-    comparison: ComparisonKind,
+    comparison_operator: ComparisonOperator,
     /// The cast of the value to the key column's type; needed only between integer types of different widths.
     cast: Option<Box<Function>>,
 }
@@ -40,12 +40,12 @@ impl KeyValue {
     /// Evaluates the expression and converts the result to the key column's type. Fails with 0A000 if it is a range
     /// bound of type numeric with more digits than a key can hold.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<FittedValue> {
-        let datum = self.scalar.eval(env)?;
+        let datum = self.value_expr.eval(env)?;
         match (datum, &self.cast) {
             (Datum::Null, _) => Ok(FittedValue::Nothing),
             (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.column_type)) {
                 // No key equals a number that has more digits than a key can hold.
-                Err(_) if self.comparison == ComparisonKind::Equal => Ok(FittedValue::Nothing),
+                Err(_) if self.comparison_operator == ComparisonOperator::Equal => Ok(FittedValue::Nothing),
                 narrow => Ok(FittedValue::Value(Datum::Numeric(narrow?))),
             },
             (Datum::Text(text), _) if self.column_type == PgType::Bpchar => {
@@ -68,7 +68,7 @@ impl KeyValue {
 
 /// How a condition compares a key column with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ComparisonKind {
+enum ComparisonOperator {
     Equal,
     Above { inclusive: bool },
     Below { inclusive: bool },
@@ -152,7 +152,7 @@ pub fn select(
         Access::Points(_) => true,
         Access::Range { prefix, .. } => key_equalities.is_none_or(|count| prefix.len() > count),
     };
-    match select_by_best_index(compiler, table, &conjuncts) {
+    match choose_best_index(compiler, table, &conjuncts) {
         Ok(Some(secondary)) if is_narrower(&secondary.access) => {
             Ok(Selection { replaces_key_range: key_equalities.is_some(), ..secondary })
         }
@@ -200,7 +200,7 @@ fn compile_filter(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar
 
 /// Chooses the secondary index that best fits the WHERE conditions, if any does. The returned filter still contains all
 /// conditions, including those that the index serves.
-fn select_by_best_index(
+fn choose_best_index(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     conjuncts: &[&Expr],
@@ -306,10 +306,10 @@ fn try_add_key_condition(
             // condition that needs one already taken becomes a row filter; for BETWEEN, as a whole.
             let is_already_bounded = |(at, value): &(usize, KeyValue)| {
                 let column_bounds = &bounds[*at];
-                match value.comparison {
-                    ComparisonKind::Equal => column_bounds.equal_values.is_some(),
-                    ComparisonKind::Above { .. } => column_bounds.lower_bound.is_some(),
-                    ComparisonKind::Below { .. } => column_bounds.upper_bound.is_some(),
+                match value.comparison_operator {
+                    ComparisonOperator::Equal => column_bounds.equal_values.is_some(),
+                    ComparisonOperator::Above { .. } => column_bounds.lower_bound.is_some(),
+                    ComparisonOperator::Below { .. } => column_bounds.upper_bound.is_some(),
                 }
             };
             if comparisons.iter().any(is_already_bounded) {
@@ -317,10 +317,14 @@ fn try_add_key_condition(
             }
 
             for (at, value) in comparisons {
-                match value.comparison {
-                    ComparisonKind::Equal => bounds[at].equal_values = Some(vec![value]),
-                    ComparisonKind::Above { inclusive } => bounds[at].lower_bound = Some(Bound { value, inclusive }),
-                    ComparisonKind::Below { inclusive } => bounds[at].upper_bound = Some(Bound { value, inclusive }),
+                match value.comparison_operator {
+                    ComparisonOperator::Equal => bounds[at].equal_values = Some(vec![value]),
+                    ComparisonOperator::Above { inclusive } => {
+                        bounds[at].lower_bound = Some(Bound { value, inclusive })
+                    }
+                    ComparisonOperator::Below { inclusive } => {
+                        bounds[at].upper_bound = Some(Bound { value, inclusive })
+                    }
                 }
             }
             Ok(true)
@@ -355,9 +359,9 @@ fn as_key_comparison(
     let inclusive = operator.name().ends_with('=');
     // With the constant on the left the direction is reversed: `5 < k` means `k > 5`.
     let comparison = match (operator.name(), constant_side) {
-        ("=", _) => ComparisonKind::Equal,
-        (">" | ">=", 1) | ("<" | "<=", 0) => ComparisonKind::Above { inclusive },
-        ("<" | "<=", 1) | (">" | ">=", 0) => ComparisonKind::Below { inclusive },
+        ("=", _) => ComparisonOperator::Equal,
+        (">" | ">=", 1) | ("<" | "<=", 0) => ComparisonOperator::Above { inclusive },
+        ("<" | "<=", 1) | (">" | ">=", 0) => ComparisonOperator::Below { inclusive },
         _ => return Ok(None),
     };
 
@@ -378,7 +382,15 @@ fn as_key_comparison(
         }
         _ => return Ok(None),
     };
-    Ok(Some((at, KeyValue { scalar: operands[constant_side].clone(), column_type: to, comparison, cast })))
+    Ok(Some((
+        at,
+        KeyValue {
+            value_expr: operands[constant_side].clone(),
+            column_type: to,
+            comparison_operator: comparison,
+            cast,
+        },
+    )))
 }
 
 /// Turns the conditions on the key columns into point lookups or a range scan. Fails with `CompileError::Unknown` if

@@ -109,7 +109,7 @@ pub struct IndexRead {
     remaining_limit: Option<usize>,
     params: Vec<Datum>,
     now_us: i64,
-    settings: FormatSettings,
+    format_settings: FormatSettings,
 }
 
 enum IndexEntrySource {
@@ -152,7 +152,7 @@ impl IndexRead {
             remaining_limit,
             params: state.params.to_vec(),
             now_us: state.now_us,
-            settings: state.settings.clone(),
+            format_settings: state.settings.clone(),
         })
     }
 
@@ -176,7 +176,7 @@ impl IndexRead {
         };
 
         let (read, _) = as_index_read_plan(&self.plan)?;
-        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
         let mut rows = Rows::default();
         for (key, value) in keys.iter().zip(stored_rows) {
             if self.remaining_limit.is_some_and(|left| rows.count == left) {
@@ -200,7 +200,7 @@ impl IndexRead {
         let Some(entries) = self.next_entry_page().await? else { return Ok(None) };
 
         let (read, index) = as_index_read_plan(&self.plan)?;
-        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
         let mut rows = Rows::default();
         for (key, value) in entries.iter() {
             let mut row = index.decode_entry(&read.target.codec, key, value)?;

@@ -23,8 +23,10 @@ use syntax::{identifier::folded, row_lock};
 /// Returns whether PostgreSQL's grammar has found, in `parsed`, exactly those parts of `statement` that a key plan can
 /// use.
 pub fn has_same_tree_in_grammar(parsed: &pg::ParsedStatement, statement: &Statement) -> bool {
-    let mut printer =
-        CanonicalSqlPrinter { text: String::with_capacity(2 * parsed.text().len()), verified_type_names: Vec::new() };
+    let mut printer = CanonicalSqlPrinter {
+        text: String::with_capacity(2 * parsed.text().len()),
+        types_known_to_match_postgres: Vec::new(),
+    };
     printer.print_statement(statement).is_some() && pg::parsed::has_same_tree(parsed, &printer.text)
 }
 
@@ -32,7 +34,7 @@ pub fn has_same_tree_in_grammar(parsed: &pg::ParsedStatement, statement: &Statem
 struct CanonicalSqlPrinter {
     text: String,
     /// The type names that are known to mean the same type to key plans and to PostgreSQL.
-    verified_type_names: Vec<DataType>,
+    types_known_to_match_postgres: Vec<DataType>,
 }
 
 impl CanonicalSqlPrinter {
@@ -243,7 +245,7 @@ impl CanonicalSqlPrinter {
             Expr::Value(value) => self.print_value(&value.value),
             Expr::Function(function) => self.print_function_call(function),
             _ => {
-                self.push_str("(").print_operation(expr)?;
+                self.push_str("(").print_compound_expr(expr)?;
                 self.push_str(")");
                 Some(())
             }
@@ -251,7 +253,7 @@ impl CanonicalSqlPrinter {
     }
 
     /// Prints an operator, a cast or a CASE, without enclosing parentheses; `None` if key plans do not support it.
-    fn print_operation(&mut self, expr: &Expr) -> Option<()> {
+    fn print_compound_expr(&mut self, expr: &Expr) -> Option<()> {
         match expr {
             // PostgreSQL also makes one constant of `-(1)` and `- -1`, whose type follows from its value.
             Expr::UnaryOp { op: UnaryOperator::Minus, expr }
@@ -326,13 +328,13 @@ impl CanonicalSqlPrinter {
     /// Prints a type's name; `None` if key plans and PostgreSQL would take it for different types.
     fn print_type_name(&mut self, data_type: &DataType) -> Option<()> {
         let name = data_type.to_string();
-        if !self.verified_type_names.contains(data_type) {
+        if !self.types_known_to_match_postgres.contains(data_type) {
             let key_plan_type = type_names::column_type(data_type).ok()?;
             let postgresql_type = type_names::of_postgresql(&name).ok()?;
             if postgresql_type != key_plan_type {
                 return None;
             }
-            self.verified_type_names.push(data_type.clone());
+            self.types_known_to_match_postgres.push(data_type.clone());
         }
 
         self.push_str(&name);

@@ -101,7 +101,7 @@ pub(super) fn as_single_table_select<'q>(
     let SetExpr::Select(select) = &*query.body else { return Err(CompileError::Unknown) };
     let has_no_extra_clauses =
         query.with.is_none() && query.fetch.is_none() && query.for_clause.is_none() && query.pipe_operators.is_empty();
-    if !has_no_extra_clauses || !is_plain_select(select) {
+    if !has_no_extra_clauses || !has_only_basic_clauses(select) {
         return Err(CompileError::Unknown);
     }
 
@@ -128,7 +128,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     // neither ORDER BY nor LIMIT.
     let is_narrow = match &selection.access {
         Access::Points(points) if lock.is_some() => {
-            can_lock_selected_rows(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
+            key_plan_can_lock_rows(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
         }
         Access::Range { .. } if lock.is_some() => false,
         Access::Points(points) => points.len() == 1 || (order == ScanOrder::Any && limit.is_none()),
@@ -142,7 +142,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
         return Err(CompileError::Unknown);
     }
 
-    if has_alternative_index(&table, &selection) {
+    if filters_on_another_index(&table, &selection) {
         return Err(CompileError::Unknown);
     }
 
@@ -170,7 +170,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
 
 /// Returns whether a range scan also filters on a column that has another index. The cost-based planner must then
 /// choose between the indexes.
-fn has_alternative_index(table: &Table, selection: &Selection) -> bool {
+fn filters_on_another_index(table: &Table, selection: &Selection) -> bool {
     let (Access::Range { prefix, low, high }, Some(filter)) = (&selection.access, &selection.filter) else {
         return false;
     };
@@ -201,7 +201,7 @@ fn compile_locking_clause(query: &Query, name: &str) -> Result<Option<RowLockCla
 }
 
 /// Returns whether a SELECT has no grouping, no windows and no clause of another SQL dialect.
-fn is_plain_select(select: &Select) -> bool {
+fn has_only_basic_clauses(select: &Select) -> bool {
     let has_no_groups = matches!(
     &select.group_by,
     GroupByExpr::Expressions(groups, modifiers) if groups.is_empty() && modifiers.is_empty()
@@ -436,13 +436,14 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
         draws.clear();
     }
 
-    let (returning, params) = returning(&table, alias_name(insert), insert.returning.as_deref(), compiler.params)?;
+    let (returning, params) =
+        returning(&table, insert_table_alias(insert), insert.returning.as_deref(), compiler.params)?;
 
     let plan = InsertPlan { target: Target::new(table), rows, draws, returning };
     Ok(CompiledPlan { plan: KeyPlan::Insert(plan), params: params.finish()? })
 }
 
-fn alias_name(insert: &Insert) -> Option<String> {
+fn insert_table_alias(insert: &Insert) -> Option<String> {
     insert.table_alias.as_ref().map(|alias| folded(&alias.alias))
 }
 
@@ -584,7 +585,7 @@ fn compile_update_or_delete(
     items: Option<&[SelectItem]>,
 ) -> Result<CompiledPlan> {
     let selection = access::select(&mut compiler, table, selection)?;
-    if !can_lock_selected_rows(&selection) {
+    if !key_plan_can_lock_rows(&selection) {
         return Err(CompileError::Unknown);
     }
 
@@ -599,6 +600,6 @@ fn compile_update_or_delete(
 
 /// Returns whether a key plan can lock or change the selected rows; otherwise the executor must. A lookup of several
 /// primary keys is excluded, because during a lock wait a row could move from one listed key to another.
-fn can_lock_selected_rows(selection: &Selection) -> bool {
+fn key_plan_can_lock_rows(selection: &Selection) -> bool {
     matches!(&selection.access, Access::Points(points) if points.len() == 1 || selection.index.is_some())
 }

@@ -24,7 +24,7 @@ use super::{KeyPlan, run};
 const MAX_LISTED_LINES: usize = 8;
 
 /// Returns the plan's operation, and its title in EXPLAIN.
-fn operation_and_title(plan: &KeyPlan) -> (&'static str, String) {
+fn operation_name_and_node_title(plan: &KeyPlan) -> (&'static str, String) {
     let (operation, preposition) = match plan {
         KeyPlan::Read(_) => ("Select", "from"),
         KeyPlan::Insert(_) => ("Insert", "on"),
@@ -36,7 +36,7 @@ fn operation_and_title(plan: &KeyPlan) -> (&'static str, String) {
 
 /// Describes a key plan without its keys, for `flaredb.statement_plans`.
 pub fn outline(plan: &KeyPlan) -> String {
-    let (_, title) = operation_and_title(plan);
+    let (_, title) = operation_name_and_node_title(plan);
     match plan.index() {
         Some(index) => format!("{title} by index {}", index.descriptor.name),
         None => title,
@@ -51,7 +51,7 @@ pub async fn node(
     env: &Env<'_>,
 ) -> SqlResult<ExplainNode> {
     let table = &plan.target().table;
-    let (operation, title) = operation_and_title(plan);
+    let (operation, title) = operation_name_and_node_title(plan);
     let mut node = ExplainNode::new("Key Plan").titled(title, "Operation", operation);
 
     let index = plan.index().map(|index| &index.descriptor.name);

@@ -20,7 +20,7 @@ use super::{
 /// A statement's search for one row by its primary key or a unique index.
 pub(super) struct HintedLookup<'a> {
     target_table: &'a Target,
-    row_selection: &'a Selection,
+    key_access_and_filter: &'a Selection,
     execution_state: &'a ExecutionState<'a>,
     txn: &'a Txn,
 }
@@ -37,22 +37,28 @@ impl<'a> HintedLookup<'a> {
             && !state.reader.is_unpublished(target.table.storage_id)
             && !txn.has_spilled()
             && !txn.is_speculating();
-        applies.then_some(HintedLookup { target_table: target, row_selection: selection, execution_state: state, txn })
+        applies.then_some(HintedLookup {
+            target_table: target,
+            key_access_and_filter: selection,
+            execution_state: state,
+            txn,
+        })
     }
 
     /// Returns the key and the values of the row that probably matches. Returns `None` if this node's replicas have no
     /// such row, or if the statement needs no other node anyway.
-    async fn guess_row_locally(&self) -> Option<(Bytes, Vec<Datum>)> {
+    async fn guess_row_from_local_replicas(&self) -> Option<(Bytes, Vec<Datum>)> {
         let env = self.execution_state.env(&[]);
-        let Access::Points(points) = &self.row_selection.access else { return None };
+        let Access::Points(points) = &self.key_access_and_filter.access else { return None };
         let client = self.txn.client();
         // A hint pays only if the timestamp or the key would have to come from another node.
         let saves_requests = |key: &Bytes| client.pd().is_remote() || client.is_remote(key);
 
-        let key = match self.row_selection.index.map(|place| &self.target_table.indexes[place]) {
+        let key = match self.key_access_and_filter.index.map(|place| &self.target_table.indexes[place]) {
             None => point_lookup_keys(points, &self.target_table.codec, &env).ok()?.pop().filter(saves_requests)?,
             Some(index) => {
-                let Ok(Spans::Points(mut entries)) = by_index::spans(&self.row_selection.access, index.form(), &env)
+                let Ok(Spans::Points(mut entries)) =
+                    by_index::spans(&self.key_access_and_filter.access, index.form(), &env)
                 else {
                     return None;
                 };
@@ -62,23 +68,23 @@ impl<'a> HintedLookup<'a> {
             }
         };
 
-        let row = self.decode_if_match(&key, &self.txn.get_hint(&key).await?)?;
+        let row = self.decode_row_if_matches_filter(&key, &self.txn.get_hint(&key).await?)?;
         Some((key, row))
     }
 
     /// Returns the newest version of the hinted row, if it matches.
-    pub(super) async fn read_hinted_row(&self) -> SqlResult<Option<Vec<Datum>>> {
-        let Some((key, _)) = self.guess_row_locally().await else { return Ok(None) };
-        Ok(self.txn.get_alone(&key).await?.and_then(|value| self.decode_if_match(&key, &value)))
+    pub(super) async fn read_row_guessed_from_replica(&self) -> SqlResult<Option<Vec<Datum>>> {
+        let Some((key, _)) = self.guess_row_from_local_replicas().await else { return Ok(None) };
+        Ok(self.txn.get_alone(&key).await?.and_then(|value| self.decode_row_if_matches_filter(&key, &value)))
     }
 
     /// Locks the hinted row in the mode that `mode_of` gives for it, and returns its key and newest version. Returns
     /// `None`, and leaves no new lock, if that version is busy, does not match or needs another mode.
-    pub(super) async fn lock_hinted_row(
+    pub(super) async fn lock_row_guessed_from_replica(
         &self,
         mode_of: impl Fn(&Bytes, &[Datum]) -> Option<RowLockMode>,
     ) -> SqlResult<Option<(Bytes, Vec<Datum>)>> {
-        let Some((key, hint)) = self.guess_row_locally().await else { return Ok(None) };
+        let Some((key, hint)) = self.guess_row_from_local_replicas().await else { return Ok(None) };
         let mode = mode_of(&key, &hint);
         let (Some(locking), Some(mode)) = (&self.execution_state.locking, mode) else { return Ok(None) };
 
@@ -89,7 +95,7 @@ impl<'a> HintedLookup<'a> {
 
         // The hint has decided nothing yet: the locked version itself must match, and need the same mode.
         let value = locked_row.filter(|row| !row.skipped && row.fate == RowStatus::Same).and_then(|row| row.value);
-        let row = value.and_then(|value| self.decode_if_match(&key, &value));
+        let row = value.and_then(|value| self.decode_row_if_matches_filter(&key, &value));
         let Some(row) = row.filter(|row| mode_of(&key, row) == Some(mode)) else {
             self.txn.restore_locks(place).await;
             return Ok(None);
@@ -98,8 +104,8 @@ impl<'a> HintedLookup<'a> {
     }
 
     /// Decodes a row that passes the WHERE clause. An error is left for the run at a snapshot to raise.
-    fn decode_if_match(&self, key: &Bytes, value: &Bytes) -> Option<Vec<Datum>> {
+    fn decode_row_if_matches_filter(&self, key: &Bytes, value: &Bytes) -> Option<Vec<Datum>> {
         let row = self.target_table.codec.decode(key, value).ok()?;
-        passes_filter(self.row_selection, &self.execution_state.env(&row)).ok()?.then_some(row)
+        passes_filter(self.key_access_and_filter, &self.execution_state.env(&row)).ok()?.then_some(row)
     }
 }

@@ -58,7 +58,7 @@ impl KeyPlan {
         }
     }
 
-    fn selection(&self) -> Option<&Selection> {
+    fn compiled_where_clause(&self) -> Option<&Selection> {
         match self {
             KeyPlan::Read(plan) => Some(&plan.selection),
             KeyPlan::Modify(plan) => Some(&plan.selection),
@@ -68,12 +68,12 @@ impl KeyPlan {
 
     /// Returns the secondary index that the plan uses, if any.
     pub fn index(&self) -> Option<&IndexCodec> {
-        self.target().indexes.get(self.selection()?.index?)
+        self.target().indexes.get(self.compiled_where_clause()?.index?)
     }
 
     /// Returns whether the statement must go to the planner, which alone understands advice and finds other scans.
     pub fn is_ruled_out_by(&self, steering: &Steering) -> bool {
-        let is_scan_disabled = self.selection().is_some_and(|selection| {
+        let is_scan_disabled = self.compiled_where_clause().is_some_and(|selection| {
             let is_unbounded =
                 matches!(&selection.access, Access::Range { prefix, low: None, high: None } if prefix.is_empty());
             let is_index_only = matches!(self, KeyPlan::Read(plan) if plan.is_index_only);

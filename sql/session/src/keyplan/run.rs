@@ -184,7 +184,7 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
     if needs_snapshot
         && limit != Some(0)
         && let Some(lookup) = HintedLookup::new(&read.target, &read.selection, state)
-        && let Some(row) = Box::pin(read_by_hint(read, lookup)).await?
+        && let Some(row) = Box::pin(read_via_replica_guess(read, lookup)).await?
     {
         return eval_returning(Some(&read.projection), &[row], state).map(Read::Rows);
     }
@@ -227,15 +227,15 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
                 scan: txn.scan(options),
                 params: state.params.to_vec(),
                 now_us: state.now_us,
-                settings: state.settings.clone(),
+                format_settings: state.settings.clone(),
             })))
         }
     }
 }
 
-async fn read_by_hint(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Datum>>> {
-    let Some(clause) = &plan.lock else { return lookup.read_hinted_row().await };
-    Ok(lookup.lock_hinted_row(|_, _| Some(clause.mode)).await?.map(|(_, row)| row))
+async fn read_via_replica_guess(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Datum>>> {
+    let Some(clause) = &plan.lock else { return lookup.read_row_guessed_from_replica().await };
+    Ok(lookup.lock_row_guessed_from_replica(|_, _| Some(clause.mode)).await?.map(|(_, row)| row))
 }
 
 /// Locks the rows under `keys` and returns their projections, for SELECT … FOR UPDATE and the like.
@@ -284,7 +284,7 @@ pub struct RangeScan {
     scan: Scan,
     params: Vec<Datum>,
     now_us: i64,
-    settings: FormatSettings,
+    format_settings: FormatSettings,
 }
 
 impl RangeScan {
@@ -300,7 +300,7 @@ impl RangeScan {
         }
 
         let mut rows = Rows::default();
-        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
         project(plan, page.rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
         Ok(Some(RangePage::Computed(rows)))
     }
@@ -439,9 +439,9 @@ async fn rows_to_change(
     // guesses the row from a hint: this node's own, possibly stale, replica.
     if (plan.selection.filter.is_some() || assigns_key_column(plan))
         && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, state)
-        && let Some(row) = Box::pin(
-            lookup.lock_hinted_row(|key, row| write_lock_mode(plan, state, vec![(key.clone(), row.to_vec())]).ok()),
-        )
+        && let Some(row) = Box::pin(lookup.lock_row_guessed_from_replica(|key, row| {
+            write_lock_mode(plan, state, vec![(key.clone(), row.to_vec())]).ok()
+        }))
         .await?
     {
         return Ok(vec![row]);
@@ -472,7 +472,7 @@ async fn rows_to_change(
 
     let lock = |keys: Vec<Bytes>| async move {
         let rows = if may_violate_constraint(plan, state.params) {
-            Box::pin(lock_checking_constraints_before_wait(plan, state, locking, &keys, mode)).await?
+            Box::pin(check_constraints_then_wait_for_locks(plan, state, locking, &keys, mode)).await?
         } else {
             locking.lock(txn, &keys, mode, false).await?
         };
@@ -514,7 +514,7 @@ fn is_always_null(scalar: &Scalar, params: &[Datum]) -> bool {
 
 /// Locks the rows of an UPDATE. Before waiting for another transaction's lock, checks the new values (computed from the
 /// snapshot) against the constraints, so that a violation is reported at once.
-async fn lock_checking_constraints_before_wait(
+async fn check_constraints_then_wait_for_locks(
     plan: &ModifyPlan,
     state: &ExecutionState<'_>,
     locking: &RowLocking,

@@ -22,7 +22,7 @@ pub enum Value<'a> {
 /// Undecoded rows of one table, with the columns to return.
 #[derive(Clone, Debug)]
 pub struct StoredRows {
-    plan: Arc<KeyPlan>,
+    key_plan: Arc<KeyPlan>,
     /// For each result column, its position in the table. The positions are ascending.
     column_positions: Arc<[usize]>,
     encoded_rows: Vec<(Bytes, Bytes)>,
@@ -30,7 +30,7 @@ pub struct StoredRows {
 
 impl StoredRows {
     pub(super) fn new(plan: Arc<KeyPlan>, columns: Arc<[usize]>, rows: Vec<(Bytes, Bytes)>) -> Self {
-        StoredRows { plan, column_positions: columns, encoded_rows: rows }
+        StoredRows { key_plan: plan, column_positions: columns, encoded_rows: rows }
     }
 
     /// Returns the number of rows.
@@ -40,12 +40,16 @@ impl StoredRows {
 
     /// Returns a copy of the rows in this range.
     pub fn slice(&self, rows: Range<usize>) -> Self {
-        StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.column_positions), self.encoded_rows[rows].to_vec())
+        StoredRows::new(
+            Arc::clone(&self.key_plan),
+            Arc::clone(&self.column_positions),
+            self.encoded_rows[rows].to_vec(),
+        )
     }
 
     /// Removes and returns the rows from `at` on.
     pub fn split_off(&mut self, at: usize) -> Self {
-        StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.column_positions), self.encoded_rows.split_off(at))
+        StoredRows::new(Arc::clone(&self.key_plan), Arc::clone(&self.column_positions), self.encoded_rows.split_off(at))
     }
 
     /// Returns the memory used, in bytes.
@@ -57,7 +61,7 @@ impl StoredRows {
     /// The values of a row, in the order of the result. Fails with XX001 when the row does not decode.
     pub fn values(&self, row: usize) -> SqlResult<Vec<Value<'_>>> {
         let (key, stored) = &self.encoded_rows[row];
-        let target = self.plan.target();
+        let target = self.key_plan.target();
 
         // The result column of a table column. Leading columns often keep their position, which saves the search.
         let place = |at: usize| {
@@ -86,7 +90,7 @@ impl StoredRows {
     /// Decodes the value at this row and result column.
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         let (key, stored) = &self.encoded_rows[row];
-        let target = self.plan.target();
+        let target = self.key_plan.target();
         let position = self.column_positions[column];
 
         let mut value = Datum::Null;

@@ -26,7 +26,7 @@ use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner}
 /// Maximum estimated size of the statement cache. Enough for a few thousand statements.
 const MAX_CACHE_BYTES: usize = 64 << 20;
 /// A cache entry with a plan is estimated to take this many times the memory of one without.
-const PLANNED_ENTRY_SIZE_FACTOR: usize = 32;
+const ENTRY_WITH_PLAN_SIZE_MULTIPLIER: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// How many times the cache tries to turn a statement's literals into parameters before it gives up.
@@ -105,7 +105,7 @@ struct CacheEntry {
     parsed_statement: Option<(Command, Arc<Analysis>)>,
     /// For each literal: its text while that has been the same in every run, or `None` once it has varied and become a
     /// parameter. Empty for a statement that is cached by its exact text.
-    unvarying_literals: Vec<Option<String>>,
+    literals_same_in_every_run: Vec<Option<String>>,
     /// The catalog version at which the statement last failed to compile to a fast-path plan (direct key accesses). The
     /// attempt is not repeated at the same version.
     key_plan_failed_at_version: Option<u64>,
@@ -128,7 +128,7 @@ impl CacheEntry {
         scope: CacheScope<'_>,
     ) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
         // The plan has some literals built in as constants. It serves `sql` only if those are the same there.
-        let pairs = || literals.iter().zip(&self.unvarying_literals);
+        let pairs = || literals.iter().zip(&self.literals_same_in_every_run);
         let has_other_constant = pairs().any(|(literal, constant)| {
             constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
         });
@@ -142,8 +142,8 @@ impl CacheEntry {
     }
 
     fn estimated_bytes(&self, key: &CacheKey) -> usize {
-        let texts = key.text.len() + self.unvarying_literals.iter().flatten().map(String::len).sum::<usize>();
-        (ENTRY_OVERHEAD_BYTES + texts) * if self.plan.is_some() { PLANNED_ENTRY_SIZE_FACTOR } else { 1 }
+        let texts = key.text.len() + self.literals_same_in_every_run.iter().flatten().map(String::len).sum::<usize>();
+        (ENTRY_OVERHEAD_BYTES + texts) * if self.plan.is_some() { ENTRY_WITH_PLAN_SIZE_MULTIPLIER } else { 1 }
     }
 
     fn valid_plan(&self, catalog: &Arc<CatalogSnapshot>) -> Option<Arc<StatementPlan>> {
@@ -280,11 +280,11 @@ impl StatementPlanner {
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
         let Some(cached) = self.cache.get(&key) else {
             let constants = texts.map(|text| Some(text.to_owned())).collect();
-            return self.cache.put(key, CacheEntry { unvarying_literals: constants, ..CacheEntry::default() });
+            return self.cache.put(key, CacheEntry { literals_same_in_every_run: constants, ..CacheEntry::default() });
         };
 
         // Try for a plan that serves the whole shape, and also offer this plan under the statement's exact text.
-        let is_same_text = texts.map(Some).eq(cached.unvarying_literals.iter().map(Option::as_deref));
+        let is_same_text = texts.map(Some).eq(cached.literals_same_in_every_run.iter().map(Option::as_deref));
         self.try_cache_parameterized(sql, (key, &literals), &cached, plan, analysis, scope);
         if !is_same_text {
             self.offer_text(sql, command, &[], plan, analysis, scope);
@@ -321,13 +321,14 @@ impl StatementPlanner {
                     self.compile_parameterized_key_plan(&text, &key.parameter_types, scope.catalog).map(Arc::new);
                 CacheEntry {
                     plan,
-                    unvarying_literals: vec![None; literals.len()],
+                    literals_same_in_every_run: vec![None; literals.len()],
                     key_plan_failed_at_version: version,
                     ..CacheEntry::default()
                 }
             }
             _ => {
-                let entry = Self::next_parameterized_entry(sql, literals, cached, valid_plan, plan, analysis, scope);
+                let entry =
+                    Self::updated_parameterized_cache_entry(sql, literals, cached, valid_plan, plan, analysis, scope);
                 let Some(entry) = entry else { return };
                 entry
             }
@@ -337,7 +338,7 @@ impl StatementPlanner {
 
     /// Returns the next cache entry for the shape of a statement that the executor runs; `None` if `cached` is to
     /// stay. `valid_plan` is the plan of `cached`, if that is still valid.
-    fn next_parameterized_entry(
+    fn updated_parameterized_cache_entry(
         sql: &str,
         literals: &[Literal],
         cached: &CacheEntry,
@@ -349,7 +350,7 @@ impl StatementPlanner {
         // A literal stays a constant only while its text has been the same in every run.
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
         let constants: Vec<_> = texts
-            .zip(&cached.unvarying_literals)
+            .zip(&cached.literals_same_in_every_run)
             .map(|(text, constant)| constant.clone().filter(|constant| constant == text))
             .collect();
         let varying: Vec<_> = literals
@@ -359,19 +360,21 @@ impl StatementPlanner {
             .map(|(literal, _)| *literal)
             .collect();
 
-        let is_up_to_date = valid_plan.is_some() && constants == cached.unvarying_literals;
+        let is_up_to_date = valid_plan.is_some() && constants == cached.literals_same_in_every_run;
         if varying.is_empty() || cached.parameterize_failures == MAX_PARAMETERIZE_ATTEMPTS || is_up_to_date {
             return None;
         }
 
         // After a failure, keep the old plan and constants, and count the attempt.
         let entry = match Self::plan_parameterized(sql, &varying, plan, analysis, scope) {
-            Some(plan) => {
-                CacheEntry { plan: Some(Arc::new(plan)), unvarying_literals: constants, ..CacheEntry::default() }
-            }
+            Some(plan) => CacheEntry {
+                plan: Some(Arc::new(plan)),
+                literals_same_in_every_run: constants,
+                ..CacheEntry::default()
+            },
             None => CacheEntry {
                 plan: valid_plan,
-                unvarying_literals: cached.unvarying_literals.clone(),
+                literals_same_in_every_run: cached.literals_same_in_every_run.clone(),
                 parameterize_failures: cached.parameterize_failures + 1,
                 ..CacheEntry::default()
             },
@@ -400,7 +403,7 @@ impl StatementPlanner {
 
         // The template is safe only if these values turn it back into the original statement.
         let values = template.parameters(&scope.parse_literals(sql, varying.iter(), types)?).ok()?;
-        if !template.is_instance(&values, instance) {
+        if !template.equals_after_binding_params(&values, instance) {
             return None;
         }
         StatementPlan::query(template, catalog).ok()

@@ -163,7 +163,7 @@ impl StatementPlanner {
 
         let statement =
             QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.session_snapshot);
-        executor_plan(statement?, catalog)
+        plan_for_executor(statement?, catalog)
     }
 
     /// Analyses a statement for the executor.
@@ -173,11 +173,11 @@ impl StatementPlanner {
         catalog: &Arc<CatalogSnapshot>,
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
-        executor_plan(QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot)?, catalog)
+        plan_for_executor(QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot)?, catalog)
     }
 }
 
-fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
+fn plan_for_executor(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
     let plan = StatementPlan::query(statement, catalog)?;
     if let Err(error) = check_no_matview_write(&plan, catalog) {
         // As in PostgreSQL, a missing privilege is reported first.

@@ -148,7 +148,7 @@ impl ConstraintChecks {
         if table.family.referrers.is_empty() { ConstraintChecks::No } else { ConstraintChecks::Keys }
     }
 
-    fn for_key_plan(plan: &KeyPlan) -> Self {
+    fn for_fast_path_plan(plan: &KeyPlan) -> Self {
         let table = &plan.target().table;
         match plan {
             KeyPlan::Read(_) => ConstraintChecks::No,
@@ -188,7 +188,7 @@ impl StatementPlan {
 
     /// Wraps a key plan (direct key accesses) with the table locks and constraint checks that it needs.
     fn from_key_plan(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
-        let constraint_checks = ConstraintChecks::for_key_plan(&plan);
+        let constraint_checks = ConstraintChecks::for_fast_path_plan(&plan);
         let table = plan.target().table.id;
         let mode = if plan.writes() {
             Mode::RowExclusive

@@ -39,7 +39,7 @@ pub struct QueryStatement {
     pub notices: Vec<pg::Error>,
     /// What the analysis has looked up in the catalog.
     pub(super) catalog_lookups: Lookups,
-    valid_catalog: ValidCatalog,
+    last_validated_catalog: ValidCatalog,
 }
 
 fn not_a_query_error() -> SqlError {
@@ -137,8 +137,8 @@ impl QueryStatement {
             return true;
         }
 
-        // The full check is costly, so `valid_catalog` remembers the catalog for which it has passed.
-        self.valid_catalog.check(catalog, || {
+        // The full check is costly, so `last_validated_catalog` remembers the catalog for which it has passed.
+        self.last_validated_catalog.check(catalog, || {
             !self.queries.is_empty()
                 && self.queries.iter().all(|query| query.is_valid(catalog))
                 && self.catalog_lookups.is_valid(&**catalog)
@@ -147,7 +147,7 @@ impl QueryStatement {
 
     /// Returns whether substituting `values` for this statement's parameters gives the statement `other`; see
     /// [`pg::Statement::is_instance`].
-    pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
+    pub(super) fn equals_after_binding_params(&self, values: &[Value], other: &QueryStatement) -> bool {
         let ([query], [other_query]) = (&self.queries[..], &other.queries[..]) else { return false };
         query.statement().is_instance(values, other_query.statement())
     }

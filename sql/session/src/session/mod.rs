@@ -79,7 +79,8 @@ use self::{
     copy::CopyIn,
     parts::StatementPreparer,
     protocol::{
-        batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements, simple::Queue,
+        batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements,
+        simple::SimpleQueryState,
     },
     settings::Settings,
     transaction::{Transaction, TransactionState},
@@ -125,12 +126,12 @@ pub struct StatementDescription {
 }
 
 /// The work that [`Session::next`] continues.
-enum ActiveWork {
+enum ClientRequestInProgress {
     Nothing,
     /// A portal of the extended protocol, and the remaining row limit of its Execute.
     Portal(String, Option<u64>),
     /// The statements of a Query message.
-    Simple(Box<Queue>),
+    Simple(Box<SimpleQueryState>),
     /// A multi-statement Query message whose results are held back, so that it can be retried as a whole.
     Batch(Box<Batch>),
 }
@@ -145,14 +146,14 @@ pub struct Session {
     backend: Arc<Backend>,
     settings: Settings,
     transaction: Transaction,
-    statements: PreparedStatements,
+    prepared_statements: PreparedStatements,
     portals: Portals,
-    active_work: ActiveWork,
+    request_in_progress: ClientRequestInProgress,
     /// The last statement of a Query message that has completed, kept for [`Session::take_finished_statement`].
-    finished_statement: Option<Arc<protocol::portal::PreparedStatement>>,
+    last_completed_simple_statement: Option<Arc<protocol::portal::PreparedStatement>>,
     copy_in: Option<Box<CopyIn>>,
     outbox: Outbox,
-    deadline: Option<Instant>,
+    statement_deadline: Option<Instant>,
     name_resolution: NameResolution,
 }
 
@@ -167,13 +168,13 @@ const _: () = {
             backend,
             settings,
             transaction,
-            statements,
+            prepared_statements: statements,
             portals,
-            active_work: active,
-            finished_statement,
+            request_in_progress: active,
+            last_completed_simple_statement: finished_statement,
             copy_in,
             outbox,
-            deadline,
+            statement_deadline: deadline,
             name_resolution,
         } = value;
         (
@@ -218,13 +219,13 @@ impl Session {
             settings: Settings::default(),
             backend,
             transaction,
-            statements: PreparedStatements::default(),
+            prepared_statements: PreparedStatements::default(),
             portals: Portals::default(),
-            active_work: ActiveWork::Nothing,
-            finished_statement: None,
+            request_in_progress: ClientRequestInProgress::Nothing,
+            last_completed_simple_statement: None,
             copy_in: None,
             outbox: Outbox::default(),
-            deadline: None,
+            statement_deadline: None,
             name_resolution: NameResolution::default(),
         };
 
@@ -244,16 +245,20 @@ impl Session {
 
     /// [`Session::next`] without the allocation, for the SQL port. Each crate that awaits it compiles its whole future.
     pub async fn next_unboxed(&mut self) -> SqlResult<Option<Step>> {
-        match std::mem::replace(&mut self.active_work, ActiveWork::Nothing) {
-            ActiveWork::Nothing => Ok(None),
-            ActiveWork::Portal(name, left) => {
+        match std::mem::replace(&mut self.request_in_progress, ClientRequestInProgress::Nothing) {
+            ClientRequestInProgress::Nothing => Ok(None),
+            ClientRequestInProgress::Portal(name, left) => {
                 self.next_portal_step(name, left).await.inspect_err(|_| self.copy_in = None)
             }
-            ActiveWork::Batch(batch) => batch.next_step(self).await.inspect_err(|_| self.abort_implicit_transaction()),
-            ActiveWork::Simple(queue) => self.next_simple_query_step(queue).boxed().await.inspect_err(|_| {
-                self.copy_in = None;
-                self.abort_implicit_transaction();
-            }),
+            ClientRequestInProgress::Batch(batch) => {
+                batch.next_step(self).await.inspect_err(|_| self.abort_implicit_transaction())
+            }
+            ClientRequestInProgress::Simple(queue) => {
+                self.next_simple_query_step(queue).boxed().await.inspect_err(|_| {
+                    self.copy_in = None;
+                    self.abort_implicit_transaction();
+                })
+            }
         }
     }
 
@@ -261,7 +266,7 @@ impl Session {
     /// takes about 7 % of a new short statement's time, so the caller should drop the result after it has answered the
     /// client.
     pub fn take_finished_statement(&mut self) -> Option<impl Send + use<>> {
-        self.finished_statement.take()
+        self.last_completed_simple_statement.take()
     }
 
     /// Makes the session usable after one of its methods has panicked, and returns the statement's error (XX000).
@@ -271,7 +276,7 @@ impl Session {
         let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
 
         // Forget the interrupted work: its queries, and the settings of the functions that they had entered.
-        self.active_work = ActiveWork::Nothing;
+        self.request_in_progress = ClientRequestInProgress::Nothing;
         self.copy_in = None;
         self.transaction.active_queries = Vec::new();
         self.settings.leave_function_frames(0);
@@ -287,7 +292,7 @@ impl Session {
 
     /// Ends whatever the session is doing, and rolls back its transaction.
     pub fn abort(&mut self) {
-        self.active_work = ActiveWork::Nothing;
+        self.request_in_progress = ClientRequestInProgress::Nothing;
         self.copy_in = None;
         self.rollback();
     }
@@ -384,7 +389,7 @@ impl Session {
     /// the `Session` rolls back too, but leaves the temporary objects.
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.active_work = ActiveWork::Nothing;
+            self.request_in_progress = ClientRequestInProgress::Nothing;
             self.copy_in = None;
             self.portals.clear();
             self.rollback();
@@ -392,7 +397,7 @@ impl Session {
             // The cleanup has a time limit of its own, instead of the client's timeouts.
             self.backend.cancel.begin_closing();
             self.settings.parsed.lock_timeout = None;
-            self.deadline = Some(self.gateway.config().clock.now() + TEMP_CLEANUP_TIMEOUT);
+            self.statement_deadline = Some(self.gateway.config().clock.now() + TEMP_CLEANUP_TIMEOUT);
             self.drop_temp_objects().await;
             self.log().log_disconnection();
         })

@@ -17,7 +17,7 @@ pub struct SessionLog<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) backend: &'a Backend,
     pub(super) settings: &'a Settings,
-    pub(super) statements: &'a PreparedStatements,
+    pub(super) prepared_statements: &'a PreparedStatements,
     pub(super) portals: &'a Portals,
 }
 
@@ -68,19 +68,38 @@ pub(super) struct StatementPreparer<'a> {
 impl Session {
     /// Returns the session's log.
     pub fn log(&self) -> SessionLog<'_> {
-        let Session { gateway, backend, settings, statements, portals, .. } = self;
-        SessionLog { gateway, backend, settings, statements, portals }
+        let Session { gateway, backend, settings, prepared_statements: statements, portals, .. } = self;
+        SessionLog { gateway, backend, settings, prepared_statements: statements, portals }
     }
 
     /// Returns what the session's statements see.
     pub fn view(&self) -> SessionView<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, name_resolution, deadline, .. } = self;
+        let Session {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            statement_deadline: deadline,
+            ..
+        } = self;
         SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
     }
 
     /// Returns the access to the session's transaction, which need not be open yet.
     pub fn transaction(&mut self) -> TransactionAccess<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline, .. } = self;
+        let Session {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            outbox,
+            statement_deadline: deadline,
+            ..
+        } = self;
         TransactionAccess {
             gateway,
             catalog,
@@ -95,7 +114,17 @@ impl Session {
 
     /// Returns the editor of the session's settings.
     pub fn settings_editor(&mut self) -> SettingsEditor<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline, .. } = self;
+        let Session {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            outbox,
+            statement_deadline: deadline,
+            ..
+        } = self;
         SettingsEditor {
             gateway,
             catalog,
@@ -110,10 +139,15 @@ impl Session {
 
     pub(super) fn preparer(&mut self) -> StatementPreparer<'_> {
         let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, .. } = self;
-        let deadline = self.deadline;
+        let deadline = self.statement_deadline;
         let access =
             TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline };
-        StatementPreparer { access, node: &self.node, statements: &mut self.statements, portals: &self.portals }
+        StatementPreparer {
+            access,
+            node: &self.node,
+            statements: &mut self.prepared_statements,
+            portals: &self.portals,
+        }
     }
 
     /// Short for [`SessionView::snapshot`].
@@ -126,15 +160,15 @@ impl Session {
         self.view().guard()
     }
 
-    /// Short for [`TransactionAccess::open`].
-    pub(super) fn open_transaction(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
-        self.transaction.ensure_open(explicit, &self.settings, &self.gateway, &self.backend)
+    /// Short for [`TransactionAccess::open_if_idle`].
+    pub(super) fn open_transaction_if_idle(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+        self.transaction.begin_if_idle(explicit, &self.settings, &self.gateway, &self.backend)
     }
 
-    /// Short for [`TransactionAccess::ensure_open`].
+    /// Short for [`TransactionAccess::get_or_begin_transaction`].
     pub(super) fn ensure_open_transaction(&mut self) -> SqlResult<&mut OpenTransaction> {
         let is_explicit = false;
-        self.open_transaction(is_explicit)
+        self.open_transaction_if_idle(is_explicit)
     }
 }
 

@@ -27,17 +27,17 @@ const MAX_CACHED_CATALOG_VIEWS: usize = 4;
 #[derive(Default)]
 pub(crate) struct NameResolution {
     /// The cached views of the catalog, one for each user and search path, the most recently used first.
-    cached_catalog_views: Mutex<Vec<CachedCatalogView>>,
+    cached_session_catalogs: Mutex<Vec<CachedSessionCatalog>>,
     /// Whether the session has created temporary objects.
     pub has_temporary: bool,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     pub schema_changes: u64,
 }
 
-struct CachedCatalogView {
+struct CachedSessionCatalog {
     base_catalog: Arc<CatalogSnapshot>,
     search_path: Arc<[String]>,
-    session_key: (SessionRoles, bool, Option<u64>),
+    session_state_cache_key: (SessionRoles, bool, Option<u64>),
     session_catalog: Arc<CatalogSnapshot>,
     /// The effective search path: those schemas of the `search_path` setting that exist and that the user may use.
     effective_search_path: Arc<[String]>,
@@ -103,13 +103,13 @@ impl SessionView<'_> {
     }
 
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
-    pub(crate) fn format_settings_at(&self, now_us: i64) -> FormatSettings {
+    pub(crate) fn format_settings_at_time(&self, now_us: i64) -> FormatSettings {
         // `snapshot` is called for its side effect: it makes the current search path the first entry of
         // `self.name_resolution.views`.
         self.snapshot();
         let search_path = self
             .name_resolution
-            .cached_catalog_views
+            .cached_session_catalogs
             .lock()
             .first()
             .map(|cached| Arc::clone(&cached.effective_search_path));
@@ -133,7 +133,7 @@ impl SessionView<'_> {
             user,
             database,
             pid,
-            ..values::session_snapshot(&self.settings.format, self.now_us())
+            ..values::session_snapshot(&self.settings.format, self.transaction_start_us())
         }
     }
 
@@ -146,12 +146,12 @@ impl SessionView<'_> {
     /// Like [`Self::shared_session_snapshot`], for a catalog that [`Self::snapshot`] has returned.
     pub(crate) fn shared_session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> Arc<pg::SessionSnapshot> {
         let generation = self.settings.generation;
-        let start = values::to_epoch(self.now_us());
+        let start = values::to_epoch(self.transaction_start_us());
 
         // The cache entry that `Self::snapshot` has just used is the first one.
-        let mut views = self.name_resolution.cached_catalog_views.lock();
+        let mut views = self.name_resolution.cached_session_catalogs.lock();
         let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.session_catalog, &catalog));
-        let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
+        let Some(CachedSessionCatalog { session_snapshot, .. }) = latest else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
 
@@ -166,17 +166,18 @@ impl SessionView<'_> {
     }
 
     /// Returns `catalog` as seen with the session's search path and user, from the session's cache if possible.
-    fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    fn catalog_as_seen_by_session(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older_version = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
         let path = self.settings.search_path();
         let session_key = (self.settings.session_roles(), self.name_resolution.has_temporary, older_version);
 
         // Drop the views of other catalog versions. A hit moves to the front, so the least recently used view is
         // evicted.
-        let mut views = self.name_resolution.cached_catalog_views.lock();
+        let mut views = self.name_resolution.cached_session_catalogs.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.base_catalog, &catalog));
-        let is_same = |cached: &CachedCatalogView| {
-            cached.session_key == session_key && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
+        let is_same = |cached: &CachedSessionCatalog| {
+            cached.session_state_cache_key == session_key
+                && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
         };
         if let Some(index) = views.iter().position(is_same) {
             views[..=index].rotate_right(1);
@@ -187,10 +188,10 @@ impl SessionView<'_> {
         let view = self.gateway.seen_catalogs().of(&catalog, self.search_path_and_role(&catalog, false));
         let schemas = pg::authority::Authority::schemas(&*view).into();
         let search_path = Arc::clone(path);
-        let cached = CachedCatalogView {
+        let cached = CachedSessionCatalog {
             base_catalog: catalog,
             search_path,
-            session_key,
+            session_state_cache_key: session_key,
             session_catalog: Arc::clone(&view),
             effective_search_path: schemas,
             session_snapshot: None,
@@ -204,13 +205,13 @@ impl SessionView<'_> {
         if let TransactionState::Open(open) = &self.transaction.state
             && let Some(pending) = &open.pending
         {
-            return self.catalog_view(Arc::clone(&pending.catalog));
+            return self.catalog_as_seen_by_session(Arc::clone(&pending.catalog));
         }
-        self.catalog_view(self.catalog.of(self.backend.database.id))
+        self.catalog_as_seen_by_session(self.catalog.of(self.backend.database.id))
     }
 
     /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
-    pub(crate) fn now_us(&self) -> i64 {
+    pub(crate) fn transaction_start_us(&self) -> i64 {
         match &self.transaction.state {
             TransactionState::Open(open) => open.now_us,
             _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
@@ -219,7 +220,7 @@ impl SessionView<'_> {
 
     /// Returns the session's format settings, with the transaction's start time as the current time.
     pub fn timed_settings(&self) -> FormatSettings {
-        self.format_settings_at(self.now_us())
+        self.format_settings_at_time(self.transaction_start_us())
     }
 
     /// Returns the guard that interrupts the running statement.

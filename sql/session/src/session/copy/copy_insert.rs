@@ -36,7 +36,7 @@ pub(crate) struct CopyInsert {
     /// With the option DEFAULT, whether each copied column has a default.
     has_default_by_column: Option<Vec<bool>>,
     /// With ON_ERROR ignore, the number of skipped lines. They are among `rows`, because they use up sequence values.
-    skipped_row_count: Option<u64>,
+    on_error_skipped_count: Option<u64>,
 }
 
 /// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
@@ -64,7 +64,7 @@ impl CopyInsert {
             accepted_rows: 0,
             excluded_rows: 0,
             has_default_by_column: copy.layout.default.as_ref().map(|_| Vec::new()),
-            skipped_row_count: copy.layout.tolerance.map(|_| 0),
+            on_error_skipped_count: copy.layout.tolerance.map(|_| 0),
         };
 
         let has_rows = false;
@@ -113,13 +113,13 @@ impl CopyInsert {
             stored_row.push(Value::Bool(is_marked));
         }
 
-        stored_row.extend(self.skipped_row_count.map(|_| Value::Bool(false)));
+        stored_row.extend(self.on_error_skipped_count.map(|_| Value::Bool(false)));
         self.rows.push(&stored_row)
     }
 
     /// Buffers a line that ON_ERROR skips.
     pub fn push_skipped(&mut self) -> SqlResult<()> {
-        self.skipped_row_count = self.skipped_row_count.map(|count| count + 1);
+        self.on_error_skipped_count = self.on_error_skipped_count.map(|count| count + 1);
         let mut stored_row =
             vec![Value::Null; self.column_positions.len() + self.has_default_by_column.as_ref().map_or(0, Vec::len)];
         stored_row.push(Value::Bool(true));
@@ -135,7 +135,7 @@ impl CopyInsert {
             query = self.analyze_insert(&session.view(), has_rows)?.0;
         }
 
-        let received_rows = self.rows.len() as u64 - self.skipped_row_count.unwrap_or(0);
+        let received_rows = self.rows.len() as u64 - self.on_error_skipped_count.unwrap_or(0);
         let options =
             QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
         let count = session.start_query(&query, Vec::new(), options).and_then(|mut running| {
@@ -160,7 +160,7 @@ impl CopyInsert {
             columns: &Vec::from_iter(self.column_positions.iter().map(number)),
             condition: self.where_clause.as_ref().map(|(condition, _)| condition),
             has_default_flags: self.has_default_by_column.is_some(),
-            has_skip_flag: self.skipped_row_count.is_some(),
+            has_skip_flag: self.on_error_skipped_count.is_some(),
             has_rows,
         };
 

@@ -52,7 +52,7 @@ pub(crate) fn copy_from_target_error(
     }
 
     // FREEZE needs storage that the transaction has created since its last savepoint.
-    if access.ensure_open()?.is_created_in_subtransaction(table.storage_id) {
+    if access.get_or_begin_transaction()?.is_storage_new_in_subtransaction(table.storage_id) {
         return Ok(None);
     }
 

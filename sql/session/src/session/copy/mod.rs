@@ -43,7 +43,7 @@ use table::{
 
 use self::{copy_insert::CopyInsert, copy_target::view_as_table, parquet::ParquetInput, skipped_rows::SkippedRows};
 use super::{
-    ActiveWork, Session, Step, TransactionAccess,
+    ClientRequestInProgress, Session, Step, TransactionAccess,
     protocol::{
         portal::{CommandTag, Portal, PortalState, PreparedStatement, RowSource, RunningStatement},
         step::{CopyFormat, RowBatch},
@@ -56,7 +56,7 @@ const BATCH_ROWS: usize = 1000;
 /// COPY FROM stores its parsed rows after this many bytes of input, even if they do not fill a batch.
 const BATCH_BYTES: usize = 16 << 20;
 /// The statement's text for those who wait for the row locks of COPY FROM.
-const LOCK_HOLDER_STATEMENT_TEXT: &str = "COPY FROM STDIN";
+const STATEMENT_TEXT_SHOWN_TO_WAITERS: &str = "COPY FROM STDIN";
 
 /// The state of a running COPY … TO STDOUT.
 pub struct CopyOut {
@@ -94,14 +94,14 @@ pub(super) struct CopyIn {
     line_numbers: Vec<u64>,
     skipped_rows: SkippedRows,
     /// The number of input bytes received since rows were last stored.
-    unstored_bytes: usize,
+    input_bytes_since_flush: usize,
     has_sent_copy_response: bool,
     row_count: u64,
     is_autocommit: bool,
     /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
     pending_constraint_checks: EventQueue,
     /// The session's format settings, with the transaction's start time.
-    settings: FormatSettings,
+    format_settings: FormatSettings,
     parquet_input: Option<ParquetInput>,
 }
 
@@ -203,7 +203,7 @@ impl CopyIn {
 
     /// Parses and stores a chunk in the text, CSV or binary format.
     async fn process_chunk(&mut self, data: Bytes, session: &mut Session) -> SqlResult<()> {
-        self.unstored_bytes += data.len();
+        self.input_bytes_since_flush += data.len();
         self.input.feed(data);
         self.parse_rows(&mut session.transaction()).await
     }
@@ -219,7 +219,7 @@ impl CopyIn {
         while let Some(line) = self.input.next_row()? {
             match (line, &mut self.sink) {
                 (InputLine::Row(row), CopyInSink::Insert(insert)) => {
-                    insert.count(&row, &self.settings);
+                    insert.count(&row, &self.format_settings);
                     insert.push(&row).map_err(|error| self.input.in_line(error))?;
                 }
                 (InputLine::Row(row), _) => {
@@ -249,7 +249,7 @@ impl CopyIn {
             _ => access.backend.progresses(row_count, 0),
         }
 
-        if self.unstored_bytes > BATCH_BYTES {
+        if self.input_bytes_since_flush > BATCH_BYTES {
             self.store_rows(access).await?;
         }
         Ok(())
@@ -259,13 +259,14 @@ impl CopyIn {
     async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         debug_assert_eq!(self.row_count, 0, "the sink is chosen before any row is stored");
 
-        let has_many = self.unstored_rows.len() >= staging::MIN_BULK_LOAD_ROWS || self.unstored_bytes > BATCH_BYTES;
+        let has_many =
+            self.unstored_rows.len() >= staging::MIN_BULK_LOAD_ROWS || self.input_bytes_since_flush > BATCH_BYTES;
         let mut writer = None;
         if has_many || self.unstored_rows.len() >= MIN_LOAD_ROWS {
             let table = &self.target.table;
             let reader = access.reader().await?;
             let txn = reader.txn(table.storage_id);
-            let state = access.constraint_state(LOCK_HOLDER_STATEMENT_TEXT)?;
+            let state = access.constraint_state(STATEMENT_TEXT_SHOWN_TO_WAITERS)?;
             // With many rows, check their foreign keys as one join instead of row by row.
             self.pending_constraint_checks.join_parents(&state.spill, self.is_autocommit);
             let files = staging::try_begin_bulk_load(access, table, has_many && self.is_autocommit).await?;
@@ -290,7 +291,7 @@ impl CopyIn {
         self.unstored_rows.clear();
         self.line_numbers.clear();
         self.skipped_rows.positions.clear();
-        self.unstored_bytes = 0;
+        self.input_bytes_since_flush = 0;
         outcome
     }
 
@@ -322,7 +323,7 @@ impl CopyIn {
             CopyInSink::Bulk(writer) if is_line_by_line => {
                 // The parser need not check constraints: the writer does, and its error can name the current line.
                 self.input.skip_checks();
-                writer.insert(&rows[0], 0, &self.settings).await.map_err(|error| match error.sqlstate {
+                writer.insert(&rows[0], 0, &self.format_settings).await.map_err(|error| match error.sqlstate {
                     SqlState::UNIQUE_VIOLATION => error,
                     _ => self.input.in_line(error),
                 })?;
@@ -330,7 +331,7 @@ impl CopyIn {
             CopyInSink::Bulk(writer) => {
                 let insert = async {
                     for (row, line) in rows.iter().zip(&self.line_numbers) {
-                        let Err(error) = writer.insert(row, *line, &self.settings).await else { continue };
+                        let Err(error) = writer.insert(row, *line, &self.format_settings).await else { continue };
                         // A duplicate key is found by sorting, so it need not be in this line.
                         let own_line = (error.sqlstate != SqlState::UNIQUE_VIOLATION).then_some(*line);
                         return Err(with_line_context(error, &self.target.table, writer.failed_row().or(own_line)));
@@ -344,7 +345,7 @@ impl CopyIn {
 
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let state = access.constraint_state(LOCK_HOLDER_STATEMENT_TEXT)?;
+            let state = access.constraint_state(STATEMENT_TEXT_SHOWN_TO_WAITERS)?;
             let reader = access.reader().await?;
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
             for row in rows.iter() {
@@ -380,7 +381,7 @@ impl CopyIn {
         staging::finish_bulk_load(
             &mut session.transaction(),
             &mut self.pending_constraint_checks,
-            LOCK_HOLDER_STATEMENT_TEXT,
+            STATEMENT_TEXT_SHOWN_TO_WAITERS,
         )
         .await
     }
@@ -397,8 +398,8 @@ impl Session {
             let copy = &copy.for_client(self.client_encoding());
             let mut running = RunningStatement::with_tag(CommandTag::Fixed("COPY".to_owned()));
             match (&copy.url, copy.what.from) {
-                (None, true) => running.source = self.begin_copy_from(copy, single).await?,
-                (None, false) => running.source = RowSource::CopyOut(Box::new(self.begin_copy_to(copy).await?)),
+                (None, true) => running.row_source = self.begin_copy_from(copy, single).await?,
+                (None, false) => running.row_source = RowSource::CopyOut(Box::new(self.begin_copy_to(copy).await?)),
                 (Some(url), from) => {
                     // Privileges are checked in the cached catalog, so wait until its lease is valid.
                     self.catalog.held().await?;
@@ -434,7 +435,7 @@ impl Session {
         if matches!(command, Command::Utility(_)) {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
-        let prepared = self.preparer().prepare_command(text, command, Vec::new()).map_err(locate)?;
+        let prepared = self.preparer().analyze_and_plan_command(text, command, Vec::new()).map_err(locate)?;
 
         // Mark the query as simple-protocol, so that replanning is allowed to change its result columns.
         let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
@@ -540,12 +541,12 @@ impl Session {
             unstored_rows: Vec::new(),
             line_numbers: Vec::new(),
             skipped_rows: SkippedRows::new(copy.layout.tolerance),
-            unstored_bytes: 0,
+            input_bytes_since_flush: 0,
             has_sent_copy_response: false,
             row_count: 0,
             is_autocommit: single,
             pending_constraint_checks: checks,
-            settings,
+            format_settings: settings,
             parquet_input: parquet,
         }));
         self.backend.begins_progress("COPY FROM", table.id, 0);
@@ -562,12 +563,12 @@ impl Session {
                 Some(file) => self.backend.cancel.check().and_then(|()| file.append(&data)),
                 None => copy.process_chunk(data, self).await,
             };
-            self.end_copy_step(copy, outcome)
+            self.continue_or_abort_copy(copy, outcome)
         })
     }
 
     /// Handles the result of a COPY step: keeps the COPY running on success, and fails the transaction on an error.
-    fn end_copy_step(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
+    fn continue_or_abort_copy(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
         let Err(error) = result else {
             self.copy_in = Some(copy);
             return Ok(());
@@ -575,7 +576,10 @@ impl Session {
         let error = self.snapshot().redacted(error);
 
         // Discard the remaining statements of a Query message, and end its implicit transaction.
-        let is_simple = matches!(std::mem::replace(&mut self.active_work, ActiveWork::Nothing), ActiveWork::Simple(_));
+        let is_simple = matches!(
+            std::mem::replace(&mut self.request_in_progress, ClientRequestInProgress::Nothing),
+            ClientRequestInProgress::Simple(_)
+        );
         self.abort_after_error(copy.is_autocommit);
         if is_simple {
             self.abort_implicit_transaction();
@@ -596,7 +600,7 @@ impl Session {
             let outcome = copy.finish(self).await;
             let count = copy.row_count;
             let single = copy.is_autocommit;
-            self.end_copy_step(copy, outcome)?;
+            self.continue_or_abort_copy(copy, outcome)?;
             self.copy_in = None;
 
             if single {
@@ -612,7 +616,7 @@ impl Session {
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
         let Some(copy) = self.copy_in.take() else { return Err(no_copy_in_progress_error()) };
         let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
-        self.end_copy_step(copy, Err(error))
+        self.continue_or_abort_copy(copy, Err(error))
     }
 }
 
@@ -690,7 +694,7 @@ async fn insert_via_write_buffer(
     tracing::trace!(write_path = "copy");
     let storage_id = target.table.storage_id;
     let reader = access.reader().await?;
-    let locking = access.row_lock_options(LOCK_HOLDER_STATEMENT_TEXT)?;
+    let locking = access.row_lock_options(STATEMENT_TEXT_SHOWN_TO_WAITERS)?;
     let conflict_check =
         if reader.is_unpublished(storage_id) { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
     let options =

@@ -20,7 +20,7 @@ use crate::{
     field::Field,
     session::{
         Session, Step,
-        protocol::portal::{PortalState, ResultForm},
+        protocol::portal::{PortalResultDelivery, PortalState},
     },
 };
 
@@ -113,7 +113,7 @@ impl Session {
         let encoder = Field::encoder(&fields);
         let mut export = Export::new(url, encoder.schema())?;
         let types = fields.iter().map(|field| field.column_type);
-        query.result_form = export.spec(types).map_or(ResultForm::Batches, ResultForm::Files);
+        query.result_form = export.spec(types).map_or(PortalResultDelivery::Batches, PortalResultDelivery::Files);
 
         let outcome = async {
             self.guard().run(export.begin()).await?;
@@ -123,7 +123,7 @@ impl Session {
             query.progress = PortalState::Running(Box::new(running));
             while let Some(Step::Rows(batch)) = self.advance_portal(&mut query, &mut None).await? {
                 // If the columnar engine has written the files itself, its batches only list them.
-                match batch.as_record_batch().filter(|_| matches!(query.result_form, ResultForm::Files(_))) {
+                match batch.as_record_batch().filter(|_| matches!(query.result_form, PortalResultDelivery::Files(_))) {
                     Some(files) => export.adopt(files)?,
                     None => {
                         self.guard().run(export.write(&batch.to_arrow(&encoder)?)).await?;

@@ -35,19 +35,19 @@ use crate::session::TransactionAccess;
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(crate) const MIN_BULK_LOAD_ROWS: usize = 10_000;
 
-/// A bulk load into an existing empty table. The rows go into `staging_copy`, its copy under a new key prefix.
+/// A bulk load into an existing empty table. The rows go into `staging_table`, its copy under a new key prefix.
 /// Dropping this value deletes them, unless the transaction has switched the table to that copy.
 pub struct StagedTable {
     gateway: Arc<Gateway>,
     target_table: Table,
-    staging_copy: Table,
-    is_owned_by_transaction: bool,
+    staging_table: Table,
+    is_handed_to_transaction: bool,
 }
 
 impl Drop for StagedTable {
     fn drop(&mut self) {
-        if !self.is_owned_by_transaction {
-            self.gateway.collect(vec![self.staging_copy.storage_id]);
+        if !self.is_handed_to_transaction {
+            self.gateway.collect(vec![self.staging_table.storage_id]);
         }
     }
 }
@@ -74,9 +74,9 @@ pub(crate) async fn try_begin_bulk_load(
 
     // A table that this transaction has created is invisible to others, so it is loaded in place. But ROLLBACK TO
     // cannot undo the load, and the load would not see the transaction's own writes.
-    let open = access.ensure_open()?;
+    let open = access.get_or_begin_transaction()?;
     if open.pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&storage_id)) {
-        if !open.is_created_in_subtransaction(storage_id) || txn.may_have_written(&store::rows_of(storage_id)) {
+        if !open.is_storage_new_in_subtransaction(storage_id) || txn.may_have_written(&store::rows_of(storage_id)) {
             return Ok(None);
         }
         // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
@@ -88,7 +88,7 @@ pub(crate) async fn try_begin_bulk_load(
         return Ok(None);
     }
     let staged = allocate_staged_table(&gateway, table).await?;
-    Ok(Some(writer(&access.ensure_open()?.staged.insert(staged).staging_copy)))
+    Ok(Some(writer(&access.get_or_begin_transaction()?.staged.insert(staged).staging_table)))
 }
 
 /// Makes the rows that the statement `sql` has loaded part of the open transaction, and runs their `checks`.
@@ -97,12 +97,12 @@ pub(crate) async fn finish_bulk_load(
     checks: &mut EventQueue,
     sql: &str,
 ) -> SqlResult<()> {
-    if let Some(staged) = access.ensure_open()?.staged.take() {
-        adopt_staged_table(access, staged, sql).await?;
+    if let Some(staged) = access.get_or_begin_transaction()?.staged.take() {
+        attach_staged_table_to_transaction(access, staged, sql).await?;
     }
 
     // Later readers need a snapshot that has the loaded rows.
-    if let Some(pending) = &mut access.ensure_open()?.pending {
+    if let Some(pending) = &mut access.get_or_begin_transaction()?.pending {
         Arc::make_mut(pending).loaded_ts = Arc::default();
     }
 
@@ -116,7 +116,11 @@ pub(crate) async fn finish_bulk_load(
 }
 
 /// Makes the bulk-loaded rows part of the open transaction.
-async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable, sql: &str) -> SqlResult<()> {
+async fn attach_staged_table_to_transaction(
+    access: &mut TransactionAccess<'_>,
+    mut staged: StagedTable,
+    sql: &str,
+) -> SqlResult<()> {
     let gateway = Arc::clone(access.gateway);
     let table = Arc::clone(&staged.target_table);
 
@@ -127,21 +131,21 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
         if is_unchanged && can_replace_storage(gateway.client(), &table).await? {
             // Point the table's descriptor to the staged rows, as a schema change that commits with the transaction.
             let mut pending = PendingDdl::new(&catalog);
-            pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
-            if staged.staging_copy.origin() == table.origin() {
+            pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_table));
+            if staged.staging_table.origin() == table.origin() {
                 pending.copied.push(table.storage_id);
             }
 
             let txn = access.kv_txn_for_locks().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {
                 // The noted rows have the copy's storage id, which a decoder ignores until it knows the table.
-                let tables = vec![Arc::clone(&staged.staging_copy)];
+                let tables = vec![Arc::clone(&staged.staging_table)];
                 recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
             }
 
-            access.ensure_open()?.pending = Some(Arc::new(pending));
+            access.get_or_begin_transaction()?.pending = Some(Arc::new(pending));
             access.name_resolution.schema_changes += 1;
-            staged.is_owned_by_transaction = true;
+            staged.is_handed_to_transaction = true;
             return Ok(());
         }
     }
@@ -150,7 +154,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
     let txn = access.txn().await?;
     let state = access.constraint_state(sql)?;
     let settings = access.view().timed_settings();
-    access.guard().run(insert_all(&txn, &staged.staging_copy, &table, &state, &settings)).await
+    access.guard().run(insert_all(&txn, &staged.staging_table, &table, &state, &settings)).await
 }
 
 /// Takes ACCESS EXCLUSIVE on `table` if that needs no wait. Returns whether it has the lock.
@@ -179,7 +183,7 @@ async fn allocate_staged_table(gateway: &Arc<Gateway>, table: &Table) -> SqlResu
     Ok(StagedTable {
         gateway: Arc::clone(gateway),
         target_table: Arc::clone(table),
-        staging_copy: Arc::new(staging_copy),
-        is_owned_by_transaction: false,
+        staging_table: Arc::new(staging_copy),
+        is_handed_to_transaction: false,
     })
 }

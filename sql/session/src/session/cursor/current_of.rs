@@ -40,7 +40,7 @@ fn table_not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> Sq
 
 /// Returns the position among the cursor's tables of the one whose scan includes `target`. Fails with 24000 unless
 /// there is exactly one.
-fn target_scan_position(
+fn target_position_in_cursor_tables(
     target: &Table,
     cursor: &str,
     query: &Statement,
@@ -68,7 +68,7 @@ fn target_scan_position(
 }
 
 /// Returns whether an index of `table` may deliver the order of a query that reads it alone.
-fn may_order_by_index(table: &Table, query: &Statement) -> bool {
+fn index_may_provide_order(table: &Table, query: &Statement) -> bool {
     let has_index = |(at, _): (usize, _)| {
         table.key.contains(&at) || table.indexes.iter().flat_map(|index| &index.columns).any(|column| column.at == at)
     };
@@ -87,7 +87,7 @@ fn check_cursor_is_updatable(members: &[&Table], cursor: &str, query: &Statement
     let sorts = query.query().row_marks.is_empty() && plan.root.has_sort();
 
     for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
-        if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
+        if !scanned.contains(&member.id) || (sorts && !index_may_provide_order(member, query)) {
             return Err(table_not_scanned_error(member, cursor, query));
         }
     }
@@ -95,7 +95,7 @@ fn check_cursor_is_updatable(members: &[&Table], cursor: &str, query: &Statement
 }
 
 /// Returns the storage key of the row that has this primary key.
-fn storage_key(table: &Table, primary_key: &[Value]) -> SqlResult<Vec<u8>> {
+fn encode_row_key(table: &Table, primary_key: &[Value]) -> SqlResult<Vec<u8>> {
     let datum = |(value, at): (&Value, &usize)| values::datum(value.clone(), table.columns[*at].column_type);
     let datums = primary_key.iter().zip(&table.key).map(datum).collect::<SqlResult<Vec<_>>>()?;
     Ok(TableCodec::new(table).key_of(&datums)?.to_vec())
@@ -118,7 +118,7 @@ fn cursor_row_table_and_key<'c>(
     // The address is either the primary key of the cursor's only table, or a pair of table oid and storage key for each
     // table.
     let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
-        (Some(table), _) => (table_by_oid(oid_of(table.id), catalog)?, storage_key(table, address)?),
+        (Some(table), _) => (table_by_oid(oid_of(table.id), catalog)?, encode_row_key(table, address)?),
         (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_by_oid(*member, catalog)?, key.clone()),
         _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
     };
@@ -155,12 +155,12 @@ impl SessionHost<'_> {
     /// Returns the storage key of a cursor's current row, or an empty one if the row is gone. `arguments` are the
     /// cursor's name, the oid of the table that the statement changes, and whether it has ONLY. Fails with 34000 for an
     /// unknown cursor, and with 24000 if it is on no row of that table.
-    pub(crate) fn eval_current_of(&self, arguments: &[Value]) -> SqlResult<Value> {
+    pub(crate) fn current_of_row_key(&self, arguments: &[Value]) -> SqlResult<Value> {
         let [Value::Text(name), Value::Oid(target), Value::Bool(only)] = arguments else {
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "the cursor variable of WHERE CURRENT OF is null"));
         };
         let name = name.as_str();
-        let catalog = self.function_catalog();
+        let catalog = self.catalog_seen_by_functions();
 
         let mut session = self.session.borrow_mut();
         let locking = session.transaction().row_lock_options(self.scope.query.map_or("", |query| &**query.text()))?;
@@ -177,7 +177,7 @@ impl SessionHost<'_> {
 
         let target = table_by_oid(*target, &catalog)?;
         let statement = source.query.statement();
-        let place = target_scan_position(target, name, statement, &catalog)?;
+        let place = target_position_in_cursor_tables(target, name, statement, &catalog)?;
         let members = if *only { vec![target] } else { catalog.visible_descendants(target.id) };
         check_cursor_is_updatable(&members, name, statement, plan)?;
 

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     plan::{QueryStatement, StatementPlan},
-    session::host::tables::CreationInfo,
+    session::host::tables::StatementOrCursorMetadata,
 };
 
 /// Returns error 34000 for an unknown cursor.
@@ -65,12 +65,12 @@ impl Session {
             Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
             other => other.clone(),
         };
-        let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;
+        let prepared = self.preparer().analyze_and_plan_command(cursor.query.clone(), command, types)?;
         self.preparer().queue_analysis_notices(&prepared, cursor.query_at as u32);
 
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
         let shown_text = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        let named = Some(CreationInfo::new(&shown_text, true, &self.gateway));
+        let named = Some(StatementOrCursorMetadata::new(&shown_text, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { CursorHoldState::Declared } else { CursorHoldState::No },
@@ -85,7 +85,7 @@ impl Session {
         if single {
             thread::block_on(self.persist_holdable_cursors())??;
         }
-        Ok(RunningStatement { is_autocommit: single, ..RunningStatement::completed("DECLARE CURSOR") })
+        Ok(RunningStatement { is_autocommit: single, ..RunningStatement::new_completed("DECLARE CURSOR") })
     }
 
     /// Opens a cursor for PL/pgSQL's OPEN. `scroll` is an explicit SCROLL or NO SCROLL. Fails with 42P03 if the name is
@@ -108,7 +108,7 @@ impl Session {
                 None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
             };
         cached_plan.set(Some(Arc::clone(&plan)));
-        let named = Some(CreationInfo::new(query.text(), true, &self.gateway));
+        let named = Some(StatementOrCursorMetadata::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
 
         let mut source = ExecutorRowSource::for_cursor(query, running, scroll, &self.transaction.cumulative.spill);
@@ -118,8 +118,8 @@ impl Session {
         }
 
         let running = RunningStatement {
-            source: RowSource::Query(Box::new(source)),
-            ..RunningStatement::new(self.settings.row_shape(&prepared.plan), CommandTag::Select)
+            row_source: RowSource::Query(Box::new(source)),
+            ..RunningStatement::new(self.settings.result_row_shape(&prepared.plan), CommandTag::Select)
         };
         let portal = Portal {
             progress: PortalState::Running(Box::new(running)),
@@ -160,7 +160,7 @@ impl Session {
             // forward.
             let mut left = match (portal.executor_row_source(), fetch.motion) {
                 (Some(source), motion) if fetch.moves => {
-                    return Ok(RunningStatement::completed(format!("MOVE {}", source.run_move(session, motion)?)));
+                    return Ok(RunningStatement::new_completed(format!("MOVE {}", source.run_move(session, motion)?)));
                 }
                 (Some(source), motion) => source.seek(session, motion)?,
                 (None, CursorMotion::By(count @ 1..)) => count,
@@ -170,8 +170,8 @@ impl Session {
             if !fetch.moves {
                 let source = RowSource::Cursor { name: fetch.name.clone(), left };
                 return Ok(RunningStatement {
-                    source,
-                    ..RunningStatement::new(session.settings.row_shape(&portal.plan), CommandTag::Fetch)
+                    row_source: source,
+                    ..RunningStatement::new(session.settings.result_row_shape(&portal.plan), CommandTag::Fetch)
                 });
             }
 
@@ -180,7 +180,7 @@ impl Session {
             while left > 0 {
                 count += session.read_non_executor_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
             }
-            Ok(RunningStatement::completed(format!("MOVE {count}")))
+            Ok(RunningStatement::new_completed(format!("MOVE {count}")))
         })
     }
 
@@ -194,7 +194,7 @@ impl Session {
 
     /// Reads the next rows from a cursor into the output of the running FETCH.
     pub(super) fn continue_fetch(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
-        let RowSource::Cursor { name, left } = &mut running.source else { return Ok(()) };
+        let RowSource::Cursor { name, left } = &mut running.row_source else { return Ok(()) };
         let batch = self.with_portal(name, |session, portal| {
             let Some(source) = portal.executor_row_source() else {
                 return session.read_non_executor_portal(portal, left);
@@ -209,7 +209,7 @@ impl Session {
     }
 
     /// Runs a PL/pgSQL FETCH, or a MOVE if `keeps_rows` is false.
-    pub(super) fn fetch_cursor(
+    pub(super) fn run_plpgsql_fetch_or_move(
         &mut self,
         name: &str,
         motion: CursorMotion,
@@ -263,7 +263,7 @@ impl Session {
 
     /// Reads and stores the remaining rows of the cursors that ROLLBACK TO would break. Called before setting a
     /// savepoint. This affects cursors that lock rows ahead of their FETCH.
-    pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
+    pub(super) async fn materialize_cursors_before_savepoint(&mut self) -> SqlResult<()> {
         self.materialize_portals_if(Portal::may_lock_unfetched_rows, ExecutorRowSource::materialize).await
     }
 

@@ -25,7 +25,7 @@ use crate::session::{
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
-const MAX_CACHED_VALUES: usize = 100_000;
+const MAX_CACHED_STATISTICS_VALUES: usize = 100_000;
 
 /// The cumulative statistics of the cluster at one time.
 struct StatisticsSnapshot {
@@ -188,14 +188,14 @@ pub(super) struct StatisticsFunctions<'a> {
     /// The current value of `stats_fetch_consistency`.
     fetch_consistency: &'a str,
     gateway: &'a Gateway,
-    leased_catalog: &'a LeasedCatalog,
+    shared_catalog_cache: &'a LeasedCatalog,
     catalog: Arc<CatalogSnapshot>,
     database_oid: u32,
 }
 
 impl StatisticsFunctions<'_> {
     /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
-    fn apply_fetch_consistency(&mut self) -> &mut CumulativeStatistics {
+    fn discard_stats_if_consistency_changed(&mut self) -> &mut CumulativeStatistics {
         let statistics = &mut *self.session_statistics;
         let consistency = self.fetch_consistency;
         if statistics.fetch_consistency != consistency {
@@ -207,7 +207,7 @@ impl StatisticsFunctions<'_> {
 
     /// Returns the statistics of all nodes. They are fetched once, and then reused as `stats_fetch_consistency` says.
     async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
-        if let Some(snapshot) = &self.apply_fetch_consistency().snapshot {
+        if let Some(snapshot) = &self.discard_stats_if_consistency_changed().snapshot {
             return Ok(Arc::clone(snapshot));
         }
 
@@ -225,12 +225,12 @@ impl StatisticsFunctions<'_> {
             session_count_by_database: sessions,
             taken_at_us: self.gateway.now_us(),
         };
-        Ok(Arc::clone(self.apply_fetch_consistency().snapshot.insert(Arc::new(snapshot))))
+        Ok(Arc::clone(self.discard_stats_if_consistency_changed().snapshot.insert(Arc::new(snapshot))))
     }
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
     fn has_statistics(&self, oid: u32) -> bool {
-        object_exists(&self.catalog, oid) || object_exists(&self.leased_catalog.of(self.database_oid), oid)
+        object_exists(&self.catalog, oid) || object_exists(&self.shared_catalog_cache.of(self.database_oid), oid)
     }
 
     /// Evaluates the function `pg_stat_get_<statistic>`. Returns NULL for a statistic that is not tracked.
@@ -246,7 +246,7 @@ impl StatisticsFunctions<'_> {
             }
             [Datum::Oid(oid)] => *oid,
             [] if statistic == "snapshot_timestamp" => {
-                let statistics = self.apply_fetch_consistency();
+                let statistics = self.discard_stats_if_consistency_changed();
                 let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.fetch_consistency == "snapshot");
                 return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_at_us.cast_signed())));
             }
@@ -269,14 +269,14 @@ impl StatisticsFunctions<'_> {
 
         // With `stats_fetch_consistency = cache`, a value stays the same once the transaction has read it.
         let key = (oid, statistic.to_owned());
-        if let Some(cached) = self.apply_fetch_consistency().cached_values.get(&key) {
+        if let Some(cached) = self.discard_stats_if_consistency_changed().cached_values.get(&key) {
             return Ok(cached.clone());
         }
 
         let snapshot = self.statistics_snapshot().await?;
         let value = self.read_statistic(&snapshot, statistic, oid);
-        let statistics = self.apply_fetch_consistency();
-        if statistics.fetch_consistency == "cache" && statistics.cached_values.len() < MAX_CACHED_VALUES {
+        let statistics = self.discard_stats_if_consistency_changed();
+        if statistics.fetch_consistency == "cache" && statistics.cached_values.len() < MAX_CACHED_STATISTICS_VALUES {
             statistics.cached_values.insert(key, value.clone());
         }
         Ok(value)
@@ -333,7 +333,7 @@ impl StatisticsFunctions<'_> {
             }
             "replslot" => false,
             "subscription" => self
-                .leased_catalog
+                .shared_catalog_cache
                 .current()
                 .subscriptions()
                 .any(|(subscription, _)| oids::view(subscription.id) == object),
@@ -380,7 +380,7 @@ impl TransactionAccess<'_> {
             session_statistics: &mut self.transaction.cumulative,
             fetch_consistency: self.settings.show(FETCH_CONSISTENCY_SETTING).unwrap_or_default(),
             gateway: self.gateway,
-            leased_catalog: self.catalog,
+            shared_catalog_cache: self.catalog,
             database_oid: self.backend.database.id,
         }
     }

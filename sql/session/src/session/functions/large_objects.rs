@@ -22,7 +22,7 @@ const MAX_DESCRIPTORS: usize = 65_536;
 const MAX_READ_BYTES: u64 = (1 << 30) - 5;
 /// New large objects get oids from this range, which stays within an `integer` and above the oids in most dumps.
 const FIRST_LARGE_OBJECT_OID: u64 = 1_000_000_000;
-const OID_RANGE_SIZE: u64 = 1_000_000_007;
+const LARGE_OBJECT_OID_COUNT: u64 = 1_000_000_007;
 /// How many oids are tried for a new object. Each try doubles the distance, to get past a run of restored objects.
 const MAX_OID_ATTEMPTS: u32 = 60;
 
@@ -127,7 +127,7 @@ pub(crate) async fn eval_large_object_function(
 
     match name {
         "obj_description" => {
-            Ok(current_large_objects(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
+            Ok(large_objects_at_statement_snapshot(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
         }
         "has_largeobject_privilege" => has_largeobject_privilege(access, arguments).await,
         "lo_creat" => create_large_object(access, "lo_creat()", 0, &[]).await,
@@ -143,7 +143,7 @@ pub(crate) async fn eval_large_object_function(
             let length = u64::try_from(length)
                 .map_err(|_| invalid_argument_error("requested length cannot be negative".into()))?;
 
-            let objects = current_large_objects(access).await?;
+            let objects = large_objects_at_statement_snapshot(access).await?;
             let metadata = metadata_if_permitted(access, &objects, oid, acl::SELECT).await?;
             let offset = check_position(number(1), "seek")?;
             let data = read_large_object(&access.guard(), &objects, oid, &metadata, offset, length).await?;
@@ -159,18 +159,18 @@ pub(crate) async fn eval_large_object_function(
         }
         "lo_open" => open_large_object(access, oid, number(1)).await,
         "lo_close" => {
-            let descriptors = &mut access.ensure_open()?.large_objects;
+            let descriptors = &mut access.get_or_begin_transaction()?.large_objects;
             descriptors.get(descriptor)?;
             descriptors.0[descriptor as usize] = None;
             Ok(Datum::Int4(0))
         }
         "lo_tell" | "lo_tell64" => {
-            position_datum(name, descriptor, access.ensure_open()?.large_objects.get(descriptor)?.position)
+            position_datum(name, descriptor, access.get_or_begin_transaction()?.large_objects.get(descriptor)?.position)
         }
         "loread" | "lo_lseek" | "lo_lseek64" => read_or_seek(access, name, descriptor, number(1), number(2)).await,
-        "lowrite" => write_descriptor(access, descriptor, data).await,
+        "lowrite" => write_to_open_large_object(access, descriptor, data).await,
         "lo_truncate" | "lo_truncate64" => {
-            let (objects, open, metadata) = lock_writable_descriptor(access, "lo_truncate()", descriptor).await?;
+            let (objects, open, metadata) = lock_object_for_write(access, "lo_truncate()", descriptor).await?;
             let length = check_position(number(1), "truncation")?;
             objects.truncate(open.oid, metadata, length).await?;
             Ok(Datum::Int4(0))
@@ -184,7 +184,9 @@ pub(crate) async fn eval_large_object_function(
 async fn has_largeobject_privilege(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
     let catalog = access.snapshot();
     let (role, oid, requested) = system::access::privilege_inquiry::large_object_inquiry(&catalog, arguments)?;
-    let Some(metadata) = current_large_objects(access).await?.metadata(oid).await? else { return Ok(Datum::Null) };
+    let Some(metadata) = large_objects_at_statement_snapshot(access).await?.metadata(oid).await? else {
+        return Ok(Datum::Null);
+    };
 
     let granted = metadata.effective_acl().held(&catalog.roles_of(role, true), metadata.owner);
     let is_unchecked = catalog.roles().is_superuser(role) || access.settings.is_on("lo_compat_privileges");
@@ -194,7 +196,7 @@ async fn has_largeobject_privilege(access: &mut TransactionAccess<'_>, arguments
 }
 
 /// Returns the large objects of the session's database at the current statement's snapshot.
-pub(crate) async fn current_large_objects(access: &mut TransactionAccess<'_>) -> SqlResult<LargeObjects> {
+pub(crate) async fn large_objects_at_statement_snapshot(access: &mut TransactionAccess<'_>) -> SqlResult<LargeObjects> {
     Ok(LargeObjects::new(access.txn().await?, access.backend.database.id))
 }
 
@@ -209,7 +211,7 @@ async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlR
 
     // Under READ COMMITTED this takes a fresh snapshot, which sees the commits of the lock's former holders.
     let txn = access.txn().await?;
-    if access.ensure_open()?.isolation.keeps_snapshot() {
+    if access.get_or_begin_transaction()?.isolation.keeps_snapshot() {
         let snapshot = txn.read_ts().await?;
         if locked_rows.iter().any(|row| row.commit_ts > snapshot) {
             return Err(SqlError::serialization(format!("Another transaction changed the large object {oid}.")));
@@ -234,7 +236,10 @@ async fn metadata_if_permitted(
 }
 
 /// Locks an object, and returns its metadata. Fails with 42501 unless the user owns it.
-async fn lock_as_owner(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<(LargeObjects, Metadata)> {
+async fn lock_object_checking_ownership(
+    access: &mut TransactionAccess<'_>,
+    oid: u32,
+) -> SqlResult<(LargeObjects, Metadata)> {
     let objects = lock_large_object(access, oid).await?;
     let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     let catalog = access.snapshot();
@@ -255,14 +260,14 @@ async fn create_large_object(
 
     // Start the search for an unused oid at a cluster-wide unique number, so that concurrent sessions rarely collide.
     let gateway = access.gateway;
-    let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_RANGE_SIZE } else { 0 };
+    let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % LARGE_OBJECT_OID_COUNT } else { 0 };
     let mut oid = requested_oid;
     let attempts = if requested_oid == 0 { MAX_OID_ATTEMPTS } else { 1 };
     for attempt in 0..attempts {
         if requested_oid == 0 {
-            oid = (FIRST_LARGE_OBJECT_OID + (id + (1 << attempt)) % OID_RANGE_SIZE) as u32;
+            oid = (FIRST_LARGE_OBJECT_OID + (id + (1 << attempt)) % LARGE_OBJECT_OID_COUNT) as u32;
             // Locking an existing object would make its writers wait for this transaction.
-            if current_large_objects(access).await?.metadata(oid).await?.is_some() {
+            if large_objects_at_statement_snapshot(access).await?.metadata(oid).await?.is_some() {
                 continue;
             }
         }
@@ -292,13 +297,13 @@ async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> Sq
     let objects = if access.settings.is_on("lo_compat_privileges") {
         lock_large_object(access, oid).await?
     } else {
-        lock_as_owner(access, oid).await?.0
+        lock_object_checking_ownership(access, oid).await?.0
     };
 
     objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     objects.delete(oid).await?;
 
-    for slot in &mut access.ensure_open()?.large_objects.0 {
+    for slot in &mut access.get_or_begin_transaction()?.large_objects.0 {
         slot.take_if(|open| open.oid == oid);
     }
     Ok(())
@@ -317,7 +322,7 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     let privileges = if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT };
     metadata_if_permitted(access, &objects, oid, privileges).await?;
 
-    let open = access.ensure_open()?;
+    let open = access.get_or_begin_transaction()?;
     // As in PostgreSQL, a read-only descriptor keeps seeing the object as it is now.
     let snapshot = (!writes).then_some(objects);
     let savepoints = open.savepoints.len();
@@ -334,8 +339,9 @@ async fn read_or_seek(
     amount: i64,
     whence: i64,
 ) -> SqlResult<Datum> {
-    let open = access.ensure_open()?.large_objects.get(number)?.clone();
-    let objects = if let Some(snapshot) = open.snapshot { snapshot } else { current_large_objects(access).await? };
+    let open = access.get_or_begin_transaction()?.large_objects.get(number)?.clone();
+    let objects =
+        if let Some(snapshot) = open.snapshot { snapshot } else { large_objects_at_statement_snapshot(access).await? };
     let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
 
     let (new_position, result) = if name == "loread" {
@@ -350,18 +356,18 @@ async fn read_or_seek(
         (target, position_datum(name, number, target))
     };
 
-    access.ensure_open()?.large_objects.get(number)?.position = new_position;
+    access.get_or_begin_transaction()?.large_objects.get(number)?.position = new_position;
     result
 }
 
 /// Locks the object of a descriptor. Fails with 55000 if the descriptor is read-only.
-async fn lock_writable_descriptor(
+async fn lock_object_for_write(
     access: &mut TransactionAccess<'_>,
     command: &'static str,
     number: i64,
 ) -> SqlResult<(LargeObjects, LargeObjectDescriptor, Metadata)> {
     access.admit_write(command, false)?;
-    let open = access.ensure_open()?.large_objects.get(number)?.clone();
+    let open = access.get_or_begin_transaction()?.large_objects.get(number)?.clone();
     if open.snapshot.is_some() {
         let message = format!("large object descriptor {number} was not opened for writing");
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -372,10 +378,10 @@ async fn lock_writable_descriptor(
     Ok((objects, open, metadata))
 }
 
-async fn write_descriptor(access: &mut TransactionAccess<'_>, number: i64, data: &[u8]) -> SqlResult<Datum> {
-    let (objects, open, metadata) = lock_writable_descriptor(access, "lowrite()", number).await?;
+async fn write_to_open_large_object(access: &mut TransactionAccess<'_>, number: i64, data: &[u8]) -> SqlResult<Datum> {
+    let (objects, open, metadata) = lock_object_for_write(access, "lowrite()", number).await?;
     write_large_object(&objects, open.oid, metadata, open.position, data).await?;
-    access.ensure_open()?.large_objects.get(number)?.position += data.len() as u64;
+    access.get_or_begin_transaction()?.large_objects.get(number)?.position += data.len() as u64;
     Ok(Datum::Int4(data.len() as i32))
 }
 
@@ -386,13 +392,13 @@ pub(crate) async fn comment_on_large_object(
     text: &str,
 ) -> SqlResult<()> {
     let oid = parse_oid(name)?;
-    let (objects, metadata) = lock_as_owner(access, oid).await?;
+    let (objects, metadata) = lock_object_checking_ownership(access, oid).await?;
     objects.set_comment(oid, &metadata, text).await
 }
 
 /// Runs GRANT, REVOKE or OWNER TO for large objects, and returns the command tag. Returns `None` for a statement
 /// about other objects.
-pub(crate) async fn change_large_object_access(
+pub(crate) async fn change_large_object_acl_or_owner(
     access: &mut TransactionAccess<'_>,
     change: &AccessChange,
 ) -> SqlResult<Option<&'static str>> {
@@ -411,7 +417,7 @@ pub(crate) async fn change_large_object_access(
         AccessChange::Owner { class: Class::LargeObject, name, to, .. } => {
             let oid = parse_oid(name)?;
             let to = roles::resolve(&catalog, to)?;
-            let (objects, mut metadata) = lock_as_owner(access, oid).await?;
+            let (objects, mut metadata) = lock_object_checking_ownership(access, oid).await?;
             catalog.check_can_set_role(to)?;
             metadata.transfer(to);
             objects.put(oid, &metadata).await?;
@@ -429,7 +435,7 @@ pub(crate) async fn reassign_or_drop_large_objects(
     heir: Option<u32>,
 ) -> SqlResult<()> {
     let catalog = access.snapshot();
-    for (oid, _) in current_large_objects(access).await?.list(|metadata| metadata.mentions(role)).await? {
+    for (oid, _) in large_objects_at_statement_snapshot(access).await?.list(|metadata| metadata.mentions(role)).await? {
         let objects = lock_large_object(access, oid).await?;
         let Some(mut metadata) = objects.metadata(oid).await? else { continue };
         let is_owner = metadata.owner == role;

@@ -253,7 +253,7 @@ fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult
         .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
     match text_argument(arguments, 1) {
         Some(value) if is_transaction_mode_setting(name) => {
-            editor.transaction().set_transaction_mode(name, value, true)?
+            editor.transaction().set_mode_from_setting(name, value, true)?
         }
         value => editor.assign_setting(name, value, is_argument_true(arguments, 2))?,
     }

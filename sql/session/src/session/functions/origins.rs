@@ -13,7 +13,7 @@ use replication::{
     subscription::origin::{self, Origin, Progress},
 };
 
-use crate::session::{SessionView, TransactionAccess, transaction::RoutineState};
+use crate::session::{SessionView, TransactionAccess, transaction::FunctionAndTriggerState};
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_ORIGIN_FUNCTION_OID`].
 const ORIGIN_FUNCTION_NAMES: [&str; 11] = [
@@ -51,13 +51,13 @@ fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { Datum::Other(lsn.to_be_bytes().to_vec().into()) }
 }
 
-fn origin_state_error(message: &str) -> SqlError {
+fn prerequisite_state_error(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-impl RoutineState {
+impl FunctionAndTriggerState {
     fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
-        self.origin.as_deref_mut().ok_or_else(|| origin_state_error("no replication origin is configured"))
+        self.origin.as_deref_mut().ok_or_else(|| prerequisite_state_error("no replication origin is configured"))
     }
 }
 
@@ -77,7 +77,7 @@ impl TransactionAccess<'_> {
 }
 
 /// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
-pub(crate) async fn origin_status_txn(access: &mut TransactionAccess<'_>) -> SqlResult<Txn> {
+pub(crate) async fn txn_for_origin_status_view(access: &mut TransactionAccess<'_>) -> SqlResult<Txn> {
     check_origin_status_privilege(&access.snapshot())?;
     access.txn().await
 }
@@ -187,7 +187,7 @@ async fn set_up_session_origin(access: &mut TransactionAccess<'_>, name: &str) -
     let client = access.gateway.client().clone();
     let holder = access.view().origin_holder();
     if access.transaction.routines.origin.is_some() {
-        return Err(origin_state_error("cannot setup replication origin when one is already setup"));
+        return Err(prerequisite_state_error("cannot setup replication origin when one is already setup"));
     }
 
     origin.check_timeline(&client).await?;
@@ -200,7 +200,7 @@ async fn set_up_session_origin(access: &mut TransactionAccess<'_>, name: &str) -
 
 /// Makes the open transaction record the position of the session's origin, if it has written something or has an
 /// id. Fails with 55006 if another session has taken the origin.
-pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlResult<()> {
+pub(crate) async fn record_origin_progress_in_txn(access: &mut TransactionAccess<'_>) -> SqlResult<()> {
     let Some(session_origin) = &access.transaction.routines.origin else { return Ok(()) };
     let origin = session_origin.origin.clone();
     let lsn = session_origin.lsn;
@@ -208,7 +208,7 @@ pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlRes
     let holder = access.view().origin_holder();
 
     let has_id = access.backend.xid() != 0 && !access.transaction.is_as_of();
-    let open = access.ensure_open()?;
+    let open = access.get_or_begin_transaction()?;
     let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
     if !(is_eager || has_id || has_written || open.pending.is_some()) {
         return Ok(());

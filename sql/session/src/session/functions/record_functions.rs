@@ -13,7 +13,7 @@ use system::{
     objects::pg_publication,
 };
 
-use super::{large_objects::current_large_objects, origins::origin_status_txn};
+use super::{large_objects::large_objects_at_statement_snapshot, origins::txn_for_origin_status_view};
 use crate::session::{
     TransactionAccess,
     host::SessionHost,
@@ -78,7 +78,7 @@ impl SessionHost<'_> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             // Slot functions see other sessions' state, so later statements need a new snapshot. No rollback undoes
             // them, so the statement must not be retried.
-            crate::session::host::nested_reads::note_external_observation();
+            crate::session::host::nested_reads::invalidate_shared_snapshot();
             self.session.borrow_mut().transaction.note_irreversible_effect();
             let mut session = self.session.borrow_mut();
             return self
@@ -114,14 +114,16 @@ impl SessionHost<'_> {
                 )
             }
             "pg_get_sequence_data" => {
-                crate::session::host::nested_reads::note_external_observation();
+                crate::session::host::nested_reads::invalidate_shared_snapshot();
                 let mut session = self.session.borrow_mut();
                 let oid = arguments.first().and_then(Value::as_oid);
                 Ok(vec![self.statement_guard.block_on(Box::pin(sequence_data(&mut session.transaction(), oid)))??])
             }
             "pg_show_replication_origin_status" => {
                 let mut session = self.session.borrow_mut();
-                let txn = self.statement_guard.block_on(Box::pin(origin_status_txn(&mut session.transaction())))??;
+                let txn = self
+                    .statement_guard
+                    .block_on(Box::pin(txn_for_origin_status_view(&mut session.transaction())))??;
                 Ok(self
                     .statement_guard
                     .block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??
@@ -129,7 +131,7 @@ impl SessionHost<'_> {
             }
             "pg_control_system" => Ok(pg_control_system(&self.session.borrow().view())),
             "pg_control_checkpoint" => {
-                crate::session::host::nested_reads::note_external_observation();
+                crate::session::host::nested_reads::invalidate_shared_snapshot();
                 self.statement_guard.block_on(Box::pin(pg_control_checkpoint(&self.session.borrow().view())))?
             }
             "pg_event_trigger_ddl_commands" => executed_command_rows(&self.session.borrow().view(), name),
@@ -146,8 +148,9 @@ impl SessionHost<'_> {
         if address.class != PG_LARGEOBJECT {
             return Ok(false);
         }
-        let objects =
-            self.statement_guard.block_on(current_large_objects(&mut self.session.borrow_mut().transaction()))??;
+        let objects = self
+            .statement_guard
+            .block_on(large_objects_at_statement_snapshot(&mut self.session.borrow_mut().transaction()))??;
         Ok(self.statement_guard.block_on(objects.metadata(address.oid))??.is_none())
     }
 }

@@ -32,7 +32,11 @@ fn matches_name_or_oid(name_or_oid: &Datum, oid: u32, name: &str) -> bool {
 
 /// Handles an unknown object in a size function such as `pg_database_size`. Fails if it was given by name, and returns
 /// `None` if it was given by oid.
-fn fail_if_unknown_name(name_or_oid: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
+fn null_or_undefined_object_error(
+    name_or_oid: &Datum,
+    kind: &str,
+    state: SqlState,
+) -> SqlResult<Option<Vec<KeyRange>>> {
     match name_or_oid {
         Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),
         _ => Ok(None),
@@ -102,7 +106,7 @@ fn database_key_ranges(
         .databases()
         .find(|database| matches_name_or_oid(name_or_oid, oids::database(database.id), &database.name))
     else {
-        return fail_if_unknown_name(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
+        return null_or_undefined_object_error(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };
 
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
@@ -115,7 +119,7 @@ fn tablespace_key_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResu
     match BUILTIN_TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name)) {
         Some(0) => Ok(Some(leased.current().tables().flat_map(table_key_ranges).collect())),
         Some(_) => Ok(Some(Vec::new())),
-        None => fail_if_unknown_name(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
+        None => null_or_undefined_object_error(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) const PG_SNAPSHOT_OID: u32 = 5038;
 pub(crate) const TXID_SNAPSHOT_OID: u32 = 2970;
 
 /// The placeholder that other sessions see while a transaction is still fetching its id from PD.
-const PENDING_XID: u64 = u64::MAX;
+const XID_BEING_ASSIGNED_MARKER: u64 = u64::MAX;
 /// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
 const PENDING_XID_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of ended transactions whose outcome a node remembers, for `pg_xact_status`.
@@ -37,12 +37,12 @@ fn is_valid_xid(number: u64) -> bool {
 
 /// Publishes the transaction id `xid` to other sessions when dropped. This clears the "pending" placeholder even if the
 /// request to PD for the id is cancelled.
-struct XidPublishGuard<'a> {
+struct PublishXidOnDrop<'a> {
     backend: &'a Backend,
     xid: u64,
 }
 
-impl Drop for XidPublishGuard<'_> {
+impl Drop for PublishXidOnDrop<'_> {
     fn drop(&mut self) {
         self.backend.set_xid(self.xid);
     }
@@ -59,7 +59,7 @@ pub(crate) async fn current_xid_snapshot(access: &mut TransactionAccess<'_>, typ
     access.txn().await?;
     // Under READ COMMITTED the transaction has no fixed snapshot, so each call computes a new list. Otherwise the first
     // list is kept for the whole transaction.
-    let text = match (access.ensure_open()?.fixed_snapshot(), access.backend.xid_snapshot()) {
+    let text = match (access.get_or_begin_transaction()?.fixed_snapshot(), access.backend.xid_snapshot()) {
         (None, _) => {
             // An id that the running statement has assigned is newer than the statement's snapshot.
             let xmax = match access.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
@@ -95,7 +95,7 @@ async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
 
         // Poll again while any transaction is still fetching its id from PD. That id may be below the snapshot's
         // `xmax`, and must then be listed as running.
-        if !xids.contains(&PENDING_XID) {
+        if !xids.contains(&XID_BEING_ASSIGNED_MARKER) {
             let transactions = gateway.prepared()?;
             let prepared = transactions.live(&|_: &PreparedRecord| true).await?;
             xids.extend(prepared.into_iter().map(|record| record.xid));
@@ -145,13 +145,13 @@ pub(crate) fn record_xid_status(gateway: &Gateway, xid: u64, committed: bool) {
 /// Like [`current_xid`], for a transaction that has begun. Does not take its snapshot.
 pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResult<u64> {
     let current_xid = backend.xid();
-    if current_xid != 0 && current_xid != PENDING_XID {
+    if current_xid != 0 && current_xid != XID_BEING_ASSIGNED_MARKER {
         return Ok(current_xid);
     }
 
     // Publish the placeholder before asking PD, so that no snapshot can miss an id that lies below its `xmax`.
-    let mut assignment = XidPublishGuard { backend, xid: 0 };
-    assignment.backend.set_xid(PENDING_XID);
+    let mut assignment = PublishXidOnDrop { backend, xid: 0 };
+    assignment.backend.set_xid(XID_BEING_ASSIGNED_MARKER);
     let mut xid = 0;
     while !is_valid_xid(xid) {
         xid = gateway.config().pd.timestamp().await?.0;

@@ -31,7 +31,7 @@ impl fmt::Debug for StatementClock {
 
 impl pg::session_snapshot::SessionClock for StatementClock {
     fn now(&self) -> i64 {
-        super::nested_reads::note_external_observation();
+        super::nested_reads::invalidate_shared_snapshot();
         to_epoch(self.wall_clock.wall_us() as i64)
     }
 

@@ -36,7 +36,7 @@ impl<'a> SessionEvaluator<'a> {
     }
 
     /// Fires the events that are due before a schema change reads the rows of the table with this id.
-    pub(crate) fn fire_events_before_scan(&self, table: u32) -> SqlResult<()> {
+    pub(crate) fn fire_triggers_before_ddl_scan(&self, table: u32) -> SqlResult<()> {
         self.session.lock().fire_rewrite_events_before_scan(table)
     }
 }

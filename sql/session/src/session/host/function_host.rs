@@ -16,7 +16,7 @@ use catalog::{
 use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
 use system::functions;
 
-use super::{SessionHost, nested_reads::note_external_observation};
+use super::{SessionHost, nested_reads::invalidate_shared_snapshot};
 use crate::session::Session;
 
 /// The state that a `SessionHost` keeps across the function calls of a statement.
@@ -29,21 +29,26 @@ pub struct HostState {
     /// captured at the start of the outer statement may be out of date.
     has_reentered_session: Cell<bool>,
     /// The sequences that `nextval` in a writing query has looked up, checked and locked under `cached_catalog`.
-    locked_sequences: RefCell<Vec<Sequence>>,
+    nextval_sequence_cache: RefCell<Vec<Sequence>>,
 }
 
 impl SessionHost<'_> {
     /// Returns the catalog that running functions see. It is refreshed only when a function calls back into the
     /// session, for example to run a statement.
-    pub(crate) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
-        Arc::clone(self.call_state.cached_catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
+    pub(crate) fn catalog_seen_by_functions(&self) -> Arc<CatalogSnapshot> {
+        Arc::clone(
+            self.function_host_state
+                .cached_catalog
+                .borrow_mut()
+                .get_or_insert_with(|| self.session.borrow().snapshot()),
+        )
     }
 
     /// Returns the catalog that built-in functions describe, which a `table_rewrite` trigger sees changed.
     pub(crate) fn introspection_catalog(&self) -> Arc<CatalogSnapshot> {
-        let catalog = self.function_catalog();
+        let catalog = self.catalog_seen_by_functions();
         match self.session.try_borrow() {
-            Ok(session) => session.transaction.routines.introspection_catalog(catalog),
+            Ok(session) => session.transaction.routines.catalog_for_system_tables(catalog),
             Err(_) => catalog,
         }
     }
@@ -53,10 +58,10 @@ impl SessionHost<'_> {
     pub(crate) fn with_session<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         // `work` may have effects that a speculative run cannot undo. It may also learn of other sessions' commits, so
         // reads before and after it must not share a snapshot.
-        self.forbid_speculation()?;
-        note_external_observation();
+        self.abort_if_speculative_run()?;
+        invalidate_shared_snapshot();
         let result = self.with_session_for_read(work);
-        note_external_observation();
+        invalidate_shared_snapshot();
         result
     }
 
@@ -66,19 +71,19 @@ impl SessionHost<'_> {
         let result = work(&mut self.session.borrow_mut());
 
         // Work that came through `with_session` may have changed the schema, the user or the settings.
-        self.call_state.cached_catalog.take();
-        self.call_state.locked_sequences.take();
-        self.call_state.has_reentered_session.set(true);
+        self.function_host_state.cached_catalog.take();
+        self.function_host_state.nextval_sequence_cache.take();
+        self.function_host_state.has_reentered_session.set(true);
 
         // The calling function can catch the error, so it must not have row values that the user may not read.
         result.map_err(|error| {
             self.session.borrow().count_error(&error);
-            outside(self.function_catalog().redacted(error))
+            outside(self.catalog_seen_by_functions().redacted(error))
         })
     }
 
     /// Ends a speculative run. A statement's list of functions lacks some calls, such as those of a domain's CHECK.
-    pub(super) fn forbid_speculation(&self) -> pg::Result<()> {
+    pub(super) fn abort_if_speculative_run(&self) -> pg::Result<()> {
         let Ok(mut session) = self.session.try_borrow_mut() else { return Ok(()) };
         let txn = session.transaction.as_open_mut().and_then(|open| open.txn.as_ref());
         txn.map_or(Ok(()), kv::Txn::forbid_speculation).map_err(|error| outside(SqlError::from(error)))
@@ -91,8 +96,8 @@ impl SessionHost<'_> {
         name: &str,
         sequence_use: SequenceUse<'_>,
     ) -> pg::Result<Sequence> {
-        note_external_observation();
-        let catalog = self.function_catalog();
+        invalidate_shared_snapshot();
+        let catalog = self.catalog_seen_by_functions();
         let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
         catalog.check_sequence(sequence, sequence_use).map_err(outside)?;
         Ok(Sequence::clone(sequence))
@@ -122,7 +127,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn transaction_start(&self) -> Option<i64> {
         // Only a procedure's COMMIT can have changed the start time since the statement began.
-        if !self.scope.may_commit || !self.call_state.has_reentered_session.get() {
+        if !self.scope.may_commit || !self.function_host_state.has_reentered_session.get() {
             return None;
         }
         Some(self.session.borrow().view().shared_session_snapshot().transaction_start)
@@ -138,7 +143,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn value_settings(&self) -> Option<ValueSettings> {
         // The settings of the statement's start still hold unless a function has used the session.
-        if !self.call_state.has_reentered_session.get() {
+        if !self.function_host_state.has_reentered_session.get() {
             return None;
         }
 
@@ -159,7 +164,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
-        let catalog = self.function_catalog();
+        let catalog = self.catalog_seen_by_functions();
         let dropped_error =
             || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
         // `definer` is the oid of a SECURITY DEFINER function, which runs as its owner.
@@ -189,13 +194,13 @@ impl pg::Host for SessionHost<'_> {
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
         // A sequence that this query has already checked and locked needs only a reserved value.
-        let mut checked_sequences = self.call_state.locked_sequences.borrow_mut();
+        let mut checked_sequences = self.function_host_state.nextval_sequence_cache.borrow_mut();
         if let Some(index) =
             checked_sequences.iter().position(|checked| checked.name == sequence && checked.schema == schema)
         {
             let mut session = self.session.borrow_mut();
             if let Some(value) = session.backend.sequences.next_reserved(&checked_sequences[index]) {
-                note_external_observation();
+                invalidate_shared_snapshot();
                 session.transaction.nextval_calls += 1;
                 return Ok(value);
             }
@@ -239,7 +244,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         // No rollback undoes `setval`, so the statement may neither run speculatively nor be retried.
-        self.forbid_speculation()?;
+        self.abort_if_speculative_run()?;
         self.session.borrow_mut().transaction.note_irreversible_effect();
         let sequence = self.resolve_permitted_sequence(schema, sequence, SequenceUse::Set)?;
         let session = self.session.borrow();
@@ -280,14 +285,14 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
-        self.forbid_speculation()?;
+        self.abort_if_speculative_run()?;
         self.call_record_function(name, arguments).map_err(outside)
     }
 
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], return_type: u32) -> pg::Result<Value> {
         if name == pg::CURRENT_OF {
-            self.forbid_speculation()?;
-            return self.eval_current_of(arguments).map_err(outside);
+            self.abort_if_speculative_run()?;
+            return self.current_of_row_key(arguments).map_err(outside);
         }
 
         let datum = |(value, oid): (&Value, &u32)| match value {

@@ -18,7 +18,7 @@ use planner::plan::{SystemRelation, SystemScan};
 use system::cluster::subscriptions;
 use table::reader::Reader;
 
-use self::nested_reads::{NestedReads, is_read_only_query, note_external_observation};
+use self::nested_reads::{NestedReads, invalidate_shared_snapshot, is_read_only_query};
 use super::Session;
 use crate::session::functions::origins;
 
@@ -28,8 +28,8 @@ pub struct SessionHost<'a> {
     pub(super) session: RefCell<&'a mut Session>,
     pub(super) statement_guard: StatementGuard,
     pub(super) scope: HostScope<'a>,
-    call_state: function_host::HostState,
-    nested_inserts: write_host::NestedInserts,
+    function_host_state: function_host::HostState,
+    nested_insert_tracker: write_host::NestedInserts,
     nested_reads: NestedReads,
 }
 
@@ -79,8 +79,8 @@ impl Session {
             session: RefCell::new(self),
             statement_guard: guard,
             scope,
-            call_state: Default::default(),
-            nested_inserts: Default::default(),
+            function_host_state: Default::default(),
+            nested_insert_tracker: Default::default(),
             nested_reads: Default::default(),
         };
         let result = work(&host, &Runtime::new(&session_snapshot, catalog, &host));
@@ -106,7 +106,7 @@ impl Backend for SessionHost<'_> {
         // A write may wait for a lock and so learn of other sessions' commits. Later reads of its functions then need a
         // new snapshot.
         if !self.scope.query.is_some_and(is_read_only_query) {
-            note_external_observation();
+            invalidate_shared_snapshot();
         }
         self.statement_guard.block_on(future)
     }
@@ -117,11 +117,11 @@ impl Backend for SessionHost<'_> {
 
     fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
         // System tables show other sessions' state, so later reads of the statement's functions need a new snapshot.
-        note_external_observation();
+        invalidate_shared_snapshot();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
             && let Some(rows) =
-                tables::session_system_view(name, &session.view(), &session.statements, &session.portals)?
+                tables::session_system_view(name, &session.view(), &session.prepared_statements, &session.portals)?
         {
             return Ok(Arc::new(rows));
         }
@@ -130,7 +130,7 @@ impl Backend for SessionHost<'_> {
         let session_snapshot = session.view().shared_session_snapshot();
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
-            snapshot = session.transaction.routines.introspection_catalog(snapshot);
+            snapshot = session.transaction.routines.catalog_for_system_tables(snapshot);
         }
 
         // A few system tables describe several databases. They get this session's catalog first, then the others.
@@ -164,7 +164,7 @@ impl Backend for SessionHost<'_> {
 
     fn distribution(&self) -> planner::plan::ColumnarMode {
         let session = self.session.borrow();
-        let value = session.settings.show(crate::session::settings::DISTRIBUTE_SETTING);
+        let value = session.settings.show(crate::session::settings::DISTRIBUTED_EXECUTION_SETTING);
         value.ok().and_then(planner::plan::ColumnarMode::parse).unwrap_or_default()
     }
 

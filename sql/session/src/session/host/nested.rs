@@ -17,7 +17,7 @@ use table::spill::{RecordCursor, RowStore};
 
 use super::{
     SessionHost,
-    nested_reads::{is_read_only_query, note_external_observation},
+    nested_reads::{invalidate_shared_snapshot, is_read_only_query},
 };
 use crate::{
     plan::StatementPlan,
@@ -63,15 +63,18 @@ impl SessionHost<'_> {
     }
 
     fn cached_query<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s Arc<CachedQuery>> {
-        self.nested_plans(nested).map(|plans| &plans.query)
+        self.get_or_create_nested_plans(nested).map(|plans| &plans.query)
     }
 
     /// Returns what the session keeps for a function's statement, and creates it at the first use.
-    fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedStatementPlans> {
+    fn get_or_create_nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedStatementPlans> {
         if nested.plans.get().is_none() {
-            let query =
-                CachedQuery::new(nested.statement.clone(), self.current_statement_text(), &self.function_catalog())
-                    .map_err(outside)?;
+            let query = CachedQuery::new(
+                nested.statement.clone(),
+                self.current_statement_text(),
+                &self.catalog_seen_by_functions(),
+            )
+            .map_err(outside)?;
             let plans = NestedStatementPlans { query, portal_plan: Cell::default() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
@@ -103,10 +106,10 @@ impl SessionHost<'_> {
     ) -> pg::Result<T> {
         // A speculative run cannot undo a nested statement. A write may also learn of other sessions' commits, so reads
         // before and after it must not share a snapshot.
-        self.forbid_speculation()?;
+        self.abort_if_speculative_run()?;
         let observe = || {
             if !is_read_only_query(query) {
-                note_external_observation();
+                invalidate_shared_snapshot();
             }
         };
 
@@ -118,32 +121,32 @@ impl SessionHost<'_> {
 
     /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
     fn next_stored_cursor_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
-        self.forbid_speculation()?;
-        self.session.borrow_mut().note_portal_use(name);
+        self.abort_if_speculative_run()?;
+        self.session.borrow_mut().note_portal_moved_or_closed(name);
         self.session.borrow_mut().portals.next_stored_row(name, row).map_err(outside)
     }
 
     /// Runs `work`, which moves the cursor `name`, on behalf of a function.
     fn with_session_for_cursor<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let query = self.session.borrow().portals.cursor_query(name).map_err(outside)?;
-        self.session.borrow_mut().note_portal_use(name);
+        self.session.borrow_mut().note_portal_moved_or_closed(name);
         self.with_session_for_query(&query, work)
     }
 }
 
 impl StatementHost for SessionHost<'_> {
     fn catalog(&self) -> pg::Result<Arc<dyn Catalog>> {
-        Ok(self.function_catalog().shared())
+        Ok(self.catalog_seen_by_functions().shared())
     }
 
     fn described_catalog(&self) -> Option<Arc<dyn Catalog>> {
         let described = self.introspection_catalog();
-        (!Arc::ptr_eq(&described, &self.function_catalog())).then(|| described.shared())
+        (!Arc::ptr_eq(&described, &self.catalog_seen_by_functions())).then(|| described.shared())
     }
 
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
-        let catalog = self.function_catalog();
+        let catalog = self.catalog_seen_by_functions();
         Ok(Arc::ptr_eq(query.catalog(), &catalog) || (accepts_older && query.is_valid(&catalog)))
     }
 
@@ -255,12 +258,12 @@ impl StatementHost for SessionHost<'_> {
     fn begin_subtransaction(&self) -> pg::Result<usize> {
         // The block could catch the error of an earlier INSERT, so run the postponed checks before it begins.
         self.with_session(|_| self.run_postponed_unique_checks())?;
-        self.nested_inserts.subtransactions.update(|open| open + 1);
+        self.nested_insert_tracker.subtransactions.update(|open| open + 1);
         self.with_session(|session| self.statement_guard.block_on(session.begin_subtransaction())?)
     }
 
     fn end_subtransaction(&self, mark: usize, keep: bool) -> pg::Result<()> {
-        self.nested_inserts.subtransactions.update(|open| open.saturating_sub(1));
+        self.nested_insert_tracker.subtransactions.update(|open| open.saturating_sub(1));
         self.with_session(|session| {
             if !keep {
                 self.statement_guard.block_on(Box::pin(session.roll_back_subtransaction(mark)))??;
@@ -294,7 +297,7 @@ impl StatementHost for SessionHost<'_> {
         scope: &CallScope,
         scroll: Option<bool>,
     ) -> pg::Result<()> {
-        let NestedStatementPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
+        let NestedStatementPlans { query, portal_plan, .. } = self.get_or_create_nested_plans(statement)?;
         self.with_session_for_query(query, |session| {
             // A cursor that locks rows locks only those that are fetched.
             let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
@@ -305,7 +308,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> pg::Result<String> {
-        let NestedStatementPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
+        let NestedStatementPlans { query, portal_plan, .. } = self.get_or_create_nested_plans(statement)?;
         self.with_session_for_query(query, |session| {
             let options = self.nested_query_options(session, statement, scope)?;
             let running = session.start_query(query, parameters.to_vec(), options)?;
@@ -321,7 +324,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn setting_spelling(&self, name: &str) -> String {
-        self.session.borrow().settings.display_name(name)
+        self.session.borrow().settings.setting_display_name(name)
     }
 
     fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
@@ -333,7 +336,7 @@ impl StatementHost for SessionHost<'_> {
         if keep_rows && matches!(motion, CursorMotion::By(1)) && self.next_stored_cursor_row(name, &mut values)? {
             return Ok(RowBatch { values, count: 1 });
         }
-        self.with_session_for_cursor(name, |session| session.fetch_cursor(name, motion, keep_rows))
+        self.with_session_for_cursor(name, |session| session.run_plpgsql_fetch_or_move(name, motion, keep_rows))
     }
 
     fn read_cursor(&self, name: &str, max_rows: u64, rows: &mut RowBatch) -> pg::Result<bool> {
@@ -345,8 +348,8 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {
-        self.forbid_speculation()?;
-        self.session.borrow_mut().note_portal_use(name);
+        self.abort_if_speculative_run()?;
+        self.session.borrow_mut().note_portal_moved_or_closed(name);
         self.session.borrow_mut().portals.close_cursor(name).map_err(outside)
     }
 

@@ -25,13 +25,13 @@ use crate::session::Session;
 const SHARED_SNAPSHOT_LIFETIME: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// The number of calls of [`note_external_observation`] on this session's thread.
+    /// The number of calls of [`invalidate_shared_snapshot`] on this session's thread.
     static OBSERVATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Records that the session may learn something about other sessions or the time: it takes a lock, draws from a
 /// sequence, or reads a clock or a system table. Later statements of its functions then get a new snapshot.
-pub(crate) fn note_external_observation() {
+pub(crate) fn invalidate_shared_snapshot() {
     OBSERVATIONS.set(OBSERVATIONS.get() + 1);
 }
 
@@ -45,8 +45,8 @@ struct SharedSnapshot {
     reader: Reader,
     expires_at: Instant,
     catalog: Arc<CatalogSnapshot>,
-    observation_count: u64,
-    table_lock_count: usize,
+    invalidation_count: u64,
+    table_lock_count_at_snapshot: usize,
 }
 
 /// The snapshots that the functions of one statement have read at.
@@ -54,7 +54,7 @@ struct SharedSnapshot {
 pub struct NestedReads {
     shared_snapshot: RefCell<Option<Box<SharedSnapshot>>>,
     /// Lets this node's replicas answer the functions' reads; see [`kv::Txn::share_barrier`].
-    shared_read_barrier: RefCell<Option<ReadBarrier>>,
+    shared_follower_read_barrier: RefCell<Option<ReadBarrier>>,
 }
 
 impl SessionHost<'_> {
@@ -82,7 +82,10 @@ impl SessionHost<'_> {
 
         // With a shared read barrier, this node's replicas can answer consecutive reads without a round trip each.
         Ok(reader.map(|reader| {
-            reader.sharing_barrier(&mut self.nested_reads.shared_read_barrier.borrow_mut(), session.snapshot().version)
+            reader.sharing_barrier(
+                &mut self.nested_reads.shared_follower_read_barrier.borrow_mut(),
+                session.snapshot().version,
+            )
         }))
     }
 
@@ -96,7 +99,7 @@ impl SessionHost<'_> {
         // catalog.
         if let Some(shared) = &*self.nested_reads.shared_snapshot.borrow()
             && now < shared.expires_at
-            && (shared.observation_count, shared.table_lock_count) == (OBSERVATIONS.get(), table_locks)
+            && (shared.invalidation_count, shared.table_lock_count_at_snapshot) == (OBSERVATIONS.get(), table_locks)
             && Arc::ptr_eq(&shared.catalog, &catalog)
         {
             return Ok(shared.reader.clone());
@@ -109,8 +112,8 @@ impl SessionHost<'_> {
             reader: reader.clone(),
             expires_at: expires,
             catalog,
-            observation_count: observations,
-            table_lock_count: table_locks,
+            invalidation_count: observations,
+            table_lock_count_at_snapshot: table_locks,
         };
         self.nested_reads.shared_snapshot.replace(Some(Box::new(shared)));
         Ok(reader)

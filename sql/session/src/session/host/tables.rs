@@ -32,7 +32,7 @@ use crate::session::{
 
 /// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
 #[derive(Clone, Debug)]
-pub(crate) struct CreationInfo {
+pub(crate) struct StatementOrCursorMetadata {
     /// The text of the PREPARE, the DECLARE or the Parse message.
     pub statement: String,
     /// The creation time, in microseconds since 1970.
@@ -82,10 +82,15 @@ fn pg_settings(settings: &Settings) -> SystemTable {
     rows
 }
 
-impl CreationInfo {
+impl StatementOrCursorMetadata {
     /// Describes a statement or cursor that is created now.
     pub fn new(statement: &str, by_sql: bool, gateway: &Gateway) -> Self {
-        CreationInfo { statement: statement.to_owned(), at_us: gateway.now_us(), by_sql, plan_counts: Arc::default() }
+        StatementOrCursorMetadata {
+            statement: statement.to_owned(),
+            at_us: gateway.now_us(),
+            by_sql,
+            plan_counts: Arc::default(),
+        }
     }
 }
 

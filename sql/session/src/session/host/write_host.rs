@@ -36,7 +36,7 @@ use crate::session::{
 
 /// When a statement's functions run INSERTs, this many check uniqueness immediately. Later ones batch their checks for
 /// speed, so their errors may not name the function.
-const INSERTS_BEFORE_BATCHING: u64 = 16;
+const INSERTS_BEFORE_BATCHING_UNIQUE_CHECKS: u64 = 16;
 /// Maximum number of analysed foreign key actions that a session caches.
 const MAX_CACHED_FK_ACTIONS: usize = 64;
 
@@ -48,7 +48,7 @@ thread_local! {
 /// Tracks the INSERTs that are run by the functions of one statement, in order to batch their uniqueness checks.
 #[derive(Default)]
 pub struct NestedInserts {
-    count: Cell<u64>,
+    insert_count: Cell<u64>,
     /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Uniqueness checks are not postponed inside such a
     /// block, which could catch their error.
     pub subtransactions: Cell<usize>,
@@ -59,24 +59,24 @@ impl SessionHost<'_> {
     /// Returns whether an INSERT in a function may postpone its uniqueness checks, so that
     /// [`SessionHost::run_postponed_unique_checks`] runs them in one batch.
     pub(crate) fn may_postpone_unique_checks(&self, query: &CachedQuery) -> bool {
-        let NestedInserts { count, subtransactions, .. } = &self.nested_inserts;
+        let NestedInserts { insert_count: count, subtransactions, .. } = &self.nested_insert_tracker;
         if query.write_kind != Some(WriteKind::Insert) || subtransactions.get() > 0 {
             return false;
         }
 
         let earlier_inserts = count.replace(count.get() + 1);
-        earlier_inserts >= INSERTS_BEFORE_BATCHING
+        earlier_inserts >= INSERTS_BEFORE_BATCHING_UNIQUE_CHECKS
     }
 
     pub(crate) fn postpone_unique_checks(&self, statement: &mut WriteState) -> SqlResult<()> {
-        self.nested_inserts.unchecked_unique_keys.borrow_mut().take_from(statement, self)
+        self.nested_insert_tracker.unchecked_unique_keys.borrow_mut().take_from(statement, self)
     }
 
     /// Runs the postponed uniqueness checks of INSERTs in functions. Fails with 23505 for a duplicate.
     ///
     /// Call it when the calling statement ends, and before a function can catch errors, commit or change the schema.
     pub(crate) fn run_postponed_unique_checks(&self) -> SqlResult<()> {
-        self.nested_inserts.unchecked_unique_keys.borrow_mut().verify(self)
+        self.nested_insert_tracker.unchecked_unique_keys.borrow_mut().verify(self)
     }
 }
 
@@ -91,7 +91,7 @@ impl WriteBackend for SessionHost<'_> {
             && session.transaction.try_fast_path_lock(tables, &session.snapshot(), reads_past, &session.catalog)?
                 != FenceOutcome::Yes
         {
-            thread::block_on(Box::pin(session.transaction().lock_more_tables(tables, sql)))??;
+            thread::block_on(Box::pin(session.transaction().lock_tables_mid_statement(tables, sql)))??;
         }
         session.transaction().constraint_state(sql)
     }
@@ -101,7 +101,7 @@ impl WriteBackend for SessionHost<'_> {
         if session.ensure_open_transaction()?.pending.is_none() {
             return Ok(reader);
         }
-        self.statement_guard.block_on(Box::pin(session.transaction().with_unpublished_tables(reader)))?
+        self.statement_guard.block_on(Box::pin(session.transaction().expose_uncommitted_tables_to_reader(reader)))?
     }
 
     fn settings(&self) -> FormatSettings {
@@ -123,7 +123,7 @@ impl WriteBackend for SessionHost<'_> {
 
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
         // The action reads the newest rows, so later reads of the statement's functions need a new snapshot.
-        super::nested_reads::note_external_observation();
+        super::nested_reads::invalidate_shared_snapshot();
         let mut session = self.session.borrow_mut();
         // The action runs as the owner of the child table.
         let depth = session.settings.frame_depth();
@@ -151,7 +151,7 @@ impl WriteBackend for SessionHost<'_> {
     }
 
     fn run_trigger_as(&self, role: u32, trigger: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
-        if !self.session.borrow().settings.switches_role_for_trigger(role) {
+        if !self.session.borrow().settings.trigger_needs_role_switch(role) {
             return trigger();
         }
 

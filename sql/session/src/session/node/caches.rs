@@ -17,10 +17,10 @@ use crate::session::node::SqlNode;
 /// How often the task looks for a catalog change, and evicts what it has dropped.
 const CATALOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of polls between two evictions of unused entries. An entry that is used every 10 s is never evicted.
-const POLLS_PER_EVICTION: u32 = 40;
+const POLLS_BETWEEN_EVICTION_PASSES: u32 = 40;
 /// The number of evictions after the last catalog change. The first ends the period of the change, and the second
 /// evicts plans. The others evict the descriptors that those plans, or closing sessions, have held.
-const EVICTIONS_AFTER_CATALOG_CHANGE: u32 = 4;
+const EVICTION_PASSES_AFTER_DDL: u32 = 4;
 
 impl SqlNode {
     /// Returns the estimated size of the plan cache, in bytes.
@@ -37,14 +37,14 @@ impl SqlNode {
         let mut polls_left = 0;
 
         async move {
-            for poll in (0..POLLS_PER_EVICTION).cycle() {
+            for poll in (0..POLLS_BETWEEN_EVICTION_PASSES).cycle() {
                 clock.sleep(CATALOG_POLL_INTERVAL).await;
                 let Some(node) = node.upgrade() else { return };
 
                 let newest = node.gateway.known_catalog().version;
                 if newest != version {
                     version = newest;
-                    polls_left = EVICTIONS_AFTER_CATALOG_CHANGE * POLLS_PER_EVICTION;
+                    polls_left = EVICTION_PASSES_AFTER_DDL * POLLS_BETWEEN_EVICTION_PASSES;
                     node.evict_dropped_objects();
                 }
 

@@ -13,9 +13,9 @@ use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use syntax::Command;
 
-use super::simple::{Queue, SimpleStatement};
+use super::simple::{SimpleQueryState, SimpleStatement};
 use crate::session::{
-    ActiveWork, Session, Step,
+    ClientRequestInProgress, Session, Step,
     query::run::{INITIAL_RETRY_BACKOFF, MAX_RETRY_BACKOFF, MAX_STATEMENT_RETRIES, run_interruptible},
     utility::ClassifiedStatement,
 };
@@ -28,13 +28,13 @@ const MAX_BUFFERED_ROWS: usize = 10_000;
 
 /// The statements of a Query message, and their results, which are held back so that a retry is possible.
 pub struct Batch {
-    statements: Vec<SimpleStatement>,
-    statement_queue: Option<Box<Queue>>,
-    buffered_steps: VecDeque<Step>,
+    statements_for_retry: Vec<SimpleStatement>,
+    current_attempt_queue: Option<Box<SimpleQueryState>>,
+    buffered_response_steps: VecDeque<Step>,
     buffered_row_count: usize,
     retry_count: u32,
     retry_backoff: Duration,
-    stage: BatchRetryStage,
+    retry_stage: BatchRetryStage,
 }
 
 enum BatchRetryStage {
@@ -49,7 +49,10 @@ enum BatchRetryStage {
 impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
     /// Otherwise gives `queue` back as `Err`, to be run without such retries.
-    pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
+    pub(crate) fn new(
+        queue: Box<SimpleQueryState>,
+        statements: Vec<SimpleStatement>,
+    ) -> Result<Box<Self>, Box<SimpleQueryState>> {
         let is_query_or_dml = |statement: &SimpleStatement| match &statement.parsed_statement {
             ClassifiedStatement::Command(Command::Rows(Some(parsed))) => {
                 parsed.kind() == pg::Kind::Rows && !parsed.is_call()
@@ -61,54 +64,55 @@ impl Batch {
         }
 
         Ok(Box::new(Batch {
-            statements,
-            statement_queue: Some(queue),
-            buffered_steps: VecDeque::new(),
+            statements_for_retry: statements,
+            current_attempt_queue: Some(queue),
+            buffered_response_steps: VecDeque::new(),
             buffered_row_count: 0,
             retry_count: 0,
             retry_backoff: INITIAL_RETRY_BACKOFF,
-            stage: BatchRetryStage::Buffering,
+            retry_stage: BatchRetryStage::Buffering,
         }))
     }
 
     /// Holds a response back. A full buffer ends the stage in which a retry is possible.
-    fn buffer_step(&mut self, step: Step) {
+    fn buffer_response(&mut self, step: Step) {
         if let Step::Rows(batch) = &step {
             self.buffered_row_count += batch.len();
         }
-        self.buffered_steps.push_back(step);
-        if self.buffered_steps.len() >= MAX_BUFFERED_STEPS || self.buffered_row_count >= MAX_BUFFERED_ROWS {
-            self.stage = BatchRetryStage::Sending;
+        self.buffered_response_steps.push_back(step);
+        if self.buffered_response_steps.len() >= MAX_BUFFERED_STEPS || self.buffered_row_count >= MAX_BUFFERED_ROWS {
+            self.retry_stage = BatchRetryStage::Sending;
         }
     }
 
     /// Discards the buffered results and restarts from the first statement.
-    fn restart(&mut self) {
-        self.buffered_steps.clear();
+    fn rewind_to_first_statement(&mut self) {
+        self.buffered_response_steps.clear();
         self.buffered_row_count = 0;
         self.retry_count += 1;
         self.retry_backoff = (self.retry_backoff * 2).min(MAX_RETRY_BACKOFF);
-        self.statement_queue = Some(Box::new(Queue::from_statements(self.statements.clone())));
+        self.current_attempt_queue =
+            Some(Box::new(SimpleQueryState::from_statements(self.statements_for_retry.clone())));
     }
 
     /// Returns the next protocol response of the message; `None` after the last one.
     pub(crate) fn next_step(mut self: Box<Self>, session: &mut Session) -> BoxFuture<'_, SqlResult<Option<Step>>> {
         Box::pin(async move {
             // Run ahead of the client, and buffer the responses while a retry is possible.
-            let checkpoint = session.retry_checkpoint();
-            while matches!(self.stage, BatchRetryStage::Buffering) {
-                let Some(queue) = self.statement_queue.take() else { return Ok(None) };
+            let checkpoint = session.take_retry_checkpoint();
+            while matches!(self.retry_stage, BatchRetryStage::Buffering) {
+                let Some(queue) = self.current_attempt_queue.take() else { return Ok(None) };
                 match session.next_simple_query_step(queue).await {
                     Ok(Some(step)) => {
                         // `next_simple_query_step` leaves the rest of the queue in the session. Take it back.
-                        if let ActiveWork::Simple(queue) =
-                            std::mem::replace(&mut session.active_work, ActiveWork::Nothing)
+                        if let ClientRequestInProgress::Simple(queue) =
+                            std::mem::replace(&mut session.request_in_progress, ClientRequestInProgress::Nothing)
                         {
-                            self.statement_queue = Some(queue);
+                            self.current_attempt_queue = Some(queue);
                         }
-                        self.buffer_step(step);
+                        self.buffer_response(step);
                     }
-                    Ok(None) => self.stage = BatchRetryStage::Ended(Ok(())),
+                    Ok(None) => self.retry_stage = BatchRetryStage::Ended(Ok(())),
                     Err(error) if session.transaction.may_retry(&error) && self.retry_count < MAX_STATEMENT_RETRIES => {
                         session.gateway.count_retry();
                         session.abort_implicit_transaction();
@@ -121,22 +125,22 @@ impl Batch {
                             Ok(())
                         });
                         match backoff.await {
-                            Ok(()) => self.restart(),
-                            Err(error) => self.stage = BatchRetryStage::Ended(Err(error)),
+                            Ok(()) => self.rewind_to_first_statement(),
+                            Err(error) => self.retry_stage = BatchRetryStage::Ended(Err(error)),
                         }
                     }
-                    Err(error) => self.stage = BatchRetryStage::Ended(Err(error)),
+                    Err(error) => self.retry_stage = BatchRetryStage::Ended(Err(error)),
                 }
             }
 
             // Send the buffered responses, and then the outcome or the remaining statements' responses.
-            match (self.buffered_steps.pop_front(), &mut self.stage) {
+            match (self.buffered_response_steps.pop_front(), &mut self.retry_stage) {
                 (Some(step), _) => {
-                    session.active_work = ActiveWork::Batch(self);
+                    session.request_in_progress = ClientRequestInProgress::Batch(self);
                     Ok(Some(step))
                 }
                 (None, BatchRetryStage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
-                (None, _) => match self.statement_queue {
+                (None, _) => match self.current_attempt_queue {
                     Some(queue) => session.next_simple_query_step(queue).await,
                     None => Ok(None),
                 },

@@ -13,17 +13,19 @@ use super::portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error}
 use crate::{
     field::Field,
     plan::PlanKind,
-    session::{ActiveWork, Session, StatementDescription, Step, TransactionStatus, host::tables::CreationInfo},
+    session::{
+        ClientRequestInProgress, Session, StatementDescription, Step, TransactionStatus,
+        host::tables::StatementOrCursorMetadata,
+    },
 };
 
 impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        let outcome = self
-            .preparer()
-            .prepare(sql, param_oids)
-            .and_then(|prepared| self.statements.add(name, prepared, || CreationInfo::new(sql, false, &self.gateway)));
+        let outcome = self.preparer().prepare(sql, param_oids).and_then(|prepared| {
+            self.prepared_statements.add(name, prepared, || StatementOrCursorMetadata::new(sql, false, &self.gateway))
+        });
         self.abort_on_error(outcome)
     }
 
@@ -47,7 +49,7 @@ impl Session {
         let description = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
-            writes: self.statements.executed_by(&prepared).unwrap_or(&prepared).plan.writes,
+            writes: self.prepared_statements.executed_by(&prepared).unwrap_or(&prepared).plan.writes,
         });
         self.abort_on_error(description)
     }
@@ -133,7 +135,7 @@ impl Session {
         }
 
         // A parameter such as `'now'` means the transaction's start time.
-        self.settings.format.now_us = self.view().now_us();
+        self.settings.format.now_us = self.view().transaction_start_us();
         let mut values = Vec::with_capacity(params.len());
         for (index, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
             let format = match param_formats {
@@ -209,7 +211,7 @@ impl Session {
             portal.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
             if let PortalState::Running(running) = &mut portal.progress {
-                running.row_shape = self.settings.shape_with_current_formats(&running.row_shape);
+                running.row_shape = self.settings.row_shape_with_current_formats(&running.row_shape);
             }
         }
 
@@ -217,7 +219,8 @@ impl Session {
         self.portals.insert(name.to_owned(), portal);
         self.abort_on_error(runnable)?;
 
-        self.active_work = ActiveWork::Portal(name.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
+        self.request_in_progress =
+            ClientRequestInProgress::Portal(name.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
         Ok(())
     }
 
@@ -227,7 +230,7 @@ impl Session {
         if let Some(copy) = &mut self.copy_in
             && let Some(step) = copy.take_copy_response()
         {
-            self.active_work = ActiveWork::Portal(name, left);
+            self.request_in_progress = ClientRequestInProgress::Portal(name, left);
             return Ok(Some(step));
         }
 
@@ -238,12 +241,12 @@ impl Session {
         };
 
         if let Some(step) = &mut step {
-            portal.adjust_resumed_tag(step);
+            portal.adjust_tag_row_count(step);
         }
 
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
-            self.active_work = ActiveWork::Portal(name, left);
+            self.request_in_progress = ClientRequestInProgress::Portal(name, left);
         }
         Ok(step)
     }
@@ -259,16 +262,16 @@ impl Session {
 
     /// Ends a COPY FROM that has stored all its rows, so that the next response is its command tag.
     pub(crate) fn complete_copy_in(&mut self, tag: String) {
-        let portal = match &mut self.active_work {
-            ActiveWork::Portal(name, _) => self.portals.get_mut(name),
-            ActiveWork::Simple(queue) => queue.running_portal(),
-            ActiveWork::Nothing | ActiveWork::Batch(_) => None,
+        let portal = match &mut self.request_in_progress {
+            ClientRequestInProgress::Portal(name, _) => self.portals.get_mut(name),
+            ClientRequestInProgress::Simple(queue) => queue.running_portal(),
+            ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
         };
 
         if let Some(portal) = portal
             && let PortalState::Running(running) = &mut portal.progress
         {
-            running.source = RowSource::Nothing;
+            running.row_source = RowSource::Nothing;
             running.tag = CommandTag::Fixed(tag);
             // `copy_done` has already committed, if that was due.
             running.is_autocommit = false;
@@ -277,7 +280,7 @@ impl Session {
 
     /// Handles Close of a prepared statement. An unknown name is not an error.
     pub fn close_statement(&mut self, name: &str) {
-        self.statements.remove(name);
+        self.prepared_statements.remove(name);
     }
 
     /// Handles Close of a portal. An unknown name is not an error.
@@ -288,7 +291,7 @@ impl Session {
     /// Handles Sync: commits an implicit transaction, or rolls it back after an error. The caller must report an error
     /// from this call before ReadyForQuery.
     pub async fn sync(&mut self) -> SqlResult<()> {
-        self.active_work = ActiveWork::Nothing;
+        self.request_in_progress = ClientRequestInProgress::Nothing;
         self.copy_in = None;
 
         if self.transaction.in_block() {

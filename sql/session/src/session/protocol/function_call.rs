@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use crate::session::{Session, Step};
 
 /// The name of the call's statement and portal. It contains a NUL, so no client can name them.
-const RESERVED_STATEMENT_NAME: &str = "\0function call";
+const FUNCTION_CALL_STATEMENT_NAME: &str = "\0function call";
 
 /// A call of a function by its oid.
 #[derive(Debug)]
@@ -35,8 +35,8 @@ impl Session {
     pub fn function_call(&mut self, call: FunctionCall) -> BoxFuture<'_, SqlResult<Bytes>> {
         Box::pin(async move {
             let result = self.run_function_call(call).await;
-            self.close_portal(RESERVED_STATEMENT_NAME);
-            self.close_statement(RESERVED_STATEMENT_NAME);
+            self.close_portal(FUNCTION_CALL_STATEMENT_NAME);
+            self.close_statement(FUNCTION_CALL_STATEMENT_NAME);
 
             let value = result?;
             self.sync().await.map(|()| value)
@@ -66,12 +66,13 @@ impl Session {
         }
 
         let parameters = Vec::from_iter((1..=types.len()).map(|number| format!("${number}"))).join(", ");
-        self.parse(RESERVED_STATEMENT_NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(&name)), &types)
+        self.parse(FUNCTION_CALL_STATEMENT_NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(&name)), &types)
             .await?;
-        self.bind(RESERVED_STATEMENT_NAME, RESERVED_STATEMENT_NAME, &formats, arguments, &[result_format]).await?;
+        self.bind(FUNCTION_CALL_STATEMENT_NAME, FUNCTION_CALL_STATEMENT_NAME, &formats, arguments, &[result_format])
+            .await?;
         let no_row_limit = 0;
         let is_last_before_sync = true;
-        self.execute(RESERVED_STATEMENT_NAME, no_row_limit, is_last_before_sync).await?;
+        self.execute(FUNCTION_CALL_STATEMENT_NAME, no_row_limit, is_last_before_sync).await?;
 
         let mut row = BytesMut::new();
         while let Some(step) = self.next().await? {

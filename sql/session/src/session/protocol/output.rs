@@ -11,7 +11,7 @@ pub(crate) struct RowBuffer {
     /// The column values of all buffered rows, in row-major order.
     pub values: Vec<Value>,
     pub count: usize,
-    bytes: usize,
+    size_bytes: usize,
     discards_rows: bool,
 }
 
@@ -33,10 +33,10 @@ impl RowBuffer {
         if !self.discards_rows {
             self.values.reserve(row.size_hint().0);
             for value in row {
-                self.bytes += size_of::<Value>() + value_bytes(&value);
+                self.size_bytes += size_of::<Value>() + value_bytes(&value);
                 self.values.push(value);
             }
         }
-        self.bytes + self.count < RESULT_BATCH_BYTES
+        self.size_bytes + self.count < RESULT_BATCH_BYTES
     }
 }

@@ -18,8 +18,8 @@ use crate::{
     plan::{Analysis, StatementPlan},
     session::{
         copy::CopyOut,
-        host::tables::CreationInfo,
-        query::{counted_run::CountedRun, query_portal::ExecutorRowSource},
+        host::tables::StatementOrCursorMetadata,
+        query::{counted_run::StatementStatsRecorder, query_portal::ExecutorRowSource},
         utility::UtilityStatement,
     },
 };
@@ -43,7 +43,7 @@ pub(crate) struct PreparedStatement {
     /// the client has not received a RowDescription in advance.
     pub simple: bool,
     /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
-    pub named: Option<CreationInfo>,
+    pub named: Option<StatementOrCursorMetadata>,
     /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
     /// error in a later analysis counts from the start of that message.
     pub sql_offset: u32,
@@ -96,7 +96,7 @@ pub(crate) struct Portal {
     pub plan: Arc<StatementPlan>,
     pub params: Vec<Datum>,
     pub formats: Vec<Format>,
-    pub result_form: ResultForm,
+    pub result_form: PortalResultDelivery,
     /// The options of DECLARE or OPEN; `None` if the portal is not a cursor.
     pub cursor: Option<CursorOptions>,
     pub progress: PortalState,
@@ -110,18 +110,18 @@ pub(crate) struct Portal {
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
     pub is_streaming: bool,
-    pub rule_rows: RuleSelectDestination,
+    pub rule_rows: RuleActionRowsDestination,
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// The measurement of the statement; `None` unless `pg_stat_statements` is collecting statistics.
-    pub counted_run: Option<CountedRun>,
+    pub counted_run: Option<StatementStatsRecorder>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
 }
 
 /// What the consumer of a portal does with its result.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum ResultForm {
+pub(crate) enum PortalResultDelivery {
     /// It reads single values.
     Rows,
     /// It calls [`RowBatch::to_arrow`], so the columnar engine's batches need not become rows.
@@ -133,7 +133,7 @@ pub(crate) enum ResultForm {
 
 /// What becomes of the rows of a SELECT among the actions of rules.
 #[derive(Clone)]
-pub(crate) enum RuleSelectDestination {
+pub(crate) enum RuleActionRowsDestination {
     /// They are dropped, because the extended protocol has described the result before the rules were applied.
     Discarded,
     /// The client gets them, if there is such a SELECT.
@@ -170,14 +170,14 @@ impl Portal {
         Portal {
             plan: Arc::clone(&prepared.plan),
             rule_rows: if prepared.simple {
-                RuleSelectDestination::Requested
+                RuleActionRowsDestination::Requested
             } else {
-                RuleSelectDestination::Discarded
+                RuleActionRowsDestination::Discarded
             },
             prepared,
             params,
             formats: Vec::new(),
-            result_form: ResultForm::Rows,
+            result_form: PortalResultDelivery::Rows,
             cursor: None,
             progress: PortalState::New,
             hold: CursorHoldState::No,
@@ -192,31 +192,31 @@ impl Portal {
 
     /// Asks for the result as [`ResultForm::Batches`]. The binary format keeps values independent of settings.
     pub(crate) fn request_columnar_batches(&mut self) {
-        self.result_form = ResultForm::Batches;
+        self.result_form = PortalResultDelivery::Batches;
         self.formats = vec![Format::Binary];
     }
 
     /// Returns whether the portal's running query may lock rows before they are fetched.
     pub(crate) fn may_lock_unfetched_rows(&self) -> bool {
         let PortalState::Running(running) = &self.progress else { return false };
-        let RowSource::Query(source) = &running.source else { return false };
+        let RowSource::Query(source) = &running.row_source else { return false };
         self.plan.locks_rows() && source.running.as_ref().is_some_and(|query| query.executor.plan().may_lock_ahead())
     }
 
     /// Returns the portal's row source, if it has started in the executor.
     pub(crate) fn executor_row_source(&mut self) -> Option<&mut ExecutorRowSource> {
         let PortalState::Running(running) = &mut self.progress else { return None };
-        if let RowSource::Query(rows) = &mut running.source { Some(rows) } else { None }
+        if let RowSource::Query(rows) = &mut running.row_source { Some(rows) } else { None }
     }
 
     /// Returns whether the portal is a cursor that can go back.
     pub(crate) fn is_scrollable(&self) -> bool {
         let PortalState::Running(running) = &self.progress else { return false };
-        matches!(&running.source, RowSource::Query(source) if source.rows.is_scrollable())
+        matches!(&running.row_source, RowSource::Query(source) if source.rows.is_scrollable())
     }
 
     /// Adjusts the command tag of a resumed portal: as in PostgreSQL, it counts only the rows of the last Execute.
-    pub(crate) fn adjust_resumed_tag(&mut self, step: &mut Step) {
+    pub(crate) fn adjust_tag_row_count(&mut self, step: &mut Step) {
         match (step, &mut self.resumed_rows) {
             (Step::Rows(batch), Some(rows)) => *rows += batch.len() as u64,
             (Step::Done(tag), Some(rows)) if tag.ends_with(|last: char| last.is_ascii_digit()) => {
@@ -242,8 +242,8 @@ impl Portal {
     /// The result's columns with the formats the client asked for.
     pub(crate) fn result_fields(&self) -> Option<Arc<[Field]>> {
         let fields = match &self.rule_rows {
-            RuleSelectDestination::Returned(fields) => fields,
-            RuleSelectDestination::Discarded | RuleSelectDestination::Requested => self.plan.fields.as_ref()?,
+            RuleActionRowsDestination::Returned(fields) => fields,
+            RuleActionRowsDestination::Discarded | RuleActionRowsDestination::Requested => self.plan.fields.as_ref()?,
         };
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));
@@ -291,8 +291,8 @@ pub(crate) enum CommandTag {
 pub struct RunningStatement {
     pub(crate) row_shape: Arc<RowShape>,
     pub(crate) ready_batches: VecDeque<RowBatch>,
-    pub(crate) source: RowSource,
-    /// `source` has no more rows for this statement.
+    pub(crate) row_source: RowSource,
+    /// `row_source` has no more rows for this statement.
     pub(crate) is_drained: bool,
     pub(crate) tag: CommandTag,
     pub(crate) sent_row_count: u64,
@@ -302,7 +302,7 @@ pub struct RunningStatement {
 
 impl RunningStatement {
     /// Creates a completed statement without rows, with this command tag.
-    pub(crate) fn completed(tag: impl Into<String>) -> Self {
+    pub(crate) fn new_completed(tag: impl Into<String>) -> Self {
         Self::with_tag(CommandTag::Fixed(tag.into()))
     }
 
@@ -316,7 +316,7 @@ impl RunningStatement {
         RunningStatement {
             row_shape: shape,
             ready_batches: VecDeque::new(),
-            source: RowSource::Nothing,
+            row_source: RowSource::Nothing,
             is_drained: false,
             tag,
             sent_row_count: 0,
@@ -325,8 +325,8 @@ impl RunningStatement {
     }
 
     /// Returns whether the statement still has rows to read from its tables.
-    pub(crate) fn has_rows_to_read(&self) -> bool {
-        match &self.source {
+    pub(crate) fn is_still_reading_tables(&self) -> bool {
+        match &self.row_source {
             RowSource::Query(rows) => rows.running.is_some(),
             source => !matches!(source, RowSource::Nothing),
         }

@@ -8,7 +8,7 @@ use syntax::Command;
 use super::portal::{PreparedStatement, check_statement_or_portal_limit};
 use crate::{
     plan::PlanKind,
-    session::{host::tables::CreationInfo, settings::log_settings::LogClass},
+    session::{host::tables::StatementOrCursorMetadata, settings::log_settings::LogClass},
 };
 
 /// The statements of Parse messages and of PREPARE, which share one name space. `""` is the unnamed statement.
@@ -38,7 +38,7 @@ impl PreparedStatements {
         &mut self,
         name: &str,
         prepared: PreparedStatement,
-        source: impl FnOnce() -> CreationInfo,
+        source: impl FnOnce() -> StatementOrCursorMetadata,
     ) -> SqlResult<()> {
         if !name.is_empty() {
             if self.0.contains_key(name) {

@@ -18,7 +18,7 @@ use crate::{
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
         StatementPreparer,
-        host::{function_host::severity_of, tables::CreationInfo},
+        host::{function_host::severity_of, tables::StatementOrCursorMetadata},
         utility::{self, ClassifiedStatement, control::show_fields},
     },
 };
@@ -36,7 +36,7 @@ impl StatementPreparer<'_> {
         let catalog = self.access.snapshot();
         if self.access.transaction.check_not_failed().is_ok()
             && let Some((plan, command, analysis)) =
-                self.node.planner.find_text(sql, &declared, self.access.settings.plan_cache_scope(&catalog))
+                self.node.planner.find_text(sql, &declared, self.access.settings.plan_cache_lookup_context(&catalog))
         {
             let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
             return Ok(PreparedStatement {
@@ -51,12 +51,12 @@ impl StatementPreparer<'_> {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
         let classified = utility::parse_and_classify(sql, &self.access.backend.database.name)?;
-        let prepared = self.prepare_classified(sql.to_owned(), classified, declared.clone())?;
+        let prepared = self.prepare_parsed_statement(sql.to_owned(), classified, declared.clone())?;
         self.queue_analysis_notices(&prepared, 0);
 
         // Offer the plan to the node's cache, for other sessions that parse the same text.
         if let Some(analysis) = &prepared.analysis {
-            let scope = self.access.settings.plan_cache_scope(&analysis.catalog);
+            let scope = self.access.settings.plan_cache_lookup_context(&analysis.catalog);
             self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
         }
         Ok(prepared)
@@ -70,7 +70,7 @@ impl StatementPreparer<'_> {
 
         let catalog = self.access.snapshot();
         let planner = &self.node.planner;
-        let scope = self.access.settings.plan_cache_scope(&catalog);
+        let scope = self.access.settings.plan_cache_lookup_context(&catalog);
         let (plan, params) = planner.find_simple(sql, scope)?;
 
         let prepared =
@@ -87,7 +87,7 @@ impl StatementPreparer<'_> {
         let InnerStatement { sql, at, command } = &prepare.inner;
         let catalog = self.access.snapshot();
         let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
-        let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
+        let prepared = self.analyze_and_plan_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
 
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
         let is_in_function = self.access.transaction.is_in_function();
@@ -97,12 +97,13 @@ impl StatementPreparer<'_> {
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
         self.queue_analysis_notices(&prepared, message_offset + *at);
         let prepared = PreparedStatement { sql_offset: message_offset + *at, ..prepared };
-        self.statements.add(&prepare.name, prepared, || CreationInfo::new(&message, true, self.access.gateway))?;
-        Ok(RunningStatement::completed("PREPARE"))
+        self.statements
+            .add(&prepare.name, prepared, || StatementOrCursorMetadata::new(&message, true, self.access.gateway))?;
+        Ok(RunningStatement::new_completed("PREPARE"))
     }
 
     /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
-    pub(crate) fn prepare_classified(
+    pub(crate) fn prepare_parsed_statement(
         &mut self,
         sql: String,
         classified: ClassifiedStatement,
@@ -111,7 +112,7 @@ impl StatementPreparer<'_> {
         // Names must resolve in the newest committed catalog, with the transaction's own DDL on top.
         self.access.rebase_schema_changes();
         let utility = match classified {
-            ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
+            ClassifiedStatement::Command(command) => return self.analyze_and_plan_command(sql, command, declared),
             ClassifiedStatement::Utility(utility) => utility,
         };
 
@@ -122,7 +123,7 @@ impl StatementPreparer<'_> {
 
     /// Plans a parsed command against the session's catalog. `declared` are the parameter types that the client has
     /// given.
-    pub(crate) fn prepare_command(
+    pub(crate) fn analyze_and_plan_command(
         &mut self,
         sql: String,
         command: Command,

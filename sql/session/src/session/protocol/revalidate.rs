@@ -17,7 +17,7 @@ use catalog::{
 };
 use syntax::{Command, parse_one};
 
-use super::portal::{Portal, PreparedStatement, ResultForm, no_statement_error};
+use super::portal::{Portal, PortalResultDelivery, PreparedStatement, no_statement_error};
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
@@ -78,7 +78,7 @@ impl StatementPreparer<'_> {
             return Ok(());
         }
         if portal.prepared.unparsed {
-            return self.replan_unparsed_statement(portal, snapshot);
+            return self.replan_text_cached_statement(portal, snapshot);
         }
 
         let snapshot = portal_catalog(portal, snapshot);
@@ -93,9 +93,9 @@ impl StatementPreparer<'_> {
     /// - it is a read whose consumer takes Arrow batches, which the columnar engine may supply,
     /// - the portal is started at Bind ([`Portal::starts_at_bind`]), or
     /// - there is advice for the statement, or a setting disables the plan's kind of scan.
-    fn replan_unusable_key_plan(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn replan_if_fast_path_unusable(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
-        if portal.starts_at_bind || (portal.result_form != ResultForm::Rows && !plan.writes()) {
+        if portal.starts_at_bind || (portal.result_form != PortalResultDelivery::Rows && !plan.writes()) {
             return self.replan_for_executor(portal, catalog);
         }
 
@@ -114,7 +114,7 @@ impl StatementPreparer<'_> {
         let table = &plan.target().table;
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
-        if is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
+        if is_newer || self.access.transaction.key_lookup_may_miss_rows(std::slice::from_ref(table), catalog) {
             return self.replan_for_executor(portal, catalog);
         }
         Ok(())
@@ -140,7 +140,7 @@ impl StatementPreparer<'_> {
     }
 
     /// Replans a simple-protocol statement that was found in the cache by its text without literals.
-    fn replan_unparsed_statement(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn replan_text_cached_statement(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let sql = &portal.prepared.sql;
         let options = PlanOptions { declared: &[], session_snapshot: &self.access.view().session_snapshot() };
         portal.plan = Arc::new(self.node.planner.plan(sql, &parse_one(sql)?, snapshot, options)?);
@@ -198,7 +198,7 @@ impl StatementPreparer<'_> {
     ) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
         let catalog = self.access.snapshot();
         self.revalidate_portal(portal, &catalog)?;
-        self.replan_unusable_key_plan(portal, &catalog)?;
+        self.replan_if_fast_path_unusable(portal, &catalog)?;
 
         portal.plan.check_privileges()?;
         if let PlanKind::Key(plan) = &portal.plan.kind {

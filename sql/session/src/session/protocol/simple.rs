@@ -11,7 +11,7 @@ use super::{
     portal::{Portal, PortalState, PreparedStatement},
 };
 use crate::session::{
-    ActiveWork, Session, Step,
+    ClientRequestInProgress, Session, Step,
     transaction::TransactionState,
     utility::{self, ClassifiedStatement},
 };
@@ -21,7 +21,7 @@ use crate::session::{
 const STATEMENTS_PER_YIELD: usize = 64;
 
 /// The execution state of a Query message.
-pub struct Queue {
+pub struct SimpleQueryState {
     /// Statements that have not started.
     pending_statements: VecDeque<SimpleStatement>,
     /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
@@ -30,7 +30,7 @@ pub struct Queue {
     /// Whether the RowDescription of the running statement has been sent.
     has_sent_row_description: bool,
     /// The number of statements started so far.
-    started_count: usize,
+    started_statement_count: usize,
     /// A statement's error that is held back until the client has been sent the statement's RowDescription.
     deferred_error: Option<SqlError>,
 }
@@ -44,16 +44,16 @@ pub(crate) struct SimpleStatement {
     char_offset: u32,
 }
 
-impl Queue {
+impl SimpleQueryState {
     /// Creates the queue of a Query message's statements, none of which has started.
     pub(crate) fn from_statements(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
         let unstarted: VecDeque<SimpleStatement> = statements.into_iter().collect();
-        Queue {
+        SimpleQueryState {
             has_one_statement: unstarted.len() == 1,
             pending_statements: unstarted,
             current_portal: None,
             has_sent_row_description: false,
-            started_count: 0,
+            started_statement_count: 0,
             deferred_error: None,
         }
     }
@@ -78,15 +78,15 @@ impl Session {
 
         // A text that matches a cached plan needs no parsing.
         if let Some(portal) = self.preparer().portal_from_plan_cache(sql) {
-            let queue = Queue {
+            let queue = SimpleQueryState {
                 pending_statements: VecDeque::new(),
                 has_one_statement: true,
                 current_portal: Some(portal),
                 has_sent_row_description: false,
-                started_count: 0,
+                started_statement_count: 0,
                 deferred_error: None,
             };
-            self.active_work = ActiveWork::Simple(Box::new(queue));
+            self.request_in_progress = ClientRequestInProgress::Simple(Box::new(queue));
             return Ok(());
         }
 
@@ -104,15 +104,15 @@ impl Session {
         } else {
             Vec::new()
         };
-        self.active_work = match Batch::new(queue, statements) {
-            Ok(batch) => ActiveWork::Batch(batch),
-            Err(queue) => ActiveWork::Simple(queue),
+        self.request_in_progress = match Batch::new(queue, statements) {
+            Ok(batch) => ClientRequestInProgress::Batch(batch),
+            Err(queue) => ClientRequestInProgress::Simple(queue),
         };
         Ok(())
     }
 
     /// Returns the next response to a Query message, and leaves the rest of `queue` as the session's active work.
-    pub(crate) async fn next_simple_query_step(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
+    pub(crate) async fn next_simple_query_step(&mut self, mut queue: Box<SimpleQueryState>) -> SqlResult<Option<Step>> {
         if let Some(error) = queue.deferred_error.take() {
             return Err(error);
         }
@@ -122,7 +122,7 @@ impl Session {
             if let Some(copy) = &mut self.copy_in
                 && let Some(step) = copy.take_copy_response()
             {
-                self.active_work = ActiveWork::Simple(queue);
+                self.request_in_progress = ClientRequestInProgress::Simple(queue);
                 return Ok(Some(step));
             }
 
@@ -142,7 +142,7 @@ impl Session {
                             && let Some(fields) = portal.result_fields() =>
                     {
                         queue.deferred_error = Some(error);
-                        self.active_work = ActiveWork::Simple(queue);
+                        self.request_in_progress = ClientRequestInProgress::Simple(queue);
                         return Ok(Some(Step::Fields(fields)));
                     }
                     started => started?,
@@ -158,23 +158,25 @@ impl Session {
                 queue.has_sent_row_description = true;
                 if let Some(fields) = portal.result_fields() {
                     queue.current_portal = Some(portal);
-                    self.active_work = ActiveWork::Simple(queue);
+                    self.request_in_progress = ClientRequestInProgress::Simple(queue);
                     return Ok(Some(Step::Fields(fields)));
                 }
             }
 
             let step = self.advance_portal(&mut portal, &mut None).await?;
             match step {
-                Some(Step::Done(_) | Step::Empty) => self.finished_statement = Some(Arc::clone(&portal.prepared)),
+                Some(Step::Done(_) | Step::Empty) => {
+                    self.last_completed_simple_statement = Some(Arc::clone(&portal.prepared))
+                }
                 _ => queue.current_portal = Some(portal),
             }
-            self.active_work = ActiveWork::Simple(queue);
+            self.request_in_progress = ClientRequestInProgress::Simple(queue);
             return Ok(step);
         }
     }
 
     /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
-    async fn plan_next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
+    async fn plan_next_statement(&mut self, queue: &mut SimpleQueryState) -> SqlResult<bool> {
         let Some(SimpleStatement { sql, parsed_statement: classified, char_offset }) =
             queue.pending_statements.pop_front()
         else {
@@ -185,8 +187,8 @@ impl Session {
             return Ok(false);
         };
 
-        queue.started_count += 1;
-        if queue.started_count.is_multiple_of(STATEMENTS_PER_YIELD) {
+        queue.started_statement_count += 1;
+        if queue.started_statement_count.is_multiple_of(STATEMENTS_PER_YIELD) {
             yield_now().await;
         }
 
@@ -197,7 +199,7 @@ impl Session {
             ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
         };
         let checked = if has_own_parameters { Ok(()) } else { check_no_parameters(&sql) };
-        let planned = checked.and_then(|()| self.preparer().prepare_classified(sql, classified, Vec::new()));
+        let planned = checked.and_then(|()| self.preparer().prepare_parsed_statement(sql, classified, Vec::new()));
 
         let prepared = match planned {
             Ok(prepared) => Arc::new(PreparedStatement { simple: true, message_offset: char_offset, ..prepared }),
@@ -212,7 +214,7 @@ impl Session {
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let sql = trim_statement(&prepared.sql);
             let planner = &self.node.planner;
-            let scope = self.settings.plan_cache_scope(&analysis.catalog);
+            let scope = self.settings.plan_cache_lookup_context(&analysis.catalog);
             planner.offer_simple(sql, &prepared.command, &prepared.plan, analysis, scope);
         }
 
@@ -231,7 +233,7 @@ impl Session {
 }
 
 /// Splits a Query message into statements and parses all of them, so that a syntax error keeps any from running.
-fn parse_query_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
+fn parse_query_message(backend: &Backend, sql: &str) -> SqlResult<SimpleQueryState> {
     let texts = split(sql);
     let mut unstarted = VecDeque::with_capacity(texts.len());
     let mut previous_begin = 0;
@@ -260,5 +262,5 @@ fn parse_query_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
             char_offset: 0,
         });
     }
-    Ok(Queue::from_statements(unstarted))
+    Ok(SimpleQueryState::from_statements(unstarted))
 }

@@ -60,10 +60,10 @@ impl SessionLog<'_> {
     /// Logs a client's statement before it starts, if `log_statement` covers it.
     pub(crate) fn log_statement(&self, portal: &Portal) {
         let setting = self.settings.parsed.log.statement;
-        if setting != LogClass::None && self.statements.log_class(&portal.prepared) <= setting {
+        if setting != LogClass::None && self.prepared_statements.log_class(&portal.prepared) <= setting {
             let statement = pg::without_passwords(&portal.prepared.sql).trim();
             let parameters = format_parameters_for_log(self.settings, portal);
-            let prepare = self.statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
+            let prepare = self.prepared_statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
             sql_log!(self, statement, parameters, prepare, "statement");
         }
     }

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use syntax::{Command, parse_one};
 
 use super::execute_arguments::Arguments;
-use super::explain::without_key_plan;
+use super::explain::force_executor_plan;
 use crate::session::{
     Session, StatementPreparer, TransactionAccess,
     protocol::portal::{Portal, RunningStatement},
@@ -47,7 +47,7 @@ impl Session {
             self.transaction().admit_write("CREATE TABLE AS", is_temporary)?;
 
             let is_execute = is_create_as_execute(create)?;
-            let outcome = if is_execute && self.skip_if_exists(&create.table)? {
+            let outcome = if is_execute && self.should_skip_existing_table(&create.table)? {
                 CreateAsOutcome::Nothing
             } else {
                 let (create, types, arguments) = self.inline_prepared_query(create, types, params).await?;
@@ -64,7 +64,7 @@ impl Session {
                 CreateAsOutcome::Empty if is_execute => "SELECT 0".to_owned(),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
             };
-            Ok(RunningStatement::completed(tag))
+            Ok(RunningStatement::new_completed(tag))
         })
     }
 
@@ -80,7 +80,7 @@ impl Session {
             return Ok(CreateAsOutcome::Nothing);
         };
 
-        let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
+        let saved_protection = grant_owner_write_privileges(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
             let (text, insert) = build_fill_insert(create, &name)?;
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, arguments).await?)
@@ -89,13 +89,13 @@ impl Session {
         };
         set_table_access_control(&mut self.transaction(), saved_protection)?;
 
-        self.finish_result_table(create, name, is_view).await.map(|()| outcome)
+        self.rename_filled_table(create, name, is_view).await.map(|()| outcome)
     }
 
     /// Returns `true`, with a notice, if `table` exists and IF NOT EXISTS skips the statement. If it exists, fails with
     /// 42P07 without that clause. This comes before [`Self::inline_prepared_query`], because arguments may have side
     /// effects.
-    pub(super) fn skip_if_exists(&mut self, table: &CreateTable) -> SqlResult<bool> {
+    pub(super) fn should_skip_existing_table(&mut self, table: &CreateTable) -> SqlResult<bool> {
         let (name, exists) = self.view().resolve_new_relation_name(table)?;
         if !exists {
             return Ok(false);
@@ -161,13 +161,13 @@ impl Session {
         let is_created = self.outbox.notice_count() == notice_count;
         // Logical decoding must not see rows under a scratch name, nor those of a materialized view.
         if is_created && (is_view || may_hide) {
-            Box::pin(self.transaction().postpone_change_recording(&name)).await?;
+            Box::pin(self.transaction().pause_publishing_new_table(&name)).await?;
         }
         Ok(is_created.then_some(name))
     }
 
     /// Gives the filled table its final name, and makes it a materialized view if `is_view`.
-    pub(crate) async fn finish_result_table(
+    pub(crate) async fn rename_filled_table(
         &mut self,
         create: &CreateTableAs,
         name: RelationName,
@@ -189,7 +189,7 @@ impl Session {
             let actions = vec![AlterAction::Rename(final_name.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
             self.run_schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
-            Box::pin(self.transaction().resume_change_recording(table)).await?;
+            Box::pin(self.transaction().resume_publishing_new_table(table)).await?;
         }
         Ok(())
     }
@@ -202,9 +202,9 @@ impl Session {
         types: &[PgType],
         arguments: Arguments,
     ) -> SqlResult<u64> {
-        let prepared = self.preparer().prepare_command(text, insert, types.to_vec())?;
+        let prepared = self.preparer().analyze_and_plan_command(text, insert, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), arguments.values);
-        self.start_portal_with_view(&mut portal, false, arguments.view).await?.inserted_row_count()
+        self.start_portal_with_read_view(&mut portal, false, arguments.view).await?.inserted_row_count()
     }
 }
 
@@ -222,15 +222,16 @@ pub(super) fn build_fill_insert(create: &CreateTableAs, table: &RelationName) ->
 
 /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
 /// if that had to be changed, for [`set_table_access_control`].
-pub(crate) fn allow_owner_to_fill(
+pub(crate) fn grant_owner_write_privileges(
     access: &mut TransactionAccess<'_>,
     name: &RelationName,
 ) -> SqlResult<Option<(Securable, Protection)>> {
-    const PRIVILEGES_TO_FILL: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
+    const PRIVILEGES_TO_POPULATE_TABLE: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
     let catalog = access.snapshot();
     let table = Securable::table(catalog.relation(name)?);
     let protection = Protection::clone(&catalog.protection(&table));
-    if catalog.held(protection.owner, &table).privileges & PRIVILEGES_TO_FILL == PRIVILEGES_TO_FILL {
+    if catalog.held(protection.owner, &table).privileges & PRIVILEGES_TO_POPULATE_TABLE == PRIVILEGES_TO_POPULATE_TABLE
+    {
         return Ok(None);
     }
 
@@ -245,7 +246,7 @@ pub(crate) fn set_table_access_control(
     change: Option<(Securable, Protection)>,
 ) -> SqlResult<()> {
     if let Some((table, protection)) = change
-        && let Some(pending) = &mut access.ensure_open()?.pending
+        && let Some(pending) = &mut access.get_or_begin_transaction()?.pending
     {
         Arc::make_mut(pending).protect(&table, protection);
         access.name_resolution.schema_changes += 1;
@@ -259,8 +260,9 @@ fn result_column_definitions(
     create: &CreateTableAs,
     types: &[PgType],
 ) -> SqlResult<Vec<ColumnDefinition>> {
-    let query = parse_one(&create.query)
-        .and_then(|query| preparer.prepare_command(create.query.clone(), without_key_plan(&query), types.to_vec()));
+    let query = parse_one(&create.query).and_then(|query| {
+        preparer.analyze_and_plan_command(create.query.clone(), force_executor_plan(&query), types.to_vec())
+    });
     let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
     preparer.queue_analysis_notices(&query, create.query_at as u32);
 

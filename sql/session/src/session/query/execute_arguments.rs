@@ -30,7 +30,8 @@ use crate::{
 #[derive(Clone, Default)]
 pub(crate) struct Arguments {
     pub values: Vec<Datum>,
-    /// If computing the values may have written rows: the transaction as it was before. The statement must not see them.
+    /// If computing the values may have written rows: the transaction as it was before. The statement must not see
+    /// them.
     pub view: Option<kv::Txn>,
 }
 
@@ -187,7 +188,7 @@ impl Session {
         let is_paged = outer.is_paged;
         let rule_rows = outer.rule_rows.clone();
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, arguments.values) };
-        let started = self.start_portal_with_view(&mut portal, single, arguments.view).await;
+        let started = self.start_portal_with_read_view(&mut portal, single, arguments.view).await;
         outer.rule_rows = portal.rule_rows;
         // As in PostgreSQL, the run counts for the prepared statement, whose query id also selects its advice.
         outer.counted_run = portal.counted_run;

@@ -24,7 +24,7 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 
 use super::{
     QueryOptions,
-    create_as::{allow_owner_to_fill, build_fill_insert, is_create_as_execute, set_table_access_control},
+    create_as::{build_fill_insert, grant_owner_write_privileges, is_create_as_execute, set_table_access_control},
     execute_arguments::Arguments,
     query_portal::BoundPlan,
 };
@@ -40,7 +40,7 @@ use crate::{
         },
         settings::{
             COMPUTE_QUERY_ID_SETTING,
-            steering::{ALWAYS_EXPLAIN_ADVICE_SETTING, STASH_NAME_SETTING},
+            steering::{ADVICE_STASH_NAME_SETTING, ALWAYS_EXPLAIN_ADVICE_SETTING},
         },
     },
 };
@@ -70,7 +70,7 @@ impl Session {
 
             let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
             let rows = Rows { count: datums.len(), datums };
-            Ok(super::run::completed_with_rows(shape, rows, CommandTag::Fixed("EXPLAIN".to_owned())))
+            Ok(super::run::completed_statement_with_rows(shape, rows, CommandTag::Fixed("EXPLAIN".to_owned())))
         })
     }
 
@@ -82,7 +82,7 @@ impl Session {
         }
 
         let mut explain = Arc::unwrap_or_clone(explain);
-        explain.inner.command = without_key_plan(&explain.inner.command);
+        explain.inner.command = force_executor_plan(&explain.inner.command);
         let commits = false;
         self.explain_output_lines(&explain, &[], &[], commits).await
     }
@@ -105,7 +105,7 @@ impl Session {
             Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
             // A key plan needs the values of its parameters.
             command if explain.is_generic => {
-                let inner = InnerStatement { command: without_key_plan(command), ..explain.inner.clone() };
+                let inner = InnerStatement { command: force_executor_plan(command), ..explain.inner.clone() };
                 Box::pin(self.explain_inner_statement(&inner, types, Arguments::default(), explain.options)).await
             }
             _ => self.explain_inner_statement(&explain.inner, types, Arguments::of(params), explain.options).await,
@@ -142,7 +142,8 @@ impl Session {
         options: Options,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let start_time = self.gateway.config().clock.now();
-        let prepared = self.preparer().prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
+        let prepared =
+            self.preparer().analyze_and_plan_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         self.preparer().queue_analysis_notices(&prepared, inner.at);
 
@@ -156,14 +157,14 @@ impl Session {
             }
             Command::Declare(declare) => {
                 let sql = declare.cursor.query.clone();
-                let command = without_key_plan(&declare.query);
-                let query = self.preparer().prepare_command(sql, command, types.to_vec())?;
+                let command = force_executor_plan(&declare.query);
+                let query = self.preparer().analyze_and_plan_command(sql, command, types.to_vec())?;
                 let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
                 Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params) }
             }
             _ => Portal::new(Arc::new(prepared), params),
         };
-        Box::pin(self.explain_portal(portal, view, options, start_time)).await
+        Box::pin(self.plan_and_explain_portal(portal, view, options, start_time)).await
     }
 
     /// Explains the query of a new table or materialized view. With ANALYZE, creates the relation and explains the
@@ -181,7 +182,7 @@ impl Session {
             _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
         };
 
-        if is_create_as_execute(&create)? && self.skip_if_exists(&create.table)? {
+        if is_create_as_execute(&create)? && self.should_skip_existing_table(&create.table)? {
             return Ok(Vec::new());
         }
 
@@ -204,14 +205,14 @@ impl Session {
         let options = Options { analyze: create.with_data, ..explain.options };
 
         // The owner's privileges may have been revoked by default privileges, so grant them for the INSERT only.
-        let saved_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
+        let saved_protection = grant_owner_write_privileges(&mut self.transaction(), &name)?;
         let queries = self.explain_inner_statement(&inner, &types, arguments, options).await?;
         set_table_access_control(&mut self.transaction(), saved_protection)?;
-        self.finish_result_table(&create, name, is_view).await.map(|()| queries)
+        self.rename_filled_table(&create, name, is_view).await.map(|()| queries)
     }
 
     /// Locks and plans a portal's statement, and explains each of its queries. Planning has begun at `start_time`.
-    async fn explain_portal(
+    async fn plan_and_explain_portal(
         &mut self,
         mut portal: Portal,
         view: Option<kv::Txn>,
@@ -221,7 +222,7 @@ impl Session {
         let is_autocommit = false;
         let mut bound = self.lock_tables_and_plan(&mut portal, is_autocommit).await?;
         if let Some(view) = view {
-            bound = self.bind_to_view(&mut portal, bound, view)?;
+            bound = self.apply_read_view(&mut portal, bound, view)?;
         }
         let plan = Arc::clone(&portal.plan);
         let planning_time = time_since(&self.gateway, start_time);
@@ -265,7 +266,7 @@ impl Session {
         match self.settings.show(COMPUTE_QUERY_ID_SETTING) {
             Ok("auto") => {
                 statement_statistics::are_counted(&self.catalog.current())
-                    || self.settings.show(STASH_NAME_SETTING).is_ok_and(|name| !name.is_empty())
+                    || self.settings.show(ADVICE_STASH_NAME_SETTING).is_ok_and(|name| !name.is_empty())
             }
             value => matches!(value, Ok("on")),
         }
@@ -368,7 +369,7 @@ impl Session {
         mut portal: Portal,
         options: Options,
     ) -> SqlResult<ExplainedQuery> {
-        let now_us = self.view().now_us();
+        let now_us = self.view().transaction_start_us();
         let settings = self.settings.format.clone();
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
@@ -402,7 +403,7 @@ impl Session {
 }
 
 /// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
-pub(super) fn without_key_plan(command: &Command) -> Command {
+pub(super) fn force_executor_plan(command: &Command) -> Command {
     match command {
         Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
         other => other.clone(),

@@ -62,7 +62,8 @@ pub(super) struct QueryOptions {
     pub may_commit: bool,
     /// Whether the caller takes the columnar engine's batches as they are.
     pub takes_batches: bool,
-    /// The settings and advice for a client's statement, which may have stashed advice. `None` for those of the session.
+    /// The settings and advice for a client's statement, which may have stashed advice. `None` for those of the
+    /// session.
     pub steering: Option<Steering>,
 }
 
@@ -71,8 +72,8 @@ pub struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
     reader: Reader,
-    call_scope: CallScope,
-    may_commit: bool,
+    caller_context: CallScope,
+    allows_transaction_control: bool,
     /// The number of rows returned so far.
     row_count: u64,
     is_exhausted: bool,
@@ -85,21 +86,28 @@ pub struct RunningQuery {
 /// Makes a plan for a query when the plan cache has no suitable one.
 struct SessionPlanMaker<'a> {
     session: &'a mut Session,
-    query: &'a CachedQuery,
+    query_to_plan: &'a CachedQuery,
     settings: &'a PlanSettings,
     /// The query's parameter values in the current execution.
     parameters: &'a [Value],
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
     /// See [`PlanRequest::missing_indexes`].
-    missing_indexes: &'a [(u32, u32)],
+    indexes_invisible_to_reader: &'a [(u32, u32)],
     /// Whether the snapshot may see several rows with the same unique key ([`PlanRequest::has_dead_rows`]).
-    has_dead_rows: bool,
+    may_see_duplicate_keys: bool,
 }
 
 impl PlanMaker for SessionPlanMaker<'_> {
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
-        let SessionPlanMaker { query, settings, read_ts, missing_indexes, has_dead_rows, .. } = *self;
+        let SessionPlanMaker {
+            query_to_plan: query,
+            settings,
+            read_ts,
+            indexes_invisible_to_reader: missing_indexes,
+            may_see_duplicate_keys: has_dead_rows,
+            ..
+        } = *self;
         // A generic plan has no parameter values. It uses those of this execution for its estimates.
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let gateway = Arc::clone(&self.session.gateway);
@@ -203,12 +211,12 @@ impl Session {
 
         let mut maker = SessionPlanMaker {
             session: self,
-            query,
+            query_to_plan: query,
             settings,
             parameters,
             read_ts: None,
-            missing_indexes: &[],
-            has_dead_rows: false,
+            indexes_invisible_to_reader: &[],
+            may_see_duplicate_keys: false,
         };
         let mode = options.plan_cache_mode.unwrap_or(parsed_settings.plan_cache_mode);
         let plan = query.plan(parameters, settings, mode, &mut maker)?;
@@ -216,14 +224,19 @@ impl Session {
         // The cached plan assumes a current snapshot. If it is wrong for this one, make a plan that is not cached.
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
-        let has_dead_rows = maker.session.transaction.may_have_dead_rows(&plan.scanned, query.catalog());
+        let has_dead_rows = maker.session.transaction.key_lookup_may_miss_rows(&plan.scanned, query.catalog());
         let missing_indexes = match &options.reader {
-            Some(reader) => maker.session.indexes_missed_by(reader, &plan.scanned),
+            Some(reader) => maker.session.indexes_built_after_reader(reader, &plan.scanned),
             None => Vec::new(),
         };
         let is_snapshot_older = read_ts.is_some() && plan.scanned.iter().any(has_newer_index);
         if has_dead_rows || is_snapshot_older || !missing_indexes.is_empty() {
-            let mut maker = SessionPlanMaker { read_ts, missing_indexes: &missing_indexes, has_dead_rows, ..maker };
+            let mut maker = SessionPlanMaker {
+                read_ts,
+                indexes_invisible_to_reader: &missing_indexes,
+                may_see_duplicate_keys: has_dead_rows,
+                ..maker
+            };
             return maker.make_plan(Some(parameters)).map(Arc::new);
         }
         Ok(plan)
@@ -231,7 +244,7 @@ impl Session {
 
     /// Returns the indexes that the transaction has built on the uncommitted ones of `tables` since `reader` was made,
     /// as (storage id, index id). A STABLE function has the reader of its caller, but the current catalog.
-    fn indexes_missed_by(&mut self, reader: &Reader, tables: &[Table]) -> Vec<(u32, u32)> {
+    fn indexes_built_after_reader(&mut self, reader: &Reader, tables: &[Table]) -> Vec<(u32, u32)> {
         let Some(open) = self.transaction.as_open_mut() else { return Vec::new() };
         let Some(pending) = &open.pending else { return Vec::new() };
 
@@ -276,7 +289,7 @@ impl Session {
     ) -> SqlResult<Arc<CachedPlan>> {
         loop {
             let plan = self.choose_plan(query, parameters, options)?;
-            if plan.locks.is_empty() || self.transaction().lock_unless_invalidated(query, &plan.locks)? {
+            if plan.locks.is_empty() || self.transaction().lock_tables_and_recheck_query(query, &plan.locks)? {
                 return Ok(plan);
             }
 
@@ -307,7 +320,7 @@ impl Session {
         };
 
         self.transaction().check_query_access_mode(&query)?;
-        self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
+        self.transaction.routines.check_rewrite_trigger_query(&query, &plan.plan)?;
         query.check_populated()?;
         if let Some(reader) = &options.reader {
             self.check_not_rewritten_since(reader, &plan.scanned)?;
@@ -316,7 +329,7 @@ impl Session {
         let reader = self.guard().block_on(async {
             let mut reader = match options.reader.take() {
                 Some(reader) => reader,
-                None => self.transaction().reader_with_view(options.view.take()).await?.as_statement(),
+                None => self.transaction().reader_with_read_view(options.view.take()).await?.as_statement(),
             };
 
             // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,
@@ -348,8 +361,8 @@ impl Session {
             query,
             executor,
             reader,
-            call_scope: scope,
-            may_commit,
+            caller_context: scope,
+            allows_transaction_control: may_commit,
             row_count: 0,
             is_exhausted: false,
             deferred_error: None,
@@ -388,7 +401,9 @@ impl RunningQuery {
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery { query, executor, reader, call_scope: scope, may_commit, .. } = self;
+        let RunningQuery {
+            query, executor, reader, caller_context: scope, allows_transaction_control: may_commit, ..
+        } = self;
         session.transaction.active_queries.push(Arc::clone(query));
 
         let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };

@@ -28,7 +28,9 @@ use crate::{
         host::HostScope,
         protocol::{
             output::RowBuffer,
-            portal::{CommandTag, Portal, ResultForm, RowSource, RuleSelectDestination, RunningStatement},
+            portal::{
+                CommandTag, Portal, PortalResultDelivery, RowSource, RuleActionRowsDestination, RunningStatement,
+            },
         },
     },
 };
@@ -284,7 +286,7 @@ impl Portal {
     /// some types, such as `regclass`, needs the session.
     fn accepts_columnar_batches(&self, statement: &QueryStatement) -> bool {
         let mut fields = self.plan.fields.iter().flat_map(|fields| fields.iter());
-        self.result_form != ResultForm::Rows
+        self.result_form != PortalResultDelivery::Rows
             && statement.is_streamed()
             && !fields.any(|field| field.column_type.pg_type.is_shown())
     }
@@ -330,7 +332,7 @@ impl Session {
         single: bool,
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut result = RunningStatement::new(self.settings.row_shape(&portal.plan), CommandTag::Select);
+        let mut result = RunningStatement::new(self.settings.result_row_shape(&portal.plan), CommandTag::Select);
         let mut rows = CursorRows::new(
             portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
             &self.transaction.cumulative.spill,
@@ -338,13 +340,13 @@ impl Session {
 
         // Rules can make several queries of one statement. The client gets the rows of at most one of them.
         let mut shown_index = statement.main.filter(|_| portal.plan.fields.is_some());
-        if !matches!(portal.rule_rows, RuleSelectDestination::Discarded)
+        if !matches!(portal.rule_rows, RuleActionRowsDestination::Discarded)
             && let Some((index, fields)) = statement.select_action()?
         {
             let types = fields.iter().map(|field| field.column_type).collect();
             result.row_shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
             shown_index = Some(index);
-            portal.rule_rows = RuleSelectDestination::Returned(fields);
+            portal.rule_rows = RuleActionRowsDestination::Returned(fields);
         }
 
         let BoundPlan { mut parameters, mut plan, mut view } = bound;
@@ -408,7 +410,7 @@ impl Session {
                 (Some(running), Some(cursor)) => ExecutorRowSource::for_cursor(query, running, cursor.scroll, space),
                 (running, _) => ExecutorRowSource { query, running, rows, scan: None },
             };
-            result.source = RowSource::Query(Box::new(source));
+            result.row_source = RowSource::Query(Box::new(source));
         }
 
         // Compute the first batch now, while a conflict can still be retried.
@@ -422,9 +424,10 @@ impl Session {
     fn start_columnar_query(&mut self, running: &mut RunningQuery, portal: &mut Portal) -> SqlResult<()> {
         // Files that are written in parallel have no order.
         if !running.query.statement().query().sort.is_empty() {
-            portal.result_form = ResultForm::Batches;
+            portal.result_form = PortalResultDelivery::Batches;
         }
-        let export = if let ResultForm::Files(spec) = &portal.result_form { Some(spec.clone()) } else { None };
+        let export =
+            if let PortalResultDelivery::Files(spec) = &portal.result_form { Some(spec.clone()) } else { None };
         running.with_executor(self, |executor, host, runtime| executor.start_batches(export, host, runtime))
     }
 
@@ -435,7 +438,7 @@ impl Session {
         max_rows: Option<u64>,
         formats: &[Format],
     ) -> SqlResult<()> {
-        let RowSource::Query(source) = &mut running.source else { return Ok(()) };
+        let RowSource::Query(source) = &mut running.row_source else { return Ok(()) };
         // A query on the columnar engine delivers whole Arrow batches.
         if let Some(query) = source.running.as_mut().filter(|query| query.executor.has_batches()) {
             let batch = query.with_executor(self, |executor, host, _| executor.next_batch(host))?;
@@ -460,7 +463,7 @@ impl Session {
         source.read_rows(self, &mut max_rows.map_or(i64::MAX, |max_rows| max_rows as i64), &mut buffer)?;
         // A function of the query may have changed an output format, such as TimeZone.
         if self.settings.generation != generation {
-            running.row_shape = self.settings.shape_with_current_formats(&running.row_shape);
+            running.row_shape = self.settings.row_shape_with_current_formats(&running.row_shape);
         }
 
         running.is_drained = source.is_at_end();

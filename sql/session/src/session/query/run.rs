@@ -21,7 +21,7 @@ use table::{
     write::{Isolation, RowLocking},
 };
 
-use super::{counted_run::CountedRun, query_portal::BoundPlan};
+use super::{counted_run::StatementStatsRecorder, query_portal::BoundPlan};
 use crate::{
     keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
     plan::{ConstraintChecks, PlanKind, StatementPlan},
@@ -79,7 +79,7 @@ impl Session {
         self.transaction.cumulative.begin_statement();
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
 
-        self.deadline =
+        self.statement_deadline =
             self.settings.parsed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
     }
@@ -87,12 +87,12 @@ impl Session {
     /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
     pub(crate) async fn start_portal(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
-        self.start_portal_with_view(portal, last, None).await
+        self.start_portal_with_read_view(portal, last, None).await
     }
 
     /// Like [`Self::start_portal`]. A query or DML statement reads through `view`, if that is given
     /// ([`super::QueryOptions::view`]).
-    pub(super) async fn start_portal_with_view(
+    pub(super) async fn start_portal_with_read_view(
         &mut self,
         portal: &mut Portal,
         last: bool,
@@ -103,8 +103,8 @@ impl Session {
         }
 
         let is_counted = !self.backend.is_internal() && statement_statistics::are_counted(&self.catalog.current());
-        portal.counted_run =
-            is_counted.then(|| CountedRun::new(Arc::clone(&portal.prepared), self.gateway.config().clock.now()));
+        portal.counted_run = is_counted
+            .then(|| StatementStatsRecorder::new(Arc::clone(&portal.prepared), self.gateway.config().clock.now()));
 
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_query_or_dml(portal, last, view).await;
@@ -114,7 +114,7 @@ impl Session {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
-        let checkpoint = (single && has_steps).then(|| Box::new(self.retry_checkpoint()));
+        let checkpoint = (single && has_steps).then(|| Box::new(self.take_retry_checkpoint()));
         let mut retries = 0;
         loop {
             match (self.run_utility_with_event_triggers(portal, single).await, &checkpoint) {
@@ -173,9 +173,9 @@ impl Session {
                 },
                 PlanKind::Execute(execute) => Box::pin(self.execute_prepared(&execute, portal, single)).await,
                 PlanKind::Control(statement) => match portal.plan.as_of.clone() {
-                    None => Box::pin(self.run_control_statement(&statement, single)).await,
+                    None => Box::pin(self.run_session_control_statement(&statement, single)).await,
                     Some(as_of_time) => {
-                        Box::pin(self.run_as_of_transaction_statement(&statement, single, &as_of_time)).await
+                        Box::pin(self.run_begin_as_of_system_time(&statement, single, &as_of_time)).await
                     }
                 },
                 PlanKind::Define(tag) => {
@@ -210,7 +210,7 @@ impl Session {
     pub fn run_utility<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, SqlResult<u64>> {
         Box::pin(async move {
             let classified = crate::session::utility::parse_and_classify(text, &self.backend.database.name)?;
-            let prepared = self.preparer().prepare_classified(text.to_owned(), classified, Vec::new())?;
+            let prepared = self.preparer().prepare_parsed_statement(text.to_owned(), classified, Vec::new())?;
             if let count @ 1.. = prepared.plan.param_types.len() {
                 return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
             }
@@ -252,7 +252,7 @@ impl Session {
         mut view: Option<kv::Txn>,
     ) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
-        let checkpoint = single.then(|| self.retry_checkpoint());
+        let checkpoint = single.then(|| self.take_retry_checkpoint());
         let mut retries = 0;
         let mut pause = INITIAL_RETRY_BACKOFF;
         loop {
@@ -262,7 +262,7 @@ impl Session {
             };
 
             // After a speculative read from a follower, the error may be spurious. That retry needs no pause.
-            let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
+            let is_stale = std::mem::take(&mut self.transaction.is_speculative) && is_possible_stale_read_error(&error);
             let is_outcome_unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
             debug_assert!(!is_stale || !is_outcome_unknown, "a statement that may have committed never runs again");
             let may_retry = self.transaction.may_retry(&error)
@@ -312,11 +312,11 @@ impl Session {
 
         let mut bound = self.lock_tables_and_plan(portal, single).await?;
         if let Some(view) = view {
-            bound = self.bind_to_view(portal, bound, view)?;
+            bound = self.apply_read_view(portal, bound, view)?;
         }
         let plan = Arc::clone(&portal.plan);
         if let Some(run) = &mut portal.counted_run {
-            run.set_plan(&plan, bound.plan.as_ref());
+            run.record_plan_for_stats(&plan, bound.plan.as_ref());
         }
 
         if let Some(as_of_time) = &plan.as_of {
@@ -328,7 +328,7 @@ impl Session {
 
         // A statement that begins by locking rows can get its snapshot while those requests are under way.
         let open = self.ensure_open_transaction()?;
-        if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
+        if open.txn.is_none() && !is_retry && may_lock_before_snapshot(&plan) {
             open.first_snapshot = FirstSnapshot::InBackground;
         }
 
@@ -336,10 +336,10 @@ impl Session {
         let speculation = if is_retry || bound.view.is_some() {
             None
         } else {
-            self.statement_hash_if_speculating(portal, &bound, single)
+            self.statement_hash_for_speculative_read(portal, &bound, single)
         };
         let mut started = match speculation {
-            Some(hash) => self.run_speculatively(hash, portal, bound, single).await,
+            Some(hash) => self.run_with_speculative_reads(hash, portal, bound, single).await,
             None => self.start_plan(portal, bound, single, is_retry).await,
         };
 
@@ -359,7 +359,7 @@ impl Session {
 
         running.is_autocommit = single;
         // An autocommit statement that has nothing left to read commits before the client sees any result.
-        if single && !running.has_rows_to_read() && self.transaction.as_open_mut().is_some() {
+        if single && !running.is_still_reading_tables() && self.transaction.as_open_mut().is_some() {
             self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
         }
@@ -383,14 +383,14 @@ impl Session {
 
     /// Makes a statement whose tables are locked read through `view`. A key plan always sees all earlier writes of its
     /// transaction, so it is replaced. Must run on the session's thread.
-    pub(super) fn bind_to_view(
+    pub(super) fn apply_read_view(
         &mut self,
         portal: &mut Portal,
         mut bound: BoundPlan,
         view: kv::Txn,
     ) -> SqlResult<BoundPlan> {
         if matches!(portal.plan.kind, PlanKind::Key(_)) {
-            bound = self.replace_key_plan(portal)?;
+            bound = self.switch_to_executor_plan(portal)?;
         }
         bound.view = Some(view);
         Ok(bound)
@@ -398,7 +398,7 @@ impl Session {
 
     /// Reruns in the executor a read that the fast path for key lookups could not handle.
     fn fall_back_to_executor(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
-        let bound = self.replace_key_plan(portal)?;
+        let bound = self.switch_to_executor_plan(portal)?;
         let plan = Arc::clone(&portal.plan);
         let PlanKind::Query(statement) = &plan.kind else {
             return Err(SqlError::internal("a key plan was kept"));
@@ -409,7 +409,7 @@ impl Session {
     }
 
     /// Replaces a portal's key plan by a plan for the executor.
-    fn replace_key_plan(&mut self, portal: &mut Portal) -> SqlResult<BoundPlan> {
+    fn switch_to_executor_plan(&mut self, portal: &mut Portal) -> SqlResult<BoundPlan> {
         let catalog = self.snapshot();
         self.preparer().replan_for_executor(portal, &catalog)?;
         portal.plan.check_privileges()?;
@@ -440,7 +440,7 @@ impl Session {
         let is_blind = reads_newest && !is_retry && is_blind_write(access, plan)?;
         let is_one_read =
             reads_newest && matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.reads_one_by_index());
-        if is_blind || is_one_read || access.ensure_open()?.explicit {
+        if is_blind || is_one_read || access.get_or_begin_transaction()?.explicit {
             access.begin_without_snapshot()?;
         }
 
@@ -535,13 +535,13 @@ impl Session {
     /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
     /// statement names. If that fails, the prepared statement is removed.
     async fn lock_tables_after_prepare(&mut self, name: &str) -> SqlResult<()> {
-        let Some(prepared) = self.statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
+        let Some(prepared) = self.prepared_statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
             return Ok(());
         };
 
         let outcome = self.transaction().lock_named_tables(&prepared).await;
         if outcome.is_err() {
-            self.statements.remove(name);
+            self.prepared_statements.remove(name);
         }
         outcome
     }
@@ -556,7 +556,7 @@ impl Session {
         }
 
         let now_us = self.ensure_open_transaction()?.now_us;
-        let shape = self.settings.row_shape(plan);
+        let shape = self.settings.result_row_shape(plan);
         let env = scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
 
@@ -581,7 +581,7 @@ impl Session {
         // No KV transaction has begun, so there is nothing to commit.
         self.reset_after_transaction(true);
         self.transaction.tables.end(None);
-        Ok(Some(completed_with_rows(shape, rows, CommandTag::Select)))
+        Ok(Some(completed_statement_with_rows(shape, rows, CommandTag::Select)))
     }
 
     /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
@@ -626,7 +626,7 @@ impl Session {
             }
 
             let single = running.is_autocommit;
-            if running.is_drained || matches!(running.source, RowSource::Nothing) {
+            if running.is_drained || matches!(running.row_source, RowSource::Nothing) {
                 return self.finish_portal(portal).await.map(Some);
             }
             match self.fetch_from_source(portal, *left).await {
@@ -642,8 +642,8 @@ impl Session {
     }
 
     /// Queues the next batch of a key plan's scan for the client. Returns false if no such scan is running.
-    pub(super) async fn fetch_key_plan_rows(&mut self, running: &mut RunningStatement) -> SqlResult<bool> {
-        let page = match &mut running.source {
+    pub(super) async fn queue_next_scan_batch(&mut self, running: &mut RunningStatement) -> SqlResult<bool> {
+        let page = match &mut running.row_source {
             RowSource::Range(range) => run_interruptible(self, range.next()).await?,
             RowSource::Index(index) => run_interruptible(self, index.next()).await?.map(keyrun::RangePage::Computed),
             _ => return Ok(false),
@@ -658,7 +658,7 @@ impl Session {
             Some(keyrun::RangePage::Computed(rows)) => {
                 batches.push_back(RowBatch::from_datums(shape, rows.count, rows.datums))
             }
-            None => running.source = RowSource::Nothing,
+            None => running.row_source = RowSource::Nothing,
         }
         Ok(true)
     }
@@ -673,13 +673,13 @@ impl Session {
             let PortalState::Running(running) = &mut portal.progress else { return Ok(None) };
             // A long scan moves to the session's dedicated thread, where admission control limits its CPU use.
             if running.sent_row_count >= LONG_SCAN_THRESHOLD_ROWS
-                && matches!(running.source, RowSource::Range(_) | RowSource::Index(_))
+                && matches!(running.row_source, RowSource::Range(_) | RowSource::Index(_))
             {
                 thread::enter().await?;
                 self.guard().check(0)?;
             }
 
-            match &mut running.source {
+            match &mut running.row_source {
                 RowSource::Nothing => {}
                 RowSource::Query(_) | RowSource::Cursor { .. } => {
                     thread::enter().await?;
@@ -696,12 +696,12 @@ impl Session {
                     follow_up?;
                 }
                 RowSource::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
-                RowSource::Range(_) | RowSource::Index(_) => _ = self.fetch_key_plan_rows(running).await?,
+                RowSource::Range(_) | RowSource::Index(_) => _ = self.queue_next_scan_batch(running).await?,
                 RowSource::CopyOut(copy) => {
                     let step = copy.next_step(self).await?;
                     if step.is_none() {
                         running.tag = CommandTag::Fixed(format!("COPY {}", copy.row_count()));
-                        running.source = RowSource::Nothing;
+                        running.row_source = RowSource::Nothing;
                     }
                     return Ok(step);
                 }
@@ -732,7 +732,7 @@ impl Session {
         }
 
         if let (Some(run), Some(tag)) = (&portal.counted_run, &tag) {
-            run.finish(&self.view(), tag);
+            run.record_statistics(&self.view(), tag);
         }
         Ok(tag.map_or(Step::Empty, Step::Done))
     }
@@ -748,7 +748,7 @@ impl Session {
 
 /// Returns whether the statement may send lock requests before it needs its snapshot. A user's function could change
 /// the schema, which needs a current start timestamp.
-fn starts_with_row_locks(plan: &StatementPlan) -> bool {
+fn may_lock_before_snapshot(plan: &StatementPlan) -> bool {
     match &plan.kind {
         PlanKind::Key(key_plan) => key_plan.writes() || key_plan.locks(),
         _ => plan.queries().iter().all(|query| query.writes && !query.statement().calls_users()),
@@ -758,7 +758,9 @@ fn starts_with_row_locks(plan: &StatementPlan) -> bool {
 /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
 fn is_blind_write(access: &mut TransactionAccess<'_>, plan: &StatementPlan) -> SqlResult<bool> {
     let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
-    Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !access.ensure_open()?.isolation.keeps_snapshot())
+    Ok(is_by_key
+        && plan.constraint_checks == ConstraintChecks::No
+        && !access.get_or_begin_transaction()?.isolation.keeps_snapshot())
 }
 
 /// Runs a key plan (direct key accesses). A write runs to its end; a scan may return a source of further rows.
@@ -776,10 +778,11 @@ fn run_key_plan<'a>(
     Box::pin(async move {
         let mut reader = access.reader().await?;
         access.make_readable(&statement.tables, &mut reader).await?;
-        let now_us = access.ensure_open()?.now_us;
-        let settings = access.view().format_settings_at(now_us);
+        let now_us = access.get_or_begin_transaction()?.now_us;
+        let settings = access.view().format_settings_at_time(now_us);
 
-        let may_read_newest = !access.ensure_open()?.isolation.keeps_snapshot() && !reader.main().is_historical();
+        let may_read_newest =
+            !access.get_or_begin_transaction()?.isolation.keeps_snapshot() && !reader.main().is_historical();
         let work = ExecutionState {
             reader,
             may_read_newest,
@@ -795,7 +798,7 @@ fn run_key_plan<'a>(
             plant: access.gateway.plant(),
         };
 
-        let shape = access.settings.row_shape(statement);
+        let shape = access.settings.result_row_shape(statement);
         let running = match &statement.kind {
             PlanKind::Key(key_plan) if key_plan.writes() => {
                 let rows = access.guard().run(std::pin::pin!(keyrun::write(key_plan, &work))).await;
@@ -803,12 +806,12 @@ fn run_key_plan<'a>(
                 access.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
                 let rows = rows?;
                 let tag = CommandTag::Fixed(key_plan_command_tag(key_plan, rows.count));
-                completed_with_rows(shape, rows, tag)
+                completed_statement_with_rows(shape, rows, tag)
             }
             PlanKind::Key(key_plan) => match access.guard().run(std::pin::pin!(keyrun::read(key_plan, &work))).await? {
-                keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, CommandTag::Select),
-                keyrun::Read::Range(range) => streaming_statement(shape, RowSource::Range(range)),
-                keyrun::Read::Index(index) => streaming_statement(shape, RowSource::Index(index)),
+                keyrun::Read::Rows(rows) => completed_statement_with_rows(shape, rows, CommandTag::Select),
+                keyrun::Read::Range(range) => new_streaming_statement(shape, RowSource::Range(range)),
+                keyrun::Read::Index(index) => new_streaming_statement(shape, RowSource::Index(index)),
             },
             _ => return Err(SqlError::internal("a command was run as a statement on rows")),
         };
@@ -818,12 +821,16 @@ fn run_key_plan<'a>(
 
 /// Returns whether an error may be due to an outdated row read from a follower. That holds for all errors except a lost
 /// connection, an unknown commit outcome, a lack of resources and a cancel.
-fn may_come_from_stale_row(error: &SqlError) -> bool {
+fn is_possible_stale_read_error(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
 /// Creates a statement that has run to its end, with all its result `rows` ready for the client.
-pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag: CommandTag) -> RunningStatement {
+pub(crate) fn completed_statement_with_rows(
+    shape: Arc<RowShape>,
+    rows: keyrun::Rows,
+    tag: CommandTag,
+) -> RunningStatement {
     let mut running = RunningStatement::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
         // A SELECT without columns still returns its rows.
@@ -837,8 +844,8 @@ pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag:
     running
 }
 
-fn streaming_statement(shape: Arc<RowShape>, source: RowSource) -> RunningStatement {
-    RunningStatement { source, ..RunningStatement::new(shape, CommandTag::Select) }
+fn new_streaming_statement(shape: Arc<RowShape>, source: RowSource) -> RunningStatement {
+    RunningStatement { row_source: source, ..RunningStatement::new(shape, CommandTag::Select) }
 }
 
 fn key_plan_command_tag(plan: &KeyPlan, count: usize) -> String {

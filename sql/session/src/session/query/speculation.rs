@@ -17,7 +17,7 @@ use crate::{
 
 impl Session {
     /// Returns the statement's hash if it should speculate on this run.
-    pub(super) fn statement_hash_if_speculating(
+    pub(super) fn statement_hash_for_speculative_read(
         &mut self,
         portal: &Portal,
         bound: &BoundPlan,
@@ -46,7 +46,7 @@ impl Session {
     }
 
     /// Runs a statement to its end. If the speculation fails, starts it again in the ordinary way.
-    pub(super) fn run_speculatively<'a>(
+    pub(super) fn run_with_speculative_reads<'a>(
         &'a mut self,
         hash: u64,
         portal: &'a mut Portal,
@@ -62,7 +62,7 @@ impl Session {
             };
 
             // Note all that a failed speculation must restore.
-            let checkpoint = self.retry_checkpoint();
+            let checkpoint = self.take_retry_checkpoint();
             let deferred = self.ensure_open_transaction()?.deferred.lock().place();
             let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
             let counters = Arc::clone(&self.transaction.cumulative.counters);
@@ -72,24 +72,25 @@ impl Session {
 
             // Limit the speculative run's time, and restore the statement's own deadline afterwards.
             let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
-            let deadline =
-                self.deadline.replace(self.deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline)));
+            let deadline = self
+                .statement_deadline
+                .replace(self.statement_deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline)));
             let result: SqlResult<_> = async {
                 // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has
                 // read.
                 let is_retry = true;
                 let mut running = self.start_plan(portal, bound.clone(), single, is_retry).await?;
-                while self.fetch_key_plan_rows(&mut running).await? {}
+                while self.queue_next_scan_batch(&mut running).await? {}
                 if is_whole_txn {
                     self.check_deferred_constraints("COMMIT", true).await?;
                 }
                 Ok(running)
             }
             .await;
-            self.deadline = deadline;
+            self.statement_deadline = deadline;
 
             // Any error may come from a stale row. The ordinary run meets a real one again.
-            if let Some(running) = result.ok().filter(|running| !running.has_rows_to_read()) {
+            if let Some(running) = result.ok().filter(|running| !running.is_still_reading_tables()) {
                 // Keep the result only if both the rows read and the sequence values drawn prove valid.
                 let validation = join(speculation.validate(is_whole_txn), draws.validate());
                 if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {

@@ -14,16 +14,16 @@ use crate::{
 
 impl Settings {
     /// Returns the session state that determines which cached statements this session may use.
-    pub(crate) fn plan_cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
+    pub(crate) fn plan_cache_lookup_context<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
         CacheScope { catalog, settings_key: &self.plan_cache_key, format: &self.format }
     }
 
     /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
-    pub(crate) fn shape_with_current_formats(&self, shape: &RowShape) -> Arc<RowShape> {
+    pub(crate) fn row_shape_with_current_formats(&self, shape: &RowShape) -> Arc<RowShape> {
         Arc::new(RowShape { types: shape.types.clone(), settings: self.format.clone() })
     }
 
-    pub(crate) fn row_shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
+    pub(crate) fn result_row_shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
         let types = plan.fields.iter().flat_map(|fields| fields.iter()).map(|field| field.column_type).collect();
         Arc::new(RowShape { types, settings: self.format.clone() })
     }

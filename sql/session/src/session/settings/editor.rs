@@ -7,8 +7,8 @@ use gateway::config::{ClientAccess, Startup};
 use pg::settings::SetStatement;
 
 use super::{
-    SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING,
-    descriptions::guc_flags_of, identity::resolve_text_search_config, identity_setting, ignored_setting_default,
+    SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
+    descriptions::guc_flags_of, identity::resolve_text_search_config, ignored_setting_default,
     ignored_settings::parse_bool, start_options, values::parse_seed,
 };
 use crate::session::{SettingsEditor, functions::is_transaction_mode_setting, transaction};
@@ -70,7 +70,7 @@ impl SettingsEditor<'_> {
     pub(crate) fn run_set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
         if !single {
             // Open the implicit transaction, so that the change is rolled back if a later statement fails.
-            self.transaction().ensure_open()?;
+            self.transaction().get_or_begin_transaction()?;
         }
         if set.local && !self.can_set_local(single)? {
             return Ok(());
@@ -84,7 +84,7 @@ impl SettingsEditor<'_> {
                 let applies = self.transaction.in_block()
                     || self.transaction.is_in_function()
                     || transaction::in_implicit_block(self.backend);
-                self.transaction().set_transaction_mode(name, value, applies)
+                self.transaction().set_mode_from_setting(name, value, applies)
             }
             (Some(name), value) => self.assign_setting(name, value, set.local),
             (None, _) => {
@@ -101,7 +101,7 @@ impl SettingsEditor<'_> {
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(false);
         }
-        self.transaction().ensure_open()?;
+        self.transaction().get_or_begin_transaction()?;
         Ok(true)
     }
 
@@ -135,7 +135,7 @@ impl SettingsEditor<'_> {
 
     /// Changes a setting without a check of the user's privilege.
     pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        let of_identity = identity_setting(name);
+        let of_identity = as_role_setting_name(name);
         // Save the old values first, so that a rollback can restore them.
         self.transaction.save_settings_for_rollback(self.settings);
 

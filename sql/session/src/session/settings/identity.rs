@@ -14,7 +14,9 @@ use catalog::{
 };
 use pg::settings::Assignment;
 
-use super::{ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, identity_setting, needs_superuser};
+use super::{
+    ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name, needs_superuser,
+};
 use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
 
 impl Transaction {
@@ -60,7 +62,7 @@ impl SessionView<'_> {
     /// Returns the session's roles after SET ROLE or SET SESSION AUTHORIZATION to `name`. Fails with 22023 for an
     /// unknown role, and with 42501 for one that the session may not switch to.
     pub(super) fn identity_after_set_role(&self, setting: &str, name: Option<&str>) -> SqlResult<SessionIdentity> {
-        if self.settings.security_definer().is_some() {
+        if self.settings.security_definer_role().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
         }
 
@@ -94,14 +96,14 @@ impl SessionView<'_> {
 
 impl Settings {
     /// Returns true if an AFTER trigger that `role` has queued must not run as the current user.
-    pub(crate) fn switches_role_for_trigger(&self, role: u32) -> bool {
+    pub(crate) fn trigger_needs_role_switch(&self, role: u32) -> bool {
         role != self.session_roles().user
     }
 
     /// Returns the oid of the role that has called the innermost running SECURITY DEFINER function.
     pub(crate) fn invoker_role_oid(&self) -> u32 {
         let SessionIdentity { session_user, role } = self.identity();
-        let mut definers = self.function_frames.iter().rev().filter_map(|frame| frame.security_definer.as_ref());
+        let mut definers = self.function_frames.iter().rev().filter_map(|frame| frame.security_definer_role.as_ref());
         definers.nth(1).map(|(oid, _)| *oid).or(role).unwrap_or(session_user)
     }
 }
@@ -121,7 +123,7 @@ impl SettingsEditor<'_> {
         let mut identities = Vec::new();
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
             self.view().check_may_change_setting(name, user.unwrap_or(catalog.user()))?;
-            match identity_setting(name) {
+            match as_role_setting_name(name) {
                 Some(setting) => identities.push((setting, value)),
                 None if name == TEXT_SEARCH_CONFIG_SETTING => {
                     values.push((name, resolve_text_search_config(&self.snapshot(), value)?))
@@ -159,7 +161,7 @@ impl SettingsEditor<'_> {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
 
-            let (kind, lookup) = match identity_setting(&name) {
+            let (kind, lookup) = match as_role_setting_name(&name) {
                 Some(setting) => ("role", self.view().identity_after_set_role(setting, Some(&value)).map(drop)),
                 None if name == TEXT_SEARCH_CONFIG_SETTING => {
                     ("text search configuration", resolve_text_search_config(&self.snapshot(), &value).map(drop))

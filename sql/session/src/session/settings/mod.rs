@@ -42,8 +42,8 @@ use self::{
     ignored_settings::IgnoredSetting,
     log_settings::{LogSettings, TRACE_SAMPLE_RATE_SETTING},
     values::{
-        canonical_date_style, check_custom_name, check_fraction, date_format, duration, format_duration,
-        interval_style, invalid_value_error, is_custom_name, parse_seed, parse_timeout, read_only_setting_error,
+        canonical_date_style, check_between_zero_and_one, check_custom_name, duration, format_duration, interval_style,
+        invalid_value_error, is_custom_name, parse_date_style, parse_seed, parse_timeout, read_only_setting_error,
         unknown_setting_error,
     },
 };
@@ -110,7 +110,7 @@ struct SettingDefinition {
 /// The name of the setting whose value `replica` turns off rules, foreign key checks and ordinary triggers.
 const REPLICATION_ROLE_SETTING: &str = "session_replication_role";
 
-const BOOL_KIND: SettingKind = SettingKind::OneOf(&["on", "off"]);
+const BOOLEAN_SETTING_KIND: SettingKind = SettingKind::OneOf(&["on", "off"]);
 
 const fn define_setting(
     name: &'static str,
@@ -126,7 +126,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("application_name", "", SettingKind::Free, true),
     define_setting("client_encoding", "UTF8", SettingKind::Encoding, true),
     define_setting("DateStyle", "ISO, MDY", SettingKind::DateStyle, true),
-    define_setting("default_transaction_read_only", "off", BOOL_KIND, true),
+    define_setting("default_transaction_read_only", "off", BOOLEAN_SETTING_KIND, true),
     define_setting("in_hot_standby", "off", SettingKind::Fixed, true),
     define_setting("integer_datetimes", "on", SettingKind::Fixed, true),
     define_setting("IntervalStyle", "postgres", SettingKind::OneOf(INTERVAL_STYLES), true),
@@ -151,26 +151,26 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("client_min_messages", "notice", SettingKind::OneOf(MESSAGE_LEVELS), false),
     define_setting("default_transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
     define_setting("transaction_isolation", "read committed", SettingKind::OneOf(ISOLATION_LEVELS), false),
-    define_setting("transaction_read_only", "off", BOOL_KIND, false),
-    define_setting("transaction_deferrable", "off", BOOL_KIND, false),
-    define_setting("default_transaction_deferrable", "off", BOOL_KIND, false),
+    define_setting("transaction_read_only", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("transaction_deferrable", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("default_transaction_deferrable", "off", BOOLEAN_SETTING_KIND, false),
     define_setting("synchronous_commit", "on", SettingKind::OneOf(values::SYNCHRONOUS_COMMIT_LEVELS), false),
     define_setting(REPLICATION_ROLE_SETTING, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
-    define_setting("row_security", "on", BOOL_KIND, false),
+    define_setting("row_security", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("restrict_nonsystem_relation_kind", "", SettingKind::AnyOf(&["view", "foreign-table"]), false),
     define_setting("createrole_self_grant", "", SettingKind::AnyOf(&["inherit", "set"]), false),
     define_setting("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
     define_setting("scram_iterations", "4096", SettingKind::DefaultOnly, true),
-    define_setting("event_triggers", "on", BOOL_KIND, false),
-    define_setting("lo_compat_privileges", "off", BOOL_KIND, false),
-    define_setting("check_function_bodies", "on", BOOL_KIND, false),
+    define_setting("event_triggers", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("lo_compat_privileges", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("check_function_bodies", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("default_table_access_method", "heap", SettingKind::Free, false),
     define_setting("default_tablespace", "", SettingKind::Free, false),
-    define_setting("escape_string_warning", "on", BOOL_KIND, false),
-    define_setting("jit", "off", BOOL_KIND, false),
+    define_setting("escape_string_warning", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("jit", "off", BOOLEAN_SETTING_KIND, false),
     define_setting("max_identifier_length", "63", SettingKind::Fixed, false),
     define_setting("max_index_keys", "32", SettingKind::Fixed, false),
-    define_setting("geqo", "on", BOOL_KIND, false),
+    define_setting("geqo", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("xmloption", "content", SettingKind::OneOf(&["content", "document"]), false),
     define_setting("lc_collate", "C", SettingKind::Fixed, false),
     define_setting("lc_ctype", "C.UTF-8", SettingKind::Fixed, false),
@@ -182,7 +182,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("ssl", "off", SettingKind::Fixed, false),
     define_setting(MAX_PREPARED_XACTS_SETTING, "1000", SettingKind::Fixed, false),
     define_setting("block_size", "8192", SettingKind::Fixed, false),
-    define_setting("synchronize_seqscans", "on", BOOL_KIND, false),
+    define_setting("synchronize_seqscans", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
     define_setting("tcp_keepalives_interval", "10", SettingKind::SocketOption, false),
     define_setting("tcp_keepalives_count", "3", SettingKind::SocketOption, false),
@@ -200,10 +200,10 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("lc_monetary", "C", SettingKind::CLocale, false),
     define_setting("lc_numeric", "C", SettingKind::CLocale, false),
     define_setting("lc_time", "C", SettingKind::CLocale, false),
-    define_setting(READ_FROM_SETTING, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
+    define_setting(READ_REPLICA_CHOICE_SETTING, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
     define_setting(COLUMNAR_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
-    define_setting(DISTRIBUTE_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
-    schema_listing::LIST_SCHEMA_DEFINITION,
+    define_setting(DISTRIBUTED_EXECUTION_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    schema_listing::LIST_FLAREDB_SCHEMA_SETTING_DEFINITION,
     define_setting(
         "plan_cache_mode",
         "auto",
@@ -212,34 +212,34 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     ),
     define_setting(STATISTICS_TARGET_SETTING, "100", SettingKind::Integer(1, 10_000), false),
     define_setting(FETCH_CONSISTENCY_SETTING, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
-    define_setting("enable_bitmapscan", "on", BOOL_KIND, false),
-    define_setting("enable_hashagg", "on", BOOL_KIND, false),
-    define_setting("enable_hashjoin", "on", BOOL_KIND, false),
-    define_setting("enable_incremental_sort", "on", BOOL_KIND, false),
-    define_setting("enable_indexonlyscan", "on", BOOL_KIND, false),
-    define_setting("enable_indexscan", "on", BOOL_KIND, false),
-    define_setting("enable_material", "on", BOOL_KIND, false),
-    define_setting("enable_memoize", "on", BOOL_KIND, false),
-    define_setting("enable_nestloop", "on", BOOL_KIND, false),
-    define_setting("enable_partition_pruning", "on", BOOL_KIND, false),
-    define_setting("enable_seqscan", "on", BOOL_KIND, false),
-    define_setting("enable_sort", "on", BOOL_KIND, false),
-    define_setting("enable_tidscan", "on", BOOL_KIND, false),
-    define_setting(steering::ADVICE_SETTING, "", SettingKind::Advice, false),
-    define_setting(steering::ALWAYS_EXPLAIN_ADVICE_SETTING, "on", BOOL_KIND, false),
-    define_setting(steering::STASH_NAME_SETTING, "", SettingKind::Free, false),
+    define_setting("enable_bitmapscan", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_hashagg", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_hashjoin", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_incremental_sort", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_indexonlyscan", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_indexscan", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_material", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_memoize", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_nestloop", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_partition_pruning", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_seqscan", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_sort", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("enable_tidscan", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting(steering::PLAN_ADVICE_SETTING, "", SettingKind::Advice, false),
+    define_setting(steering::ALWAYS_EXPLAIN_ADVICE_SETTING, "on", BOOLEAN_SETTING_KIND, false),
+    define_setting(steering::ADVICE_STASH_NAME_SETTING, "", SettingKind::Free, false),
     define_setting(COMPUTE_QUERY_ID_SETTING, "auto", SettingKind::OneOf(&["auto", "regress", "on", "off"]), false),
-    define_setting("track_counts", "on", BOOL_KIND, false),
+    define_setting("track_counts", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
     define_setting(SEED_SETTING, "unavailable", SettingKind::Seed, false),
     define_setting("deadlock_timeout", "1s", SettingKind::PositiveDuration, false),
     define_setting("log_connections", "", SettingKind::OneOf(log_settings::LOG_CONNECTIONS_OPTIONS), false),
-    define_setting("log_disconnections", "off", BOOL_KIND, false),
-    define_setting("log_duration", "off", BOOL_KIND, false),
-    define_setting("log_lock_waits", "off", BOOL_KIND, false),
+    define_setting("log_disconnections", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("log_duration", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("log_lock_waits", "off", BOOLEAN_SETTING_KIND, false),
     define_setting("log_min_duration_statement", "-1", SettingKind::DurationOrOff, false),
     define_setting("log_parameter_max_length", "-1", SettingKind::BytesOrUnlimited, false),
-    define_setting("log_replication_commands", "off", BOOL_KIND, false),
+    define_setting("log_replication_commands", "off", BOOLEAN_SETTING_KIND, false),
     define_setting("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
     define_setting(TRACE_SAMPLE_RATE_SETTING, "0", SettingKind::Fraction, false),
     define_setting(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
@@ -258,7 +258,7 @@ const NO_EFFECT_SETTINGS: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
 pub(super) fn ignored_setting_default(name: &str) -> Option<&'static str> {
-    match locate_setting(name).ok()? {
+    match find_setting_storage(name).ok()? {
         SettingLocation::BuiltIn(at) => {
             NO_EFFECT_SETTINGS.contains(&BUILTIN_SETTINGS[at].name).then_some(BUILTIN_SETTINGS[at].default)
         }
@@ -283,7 +283,7 @@ pub(super) const SESSION_AUTHORIZATION_SETTING: &str = "session_authorization";
 const IS_SUPERUSER_SETTING: &str = "is_superuser";
 
 /// Returns [`ROLE_SETTING`] or [`SESSION_AUTHORIZATION_SETTING`] if `name` is a spelling of it.
-pub(super) fn identity_setting(name: &str) -> Option<&'static str> {
+pub(super) fn as_role_setting_name(name: &str) -> Option<&'static str> {
     [ROLE_SETTING, SESSION_AUTHORIZATION_SETTING].into_iter().find(|setting| setting.eq_ignore_ascii_case(name))
 }
 
@@ -304,12 +304,12 @@ pub(super) const MAX_PREPARED_XACTS_SETTING: &str = "max_prepared_transactions";
 /// A setting that old dumps turn off.
 const WITH_OIDS_SETTING: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
-const READ_FROM_SETTING: &str = "flaredb.read_from";
+const READ_REPLICA_CHOICE_SETTING: &str = "flaredb.read_from";
 /// The settings that control which parts of a query run in the columnar engine, and which of those on several nodes.
 const COLUMNAR_SETTING: &str = "flaredb.columnar";
-pub(crate) const DISTRIBUTE_SETTING: &str = "flaredb.distribute";
+pub(crate) const DISTRIBUTED_EXECUTION_SETTING: &str = "flaredb.distribute";
 /// The settings that analysis and constant folding read, beside the search path and the user.
-const ANALYSIS_SETTINGS: [&str; 8] = [
+const PARSE_ANALYSIS_SETTING_NAMES: [&str; 8] = [
     "TimeZone",
     "DateStyle",
     "IntervalStyle",
@@ -333,7 +333,7 @@ pub struct Settings {
     values: Arc<StoredValues>,
     reset_values: Arc<StoredValues>,
     /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
-    login_sources_by_name: Arc<BTreeMap<String, &'static str>>,
+    login_value_sources: Arc<BTreeMap<String, &'static str>>,
     /// How each custom setting with a capital letter was first spelled, by its name in lower case.
     custom_name_spellings: Arc<BTreeMap<String, String>>,
     /// The settings for the input and output formats of values.
@@ -392,12 +392,12 @@ pub(super) struct ParsedSettings {
     pub log: LogSettings,
     pub track_counts: bool,
     pub track_functions: TrackFunctions,
-    query_rewrite: RewriteSettings,
+    query_rewrite: QueryRewriteSettings,
 }
 
 /// The settings that decide which policies, rules and views apply to a statement.
 #[derive(Clone, Copy, Debug)]
-struct RewriteSettings {
+struct QueryRewriteSettings {
     row_security: bool,
     is_replica_role: bool,
     restricts_views: bool,
@@ -413,7 +413,7 @@ pub(super) struct SessionIdentity {
 #[derive(Clone, Debug)]
 struct FunctionFrame {
     /// The oid and name of the function's owner, if it is SECURITY DEFINER.
-    security_definer: Option<(u32, String)>,
+    security_definer_role: Option<(u32, String)>,
     /// The settings that the function's SET clauses change, with the values to restore. `None` is an inherited value.
     saved_values: Vec<(String, Option<String>)>,
     /// The values whose roles to restore, if a SET clause changes `role` or `session_authorization`.
@@ -431,12 +431,12 @@ struct StoredValues {
     /// SYSTEM.
     is_explicitly_set: [bool; BUILTIN_SETTINGS.len()],
     custom: BTreeMap<String, String>,
-    identity: SessionIdentity,
+    session_user_and_role: SessionIdentity,
 }
 
 impl StoredValues {
     fn plan_cache_key(&self) -> Arc<str> {
-        ANALYSIS_SETTINGS.map(|name| &*self.builtin[POSITIONS[name]]).join("\0").into()
+        PARSE_ANALYSIS_SETTING_NAMES.map(|name| &*self.builtin[POSITIONS[name]]).join("\0").into()
     }
 }
 
@@ -449,9 +449,9 @@ impl Values {
     pub fn reset_all(&mut self, settings: &Settings) {
         let old = std::mem::replace(&mut self.0, Arc::clone(&settings.reset_values));
         let new = Arc::make_mut(&mut self.0);
-        new.identity = old.identity;
+        new.session_user_and_role = old.session_user_and_role;
         for name in [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING, IS_SUPERUSER_SETTING] {
-            if let Ok(SettingLocation::BuiltIn(at)) = locate_setting(name) {
+            if let Ok(SettingLocation::BuiltIn(at)) = find_setting_storage(name) {
                 new.builtin[at].clone_from(&old.builtin[at]);
             }
         }
@@ -461,15 +461,15 @@ impl Values {
     pub fn copy_setting(&mut self, name: &str, settings: &Settings) {
         // SET SESSION AUTHORIZATION also changes the role, and the role decides `is_superuser`.
         if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION_SETTING) {
-            Arc::make_mut(&mut self.0).identity = settings.identity();
+            Arc::make_mut(&mut self.0).session_user_and_role = settings.identity();
             self.copy_setting(ROLE_SETTING, settings);
         } else if name.eq_ignore_ascii_case(ROLE_SETTING) {
-            Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
+            Arc::make_mut(&mut self.0).session_user_and_role.role = settings.identity().role;
             self.copy_setting(IS_SUPERUSER_SETTING, settings);
         }
 
         let stored = Arc::make_mut(&mut self.0);
-        match locate_setting(name) {
+        match find_setting_storage(name) {
             Ok(SettingLocation::BuiltIn(at)) => {
                 stored.builtin[at].clone_from(&settings.values.builtin[at]);
                 stored.is_explicitly_set[at] = settings.values.is_explicitly_set[at];
@@ -500,7 +500,7 @@ enum SettingLocation {
 static POSITIONS: LazyLock<HashMap<&'static str, usize>> =
     LazyLock::new(|| BUILTIN_SETTINGS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
-fn locate_setting(name: &str) -> SqlResult<SettingLocation> {
+fn find_setting_storage(name: &str) -> SqlResult<SettingLocation> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
     // Roles and functions of older clusters may have stored this former name.
@@ -530,7 +530,7 @@ impl Default for Settings {
             builtin: BUILTIN_SETTINGS.iter().map(|row| row.default.to_owned()).collect(),
             is_explicitly_set: [false; BUILTIN_SETTINGS.len()],
             custom: BTreeMap::new(),
-            identity: SessionIdentity { session_user: POSTGRES_OID, role: None },
+            session_user_and_role: SessionIdentity { session_user: POSTGRES_OID, role: None },
         });
 
         let parsed = ParsedSettings {
@@ -547,14 +547,14 @@ impl Default for Settings {
             log: LogSettings::parse(default),
             track_counts: true,
             track_functions: TrackFunctions::None,
-            query_rewrite: RewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
+            query_rewrite: QueryRewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
         };
 
         Settings {
             plan_cache_key: values.plan_cache_key(),
             reset_values: Arc::clone(&values),
             values,
-            login_sources_by_name: Arc::default(),
+            login_value_sources: Arc::default(),
             custom_name_spellings: Arc::default(),
             format: FormatSettings::default(),
             search_path: Arc::new(["$user".to_owned(), "public".to_owned()]),
@@ -573,7 +573,7 @@ impl Settings {
     /// Makes the current values the session's initial values, to which RESET returns.
     pub(super) fn save_reset_values(&mut self, sources: BTreeMap<String, &'static str>) {
         self.reset_values = Arc::clone(&self.values);
-        self.login_sources_by_name = Arc::new(sources);
+        self.login_value_sources = Arc::new(sources);
     }
 
     /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
@@ -581,25 +581,25 @@ impl Settings {
         let is_of_cluster =
             self.alter_system_values.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
         let fallback = if is_of_cluster { "configuration file" } else { "default" };
-        self.login_sources_by_name.get(&name.to_lowercase()).copied().unwrap_or(fallback)
+        self.login_value_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
     }
 
     pub(super) fn identity(&self) -> SessionIdentity {
-        self.values.identity
+        self.values.session_user_and_role
     }
 
     pub(super) fn login_identity(&self) -> SessionIdentity {
-        self.reset_values.identity
+        self.reset_values.session_user_and_role
     }
 
     /// Returns the oid and name of the owner of the innermost running SECURITY DEFINER function.
-    pub(super) fn security_definer(&self) -> Option<&(u32, String)> {
-        self.function_frames.iter().rev().find_map(|frame| frame.security_definer.as_ref())
+    pub(super) fn security_definer_role(&self) -> Option<&(u32, String)> {
+        self.function_frames.iter().rev().find_map(|frame| frame.security_definer_role.as_ref())
     }
 
     pub(super) fn session_roles(&self) -> SessionRoles {
         let SessionIdentity { session_user, role } = self.identity();
-        let user = self.security_definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
+        let user = self.security_definer_role().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
         SessionRoles {
             user,
             session_user,
@@ -611,7 +611,7 @@ impl Settings {
 
     /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
     pub(super) fn switch_identity(&mut self, identity: SessionIdentity, roles: &Roles) -> Vec<(String, String)> {
-        Arc::make_mut(&mut self.values).identity = identity;
+        Arc::make_mut(&mut self.values).session_user_and_role = identity;
         let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
         let shown = [
             (SESSION_AUTHORIZATION_SETTING, roles.name_of(identity.session_user)),
@@ -621,7 +621,7 @@ impl Settings {
 
         let mut changes = Vec::new();
         for (name, value) in shown {
-            changes.extend(self.store_builtin(POSITIONS[name], value));
+            changes.extend(self.set_builtin_value(POSITIONS[name], value));
         }
         changes
     }
@@ -652,7 +652,7 @@ impl Settings {
     ) -> SqlResult<()> {
         // Save the values to restore. `None` marks a setting that follows ALTER SYSTEM, and must do so again
         // afterwards.
-        let own_value = |name: &str| match locate_setting(name) {
+        let own_value = |name: &str| match find_setting_storage(name) {
             Ok(SettingLocation::BuiltIn(at)) if !self.values.is_explicitly_set[at] => None,
             _ => Some(self.show(name).unwrap_or_default().to_owned()),
         };
@@ -660,12 +660,12 @@ impl Settings {
 
         // Push the frame before any value changes, so that `leave_function_frames` can undo a partial success.
         self.function_frames.push(FunctionFrame {
-            security_definer: user,
+            security_definer_role: user,
             saved_values,
             roles_to_restore: None,
             is_security_restricted: false,
         });
-        self.update_user_names();
+        self.update_current_and_session_user();
         for (name, value) in settings {
             self.set(name, value)?;
         }
@@ -691,20 +691,20 @@ impl Settings {
             for (name, value) in &frame.saved_values {
                 match value {
                     Some(value) => drop(self.set(name, value)),
-                    None => self.inherit_system_value(name),
+                    None => self.reset_to_system_value(name),
                 }
             }
 
             // If the function's SET clauses have switched the role, switch back.
             if let Some(outer) = frame.roles_to_restore {
-                Arc::make_mut(&mut self.values).identity = outer.identity;
+                Arc::make_mut(&mut self.values).session_user_and_role = outer.session_user_and_role;
                 for at in
                     [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING, IS_SUPERUSER_SETTING].map(|name| POSITIONS[name])
                 {
-                    self.store_builtin(at, outer.builtin[at].clone());
+                    self.set_builtin_value(at, outer.builtin[at].clone());
                 }
             }
-            self.update_user_names();
+            self.update_current_and_session_user();
         }
     }
 
@@ -712,16 +712,17 @@ impl Settings {
     pub(super) fn keep_after_function_exit(&mut self, name: &str) {
         for frame in &mut self.function_frames {
             frame.saved_values.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
-            if identity_setting(name).is_some() {
+            if as_role_setting_name(name).is_some() {
                 frame.roles_to_restore = None;
             }
         }
     }
 
-    fn update_user_names(&mut self) {
+    fn update_current_and_session_user(&mut self) {
         let [session, role] =
             [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING].map(|name| self.values.builtin[POSITIONS[name]].as_str());
-        let current = self.security_definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
+        let current =
+            self.security_definer_role().map_or(if role == "none" { session } else { role }, |(_, name)| name);
         self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
 
@@ -732,8 +733,8 @@ impl Settings {
     }
 
     /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
-    pub(super) fn display_name(&self, name: &str) -> String {
-        match locate_setting(name) {
+    pub(super) fn setting_display_name(&self, name: &str) -> String {
+        match find_setting_storage(name) {
             Ok(SettingLocation::BuiltIn(at)) => BUILTIN_SETTINGS[at].name.to_owned(),
             Ok(SettingLocation::Ignored(ignored)) => ignored.name.to_owned(),
             Ok(SettingLocation::Custom(key)) => self.custom_name_spellings.get(&key).cloned().unwrap_or(key),
@@ -747,12 +748,12 @@ impl Settings {
             Arc::make_mut(&mut self.custom_name_spellings).insert(key.clone(), pg::settings::folded_name(name));
         }
         Arc::make_mut(&mut self.values).custom.insert(key, value);
-        self.copy_custom_to_format_settings();
+        self.expose_custom_settings_to_functions();
     }
 
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
-        match locate_setting(name)? {
+        match find_setting_storage(name)? {
             SettingLocation::BuiltIn(at) => Ok(&self.values.builtin[at]),
             SettingLocation::Custom(key) => {
                 let value = self.values.custom.get(&key).map(String::as_str);
@@ -797,21 +798,21 @@ impl Settings {
         let unknown =
             Vec::from_iter(self.values.custom.keys().filter(|name| check_custom_name(name, true).is_err()).cloned());
         Arc::make_mut(&mut self.values).custom.retain(|name, _| !unknown.contains(name));
-        self.copy_custom_to_format_settings();
+        self.expose_custom_settings_to_functions();
         unknown
     }
 
     /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 42602, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.is_plpgsql_prefix_reserved)?;
-        match locate_setting(name)? {
+        match find_setting_storage(name)? {
             SettingLocation::BuiltIn(at) => {
                 let value = self.canonical_value(&BUILTIN_SETTINGS[at], value)?;
                 // From now on the session has its own value, and no longer follows ALTER SYSTEM.
                 if !self.values.is_explicitly_set[at] {
                     Arc::make_mut(&mut self.values).is_explicitly_set[at] = true;
                 }
-                Ok(self.store_builtin(at, value))
+                Ok(self.set_builtin_value(at, value))
             }
             SettingLocation::Custom(key)
                 if let Some(value) = pg::extensions::vector_index::checked_setting(&key, value) =>
@@ -833,7 +834,7 @@ impl Settings {
                         .with_hint("Available values: error, use_variable, use_column."));
                 }
                 if pg::extensions::default_setting(&key).is_some() {
-                    check_fraction(&key, value)?;
+                    check_between_zero_and_one(&key, value)?;
                 }
 
                 self.store_custom(key, name, value.to_owned());
@@ -846,7 +847,7 @@ impl Settings {
                     .ok_or_else(|| with_allowed_values_hint(ignored.name, invalid_value_error(ignored.name, value)))?;
                 let value = format_with_largest_unit(ignored.name, &value)?;
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
-                self.copy_custom_to_format_settings();
+                self.expose_custom_settings_to_functions();
                 Ok(None)
             }
         }
@@ -854,7 +855,7 @@ impl Settings {
 
     /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
     pub(super) fn set_unchecked(&mut self, name: &str, value: String) {
-        if let Ok(SettingLocation::BuiltIn(at)) = locate_setting(name) {
+        if let Ok(SettingLocation::BuiltIn(at)) = find_setting_storage(name) {
             Arc::make_mut(&mut self.values).builtin[at] = value;
         }
     }
@@ -862,12 +863,12 @@ impl Settings {
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.is_plpgsql_prefix_reserved)?;
-        match locate_setting(name)? {
+        match find_setting_storage(name)? {
             SettingLocation::BuiltIn(at) if BUILTIN_SETTINGS[at].kind == SettingKind::Fixed => {
                 Err(read_only_setting_error(BUILTIN_SETTINGS[at].name))
             }
             SettingLocation::Ignored(ignored) if ignored.is_read_only() => Err(read_only_setting_error(ignored.name)),
-            SettingLocation::BuiltIn(at) => Ok(self.restore_builtin(&Arc::clone(&self.reset_values), at)),
+            SettingLocation::BuiltIn(at) => Ok(self.restore_saved_builtin_value(&Arc::clone(&self.reset_values), at)),
             SettingLocation::Custom(key) => {
                 let value = self.reset_values.custom.get(&key).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
@@ -878,7 +879,7 @@ impl Settings {
                 let value =
                     self.reset_values.custom.get(ignored.name).map_or(ignored.default, String::as_str).to_owned();
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
-                self.copy_custom_to_format_settings();
+                self.expose_custom_settings_to_functions();
                 Ok(None)
             }
         }
@@ -904,22 +905,22 @@ impl Settings {
         }
 
         let stored = Arc::make_mut(&mut self.values);
-        stored.identity = values.0.identity;
+        stored.session_user_and_role = values.0.session_user_and_role;
         for (name, value) in &mut stored.custom {
             let default = ignored_settings::find(name).map(|ignored| ignored.default);
             let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
             *value = values.0.custom.get(name).map_or(default, String::as_str).to_owned();
         }
 
-        self.copy_custom_to_format_settings();
-        self.restore_all_builtins(&values.0)
+        self.expose_custom_settings_to_functions();
+        self.restore_saved_builtin_values(&values.0)
     }
 
     /// Removes the custom settings that `values` lacks. A rollback only empties them.
     pub(super) fn remove_custom_not_in(&mut self, values: &Values) {
         if self.values.custom.len() > values.0.custom.len() {
             Arc::make_mut(&mut self.values).custom.retain(|name, _| values.0.custom.contains_key(name));
-            self.copy_custom_to_format_settings();
+            self.expose_custom_settings_to_functions();
         }
     }
 
@@ -952,7 +953,7 @@ impl Settings {
 
     /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
     /// without access to the session can read them.
-    fn copy_custom_to_format_settings(&mut self) {
+    fn expose_custom_settings_to_functions(&mut self) {
         let mut all = self.values.custom.clone();
         let of_xml = ["xmlbinary", "xmloption"]
             .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
@@ -967,20 +968,20 @@ impl Settings {
 
     /// Shows the locale of the database in `lc_collate` and `lc_ctype`, which clients of PostgreSQL 15 ask for.
     pub(super) fn set_locale(&mut self, locale: pg::collation::DatabaseLocale) {
-        self.store_builtin(POSITIONS["lc_collate"], locale.collate);
-        self.store_builtin(POSITIONS["lc_ctype"], locale.ctype);
+        self.set_builtin_value(POSITIONS["lc_collate"], locale.collate);
+        self.set_builtin_value(POSITIONS["lc_ctype"], locale.ctype);
     }
 
     /// Stores the valid value of the built-in setting at this index of [`BUILTIN_SETTINGS`], and updates what is
     /// derived from it. Returns the change if ParameterStatus reports this setting.
-    fn store_builtin(&mut self, at: usize, value: String) -> Option<(String, String)> {
+    fn set_builtin_value(&mut self, at: usize, value: String) -> Option<(String, String)> {
         if self.values.builtin[at] == value {
             return None;
         }
 
         Arc::make_mut(&mut self.values).builtin[at] = value;
         self.generation += 1;
-        if ANALYSIS_SETTINGS.contains(&BUILTIN_SETTINGS[at].name) {
+        if PARSE_ANALYSIS_SETTING_NAMES.contains(&BUILTIN_SETTINGS[at].name) {
             self.plan_cache_key = self.values.plan_cache_key();
         }
 
@@ -994,7 +995,7 @@ impl Settings {
         match name {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH_SETTING => self.search_path = oids::split_list(value).into(),
-            ROLE_SETTING | SESSION_AUTHORIZATION_SETTING => self.update_user_names(),
+            ROLE_SETTING | SESSION_AUTHORIZATION_SETTING => self.update_current_and_session_user(),
             REPLICATION_ROLE_SETTING => self.parsed.query_rewrite.is_replica_role = value == "replica",
             "restrict_nonsystem_relation_kind" => {
                 self.parsed.query_rewrite.restricts_views = value.to_lowercase().contains("view")
@@ -1031,14 +1032,14 @@ impl Settings {
                     _ => TrackFunctions::None,
                 }
             }
-            READ_FROM_SETTING => self.parsed.reads_nearest = value == "nearest",
-            "DateStyle" => self.format.date_format = date_format(value),
+            READ_REPLICA_CHOICE_SETTING => self.parsed.reads_nearest = value == "nearest",
+            "DateStyle" => self.format.date_format = parse_date_style(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH_CONFIG_SETTING => self.format.text_search = value.into(),
-            "xmlbinary" | "xmloption" => self.copy_custom_to_format_settings(),
+            "xmlbinary" | "xmloption" => self.expose_custom_settings_to_functions(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
-            steering::ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),
+            steering::PLAN_ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),
             name if let Some(method) = PlanMethod::of_setting(name) => self.steering.set_enabled(method, value == "on"),
             name if log_settings::LOG_SETTING_NAMES.contains(&name) => {
                 self.parsed.log = LogSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
@@ -1075,7 +1076,7 @@ impl Settings {
                 }
                 row.default.to_owned()
             }
-            SettingKind::AnyOf(words) if values::lists_only_words(words, value) => value.to_owned(),
+            SettingKind::AnyOf(words) if values::is_list_of_allowed_words(words, value) => value.to_owned(),
             SettingKind::AnyOf(_) => return Err(invalid()),
             SettingKind::OneOf(words) => {
                 let lower = value.to_lowercase();
@@ -1086,7 +1087,7 @@ impl Settings {
                 };
                 if !words.contains(&word) && (words, word) != (MESSAGE_LEVELS, INFO_LEVEL) {
                     let hint = format!("Available values: {}.", words.join(", "));
-                    return Err(if row.kind == BOOL_KIND { invalid() } else { invalid().with_hint(hint) });
+                    return Err(if row.kind == BOOLEAN_SETTING_KIND { invalid() } else { invalid().with_hint(hint) });
                 }
                 word.to_owned()
             }
@@ -1116,7 +1117,7 @@ impl Settings {
             SettingKind::BytesOrUnlimited => {
                 log_settings::format_bytes(log_settings::parse_bytes(value).ok_or_else(invalid)?)
             }
-            SettingKind::Fraction => check_fraction(row.name, value).map(|()| value.trim().to_owned())?,
+            SettingKind::Fraction => check_between_zero_and_one(row.name, value).map(|()| value.trim().to_owned())?,
             SettingKind::TimeZone => time_zone::canonical_name(value)?,
             SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             SettingKind::SearchPath if oids::is_list(value) => value.to_owned(),

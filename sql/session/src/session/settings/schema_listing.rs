@@ -6,10 +6,10 @@
 
 use super::{SettingDefinition, SettingKind, Settings, define_setting};
 
-const LIST_SCHEMA_SETTING: &str = "flaredb.list_schema";
+const LIST_FLAREDB_SCHEMA_SETTING: &str = "flaredb.list_schema";
 
-pub(super) const LIST_SCHEMA_DEFINITION: SettingDefinition =
-    define_setting(LIST_SCHEMA_SETTING, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
+pub(super) const LIST_FLAREDB_SCHEMA_SETTING_DEFINITION: SettingDefinition =
+    define_setting(LIST_FLAREDB_SCHEMA_SETTING, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
 
 impl Settings {
     /// Returns whether a scan of a system table sees the schema `flaredb`. `is_direct` says that the client's own
@@ -22,7 +22,7 @@ impl Settings {
             return false;
         }
 
-        match value_of(LIST_SCHEMA_SETTING) {
+        match value_of(LIST_FLAREDB_SCHEMA_SETTING) {
             "on" => true,
             "auto" => is_direct && value_of("application_name") == "psql",
             _ => false,

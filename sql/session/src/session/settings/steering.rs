@@ -7,11 +7,11 @@ use planner::advice::{Advice, Steering};
 use super::Settings;
 
 /// The setting with advice for every statement of the session.
-pub(super) const ADVICE_SETTING: &str = "pg_plan_advice.advice";
+pub(super) const PLAN_ADVICE_SETTING: &str = "pg_plan_advice.advice";
 /// The setting that makes EXPLAIN show the supplied advice without the option PLAN_ADVICE.
 pub(crate) const ALWAYS_EXPLAIN_ADVICE_SETTING: &str = "pg_plan_advice.always_explain_supplied_advice";
 /// The setting that names the stash in which the session looks up the advice for a query id.
-pub(crate) const STASH_NAME_SETTING: &str = "pg_stash_advice.stash_name";
+pub(crate) const ADVICE_STASH_NAME_SETTING: &str = "pg_stash_advice.stash_name";
 
 impl Settings {
     /// Returns the settings and the advice for any statement, without regard to a stash.
@@ -27,7 +27,7 @@ impl Settings {
             return Ok(steering);
         }
 
-        let name = self.show(STASH_NAME_SETTING)?;
+        let name = self.show(ADVICE_STASH_NAME_SETTING)?;
         let stash = roles.advice_stashes.iter().find(|stash| stash.name == name && !stash.advice.is_empty());
         if let Some(advice) = stash.and_then(|stash| stash.advice.get(&query_id())) {
             steering.set_advice(Advice::parse(advice)?);

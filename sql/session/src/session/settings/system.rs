@@ -12,7 +12,7 @@ use replication::slots::KEEP_TIME;
 
 use super::{
     BUILTIN_SETTINGS, MAX_PREPARED_XACTS_SETTING, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingLocation,
-    Settings, StoredValues, locate_setting, values::canonical_duration_or_off,
+    Settings, StoredValues, find_setting_storage, values::canonical_duration_or_off,
 };
 use crate::session::functions::is_transaction_mode_setting;
 
@@ -27,7 +27,7 @@ fn cron_setting_kind(name: &str) -> Option<SettingKind> {
         "database_name" => SettingKind::Free,
         "timezone" => SettingKind::TimeZone,
         "max_running_jobs" => SettingKind::Integer(0, 1000),
-        _ => super::BOOL_KIND,
+        _ => super::BOOLEAN_SETTING_KIND,
     })
 }
 
@@ -54,7 +54,7 @@ impl AlterSystemAssignment {
     /// Fails with 42704 for an unknown setting, with 0A000 for one that ALTER SYSTEM cannot change, and with 22023 for
     /// an invalid value.
     pub fn new(name: &str, value: Option<&str>) -> SqlResult<Self> {
-        let row = match locate_setting(name)? {
+        let row = match find_setting_storage(name)? {
             SettingLocation::BuiltIn(at) if BUILTIN_SETTINGS[at].allows_alter_system() => &BUILTIN_SETTINGS[at],
             _ => {
                 let others = placement::PARAMETERS.join(", ");
@@ -99,56 +99,56 @@ impl Settings {
         }
 
         // Restoring the present values looks up each inherited one anew.
-        Some(self.restore_all_builtins(&Arc::clone(&self.values)))
+        Some(self.restore_saved_builtin_values(&Arc::clone(&self.values)))
     }
 
     /// Gives all built-in settings their values in `saved`, and returns the changes to report.
-    pub(super) fn restore_all_builtins(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
+    pub(super) fn restore_saved_builtin_values(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).is_explicitly_set = saved.is_explicitly_set;
-        let is_changed = |at: &usize| self.values.builtin[*at] != self.saved_value(saved, *at);
+        let is_changed = |at: &usize| self.values.builtin[*at] != self.saved_or_inherited_value(saved, *at);
         let changed = Vec::from_iter((0..BUILTIN_SETTINGS.len()).filter(is_changed));
 
         let mut changes = Vec::new();
         for at in changed {
-            changes.extend(self.restore_builtin(saved, at));
+            changes.extend(self.restore_saved_builtin_value(saved, at));
         }
         changes
     }
 
     /// Gives the setting at this index of [`BUILTIN_SETTINGS`] its value in `saved`, and returns the change to report.
-    pub(super) fn restore_builtin(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
+    pub(super) fn restore_saved_builtin_value(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
         if self.values.is_explicitly_set[at] != saved.is_explicitly_set[at] {
             Arc::make_mut(&mut self.values).is_explicitly_set[at] = saved.is_explicitly_set[at];
         }
-        let value = self.saved_value(saved, at).to_owned();
-        self.store_builtin(at, value)
+        let value = self.saved_or_inherited_value(saved, at).to_owned();
+        self.set_builtin_value(at, value)
     }
 
     /// Makes a built-in setting follow ALTER SYSTEM again.
-    pub(super) fn inherit_system_value(&mut self, name: &str) {
-        let Ok(SettingLocation::BuiltIn(at)) = locate_setting(name) else { return };
+    pub(super) fn reset_to_system_value(&mut self, name: &str) {
+        let Ok(SettingLocation::BuiltIn(at)) = find_setting_storage(name) else { return };
         if self.values.is_explicitly_set[at] {
             Arc::make_mut(&mut self.values).is_explicitly_set[at] = false;
             let value =
-                self.alter_system_value(&BUILTIN_SETTINGS[at]).unwrap_or(BUILTIN_SETTINGS[at].default).to_owned();
-            self.store_builtin(at, value);
+                self.value_from_alter_system(&BUILTIN_SETTINGS[at]).unwrap_or(BUILTIN_SETTINGS[at].default).to_owned();
+            self.set_builtin_value(at, value);
         }
     }
 
-    fn alter_system_value(&self, row: &SettingDefinition) -> Option<&str> {
+    fn value_from_alter_system(&self, row: &SettingDefinition) -> Option<&str> {
         self.alter_system_values.as_ref()?.system_settings.get(row.name).map(String::as_str)
     }
 
     /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed
     /// it.
-    fn saved_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
+    fn saved_or_inherited_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
         let row = &BUILTIN_SETTINGS[at];
         let stored = saved.builtin[at].as_str();
         if saved.is_explicitly_set[at] {
             return stored;
         }
 
-        match self.alter_system_value(row) {
+        match self.value_from_alter_system(row) {
             Some(value) => value,
             // The saved value came from an ALTER SYSTEM that has been reset since.
             None if stored != row.default && row.allows_alter_system() => row.default,

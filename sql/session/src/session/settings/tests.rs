@@ -7,7 +7,8 @@ use super::*;
 fn every_setting_of_postgresql_says_who_may_change_it() {
     let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
     let undescribed = undescribed.into_iter().filter(|name| super::descriptions::guc_context_of(name).is_empty());
-    let expected = [COLUMNAR_SETTING, DISTRIBUTE_SETTING, READ_FROM_SETTING, TRACE_SAMPLE_RATE_SETTING];
+    let expected =
+        [COLUMNAR_SETTING, DISTRIBUTED_EXECUTION_SETTING, READ_REPLICA_CHOICE_SETTING, TRACE_SAMPLE_RATE_SETTING];
     assert_eq!(Vec::from_iter(undescribed), expected);
     assert!(
         needs_superuser(REPLICATION_ROLE_SETTING) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem")

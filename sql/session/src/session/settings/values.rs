@@ -114,7 +114,7 @@ pub(crate) fn canonical_date_style(value: &str, before: &str) -> Option<String> 
 }
 
 /// Fails with 22023 unless `value` is a number from 0 to 1.
-pub(crate) fn check_fraction(name: &str, value: &str) -> SqlResult<()> {
+pub(crate) fn check_between_zero_and_one(name: &str, value: &str) -> SqlResult<()> {
     match value.trim().parse::<f64>() {
         Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
         Ok(number) => {
@@ -125,7 +125,7 @@ pub(crate) fn check_fraction(name: &str, value: &str) -> SqlResult<()> {
     }
 }
 
-pub(crate) fn date_format(value: &str) -> DateFormat {
+pub(crate) fn parse_date_style(value: &str) -> DateFormat {
     let (style, order) = value.split_once(", ").unwrap_or_default();
     let style = match style {
         "SQL" => DateStyle::Sql,
@@ -171,6 +171,6 @@ pub(crate) fn parse_timeout(value: &str) -> Option<Duration> {
 }
 
 /// Returns true if `value` is empty, or lists only `words`, separated by commas and in any case.
-pub(super) fn lists_only_words(words: &[&str], value: &str) -> bool {
+pub(super) fn is_list_of_allowed_words(words: &[&str], value: &str) -> bool {
     value.trim().is_empty() || value.split(',').all(|word| words.contains(&word.trim().to_lowercase().as_str()))
 }

@@ -21,30 +21,30 @@ use crate::session::{TransactionAccess, transaction::FirstSnapshot};
 
 impl TransactionAccess<'_> {
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
-    pub(crate) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
-        self.transaction.ensure_open(explicit, self.settings, self.gateway, self.backend)
+    pub(crate) fn open_if_idle(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+        self.transaction.begin_if_idle(explicit, self.settings, self.gateway, self.backend)
     }
 
     /// Returns the open transaction. If there is none, opens an implicit one, which ends with its statement or at Sync.
     /// Fails with 25P02 in a failed transaction.
-    pub(crate) fn ensure_open(&mut self) -> SqlResult<&mut OpenTransaction> {
+    pub(crate) fn get_or_begin_transaction(&mut self) -> SqlResult<&mut OpenTransaction> {
         let is_explicit = false;
-        self.open(is_explicit)
+        self.open_if_idle(is_explicit)
     }
 
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
     pub async fn txn(&mut self) -> SqlResult<Txn> {
-        if self.ensure_open()?.needs_safe_snapshot() {
+        if self.get_or_begin_transaction()?.needs_safe_snapshot() {
             return self.take_safe_snapshot().await;
         }
 
-        let has_begun = self.ensure_open()?.txn.is_some();
+        let has_begun = self.get_or_begin_transaction()?.txn.is_some();
         let txn = self.kv_txn_for_locks().await?;
         // Logical decoding must record this statement's writes under the current catalog.
         self.transaction.update_change_recorder(&txn, self.catalog, self.backend);
 
         // A KV transaction that has just begun has a fresh snapshot already.
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         let was_only_for_locks = std::mem::take(&mut open.first_snapshot) == FirstSnapshot::AtFirstRead;
         if !has_begun {
             return Ok(txn);
@@ -65,7 +65,7 @@ impl TransactionAccess<'_> {
     /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
     pub(crate) fn take_snapshot_before_lock_wait(&mut self) -> BoxFuture<'_, SqlResult<Option<Timestamp>>> {
         Box::pin(async move {
-            let open = self.ensure_open()?;
+            let open = self.get_or_begin_transaction()?;
             if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
                 return Ok(None);
             }
@@ -77,7 +77,7 @@ impl TransactionAccess<'_> {
     /// read.
     pub(crate) async fn kv_txn_for_locks(&mut self) -> SqlResult<Txn> {
         let client = self.gateway.client().clone();
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         if let Some(txn) = &open.txn {
             return Ok(txn.clone());
         }
@@ -100,7 +100,7 @@ impl TransactionAccess<'_> {
     /// where that snapshot is never read: in a READ COMMITTED block, for a single read, or for a write that locks
     /// every row it reads.
     pub(crate) fn begin_without_snapshot(&mut self) -> SqlResult<()> {
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         if open.txn.is_none()
             && !open.isolation.keeps_snapshot()
             && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
@@ -112,13 +112,13 @@ impl TransactionAccess<'_> {
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
     pub(crate) fn attach_kv_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         open.txn = Some(txn.clone());
         open.first_snapshot = FirstSnapshot::AtFirstRead;
         self.transaction.fence.begins(txn.start_ts().0);
 
         // Publish the transaction in the session's status, which other sessions read.
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         let isolation = open.isolation;
         let started_us = open.now_us.unsigned_abs();
         let read_only = open.read_only;
@@ -129,16 +129,16 @@ impl TransactionAccess<'_> {
         let fence = Arc::clone(&self.transaction.fence);
         let tables = Arc::clone(&self.transaction.tables);
         self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
-        self.ensure_open()
+        self.get_or_begin_transaction()
     }
 
     /// Returns the reader through which a statement accesses rows.
     pub async fn reader(&mut self) -> SqlResult<Reader> {
-        self.reader_with_view(None).await
+        self.reader_with_read_view(None).await
     }
 
     /// Like [`Self::reader`]. If given, `view` is an earlier result of [`Self::txn`] to read through.
-    pub(crate) async fn reader_with_view(&mut self, view: Option<Txn>) -> SqlResult<Reader> {
+    pub(crate) async fn reader_with_read_view(&mut self, view: Option<Txn>) -> SqlResult<Reader> {
         let txn = self.txn().await?;
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
         let mut reader = Reader::new(view.unwrap_or(txn), Arc::clone(&self.transaction.cumulative.counters));
@@ -147,12 +147,13 @@ impl TransactionAccess<'_> {
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
-        self.with_unpublished_tables(reader).await
+        self.expose_uncommitted_tables_to_reader(reader).await
     }
 
     /// Makes `reader` see the tables that the transaction has created or rewritten, with all bulk loads so far.
-    pub(crate) async fn with_unpublished_tables(&mut self, reader: Reader) -> SqlResult<Reader> {
-        let Some(pending) = self.ensure_open()?.pending.clone().filter(|pending| !pending.unpublished.is_empty())
+    pub(crate) async fn expose_uncommitted_tables_to_reader(&mut self, reader: Reader) -> SqlResult<Reader> {
+        let Some(pending) =
+            self.get_or_begin_transaction()?.pending.clone().filter(|pending| !pending.unpublished.is_empty())
         else {
             return Ok(reader);
         };
@@ -183,7 +184,7 @@ impl TransactionAccess<'_> {
     /// Returns the row locking options of the running statement.
     pub(crate) fn row_lock_options(&mut self, sql: &str) -> SqlResult<RowLocking> {
         let timeout = self.settings.parsed.lock_timeout;
-        let isolation = self.ensure_open()?.isolation;
+        let isolation = self.get_or_begin_transaction()?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
 

@@ -18,7 +18,7 @@ impl TransactionAccess<'_> {
     ///
     /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
     fn check_access_mode(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         let read_only = open.read_only;
         let is_current = open.past_read.catalog.is_none() && !open.past_read.reads_nearest;
 
@@ -84,7 +84,7 @@ impl TransactionAccess<'_> {
     /// Makes the open transaction READ ONLY or READ WRITE. Switching to READ WRITE fails with 25001 after the first
     /// query or a savepoint.
     pub(crate) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         if open.read_only && !read_only {
             if open.past_read.catalog.is_some() {

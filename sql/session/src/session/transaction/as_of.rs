@@ -69,7 +69,7 @@ impl TransactionAccess<'_> {
             }
             // Only a read-only transaction that has not begun to read or to change the schema can move to an older
             // snapshot.
-            let open = self.ensure_open()?;
+            let open = self.get_or_begin_transaction()?;
             if !(single || open.read_only) || open.txn.is_some() || open.pending.is_some() {
                 return Ok(());
             }
@@ -85,7 +85,7 @@ impl TransactionAccess<'_> {
                 return Ok(());
             }
 
-            let open = self.ensure_open()?;
+            let open = self.get_or_begin_transaction()?;
             open.txn = Some(client.begin_near(read_ts));
             open.past_read.reads_nearest = true;
             open.read_only = true;
@@ -115,7 +115,7 @@ impl TransactionAccess<'_> {
     pub(crate) async fn begin_as_of(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         if open.txn.is_some() || open.pending.is_some() {
             let message = "AS OF SYSTEM TIME must be said before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -141,7 +141,7 @@ impl TransactionAccess<'_> {
         };
         let (txn, past) = self.guard().run(begin).await?;
 
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         open.txn = Some(txn);
         open.past_read.reads_nearest = true;
         open.past_read.catalog = past;

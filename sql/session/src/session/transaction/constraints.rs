@@ -39,7 +39,7 @@ impl Session {
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            return Ok(RunningStatement::completed("SET CONSTRAINTS"));
+            return Ok(RunningStatement::new_completed("SET CONSTRAINTS"));
         }
         {
             let mut deferred = self.ensure_open_transaction()?.deferred.lock();
@@ -57,7 +57,7 @@ impl Session {
             let includes_deferred = false;
             self.check_deferred_constraints("SET CONSTRAINTS", includes_deferred).await?;
         }
-        Ok(RunningStatement::completed("SET CONSTRAINTS"))
+        Ok(RunningStatement::new_completed("SET CONSTRAINTS"))
     }
 
     /// Runs the pending checks of constraints that SET CONSTRAINTS has made immediate. With `all`, as at COMMIT, runs
@@ -86,7 +86,7 @@ impl Session {
 
             // The enforcer runs checks by itself until it reaches a step that needs the session.
             match run_interruptible(self, enforcer.advance(&mut queue, &settings)).await? {
-                Some(Step::LockTables(tables)) => self.transaction().lock_more_tables(&tables, sql).await?,
+                Some(Step::LockTables(tables)) => self.transaction().lock_tables_mid_statement(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred_trigger(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
                     // Expressions may call users' functions, which run only on the session's dedicated thread.
@@ -113,7 +113,7 @@ impl TransactionAccess<'_> {
         let time_zone = self.settings.format.time_zone.clone();
         let spill = self.transaction.cumulative.spill.clone();
         let plant = self.gateway.plant();
-        let deferred = Arc::clone(&self.ensure_open()?.deferred);
+        let deferred = Arc::clone(&self.get_or_begin_transaction()?.deferred);
         Ok(ConstraintState { catalog, locking, replica, time_zone, spill, plant, deferred })
     }
 }

@@ -86,11 +86,11 @@ impl Session {
             self.commit().await?;
         } else {
             self.rollback();
-            Box::pin(self.transaction.wait_for_lock_release(&self.backend)).await;
+            Box::pin(self.transaction.wait_until_aborted_locks_released(&self.backend)).await;
         }
 
         if let Some(modes) = chained_modes {
-            let open = self.open_transaction(explicit)?;
+            let open = self.open_transaction_if_idle(explicit)?;
             open.isolation = modes.isolation;
             open.read_only = modes.read_only;
             open.deferrable = modes.deferrable;
@@ -121,14 +121,14 @@ impl Session {
     }
 
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
-    pub(crate) async fn run_as_of_transaction_statement(
+    pub(crate) async fn run_begin_as_of_system_time(
         &mut self,
         statement: &ControlStatement,
         single: bool,
         as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
         let was_idle = matches!(self.transaction.state, TransactionState::Idle);
-        let running = self.run_control_statement(statement, single).await?;
+        let running = self.run_session_control_statement(statement, single).await?;
 
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
@@ -148,7 +148,7 @@ impl TransactionAccess<'_> {
     /// one.
     pub fn begin_block(&mut self) -> SqlResult<()> {
         let is_explicit = true;
-        self.open(is_explicit).map(drop)
+        self.open_if_idle(is_explicit).map(drop)
     }
 
     /// Runs BEGIN. Inside a transaction block it only warns and applies `modes`.
@@ -160,36 +160,40 @@ impl TransactionAccess<'_> {
 
         // An implicit transaction that is already open becomes the block.
         let is_explicit = true;
-        self.open(is_explicit)?.explicit = true;
+        self.open_if_idle(is_explicit)?.explicit = true;
         self.set_modes(modes)
     }
 
     /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 if it is too late for one of them.
     fn set_modes(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if let Some(level) = &modes.isolation {
-            self.ensure_open()?.set_isolation(Isolation::named(level)?)?;
+            self.get_or_begin_transaction()?.set_isolation(Isolation::named(level)?)?;
         }
         if let Some(read_only) = modes.read_only {
             self.set_read_only(read_only)?;
         }
         match modes.deferrable {
-            Some(deferrable) if self.transaction.in_block() => self.ensure_open()?.set_deferrable(deferrable),
+            Some(deferrable) if self.transaction.in_block() => {
+                self.get_or_begin_transaction()?.set_deferrable(deferrable)
+            }
             _ => Ok(()),
         }
     }
 
     /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
     /// `applies`, also changes the open transaction.
-    pub(crate) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
+    pub(crate) fn set_mode_from_setting(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
         // Parse the value in scratch settings, which leaves the session's own untouched.
         let mut scratch = Settings::default();
         scratch.set(name, value)?;
 
-        match scratch.display_name(name).as_str() {
+        match scratch.setting_display_name(name).as_str() {
             _ if !applies => Ok(()),
-            "transaction_isolation" => self.ensure_open()?.set_isolation(Isolation::named(scratch.show(name)?)?),
+            "transaction_isolation" => {
+                self.get_or_begin_transaction()?.set_isolation(Isolation::named(scratch.show(name)?)?)
+            }
             "transaction_read_only" => self.set_read_only(scratch.is_on(name)),
-            _ => self.ensure_open()?.set_deferrable(scratch.is_on(name)),
+            _ => self.get_or_begin_transaction()?.set_deferrable(scratch.is_on(name)),
         }
     }
 }
@@ -202,7 +206,7 @@ fn set_transaction_characteristics(
 ) -> SqlResult<()> {
     if !single {
         // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
-        editor.transaction().ensure_open()?;
+        editor.transaction().get_or_begin_transaction()?;
     }
 
     if modes.scope == ModeScope::Session {

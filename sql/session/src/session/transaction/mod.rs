@@ -58,7 +58,7 @@ use table::{
 
 use super::{
     Session, TransactionAccess, TransactionStatus,
-    functions::{cumulative_statistics::CumulativeStatistics, origins::advance_origin},
+    functions::{cumulative_statistics::CumulativeStatistics, origins::record_origin_progress_in_txn},
     protocol::outbox::Outbox,
     settings::{Settings, Values},
 };
@@ -130,7 +130,7 @@ impl OpenTransaction {
     }
 
     /// Returns whether the transaction has created the table storage with this id since its last savepoint.
-    pub(crate) fn is_created_in_subtransaction(&self, storage_id: u32) -> bool {
+    pub(crate) fn is_storage_new_in_subtransaction(&self, storage_id: u32) -> bool {
         let has_storage = |pending: &Arc<PendingDdl>| pending.unpublished.contains(&storage_id);
         let at_savepoint = self.savepoints.last().and_then(|savepoint| savepoint.pending.as_ref());
         self.pending.as_ref().is_some_and(has_storage) && !at_savepoint.is_some_and(has_storage)
@@ -221,7 +221,7 @@ pub(super) struct Transaction {
     /// as its start time, so that `now()` equals a literal `'now'` that was parsed earlier.
     pub message_us: Option<u64>,
     /// What functions and event triggers keep in the session.
-    pub routines: RoutineState,
+    pub routines: FunctionAndTriggerState,
     /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
     pub active_queries: Vec<Arc<CachedQuery>>,
     /// Whether the client's current message has done something that a rollback does not undo, such as a procedure's
@@ -247,7 +247,7 @@ pub(super) struct Transaction {
 
 /// What functions and event triggers keep in a session.
 #[derive(Default)]
-pub(super) struct RoutineState {
+pub(super) struct FunctionAndTriggerState {
     /// A counter for generating names for the unnamed cursors that functions open.
     pub unnamed_cursors: u64,
     /// Whether VACUUM or ANALYZE is running, whose functions may not start another one.
@@ -321,7 +321,7 @@ impl Transaction {
     }
 
     /// Opens a transaction with the default modes if none is open. Fails with 25P02 in a failed one.
-    pub(super) fn ensure_open(
+    pub(super) fn begin_if_idle(
         &mut self,
         explicit: bool,
         settings: &Settings,
@@ -440,7 +440,7 @@ impl Transaction {
     }
 
     /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
-    pub(super) async fn wait_for_lock_release(&mut self, backend: &Backend) {
+    pub(super) async fn wait_until_aborted_locks_released(&mut self, backend: &Backend) {
         if let Some(release) = self.lock_release.take() {
             release.await;
         }
@@ -468,7 +468,7 @@ impl Transaction {
     }
 
     /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
-    pub(crate) fn check_top_level(&self, command: &str, backend: &Backend) -> SqlResult<()> {
+    pub(crate) fn prevent_in_transaction_block(&self, command: &str, backend: &Backend) -> SqlResult<()> {
         let place = if self.in_block() || in_implicit_block(backend) {
             "run inside a transaction block"
         } else if self.is_in_function() {
@@ -515,7 +515,7 @@ impl Session {
                 pre_commit = self.run_on_commit_actions().boxed().await;
             }
             if pre_commit.is_ok() && self.transaction.routines.origin.is_some() {
-                pre_commit = advance_origin(&mut self.transaction()).boxed().await;
+                pre_commit = record_origin_progress_in_txn(&mut self.transaction()).boxed().await;
             }
             if let Err(error) = pre_commit {
                 self.rollback();
@@ -673,7 +673,7 @@ impl Session {
     /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
         let timeout = self.gateway.config().clock.sleep(LOCK_RELEASE_TIMEOUT);
-        select(pin!(self.transaction.wait_for_lock_release(&self.backend)), timeout).await;
+        select(pin!(self.transaction.wait_until_aborted_locks_released(&self.backend)), timeout).await;
     }
 
     /// Discards what an aborted transaction's schema changes have stored, resets the session, and ends the table locks.

@@ -18,7 +18,7 @@ impl Transaction {
     /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
     /// one then reused its key ([`table::dead_rows`]). Also returns true if the snapshot may see NULLs in a column that
     /// has become NOT NULL.
-    pub(crate) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
+    pub(crate) fn key_lookup_may_miss_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
         let Some(open) = self.as_open_mut() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
         let is_changed = |id: u32| catalog.is_replaced_since(id, read_ts) || catalog.has_not_null_since(id, read_ts);
@@ -51,7 +51,7 @@ impl TransactionAccess<'_> {
 
         // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
-        let is_fixed = self.ensure_open()?.fixed_snapshot() == Some(read_ts);
+        let is_fixed = self.get_or_begin_transaction()?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
             let is_newer =
                 catalog.is_replaced_since(id, read_ts) || (is_fixed && catalog.is_created_since(id, read_ts));

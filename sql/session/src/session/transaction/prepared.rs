@@ -17,7 +17,7 @@ use table::write::recorder::ChangeRecorder;
 use super::in_implicit_block;
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
-    functions::{origins::advance_origin, xid},
+    functions::{origins::record_origin_progress_in_txn, xid},
     protocol::portal::CursorHoldState,
     settings::MAX_PREPARED_XACTS_SETTING,
 };
@@ -69,7 +69,7 @@ impl Session {
         let limit = self.check_preparable(gid)?;
         self.portals.close_before_commit();
         if self.transaction.routines.origin.is_some() {
-            advance_origin(&mut self.transaction()).await?;
+            record_origin_progress_in_txn(&mut self.transaction()).await?;
         }
 
         // A transaction at a past snapshot cannot write, so a new one stands in for it.
@@ -112,7 +112,7 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         let transactions = gateway.prepared()?;
         let prepared = transactions.prepare(&txn, record, bound, limit).await;
-        prepared.map_err(|error| self.transaction().prepare_error(error))?;
+        prepared.map_err(|error| self.transaction().convert_prepare_error(error))?;
 
         // Delete the storage of tables and indexes that the transaction has created and discarded again.
         if let Some(pending) = self.ensure_open_transaction()?.pending.take().map(Arc::unwrap_or_clone) {
@@ -174,7 +174,7 @@ impl Session {
     /// prepared the transaction or is a superuser, and with 0A000 in another database.
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
-        self.transaction.check_top_level(tag, &self.backend)?;
+        self.transaction.prevent_in_transaction_block(tag, &self.backend)?;
 
         let catalog = self.snapshot();
         let database = self.backend.database.id;
@@ -207,10 +207,10 @@ impl TransactionAccess<'_> {
         let tables = Arc::clone(&self.transaction.tables);
         let transactions = gateway.prepared()?;
         let checked = transactions.check_serializable(txn, &tables).await;
-        checked.map_err(|error| self.prepare_error(error))
+        checked.map_err(|error| self.convert_prepare_error(error))
     }
 
-    fn prepare_error(&self, error: PrepareError) -> SqlError {
+    fn convert_prepare_error(&self, error: PrepareError) -> SqlError {
         match error {
             PrepareError::Write(error) => self.view().to_sql_error(error),
             PrepareError::Sql(error) => error,

@@ -23,7 +23,7 @@ const MAX_LOGICAL_MESSAGE_BYTES: usize = 8 << 20;
 
 /// Records all rows of a table as inserts of `txn`, if that records the table's changes. The table must have a storage
 /// id that only this session knows.
-async fn record_rows_as_inserts(txn: &Txn, table: &Table) -> SqlResult<()> {
+async fn record_rows_as_logical_inserts(txn: &Txn, table: &Table) -> SqlResult<()> {
     let Some(mut recorder) = LoadRecorder::new(txn, table) else { return Ok(()) };
 
     // A bulk load may have stored rows after the transaction's snapshot.
@@ -64,7 +64,7 @@ impl Transaction {
 
 impl TransactionAccess<'_> {
     /// Returns the session's KV transaction with an up-to-date recorder, if the table with this id is published.
-    async fn kv_txn_if_published(&mut self, table: u32) -> SqlResult<Option<Txn>> {
+    async fn recording_txn_for_published_table(&mut self, table: u32) -> SqlResult<Option<Txn>> {
         if !self.snapshot().publishes(table) {
             return Ok(None);
         }
@@ -78,7 +78,7 @@ impl TransactionAccess<'_> {
         let tables = Vec::from_iter(truncate::tables(before, statement)?.0.iter().map(|table| table.id));
         // One note lists all truncated tables. It is needed if any of them is published.
         let Some(published) = tables.iter().copied().find(|id| before.publishes(*id)) else { return Ok(()) };
-        let Some(txn) = self.kv_txn_if_published(published).await? else { return Ok(()) };
+        let Some(txn) = self.recording_txn_for_published_table(published).await? else { return Ok(()) };
 
         let truncation =
             Truncation { tables, cascade: statement.cascade, restart_identity: statement.restart_identity };
@@ -90,20 +90,22 @@ impl TransactionAccess<'_> {
 
     /// Stops recording the rows of a new table that is filled before it gets its final name, or becomes a materialized
     /// view.
-    pub(crate) async fn postpone_change_recording(&mut self, name: &RelationName) -> SqlResult<()> {
+    pub(crate) async fn pause_publishing_new_table(&mut self, name: &RelationName) -> SqlResult<()> {
         let table = self.snapshot().relation(name)?.id;
-        if let Some(recorder) = self.kv_txn_if_published(table).await?.as_ref().and_then(ChangeRecorder::of) {
+        if let Some(recorder) =
+            self.recording_txn_for_published_table(table).await?.as_ref().and_then(ChangeRecorder::of)
+        {
             recorder.exclude(table);
         }
         Ok(())
     }
 
-    /// Records the rows of the table with this id after [`Self::postpone_change_recording`], if it is published now.
-    pub(crate) async fn resume_change_recording(&mut self, table: u32) -> SqlResult<()> {
-        let Some(txn) = self.kv_txn_if_published(table).await? else { return Ok(()) };
+    /// Records the rows of the table with this id after [`Self::pause_publishing_new_table`], if it is published now.
+    pub(crate) async fn resume_publishing_new_table(&mut self, table: u32) -> SqlResult<()> {
+        let Some(txn) = self.recording_txn_for_published_table(table).await? else { return Ok(()) };
         let was_postponed = ChangeRecorder::of(&txn).is_some_and(|recorder| recorder.include(table));
         let Some(table) = self.snapshot().by_id(table).filter(|_| was_postponed).cloned() else { return Ok(()) };
-        self.guard().run(record_rows_as_inserts(&txn, &table)).await
+        self.guard().run(record_rows_as_logical_inserts(&txn, &table)).await
     }
 }
 

@@ -17,7 +17,7 @@ use pg::{
     settings::ModeScope,
 };
 
-use super::{RoutineState, Transaction};
+use super::{FunctionAndTriggerState, Transaction};
 use crate::{
     plan::PlanKind,
     session::{
@@ -74,7 +74,7 @@ impl Transaction {
 impl Session {
     /// Records the state to which [`Session::roll_back_for_retry`] returns. No response may be sent between the two
     /// calls.
-    pub(crate) fn retry_checkpoint(&self) -> RetryCheckpoint {
+    pub(crate) fn take_retry_checkpoint(&self) -> RetryCheckpoint {
         // The patterns name every field, so that a new one does not compile without a decision about retries.
         let Session {
             backend,
@@ -82,19 +82,19 @@ impl Session {
             transaction,
             outbox,
             // A change of these is a lasting effect, except for the cursors that a rollback closes.
-            statements: _,
+            prepared_statements: _,
             portals: _,
             // These are caches, or belong to the client's message.
             node: _,
             gateway: _,
             catalog: _,
-            active_work: _,
+            request_in_progress: _,
             copy_in: _,
-            deadline: _,
-            finished_statement: _,
+            statement_deadline: _,
+            last_completed_simple_statement: _,
             name_resolution: _,
         } = self;
-        let RoutineState {
+        let FunctionAndTriggerState {
             unnamed_cursors,
             // A change of these is a lasting effect.
             origin: _,
@@ -141,7 +141,7 @@ impl Session {
     }
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
-    pub(crate) fn note_portal_use(&mut self, name: &str) {
+    pub(crate) fn note_portal_moved_or_closed(&mut self, name: &str) {
         if self.portals.get(name).is_some_and(|portal| portal.hold == CursorHoldState::Held || portal.cursor.is_none())
         {
             self.transaction.note_irreversible_effect();

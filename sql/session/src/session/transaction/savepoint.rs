@@ -39,7 +39,7 @@ impl Transaction {
     }
 
     /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
-    fn update_xmin_for_writes(&self) {
+    fn use_current_subtransaction_xmin(&self) {
         let TransactionState::Open(open) = &self.state else { return };
         let Some(txn) = &open.txn else { return };
         let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
@@ -51,7 +51,7 @@ impl Session {
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(crate) async fn define_savepoint(&mut self, name: String) -> SqlResult<()> {
         // Cursors that a later ROLLBACK TO would break store their remaining rows now.
-        self.materialize_cursors().await?;
+        self.materialize_cursors_before_savepoint().await?;
         let txn = self.transaction().kv_txn_for_locks().await?;
 
         // Each `place` is the current position in a list of locks or actions, to which ROLLBACK TO cuts the list back.
@@ -89,7 +89,7 @@ impl Session {
 
         // What follows is a new subtransaction, with its own row counts and its own `xmin` for written rows.
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
-        self.transaction.update_xmin_for_writes();
+        self.transaction.use_current_subtransaction_xmin();
         Ok(())
     }
 
@@ -108,7 +108,7 @@ impl Session {
         self.backend.sequences.set_read_only(read_only);
         let is_committed = true;
         self.transaction.cumulative.counters.end_subtransactions(position, is_committed);
-        self.transaction.update_xmin_for_writes();
+        self.transaction.use_current_subtransaction_xmin();
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl Session {
 
         self.transaction().roll_back_schema_changes(position)?;
         // Another session that hears of the rollback from the client must find the locks free.
-        self.transaction.wait_for_lock_release(&self.backend).await;
+        self.transaction.wait_until_aborted_locks_released(&self.backend).await;
         Ok(())
     }
 
@@ -197,7 +197,7 @@ impl TransactionAccess<'_> {
     /// Resets the pending schema changes to those of the savepoint at `position`, and deletes the newer storage.
     fn roll_back_schema_changes(&mut self, position: usize) -> SqlResult<()> {
         let gateway = Arc::clone(self.gateway);
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         let restored = open.savepoints[position].pending.clone();
         if let Some(pending) = &open.pending {
             let (storage, indexes) = pending.made_since(restored.as_deref());
@@ -216,7 +216,7 @@ impl TransactionAccess<'_> {
         }
 
         // Bring all that depends on the catalog in line with the restored schema.
-        self.transaction.update_xmin_for_writes();
+        self.transaction.use_current_subtransaction_xmin();
         self.rebase_schema_changes();
         if let Some(txn) = &txn {
             self.transaction.update_change_recorder(txn, self.catalog, self.backend);

@@ -17,9 +17,9 @@ use super::OpenTransaction;
 use crate::session::{TransactionAccess, transaction::FirstSnapshot};
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
-const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const INITIAL_SAFE_SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The longest pause between polls while a DEFERRABLE transaction waits for writers to end.
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_SAFE_SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl OpenTransaction {
     /// Returns whether the transaction is SERIALIZABLE READ ONLY DEFERRABLE and has no snapshot yet.
@@ -77,7 +77,7 @@ impl TransactionAccess<'_> {
 
                 // If one of those writers has made the snapshot unsafe, start over with a newer one.
                 if txn.make_snapshot_safe() {
-                    let open = self.ensure_open()?;
+                    let open = self.get_or_begin_transaction()?;
                     open.first_snapshot = FirstSnapshot::AtBegin;
                     return Ok(open.txn.insert(txn).clone());
                 }
@@ -97,7 +97,7 @@ impl TransactionAccess<'_> {
 
 /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
 async fn wait_for_serializable_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
-    let mut pause = INITIAL_POLL_INTERVAL;
+    let mut pause = INITIAL_SAFE_SNAPSHOT_POLL_INTERVAL;
     // `transaction` is the start timestamp of a session's open transaction, or 0 if it has none.
     let is_blocker = |session: &SessionStatus| {
         (1..txn.first_snapshot().0).contains(&session.transaction)
@@ -115,6 +115,6 @@ async fn wait_for_serializable_writers(gateway: &Gateway, backend: &Backend, txn
 
         backend.set_safe_snapshot_blockers(blockers);
         gateway.config().clock.sleep(pause).await;
-        pause = (2 * pause).min(MAX_POLL_INTERVAL);
+        pause = (2 * pause).min(MAX_SAFE_SNAPSHOT_POLL_INTERVAL);
     }
 }

@@ -23,7 +23,7 @@ fn parse_snapshot_id(identifier: &str) -> Option<(u32, Timestamp)> {
 impl TransactionAccess<'_> {
     /// Implements `pg_export_snapshot()`. Fails with 25001 after a savepoint.
     pub(crate) async fn export_snapshot(&mut self) -> SqlResult<String> {
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         if !open.savepoints.is_empty() {
             return Err(SqlError::new(
                 SqlState::ACTIVE_SQL_TRANSACTION,
@@ -33,7 +33,7 @@ impl TransactionAccess<'_> {
 
         let txn = self.txn().await?;
         // The transaction's start timestamp protects only snapshots from that time on against garbage collection.
-        if self.ensure_open()?.past_read.reads_nearest || txn.first_snapshot() < txn.start_ts() {
+        if self.get_or_begin_transaction()?.past_read.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
 
@@ -45,7 +45,7 @@ impl TransactionAccess<'_> {
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
     /// if it is in another database.
     pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
             let message = "SET TRANSACTION SNAPSHOT must be called before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));

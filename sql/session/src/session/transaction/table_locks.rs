@@ -95,7 +95,7 @@ fn relations_to_lock(
 
 /// Fails with 42501 if a user other than a superuser would lock a table of `pg_cron` against its scheduler. Everybody
 /// may delete from the table of runs, which would otherwise allow any mode.
-fn check_cron_lock_privilege(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: Mode) -> SqlResult<()> {
+fn check_can_lock_cron_tables(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: Mode) -> SqlResult<()> {
     if mode < Mode::Share || catalog.is_superuser() {
         return Ok(());
     }
@@ -161,7 +161,7 @@ impl TransactionAccess<'_> {
             // replaced a relation during the lock wait.
             loop {
                 let targets = relations_to_lock(&self.snapshot(), &target.name, target.only, mode)?;
-                check_cron_lock_privilege(&self.snapshot(), &targets, mode)?;
+                check_can_lock_cron_tables(&self.snapshot(), &targets, mode)?;
                 if targets == locked_targets {
                     break;
                 }
@@ -174,7 +174,7 @@ impl TransactionAccess<'_> {
                 locked_targets = targets;
             }
         }
-        Ok(RunningStatement::completed("LOCK TABLE"))
+        Ok(RunningStatement::new_completed("LOCK TABLE"))
     }
 
     /// Locks the tables that `needed_locks` returns. It is called again after each round of locking, because names may
@@ -213,8 +213,8 @@ impl TransactionAccess<'_> {
     ///
     /// Returns `false` if another transaction has changed anything that they name since the statement began. By then
     /// this node's catalog includes that change, so the caller can retry the statement at once.
-    pub(crate) async fn lock_references(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
-        let earlier = self.ensure_open()?.pending.clone();
+    pub(crate) async fn lock_referenced_relations(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
+        let earlier = self.get_or_begin_transaction()?.pending.clone();
         let references = &pending.changes.base.references;
         let ids = references.required_since(earlier.as_ref().map(|earlier| &earlier.changes.base.references));
 
@@ -235,7 +235,7 @@ impl TransactionAccess<'_> {
     /// change, so the caller can retry the statement at once.
     pub(crate) async fn lock_catalog_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         // `pending` also has the changes of the transaction's earlier statements, which have locked theirs already.
-        let earlier = self.ensure_open()?.pending.clone();
+        let earlier = self.get_or_begin_transaction()?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
             let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
@@ -390,7 +390,7 @@ impl TransactionAccess<'_> {
 
     /// Locks additional tables that a statement needs while it is already running. Retries until the locks are granted,
     /// without replanning the statement if the catalog changes meanwhile.
-    pub(crate) async fn lock_more_tables(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
+    pub(crate) async fn lock_tables_mid_statement(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
         while !self.try_lock_tables(tables, &self.snapshot(), sql).await? {}
         Ok(())
     }
@@ -398,8 +398,8 @@ impl TransactionAccess<'_> {
     /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
     /// changed so that the query must be analysed again.
     pub(crate) fn lock_query_tables(&mut self, query: &CachedQuery) -> SqlResult<bool> {
-        self.ensure_open()?;
-        if !self.lock_unless_invalidated(query, &query.locks)? {
+        self.get_or_begin_transaction()?;
+        if !self.lock_tables_and_recheck_query(query, &query.locks)? {
             return Ok(false);
         }
         query.statement().check_privileges()?;
@@ -408,7 +408,11 @@ impl TransactionAccess<'_> {
 
     /// Takes `locks` for a query, and blocks the thread while it waits. Returns `false` if the catalog has changed so
     /// that the query must be analysed again.
-    pub(crate) fn lock_unless_invalidated(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
+    pub(crate) fn lock_tables_and_recheck_query(
+        &mut self,
+        query: &CachedQuery,
+        locks: &[(u32, Mode)],
+    ) -> SqlResult<bool> {
         loop {
             let catalog = self.snapshot();
             if !query.is_valid(&catalog) {

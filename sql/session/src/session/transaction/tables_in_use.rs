@@ -52,7 +52,7 @@ impl Session {
         let exclusion_tables = self.ensure_open_transaction()?.deferred.lock().exclusion_tables();
         for id in exclusion_tables {
             if let Some(table) = before.by_id(id).filter(|_| is_changed(id))
-                && Box::pin(self.has_exclusion_conflict(table)).await?
+                && Box::pin(self.violates_deferrable_exclusion_constraint(table)).await?
             {
                 check_tables.insert(id);
             }
@@ -94,7 +94,7 @@ impl Session {
     }
 
     /// Returns whether two rows of a table violate one of its deferrable exclusion constraints.
-    async fn has_exclusion_conflict(&mut self, table: &Table) -> SqlResult<bool> {
+    async fn violates_deferrable_exclusion_constraint(&mut self, table: &Table) -> SqlResult<bool> {
         // The constraints' expressions may call users' functions, which run only on the session's dedicated thread.
         gateway::thread::enter().await?;
         let target = &Target::of(table);

@@ -14,8 +14,8 @@ use table::constraint::{self, EventKind, TriggerEvent};
 use crate::session::{Session, host::HostScope, protocol::portal::RunningStatement, utility::command::SchemaStatement};
 
 /// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
-pub(crate) struct DeferredTriggers {
-    table_and_operation: (u32, Operation),
+pub(crate) struct DeferredTriggerDefinitions {
+    table_oid_and_operation: (u32, Operation),
     catalog: Arc<dyn Catalog>,
     triggers: Vec<Trigger>,
 }
@@ -78,7 +78,7 @@ impl Session {
     pub(crate) async fn fire_deferred_trigger(
         &mut self,
         event: constraint::Event,
-        cache: &mut Vec<DeferredTriggers>,
+        cache: &mut Vec<DeferredTriggerDefinitions>,
     ) -> SqlResult<()> {
         thread::enter().await?;
         let catalog = self.snapshot();
@@ -90,13 +90,18 @@ impl Session {
 
         // Look the table's triggers up once. All columns count as updated, because the event has passed any UPDATE OF
         // list already.
-        let position = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
+        let position =
+            cache.iter().take_while(|cached| cached.table_oid_and_operation != (table.id, operation)).count();
         if position == cache.len() {
             let catalog = catalog.shared();
             let updated = (0..table.columns.len()).collect();
             let triggers =
                 triggers(&catalog, &Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
-            cache.push(DeferredTriggers { table_and_operation: (table.id, operation), catalog, triggers });
+            cache.push(DeferredTriggerDefinitions {
+                table_oid_and_operation: (table.id, operation),
+                catalog,
+                triggers,
+            });
         }
 
         let Some(trigger) = cache[position].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
@@ -105,7 +110,7 @@ impl Session {
 
         // A settings frame switches the role for the call. Leaving it restores the caller's role, also after an error.
         let depth = self.settings.frame_depth();
-        if self.settings.switches_role_for_trigger(role) {
+        if self.settings.trigger_needs_role_switch(role) {
             self.settings_editor().enter_function_frame(&[], Some(role))?;
         }
         let result = self.with_runtime(&cache[position].catalog, HostScope::default(), |_, runtime| {

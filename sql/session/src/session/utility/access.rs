@@ -23,7 +23,7 @@ use futures::future::BoxFuture;
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{
     Session, TransactionAccess,
-    functions::large_objects::{change_large_object_access, reassign_or_drop_large_objects},
+    functions::large_objects::{change_large_object_acl_or_owner, reassign_or_drop_large_objects},
     protocol::portal::RunningStatement,
     settings::SEARCH_PATH_SETTING,
 };
@@ -48,7 +48,7 @@ impl UtilityStatement for AccessStatement {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed(tag))
+            Ok(RunningStatement::new_completed(tag))
         })
     }
 }
@@ -121,7 +121,7 @@ pub(crate) async fn apply_access_control_change(
     pending: &mut PendingDdl,
     change: &AccessChange,
 ) -> SqlResult<&'static str> {
-    if let Some(tag) = change_large_object_access(access, change).await? {
+    if let Some(tag) = change_large_object_acl_or_owner(access, change).await? {
         return Ok(tag);
     }
 

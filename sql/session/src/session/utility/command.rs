@@ -92,7 +92,7 @@ impl SchemaStatement<'_> {
 pub(crate) const MAX_DDL_RETRIES: u32 = 50;
 
 /// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
-pub(crate) async fn update_derived_objects(
+pub(crate) async fn update_dependent_objects(
     gateway: &gateway::Gateway,
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,
@@ -119,7 +119,7 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let checkpoint = self.retry_checkpoint();
+        let checkpoint = self.take_retry_checkpoint();
         let mut retries = 0;
         loop {
             let result = match self.run_ddl_uncommitted(statement, single).await {
@@ -128,7 +128,7 @@ impl Session {
             };
 
             match result {
-                Ok(tag) => return Ok(RunningStatement::completed(tag)),
+                Ok(tag) => return Ok(RunningStatement::new_completed(tag)),
                 Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
                     self.roll_back_and_back_off(&checkpoint).await?;
@@ -161,7 +161,7 @@ impl Session {
     ) -> SqlResult<&'static str> {
         // An attempt with an effect that no rollback undoes must not be repeated. Earlier statements' effects do not
         // count, so the flag is set aside meanwhile.
-        let checkpoint = self.retry_checkpoint();
+        let checkpoint = self.take_retry_checkpoint();
         let had_effect = std::mem::take(&mut self.transaction.has_lasting_effect);
 
         let mut attempts = 1;
@@ -202,7 +202,7 @@ impl Session {
         let locks_late = late_lock.is_some();
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction =
-            DdlTransaction { snapshot, txn, late_lock, ..self.transaction().ddl_transaction(&settings, single) };
+            DdlTransaction { snapshot, txn, late_lock, ..self.transaction().new_ddl_context(&settings, single) };
 
         // The statement works on a copy of the transaction's schema changes, so that a failure leaves them as they
         // were.
@@ -235,7 +235,7 @@ impl Session {
         }
         let tag = checked?;
 
-        update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
+        update_dependent_objects(&self.gateway, &before, &mut pending).boxed().await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
@@ -246,7 +246,7 @@ impl Session {
 
         // If another transaction has changed the same objects meanwhile, or those that the new definitions name, this
         // attempt worked on stale definitions.
-        if !self.transaction().lock_references(&pending, tag).boxed().await?
+        if !self.transaction().lock_referenced_relations(&pending, tag).boxed().await?
             || !self.transaction().lock_catalog_records(&pending, tag).boxed().await?
         {
             self.transaction().discard_schema_changes(pending, &before)?;
@@ -299,7 +299,7 @@ impl Session {
                 let before = Arc::clone(&pending.catalog);
                 self.apply_object_ddl(pending, sql, tag).await?;
                 let evaluator = SessionEvaluator::new(self);
-                let before_scan = |table: u32| evaluator.fire_events_before_scan(table);
+                let before_scan = |table: u32| evaluator.fire_triggers_before_ddl_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
                 let scope = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
                 return alter.follow(scope, pending, &before).await.map(|()| tag);
@@ -390,7 +390,7 @@ impl Session {
             }
             _ => SessionEvaluator::new(self),
         };
-        let before_scan = |table: u32| evaluator.fire_events_before_scan(table);
+        let before_scan = |table: u32| evaluator.fire_triggers_before_ddl_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
         let scope = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
 
@@ -539,7 +539,7 @@ impl TransactionAccess<'_> {
 
     /// Returns the context of a schema change that reads only committed rows, and evaluates expressions without the
     /// session. `single` means that the statement is its own transaction.
-    pub(crate) fn ddl_transaction<'a>(&self, settings: &'a FormatSettings, single: bool) -> DdlTransaction<'a> {
+    pub(crate) fn new_ddl_context<'a>(&self, settings: &'a FormatSettings, single: bool) -> DdlTransaction<'a> {
         DdlTransaction {
             evaluator: settings,
             single,
@@ -561,7 +561,7 @@ impl TransactionAccess<'_> {
         before: &CatalogSnapshot,
     ) -> SqlResult<()> {
         // What earlier statements of the transaction have loaded must stay.
-        if let Some(earlier) = &self.ensure_open()?.pending {
+        if let Some(earlier) = &self.get_or_begin_transaction()?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
         }
@@ -585,7 +585,7 @@ impl TransactionAccess<'_> {
         // The statement may have bulk-loaded rows or index entries.
         pending.loaded_ts = Arc::default();
 
-        let open = self.ensure_open()?;
+        let open = self.get_or_begin_transaction()?;
         // An empty `pending` must still replace earlier schema changes, because this statement may have undone them.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));

@@ -24,7 +24,7 @@ use crate::{
 impl Session {
     /// Runs a control statement. `single` means that it is alone in its message and outside of a transaction. The
     /// futures of rare statements are boxed, to keep this future small for BEGIN and COMMIT.
-    pub(crate) async fn run_control_statement(
+    pub(crate) async fn run_session_control_statement(
         &mut self,
         statement: &ControlStatement,
         single: bool,
@@ -34,11 +34,11 @@ impl Session {
             ControlStatement::Show(name) => return self.run_show(name),
             ControlStatement::Discard(target) => Box::pin(self.run_discard(*target)).await?,
             ControlStatement::Deallocate(None) => {
-                self.statements.clear();
+                self.prepared_statements.clear();
                 "DEALLOCATE ALL"
             }
             ControlStatement::Deallocate(Some(name)) => {
-                self.statements.remove(name).ok_or_else(|| no_statement_error(name))?;
+                self.prepared_statements.remove(name).ok_or_else(|| no_statement_error(name))?;
                 "DEALLOCATE"
             }
             ControlStatement::Close(None) => {
@@ -64,7 +64,7 @@ impl Session {
                 "UNLISTEN"
             }
         };
-        Ok(RunningStatement::completed(tag))
+        Ok(RunningStatement::new_completed(tag))
     }
 
     /// Runs SHOW for the setting `name`, for `all`, or for the node's counter `flaredb.planner_runs`.
@@ -86,14 +86,14 @@ impl Session {
     async fn run_discard(&mut self, target: DiscardTarget) -> SqlResult<&'static str> {
         Ok(match target {
             DiscardTarget::All => {
-                self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
+                self.transaction.prevent_in_transaction_block("DISCARD ALL", &self.backend)?;
 
                 // A value of `None` resets the setting.
                 let is_local = false;
                 for name in [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING] {
                     self.settings_editor().assign_setting(name, None, is_local)?;
                 }
-                self.statements.clear();
+                self.prepared_statements.clear();
                 self.portals.clear();
                 self.backend.sequences.forget();
                 self.backend.advisory.unlock_all().await;
@@ -103,7 +103,7 @@ impl Session {
                 "DISCARD ALL"
             }
             DiscardTarget::Plans => {
-                self.statements.discard_plans();
+                self.prepared_statements.discard_plans();
                 "DISCARD PLANS"
             }
             DiscardTarget::Sequences => {
@@ -121,7 +121,7 @@ impl Session {
 impl TransactionAccess<'_> {
     /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
     fn queue_listen_change(&mut self, change: Change) -> SqlResult<()> {
-        self.ensure_open()?;
+        self.get_or_begin_transaction()?;
         self.backend.pending.lock().change(change);
         Ok(())
     }
@@ -132,7 +132,7 @@ pub(crate) fn show_fields(name: &str, settings: &Settings) -> Arc<[Field]> {
     if name.eq_ignore_ascii_case("all") {
         return Arc::new(["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)));
     }
-    Arc::new([Field::computed(settings.display_name(name), PgType::Text)])
+    Arc::new([Field::computed(settings.setting_display_name(name), PgType::Text)])
 }
 
 /// Returns a completed statement with this command tag and these rows, whose columns are all of type text.

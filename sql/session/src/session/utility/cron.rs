@@ -14,14 +14,14 @@ use pg::{
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement};
 
-const COMMAND_TAG: &str = "CREATE EXTENSION";
+const CREATE_EXTENSION_TAG: &str = "CREATE EXTENSION";
 
 /// The text of a CREATE EXTENSION statement for `pg_cron`.
 #[derive(Debug)]
 pub(super) struct CreatePgCron(pub String);
 
 impl CreatePgCron {
-    pub(super) fn matches(parsed: &ParsedStatement) -> bool {
+    pub(super) fn matches_statement(parsed: &ParsedStatement) -> bool {
         matches!(Statement::of(parsed), Ok(Some(Statement::Create(create))) if create.name == pg_cron::NAME)
     }
 }
@@ -56,7 +56,7 @@ impl UtilityStatement for CreatePgCron {
                 definitions = pg_cron::definitions()?;
             }
 
-            session.run_schema_change(SchemaStatement::Define(&self.0, COMMAND_TAG), false).await?;
+            session.run_schema_change(SchemaStatement::Define(&self.0, CREATE_EXTENSION_TAG), false).await?;
             for definition in definitions {
                 session.run_utility(&definition).await?;
             }
@@ -64,7 +64,7 @@ impl UtilityStatement for CreatePgCron {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed(COMMAND_TAG))
+            Ok(RunningStatement::new_completed(CREATE_EXTENSION_TAG))
         })
     }
 }

@@ -51,7 +51,7 @@ impl UtilityStatement for DatabaseStatement {
             match self {
                 DatabaseStatement::Create { name, template, .. } => {
                     session.create_database(self, name, template.as_deref()).await?;
-                    return Ok(RunningStatement::completed(tag));
+                    return Ok(RunningStatement::new_completed(tag));
                 }
                 DatabaseStatement::Drop { name, force, .. } => {
                     session.transaction().slot_access().check_no_active_slots(name).await?;
@@ -69,7 +69,7 @@ impl UtilityStatement for DatabaseStatement {
             }
 
             session.run_schema_change(SchemaStatement::Database(self), single).await?;
-            Ok(RunningStatement::completed(tag))
+            Ok(RunningStatement::new_completed(tag))
         })
     }
 }

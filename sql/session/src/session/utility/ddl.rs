@@ -39,7 +39,7 @@ impl UtilityStatement for analyzer::ddl::DropOfNothing {
         Box::pin(async move {
             let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
             session.outbox.add_notices(notices);
-            Ok(RunningStatement::completed(self.tag))
+            Ok(RunningStatement::new_completed(self.tag))
         })
     }
 }
@@ -170,6 +170,6 @@ impl Session {
         if single {
             self.commit().await?;
         }
-        Ok(RunningStatement::completed("CREATE TABLE"))
+        Ok(RunningStatement::new_completed("CREATE TABLE"))
     }
 }

@@ -22,9 +22,9 @@ use crate::session::{Session, protocol::portal::RunningStatement};
 /// A statement that has valid syntax but cannot run, with its error. The error is raised only when the statement's turn
 /// comes, after the earlier statements of the same Query message have run.
 #[derive(Debug)]
-struct RejectedStatement(SqlError);
+struct StatementWithDeferredError(SqlError);
 
-impl UtilityStatement for RejectedStatement {
+impl UtilityStatement for StatementWithDeferredError {
     fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async { Err(self.0.clone()) })
     }
@@ -114,15 +114,16 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
         Ok(None) => classify_ddl(parsed, sql, database),
         Err(error) => Err(located(error)),
     };
-    Ok(classified
-        .unwrap_or_else(|error| ClassifiedStatement::Utility(into_utility_statement(RejectedStatement(error)))))
+    Ok(classified.unwrap_or_else(|error| {
+        ClassifiedStatement::Utility(into_utility_statement(StatementWithDeferredError(error)))
+    }))
 }
 
 /// Classifies DDL for the objects of a schema, LOCK and SET CONSTRAINTS. Fails with 0A000 for any other statement.
 fn classify_ddl(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     let utility = Utility::of(parsed, database).map_err(|error| SqlError::located(error, sql))?;
     Ok(ClassifiedStatement::Utility(match utility {
-        Some(Utility::Define(_)) if CreatePgCron::matches(parsed) => {
+        Some(Utility::Define(_)) if CreatePgCron::matches_statement(parsed) => {
             into_utility_statement(CreatePgCron(sql.to_owned()))
         }
         Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),

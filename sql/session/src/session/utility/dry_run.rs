@@ -12,7 +12,7 @@ use catalog::{
 use ddl::{PendingDdl, object, table::typed_table};
 use futures::FutureExt;
 
-use super::command::{SchemaStatement, update_derived_objects};
+use super::command::{SchemaStatement, update_dependent_objects};
 use crate::session::Session;
 
 /// The outcome of a dry run.
@@ -35,7 +35,7 @@ impl DdlDryRun {
 }
 
 /// Returns the definition `new` with the storage of `stored`. As in PostgreSQL, UNLOGGED is a property of the storage.
-fn with_storage_of(new: &TableDescriptor, stored: &TableDescriptor) -> Arc<TableDescriptor> {
+fn descriptor_with_storage_of(new: &TableDescriptor, stored: &TableDescriptor) -> Arc<TableDescriptor> {
     let mut table = TableDescriptor { storage_id: stored.storage_id, ..new.clone() };
     let unlogged = stored.annotation(AnnotationKind::Unlogged, WHOLE).map(str::to_owned);
     table.annotate(AnnotationKind::Unlogged, WHOLE, unlogged);
@@ -60,7 +60,7 @@ impl Session {
         let mut pending = PendingDdl::new(&emptied);
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let earlier_notices = self.outbox.notice_count();
-        let applied = self.apply_with_derived_objects(&mut pending, statement).await;
+        let applied = self.apply_ddl_and_update_dependents(&mut pending, statement).await;
 
         // Keep only a copy of the changes, and undo the statement whether or not it has succeeded.
         let mut changes = pending.changes.clone();
@@ -74,25 +74,25 @@ impl Session {
         // The changed tables still point at the empty storage, so give them their real one back.
         for table in &mut changes.put {
             if let Some(stored) = actual.by_id(table.id) {
-                *table = with_storage_of(table, stored);
+                *table = descriptor_with_storage_of(table, stored);
             }
         }
         Ok(DdlDryRun { changes, notices: self.outbox.take_notices_after(earlier_notices) })
     }
 
     /// Applies a statement to `pending`, checks the result, and updates the objects that are derived from it.
-    async fn apply_with_derived_objects(
+    async fn apply_ddl_and_update_dependents(
         &mut self,
         pending: &mut PendingDdl,
         statement: SchemaStatement<'_>,
     ) -> SqlResult<()> {
         let before = Arc::clone(&pending.catalog);
         let settings = self.view().timed_settings();
-        let transaction = self.transaction().ddl_transaction(&settings, true);
+        let transaction = self.transaction().new_ddl_context(&settings, true);
         self.apply_schema_change(pending, statement, transaction).boxed().await?;
 
         typed_table::check_types(&before, pending)?;
         object::check_changed(&before, pending)?;
-        update_derived_objects(&self.gateway, &before, pending).boxed().await
+        update_dependent_objects(&self.gateway, &before, pending).boxed().await
     }
 }

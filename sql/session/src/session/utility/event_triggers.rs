@@ -26,7 +26,7 @@ use syntax::split_points;
 use super::{
     access,
     command::{MAX_DDL_RETRIES, SchemaStatement},
-    table_rewrite::RewriteEvents,
+    table_rewrite::TableRewriteEventState,
 };
 use crate::{
     plan::PlanKind,
@@ -34,7 +34,7 @@ use crate::{
         Session, SessionView, TransactionAccess,
         host::HostScope,
         protocol::portal::{Portal, RunningStatement},
-        transaction::RoutineState,
+        transaction::FunctionAndTriggerState,
     },
 };
 
@@ -48,7 +48,7 @@ pub(crate) struct EventTriggerState {
     executed_commands: Vec<ExecutedCommand>,
     dropped_objects: Option<DroppedObjects>,
     /// The command's events `table_rewrite`.
-    pub rewrites: RewriteEvents,
+    pub rewrites: TableRewriteEventState,
 }
 
 /// Returns the error for a function that is called outside of `place` (39P03).
@@ -57,7 +57,7 @@ fn not_in_trigger_error(function: &str, place: &str) -> SqlError {
 }
 
 /// Parses a statement; `None` if it fires no event triggers.
-fn parse_ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
+fn parse_event_trigger_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
     let (mut statements, has_split) = match pg::parse(sql) {
         Ok(statements) => (statements, false),
         Err(_) => (pg::parse(&split_points::without_clause(sql)?).ok()?, true),
@@ -68,7 +68,7 @@ fn parse_ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
     Some((parsed, DdlCommand { is_concurrent: command.is_concurrent || has_split, ..command }))
 }
 
-impl RoutineState {
+impl FunctionAndTriggerState {
     pub(crate) fn innermost_event_trigger_state(&mut self) -> SqlResult<&mut EventTriggerState> {
         self.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
     }
@@ -105,7 +105,7 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         thread::enter().await?;
         self.catalog.held().await?;
-        let Some((parsed, command)) = parse_ddl_command(&portal.prepared.sql) else {
+        let Some((parsed, command)) = parse_event_trigger_command(&portal.prepared.sql) else {
             return self.run_utility_statement(portal, single).await;
         };
 
@@ -119,7 +119,7 @@ impl Session {
         }
 
         let depth = frames.len();
-        let checkpoint = self.retry_checkpoint();
+        let checkpoint = self.take_retry_checkpoint();
         let mut retries = 0;
         loop {
             self.transaction
@@ -186,7 +186,7 @@ impl EventTriggerRunner<'_> {
         self.fire_event(DdlEvent::CommandStart).await?;
         // A command with CONCURRENTLY runs its own transactions, so the start triggers' writes are committed first.
         if commits_itself {
-            Box::pin(self.check_concurrent_command()).await?;
+            Box::pin(self.precheck_concurrently_command()).await?;
             self.session.commit().await?;
         }
 
@@ -228,7 +228,9 @@ impl EventTriggerRunner<'_> {
         let earlier_notices = self.session.outbox.notice_count();
         let statement = self.session.run_utility_statement(portal, single).await;
         // A dry run for `table_rewrite` may already have sent some of the command's notices.
-        self.session.outbox.drop_repeated_notices(earlier_notices, self.session.transaction.routines.dry_run_notices());
+        self.session
+            .outbox
+            .drop_repeated_notices(earlier_notices, self.session.transaction.routines.notices_sent_by_dry_run());
         self.session.outbox.order_notices(earlier_notices, &self.session.backend);
         let statement = statement?;
 
@@ -272,7 +274,7 @@ impl EventTriggerRunner<'_> {
 
     /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal
     /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
-    async fn check_concurrent_command(&mut self) -> SqlResult<()> {
+    async fn precheck_concurrently_command(&mut self) -> SqlResult<()> {
         // If the start triggers have written nothing, their commit needs no check.
         let has_xid = self.session.backend.xid() != 0;
         let open = self.session.ensure_open_transaction()?;

@@ -37,7 +37,7 @@ impl UtilityStatement for LoadStatement {
                 library if pg::extensions::named(library).is_some() => {}
                 library => return Err(SqlError::unsupported(format!("LOAD of the library \"{library}\""))),
             }
-            Ok(RunningStatement::completed("LOAD"))
+            Ok(RunningStatement::new_completed("LOAD"))
         })
     }
 }

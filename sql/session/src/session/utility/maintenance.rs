@@ -47,7 +47,7 @@ impl UtilityStatement for Maintenance {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             if let Some(command) = self.alone {
-                session.transaction.check_top_level(command, &session.backend)?;
+                session.transaction.prevent_in_transaction_block(command, &session.backend)?;
             }
             // Index expressions can call functions, which must not start another VACUUM or ANALYZE.
             let is_vacuum = matches!(self.tag, "VACUUM" | "ANALYZE");
@@ -63,7 +63,7 @@ impl UtilityStatement for Maintenance {
                 check_target_exists(&catalog, target)?;
             }
             if let (CLUSTER_TAG, [target]) = (self.tag, &self.kept[..]) {
-                session.choose_cluster_index(target, self.index.as_deref()).await?;
+                session.check_and_record_cluster_index(target, self.index.as_deref()).await?;
             }
 
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER_TAG) {
@@ -78,9 +78,9 @@ impl UtilityStatement for Maintenance {
             }
 
             session.transaction.routines.is_in_vacuum |= is_vacuum;
-            let result = session.maintain_target_tables(self, &catalog, single).await;
+            let result = session.vacuum_analyze_or_cluster(self, &catalog, single).await;
             session.transaction.routines.is_in_vacuum = was_in_vacuum;
-            result.map(|()| RunningStatement::completed(self.tag))
+            result.map(|()| RunningStatement::new_completed(self.tag))
         })
     }
 }
@@ -114,7 +114,11 @@ fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> V
 impl Session {
     /// Checks the index of CLUSTER, and records it for later ones. Fails with 42704 if the statement names none and the
     /// table has none recorded.
-    async fn choose_cluster_index(&mut self, target: &MaintenanceTarget, index: Option<&str>) -> SqlResult<()> {
+    async fn check_and_record_cluster_index(
+        &mut self,
+        target: &MaintenanceTarget,
+        index: Option<&str>,
+    ) -> SqlResult<()> {
         let catalog = self.snapshot();
         let Ok(table) = catalog.resolve(target.table.0.as_deref(), &target.table.1) else { return Ok(()) };
         catalog.check_maintain(&Securable::table(table))?;
@@ -145,7 +149,7 @@ impl Session {
     }
 
     /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
-    async fn maintain_target_tables(
+    async fn vacuum_analyze_or_cluster(
         &mut self,
         statement: &Maintenance,
         catalog: &CatalogSnapshot,
@@ -252,7 +256,7 @@ impl Session {
         }
 
         if rewrites {
-            self.rebuild_function_indexes(table.id).await?;
+            self.rebuild_user_function_indexes(table.id).await?;
         }
 
         if let Some(totals) = totals {
@@ -298,7 +302,7 @@ impl Session {
                 self.outbox.add_notices(warnings);
             }
         }
-        finish_analyze(&mut self.transaction(), id, columns).await
+        update_metadata_after_analyze(&mut self.transaction(), id, columns).await
     }
 }
 
@@ -316,7 +320,11 @@ fn analyze_options(view: &SessionView<'_>, columns: &[String]) -> SqlResult<Anal
 
 /// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
 /// `columns`, and `relhassubclass`.
-async fn finish_analyze(access: &mut TransactionAccess<'_>, id: u32, columns: &[String]) -> SqlResult<()> {
+async fn update_metadata_after_analyze(
+    access: &mut TransactionAccess<'_>,
+    id: u32,
+    columns: &[String],
+) -> SqlResult<()> {
     let gateway = access.gateway;
     let catalog = access.snapshot();
     let Some(table) = catalog.by_id(id) else { return Ok(()) };
@@ -339,7 +347,8 @@ fn update_table_descriptor(
     change: impl FnOnce(&mut TableDescriptor),
 ) -> SqlResult<()> {
     let base = access.catalog.of(access.backend.database.id);
-    let mut pending = access.ensure_open()?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+    let mut pending =
+        access.get_or_begin_transaction()?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
     // `next` copies the descriptor with its version incremented.
     let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
     change(&mut new);

@@ -18,7 +18,7 @@ use crate::{
         Session,
         protocol::portal::RunningStatement,
         query::{
-            create_as::{CreateAsOutcome, allow_owner_to_fill, set_table_access_control},
+            create_as::{CreateAsOutcome, grant_owner_write_privileges, set_table_access_control},
             execute_arguments::Arguments,
         },
     },
@@ -44,7 +44,7 @@ impl UtilityStatement for CreateMaterializedView {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed(tag))
+            Ok(RunningStatement::new_completed(tag))
         })
     }
 }
@@ -61,7 +61,7 @@ impl UtilityStatement for Refresh {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed("REFRESH MATERIALIZED VIEW"))
+            Ok(RunningStatement::new_completed("REFRESH MATERIALIZED VIEW"))
         })
     }
 }
@@ -77,7 +77,7 @@ impl Session {
         }
 
         // The owner may lack privileges on the new view, so grant them for the time of the fill.
-        let original_protection = allow_owner_to_fill(&mut self.transaction(), &name)?;
+        let original_protection = grant_owner_write_privileges(&mut self.transaction(), &name)?;
         let concurrently = false;
         let count = self.refresh_materialized_view(&name, concurrently, create.with_data).await?;
         set_table_access_control(&mut self.transaction(), original_protection)?;
@@ -166,7 +166,7 @@ impl Session {
         // A materialized view refuses writes, so open it for the fill. Without CONCURRENTLY it also starts out empty.
         let change = Change::Open { name, anew: !concurrently };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
-        let original_protection = allow_owner_to_fill(&mut self.transaction(), &shown)?;
+        let original_protection = grant_owner_write_privileges(&mut self.transaction(), &shown)?;
 
         // The query runs as the view's owner, whoever asks for the refresh.
         let deferred = self.ensure_open_transaction()?.deferred.lock().count();

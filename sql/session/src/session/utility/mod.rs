@@ -144,7 +144,7 @@ impl UtilityStatement for SetStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.settings_editor().run_set(self, single)?;
-            Ok(RunningStatement::completed(self.tag))
+            Ok(RunningStatement::new_completed(self.tag))
         })
     }
 }

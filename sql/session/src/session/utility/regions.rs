@@ -40,7 +40,7 @@ impl Session {
         }
 
         let table = match &split.target {
-            Target::Create(create) => return self.create_split_table(create, split).await,
+            Target::Create(create) => return self.create_presplit_table(create, split).await,
             Target::Table { name, if_exists } => table_to_split(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
             Target::Index { name, if_exists } => table_of_index(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
         };
@@ -49,11 +49,11 @@ impl Session {
             let keys = eval_split_keys(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
             self.split_at_keys(keys).await?;
         }
-        Ok(RunningStatement::completed(tag))
+        Ok(RunningStatement::new_completed(tag))
     }
 
     /// Runs CREATE TABLE … SPLIT. The table is committed before the split, so a failed split is only a warning.
-    async fn create_split_table(
+    async fn create_presplit_table(
         &mut self,
         create: &CreateTable,
         split: &SplitStatement,

@@ -53,7 +53,7 @@ impl UtilityStatement for Reindex {
             session.catalog.held().await?;
 
             for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
-                session.reindex(table, indexes.as_deref(), self.concurrently).await?;
+                session.reindex_table(table, indexes.as_deref(), self.concurrently).await?;
                 if single {
                     session.commit().await?;
                 }
@@ -65,7 +65,7 @@ impl UtilityStatement for Reindex {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::completed(COMMAND_TAG))
+            Ok(RunningStatement::new_completed(COMMAND_TAG))
         })
     }
 }
@@ -132,7 +132,7 @@ fn concurrent_reindex_skip_warning(
 
 impl Session {
     /// Rebuilds these indexes of the table `id`, or all for `None`. A table that was dropped meanwhile is skipped.
-    async fn reindex(&mut self, id: u32, indexes: Option<&[u32]>, concurrently: bool) -> SqlResult<()> {
+    async fn reindex_table(&mut self, id: u32, indexes: Option<&[u32]>, concurrently: bool) -> SqlResult<()> {
         self.ensure_open_transaction()?;
         // If another version of the collator computed the table's keys, the whole table is rewritten.
         if let Some(table) = self.snapshot().by_id(id).filter(|table| table.check_collator_versions().is_err()).cloned()
@@ -196,7 +196,7 @@ impl Session {
     }
 
     /// Rebuilds those valid indexes of a locked table that call a user's function. No other index can have changed.
-    pub(super) async fn rebuild_function_indexes(&mut self, id: u32) -> SqlResult<()> {
+    pub(super) async fn rebuild_user_function_indexes(&mut self, id: u32) -> SqlResult<()> {
         let has_expressions = |table: &Table| {
             !table.expression_indexes.is_empty()
                 && table.family.partitioned_by.is_none()

@@ -76,7 +76,7 @@ impl SubscriptionCommand<'_> {
         );
         if creates_slot {
             let command = "CREATE SUBSCRIPTION ... WITH (create_slot = true)";
-            self.session.transaction.check_top_level(command, &self.session.backend)?;
+            self.session.transaction.prevent_in_transaction_block(command, &self.session.backend)?;
         }
 
         // Compute the subscription as the statement would leave it, from the newest catalog.
@@ -86,18 +86,18 @@ impl SubscriptionCommand<'_> {
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
                 self.session.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
-                return Ok(RunningStatement::completed(statement.tag()));
+                return Ok(RunningStatement::new_completed(statement.tag()));
             }
             (object, _) => object?,
         };
         let subscription = object.subscription().cloned().unwrap_or_default();
-        self.check_subscription(object.id, &subscription).await?;
+        self.check_subscription_runtime_state(object.id, &subscription).await?;
 
         if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &subscription.slot_name) {
             return self.drop_with_slot(object.id, &subscription, slot).await;
         }
         if statement.fetches_tables().is_some() {
-            return self.run_with_published_tables(&subscription, creates_slot).await;
+            return self.fetch_publisher_tables_and_run(&subscription, creates_slot).await;
         }
 
         let completed = self.session.run_schema_change(SchemaStatement::Subscription(statement, None), single).await?;
@@ -111,7 +111,7 @@ impl SubscriptionCommand<'_> {
     }
 
     /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is its result.
-    async fn check_subscription(&mut self, id: u32, subscription: &Subscription) -> SqlResult<()> {
+    async fn check_subscription_runtime_state(&mut self, id: u32, subscription: &Subscription) -> SqlResult<()> {
         match &self.statement.action {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
                 if let Some(connector) = self.session.node.publishers() {
@@ -119,14 +119,16 @@ impl SubscriptionCommand<'_> {
                 }
                 Ok(())
             }
-            SubscriptionAction::Refresh(_) => {
-                self.session.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.session.backend)
-            }
-            SubscriptionAction::ChangePublications(..) if self.statement.fetches_tables().is_some() => {
-                self.session.transaction.check_top_level("ALTER SUBSCRIPTION with refresh", &self.session.backend)
-            }
+            SubscriptionAction::Refresh(_) => self
+                .session
+                .transaction
+                .prevent_in_transaction_block("ALTER SUBSCRIPTION ... REFRESH", &self.session.backend),
+            SubscriptionAction::ChangePublications(..) if self.statement.fetches_tables().is_some() => self
+                .session
+                .transaction
+                .prevent_in_transaction_block("ALTER SUBSCRIPTION with refresh", &self.session.backend),
             SubscriptionAction::Drop { .. } if subscription.slot_name.is_some() => {
-                self.session.transaction.check_top_level("DROP SUBSCRIPTION", &self.session.backend)
+                self.session.transaction.prevent_in_transaction_block("DROP SUBSCRIPTION", &self.session.backend)
             }
             SubscriptionAction::Skip(_) if !self.session.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))
@@ -156,7 +158,7 @@ impl SubscriptionCommand<'_> {
     }
 
     /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
-    async fn run_with_published_tables(
+    async fn fetch_publisher_tables_and_run(
         &mut self,
         subscription: &Subscription,
         creates_slot: bool,

@@ -33,28 +33,28 @@ use parking_lot::Mutex;
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
 use super::{command::SchemaStatement, dry_run::DdlDryRun, event_triggers::EventTriggerRunner};
-use crate::session::{Session, transaction::RoutineState};
+use crate::session::{Session, transaction::FunctionAndTriggerState};
 
 /// The oid of a table that is rewritten, and the reasons.
 type TableRewrite = (u32, i32);
 
 /// The events `table_rewrite` of one command.
 #[derive(Default)]
-pub(crate) struct RewriteEvents {
+pub(crate) struct TableRewriteEventState {
     /// The event that has fired last.
     pub current: TableRewrite,
     /// The events that are still to fire.
     pending_events: VecDeque<TableRewrite>,
     /// The command's dry run. It has no changes once the command has run.
-    dry_run: DdlDryRun,
+    ddl_dry_run_result: DdlDryRun,
     /// Whether the command has started to change rows.
     has_started_rewrite: bool,
     /// The catalog that a trigger has used last, and the same catalog with the changes of the dry run.
-    cached_catalog_pair: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
+    cached_base_and_dry_run_catalogs: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
 }
 
 /// Returns true if a scan's result may depend on whether its table has the present definition or the definition `new`.
-fn scan_depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
+fn scan_reads_altered_columns(scan: &Scan, new: &TableDescriptor) -> bool {
     let old = &scan.table;
     let is_read = |at: usize| scan.columns.iter().any(|(_, column)| *column == ScanColumn::Column(at));
     let is_kept = |at: usize| {
@@ -69,7 +69,7 @@ fn scan_depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
 }
 
 /// Returns the ids of the tables that a query may write, also by the actions of foreign keys.
-fn written_tables(query: &CachedQuery) -> BTreeSet<u32> {
+fn table_ids_written_by_query(query: &CachedQuery) -> BTreeSet<u32> {
     let targets = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
     let mut to_visit = Vec::from_iter(targets.map(|(id, _)| *id));
 
@@ -85,7 +85,7 @@ fn written_tables(query: &CachedQuery) -> BTreeSet<u32> {
 }
 
 /// Returns true if `new` has no schema change beyond those of `old`, an earlier state of the same transaction.
-fn has_same_schema_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
+fn has_no_new_schema_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
     fn are_same<T>(old: &[Arc<T>], new: &[Arc<T>]) -> bool {
         old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr))
     }
@@ -101,35 +101,35 @@ fn has_same_schema_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
         && old_protections.eq(new_protections)
 }
 
-impl RoutineState {
+impl FunctionAndTriggerState {
     /// Returns the notices that the dry run of the innermost command has already sent.
-    pub(crate) fn dry_run_notices(&self) -> &[SqlError] {
-        self.ddl_commands.last().map_or(&[], |frame| &frame.rewrites.dry_run.notices)
+    pub(crate) fn notices_sent_by_dry_run(&self) -> &[SqlError] {
+        self.ddl_commands.last().map_or(&[], |frame| &frame.rewrites.ddl_dry_run_result.notices)
     }
 
     /// Returns the events of each command whose `table_rewrite` triggers are running, outermost first.
-    fn firing_rewrite_events(&self) -> impl Iterator<Item = &RewriteEvents> {
+    fn running_rewrite_trigger_events(&self) -> impl Iterator<Item = &TableRewriteEventState> {
         let frames = self.ddl_commands.iter();
         frames.filter(|frame| frame.event == Some(DdlEvent::TableRewrite)).map(|frame| &frame.rewrites)
     }
 
     /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
     /// that a `table_rewrite` trigger sees the new definitions of its command.
-    pub(crate) fn introspection_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        self.firing_rewrite_events().fold(catalog, |catalog, rewrites| {
+    pub(crate) fn catalog_for_system_tables(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+        self.running_rewrite_trigger_events().fold(catalog, |catalog, rewrites| {
             // Deriving a catalog is costly, so the last result is reused while the base catalog is the same.
-            let mut cached = rewrites.cached_catalog_pair.lock();
+            let mut cached = rewrites.cached_base_and_dry_run_catalogs.lock();
             cached.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
-            let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
+            let derive = || [Arc::clone(&catalog), Arc::new(rewrites.ddl_dry_run_result.applied_to(&catalog))];
             Arc::clone(&cached.get_or_insert_with(derive)[1])
         })
     }
 
     /// Fails with 0A000 if a query of a `table_rewrite` trigger reads columns that the command changes, or writes a
     /// table that the command may already have copied.
-    pub(crate) fn check_use_during_rewrite(&self, query: &CachedQuery, plan: &Plan) -> SqlResult<()> {
-        for rewrites in self.firing_rewrite_events() {
-            let altered = |id: u32| rewrites.dry_run.changes.put.iter().find(|table| table.id == id);
+    pub(crate) fn check_rewrite_trigger_query(&self, query: &CachedQuery, plan: &Plan) -> SqlResult<()> {
+        for rewrites in self.running_rewrite_trigger_events() {
+            let altered = |id: u32| rewrites.ddl_dry_run_result.changes.put.iter().find(|table| table.id == id);
             let refusal = |what: &str, table: &TableDescriptor| {
                 Err(SqlError::unsupported(format!("{what} \"{}\" in its table_rewrite trigger", table.name)))
             };
@@ -137,14 +137,14 @@ impl RoutineState {
             for node in plan.nodes() {
                 if let NodeKind::Scan(scan) = &*node.kind
                     && let Some(new) = altered(scan.table.id)
-                    && scan_depends_on_definition(scan, new)
+                    && scan_reads_altered_columns(scan, new)
                 {
                     return refusal("reading the changed columns of", new);
                 }
             }
 
             if rewrites.has_started_rewrite
-                && let Some(table) = written_tables(query).into_iter().find_map(altered)
+                && let Some(table) = table_ids_written_by_query(query).into_iter().find_map(altered)
             {
                 return refusal("writing", table);
             }
@@ -180,7 +180,7 @@ impl Session {
 
         let none = CatalogChanges::default();
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
-        if !has_same_schema_changes(old, new) {
+        if !has_no_new_schema_changes(old, new) {
             return Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables"));
         }
         Ok(())
@@ -189,8 +189,10 @@ impl Session {
     /// Fires the events that are left after the command has run.
     pub(crate) fn fire_remaining_rewrite_events(&mut self) -> SqlResult<()> {
         let rewrites = &mut self.transaction.routines.innermost_event_trigger_state()?.rewrites;
-        *rewrites =
-            RewriteEvents { pending_events: std::mem::take(&mut rewrites.pending_events), ..RewriteEvents::default() };
+        *rewrites = TableRewriteEventState {
+            pending_events: std::mem::take(&mut rewrites.pending_events),
+            ..TableRewriteEventState::default()
+        };
         self.fire_rewrite_events(usize::MAX)
     }
 }
@@ -200,7 +202,7 @@ impl EventTriggerRunner<'_> {
     /// error of the command that does not depend on rows.
     pub(crate) async fn begin_rewrite_events(&mut self) -> SqlResult<()> {
         let rewrites = match AlterStoredType::of(self.parsed.text()) {
-            Some(alter) => self.rewrites_for_alter_type(&alter).await?,
+            Some(alter) => self.alter_type_table_rewrites(&alter).await?,
             None => self.rewrites_for_alter_table().await?,
         };
         let Some((queue, dry_run)) = rewrites else { return Ok(()) };
@@ -208,8 +210,11 @@ impl EventTriggerRunner<'_> {
         for notice in &dry_run.notices {
             self.session.backend.notice(notice.clone());
         }
-        self.session.transaction.routines.innermost_event_trigger_state()?.rewrites =
-            RewriteEvents { pending_events: queue, dry_run, ..RewriteEvents::default() };
+        self.session.transaction.routines.innermost_event_trigger_state()?.rewrites = TableRewriteEventState {
+            pending_events: queue,
+            ddl_dry_run_result: dry_run,
+            ..TableRewriteEventState::default()
+        };
 
         self.session.fire_rewrite_events(1)?;
         self.session.transaction.routines.innermost_event_trigger_state()?.rewrites.has_started_rewrite = true;
@@ -239,7 +244,7 @@ impl EventTriggerRunner<'_> {
     }
 
     /// Like [`Self::rewrites_for_alter_table`], for the typed tables that follow an ALTER TYPE.
-    async fn rewrites_for_alter_type(
+    async fn alter_type_table_rewrites(
         &mut self,
         alter: &AlterStoredType,
     ) -> SqlResult<Option<(VecDeque<TableRewrite>, DdlDryRun)>> {

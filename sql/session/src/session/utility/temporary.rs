@@ -124,7 +124,7 @@ impl SqlNode {
             let catalog = self.gateway.known_database(database.id);
             let others = oids::temporary_schemas(&catalog)
                 .into_iter()
-                .filter(|schema| owner_gateway_id(schema) != Some(self.gateway.id()));
+                .filter(|schema| temp_schema_gateway_id(schema) != Some(self.gateway.id()));
             schemas.extend(others.map(|schema| (database.name.clone(), schema.to_owned())));
         }
         if schemas.is_empty() {
@@ -141,7 +141,9 @@ impl SqlNode {
         }
 
         for (database, schema) in schemas {
-            if owner_gateway_id(&schema).is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id)) {
+            if temp_schema_gateway_id(&schema)
+                .is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id))
+            {
                 let mut session = self.superuser_session(&database)?;
                 gateway::thread::drive(async move { session.drop_schema_contents(&schema).await }).await;
             }
@@ -151,7 +153,7 @@ impl SqlNode {
 }
 
 /// Returns the id of the gateway whose session owns a temporary schema.
-fn owner_gateway_id(schema: &str) -> Option<u64> {
+fn temp_schema_gateway_id(schema: &str) -> Option<u64> {
     schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }
 

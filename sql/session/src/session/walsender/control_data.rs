@@ -42,7 +42,7 @@ pub(crate) async fn pg_control_checkpoint(view: &SessionView<'_>) -> SqlResult<R
 }
 
 fn checkpoint_time(view: &SessionView<'_>) -> Value {
-    Value::TimestampTz(view.now_us() - i64::from(POSTGRES_EPOCH_DAYS) * DAY_US)
+    Value::TimestampTz(view.transaction_start_us() - i64::from(POSTGRES_EPOCH_DAYS) * DAY_US)
 }
 
 /// Returns the cluster's id as a `bigint` that is not negative.

@@ -8,7 +8,7 @@ use replication::{ChangeSource, Decoder, Lsn, Output, OutputOptions, OutputSetti
 
 use crate::session::{
     SessionView,
-    host::{SessionHost, nested_reads::note_external_observation},
+    host::{SessionHost, nested_reads::invalidate_shared_snapshot},
 };
 
 /// Creates a decoder for the commits at or after `start` in the session's database. It keeps the settings that the
@@ -114,7 +114,7 @@ impl SessionHost<'_> {
     /// because the output of `pgoutput` is binary.
     pub(crate) fn read_slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         // The changes come from other sessions, so later statements of the calling function need a new snapshot.
-        note_external_observation();
+        invalidate_shared_snapshot();
         let request = SlotChangesRequest::new(arguments)?;
         let mut session = self.session.borrow_mut();
         let mut slot = self
@@ -133,7 +133,7 @@ impl SessionHost<'_> {
         // Decode up to a timestamp above all finished commits, so that the call ends even while others keep writing.
         let closing = replication::closed_timestamp(session.gateway.client(), &*self.statement_guard.clock);
         let present = Lsn::at(self.statement_guard.block_on(closing)??);
-        let start = slot.begin_read(Lsn::default(), &options)?;
+        let start = slot.begin_decoding_at(Lsn::default(), &options)?;
         let mut decoder = self.statement_guard.block_on(new_decoder(&session.view(), start, options))??;
         decoder.stop_at(request.upto_lsn.map_or(present, |end| end.min(present)));
 

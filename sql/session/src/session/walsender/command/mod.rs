@@ -57,7 +57,7 @@ impl Session {
 
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
-            self.deadline = None;
+            self.statement_deadline = None;
             self.transaction.message_us = None;
             self.log().log_replication_command(text);
 
@@ -143,7 +143,7 @@ async fn start_replication(
 
     let slot = access.slot_access().acquire_slot(slot).await?;
     let options = OutputOptions::parse(options)?;
-    let decoder = new_decoder(&access.view(), slot.begin_read(start, &options)?, options).await?;
+    let decoder = new_decoder(&access.view(), slot.begin_decoding_at(start, &options)?, options).await?;
     let end_position = Lsn::at(slots::closed_timestamp(access.gateway).await?);
 
     // On a thread of its own the connection would block while it reads from the client, and so stop sending.

@@ -35,7 +35,7 @@ const MIN_FEED_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The interval is this many times as long as the last read took, so that a busy cluster is asked less often.
 const POLL_INTERVAL_TO_READ_TIME_RATIO: u32 = 10;
 /// The longest interval while there are changes.
-const MAX_BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL_WITH_CHANGES: Duration = Duration::from_millis(100);
 /// The time to which the interval grows while there are no changes.
 const MAX_IDLE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of batches by which the decoder may be ahead of the connection.
@@ -43,17 +43,17 @@ const MAX_QUEUED_BATCHES: usize = 2;
 
 /// The result of one call of the decoder.
 struct DecodedBatch {
-    outputs: Vec<Output>,
+    stream_items: Vec<Output>,
     is_caught_up: bool,
 }
 
 /// The server's side of a running START_REPLICATION. It holds the slot until it is finished or dropped.
 pub struct WalSender {
     state: StreamState,
-    /// Locked while `slot_confirm_task` runs.
+    /// Locked while `confirm_flush_lsn_task` runs.
     slot: Arc<Mutex<SlotGuard>>,
     /// The running write of the slot's confirmed position.
-    slot_confirm_task: Fuse<BoxFuture<'static, SqlResult<()>>>,
+    confirm_flush_lsn_task: Fuse<BoxFuture<'static, SqlResult<()>>>,
     /// Runs the decoder, which fills `decoded_batches`. Dropping it ends the decoder's thread.
     decoder_task: Fuse<BoxFuture<'static, ()>>,
     decoded_batches: mpsc::Receiver<SqlResult<DecodedBatch>>,
@@ -83,7 +83,7 @@ impl WalSender {
         WalSender {
             state: StreamState::new(slot.confirmed_lsn(), end_position, timeout, clock.now()),
             slot: Arc::new(Mutex::new(slot)),
-            slot_confirm_task: Fuse::terminated(),
+            confirm_flush_lsn_task: Fuse::terminated(),
             decoder_task: decoding.boxed().fuse(),
             decoded_batches: batches,
             unreported_txns_and_bytes: (0, 0),
@@ -107,7 +107,7 @@ impl WalSender {
                 return Err(error);
             }
             self.gateway.check_connected()?;
-            self.update_slot()?;
+            self.report_progress_to_slot()?;
 
             if has_room && let Some(keepalive) = self.state.keepalive(now) {
                 return Ok(vec![keepalive]);
@@ -116,7 +116,7 @@ impl WalSender {
             tokio::select! {
                 biased;
                 error = self.cancel.cancelled() => return Err(error),
-                confirmed = &mut self.slot_confirm_task => confirmed?,
+                confirmed = &mut self.confirm_flush_lsn_task => confirmed?,
                 () = &mut self.decoder_task => {}
                 Some(batch) = self.decoded_batches.recv(), if has_room => return Ok(self.batch_to_messages(batch?)),
                 () = &mut self.tick_timer => self.tick_timer = self.clock.sleep(TICK_INTERVAL),
@@ -144,7 +144,7 @@ impl WalSender {
         let WalSender {
             state,
             slot,
-            slot_confirm_task: confirm_task,
+            confirm_flush_lsn_task: confirm_task,
             decoder_task,
             unreported_txns_and_bytes: (transactions, bytes),
             ..
@@ -166,7 +166,7 @@ impl WalSender {
     /// Turns a batch of the decoder into messages for the client, and counts its transactions and bytes.
     fn batch_to_messages(&mut self, batch: DecodedBatch) -> Vec<StreamMessage> {
         self.state.progress.is_streaming |= batch.is_caught_up;
-        for output in &batch.outputs {
+        for output in &batch.stream_items {
             if let Output::Message { data, ends_transaction, .. } = output {
                 // Count for the slot's statistics.
                 let (transactions, bytes) = &mut self.unreported_txns_and_bytes;
@@ -174,12 +174,12 @@ impl WalSender {
                 *bytes += data.len() as u64;
             }
         }
-        batch.outputs.into_iter().filter_map(|output| self.state.send(output)).collect()
+        batch.stream_items.into_iter().filter_map(|output| self.state.send(output)).collect()
     }
 
     /// Reports the progress to the slot, and begins to write its confirmed position if that is due. Does nothing during
     /// such a write. Fails if the slot has become invalid.
-    fn update_slot(&mut self) -> SqlResult<()> {
+    fn report_progress_to_slot(&mut self) -> SqlResult<()> {
         let Ok(mut slot) = Arc::clone(&self.slot).try_lock_owned() else { return Ok(()) };
         slot.check_readable()?;
         slot.report_progress(self.state.progress);
@@ -189,7 +189,7 @@ impl WalSender {
         }
 
         if let Some(flushed) = self.state.confirmation(self.clock.now()) {
-            self.slot_confirm_task = async move { slot.confirm_flushed_lsn(flushed).await }.boxed().fuse();
+            self.confirm_flush_lsn_task = async move { slot.confirm_flushed_lsn(flushed).await }.boxed().fuse();
         }
         Ok(())
     }
@@ -210,7 +210,7 @@ async fn run_decoder(
         let outputs = decoder.next().await?;
         let is_caught_up = decoder.is_caught_up();
         has_changes |= outputs.iter().any(|output| matches!(output, Output::Message { .. }));
-        if !outputs.is_empty() && queue.send(Ok(DecodedBatch { outputs, is_caught_up })).await.is_err() {
+        if !outputs.is_empty() && queue.send(Ok(DecodedBatch { stream_items: outputs, is_caught_up })).await.is_err() {
             return Ok(());
         }
 
@@ -219,7 +219,8 @@ async fn run_decoder(
             // idle.
             let read_time = clock.now().since(last_poll);
             interval = if has_changes {
-                (POLL_INTERVAL_TO_READ_TIME_RATIO * read_time).clamp(MIN_FEED_POLL_INTERVAL, MAX_BUSY_POLL_INTERVAL)
+                (POLL_INTERVAL_TO_READ_TIME_RATIO * read_time)
+                    .clamp(MIN_FEED_POLL_INTERVAL, MAX_POLL_INTERVAL_WITH_CHANGES)
             } else {
                 MAX_IDLE_POLL_INTERVAL.min(2 * interval)
             };

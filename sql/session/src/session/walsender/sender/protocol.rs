@@ -73,14 +73,14 @@ pub(super) struct StreamState {
     /// The highest position that the client can know: from before the stream, or from one of its messages.
     highest_client_known_lsn: Lsn,
     /// The slot's confirmed position, and when the stream last began to write it.
-    last_slot_confirm: (Lsn, Option<Instant>),
+    last_confirm_lsn_and_time: (Lsn, Option<Instant>),
     /// The position and time of the last keepalive.
-    last_keepalive: (Lsn, Instant),
+    last_keepalive_lsn_and_time: (Lsn, Instant),
     last_reply_at: Instant,
     /// Whether the client has been asked for a reply since its last one.
-    is_reply_requested: bool,
+    is_awaiting_client_reply: bool,
     /// Whether the client waits for a keepalive.
-    is_keepalive_requested: bool,
+    has_client_requested_keepalive: bool,
 }
 
 impl StreamState {
@@ -90,11 +90,11 @@ impl StreamState {
             wal_sender_timeout: timeout,
             progress: SenderProgress { sent: confirmed, ..SenderProgress::default() },
             highest_client_known_lsn: end_position,
-            last_slot_confirm: (confirmed, None),
-            last_keepalive: (confirmed, now),
+            last_confirm_lsn_and_time: (confirmed, None),
+            last_keepalive_lsn_and_time: (confirmed, now),
             last_reply_at: now,
-            is_reply_requested: false,
-            is_keepalive_requested: true,
+            is_awaiting_client_reply: false,
+            has_client_requested_keepalive: true,
         }
     }
 
@@ -119,18 +119,18 @@ impl StreamState {
     /// Returns a keepalive if one is due, and records it as sent.
     pub fn keepalive(&mut self, now: Instant) -> Option<StreamMessage> {
         let position = self.progress.sent;
-        let (announced, announced_at) = self.last_keepalive;
+        let (announced, announced_at) = self.last_keepalive_lsn_and_time;
         let pause = if position > announced { MIN_KEEPALIVE_INTERVAL } else { MAX_KEEPALIVE_INTERVAL };
         // After half of the timeout without feedback, the client is asked once for a reply.
         let is_late = self.wal_sender_timeout.is_some_and(|timeout| now.since(self.last_reply_at) >= timeout / 2);
-        let wants_reply = is_late && !self.is_reply_requested;
-        if !(wants_reply || self.is_keepalive_requested || now.since(announced_at) >= pause) {
+        let wants_reply = is_late && !self.is_awaiting_client_reply;
+        if !(wants_reply || self.has_client_requested_keepalive || now.since(announced_at) >= pause) {
             return None;
         }
 
-        self.last_keepalive = (position, now);
-        self.is_reply_requested = is_late;
-        self.is_keepalive_requested = false;
+        self.last_keepalive_lsn_and_time = (position, now);
+        self.is_awaiting_client_reply = is_late;
+        self.has_client_requested_keepalive = false;
         Some(StreamMessage::Keepalive { position, wants_reply })
     }
 
@@ -146,7 +146,7 @@ impl StreamState {
                 let flushed = number()?;
                 let applied = number()?;
                 let time = number()?;
-                self.is_keepalive_requested |= data.try_get_u8().map_err(short)? != 0;
+                self.has_client_requested_keepalive |= data.try_get_u8().map_err(short)? != 0;
 
                 // A position that the client cannot know would make the slot skip transactions that are yet to come.
                 let flushed = Lsn(flushed).min(self.highest_client_known_lsn.max(self.progress.sent));
@@ -162,7 +162,7 @@ impl StreamState {
         }
 
         self.last_reply_at = now;
-        self.is_reply_requested = false;
+        self.is_awaiting_client_reply = false;
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl StreamState {
 
     /// Returns the position to write to the slot if a write is due, and records it as written.
     pub fn confirmation(&mut self, now: Instant) -> Option<Lsn> {
-        let (confirmed, confirmed_at) = self.last_slot_confirm;
+        let (confirmed, confirmed_at) = self.last_confirm_lsn_and_time;
         let flushed = self.progress.flushed;
         // Each write is a commit, so writes are paced, and more so while no sent transaction awaits its confirmation.
         let pause = if confirmed < self.progress.last_transaction_end {
@@ -191,7 +191,7 @@ impl StreamState {
             return None;
         }
 
-        self.last_slot_confirm = (flushed, Some(now));
+        self.last_confirm_lsn_and_time = (flushed, Some(now));
         Some(flushed)
     }
 }

@@ -56,7 +56,7 @@ pub(crate) struct SlotGuard {
 
 /// The state that a guard shares with its background task.
 struct AcquiredSlot {
-    config: GatewayConfig,
+    gateway_config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
     backend: Arc<Backend>,
     /// The slot's record when it was acquired.
@@ -73,7 +73,7 @@ struct AcquiredSlotState {
     /// The transactions and bytes that the record does not count yet.
     unstored_txns_and_bytes: (u64, u64),
     /// What the reader has asked for.
-    requested_changes: Option<ChangeSelection>,
+    requested_change_filter: Option<ChangeSelection>,
 }
 
 impl SlotGuard {
@@ -86,12 +86,12 @@ impl SlotGuard {
             verified_at: config.clock.now(),
             failure: None,
             unstored_txns_and_bytes: (0, 0),
-            requested_changes: None,
+            requested_change_filter: None,
         });
-        let acquisition = Arc::new(AcquiredSlot { config, catalog, backend, slot, state });
+        let acquisition = Arc::new(AcquiredSlot { gateway_config: config, catalog, backend, slot, state });
 
         // The task has only a weak reference, so it ends after the guard is dropped.
-        let GatewayConfig { spawn, clock, .. } = &acquisition.config;
+        let GatewayConfig { spawn, clock, .. } = &acquisition.gateway_config;
         spawn.spawn(verify_slot_periodically(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
         SlotGuard { acquired_slot: acquisition, _claim: claim }
     }
@@ -103,10 +103,10 @@ impl SlotGuard {
 
     /// Begins to read with `options`, and returns the position to start at: `start`, unless the slot is past it. Fails
     /// with 55000 if the slot has skipped changes that these options may select.
-    pub(crate) fn begin_read(&self, start: Lsn, options: &OutputOptions) -> SqlResult<Lsn> {
+    pub(crate) fn begin_decoding_at(&self, start: Lsn, options: &OutputOptions) -> SqlResult<Lsn> {
         let selection = ChangeSelection::from(options);
         self.acquired_slot.slot.check_selection(start, &selection)?;
-        self.acquired_slot.state.lock().requested_changes = Some(selection);
+        self.acquired_slot.state.lock().requested_change_filter = Some(selection);
         Ok(start.max(self.confirmed_lsn()))
     }
 
@@ -142,7 +142,7 @@ impl SlotGuard {
         if let Some(failure) = &state.failure {
             return Err(failure.clone());
         }
-        if self.acquired_slot.config.clock.now().since(state.verified_at) > MAX_TIME_WITHOUT_SLOT_CHECK {
+        if self.acquired_slot.gateway_config.clock.now().since(state.verified_at) > MAX_TIME_WITHOUT_SLOT_CHECK {
             return Err(SqlError::unavailable("the state of the replication slot cannot be read"));
         }
         Ok(())
@@ -151,7 +151,7 @@ impl SlotGuard {
 
 impl Drop for SlotGuard {
     fn drop(&mut self) {
-        let AcquiredSlot { config, slot, state, .. } = &*self.acquired_slot;
+        let AcquiredSlot { gateway_config: config, slot, state, .. } = &*self.acquired_slot;
         let (transactions, bytes) = std::mem::take(&mut state.lock().unstored_txns_and_bytes);
         if transactions == 0 && bytes == 0 {
             return;
@@ -187,12 +187,12 @@ impl AcquiredSlot {
         let name = self.slot.name.as_str();
         let holder = self.slot.holder;
         // The record counts as verified from the start of the request, since it may change before the reply arrives.
-        let requested_at = self.config.clock.now();
+        let requested_at = self.gateway_config.clock.now();
         let catalog = self.catalog.current();
-        let limits = slots::limits(&self.config.client, catalog.roles()).await?;
+        let limits = slots::limits(&self.gateway_config.client, catalog.roles()).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
         let (transactions, bytes) = std::mem::take(&mut self.state.lock().unstored_txns_and_bytes);
-        let selection = self.state.lock().requested_changes.clone();
+        let selection = self.state.lock().requested_change_filter.clone();
 
         let change = move |slot: &mut Slot, now: Timestamp| {
             // Leave a slot alone if another session has taken it over, or if it has been invalidated.
@@ -216,7 +216,7 @@ impl AcquiredSlot {
             slot.invalidate_if_lost(now, limits);
         };
 
-        let start = match slots::update(&self.config.client, name, change).await? {
+        let start = match slots::update(&self.gateway_config.client, name, change).await? {
             None => Err(slots::missing(name)),
             Some(slot) if slot.holder != holder => Err(slot_in_use_error(name, slot.holder)),
             Some(slot) => check_slot_valid(&slot).map(|()| slot.start()),

@@ -36,7 +36,7 @@ pub(crate) use functions::is_slot_function;
 const SLOT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a slot whose holder's node does not answer. It covers the election of a new PD, and the silence
 /// after which PD takes the node for dead.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
+const SLOT_HOLDER_FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause between two looks at a slot that another session has.
 const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -121,7 +121,7 @@ impl SlotAccess {
     /// unless `wait` is set.
     pub(crate) async fn drop_slot(&self, name: &str, wait: bool) -> SqlResult<()> {
         // The claim marks the slot as in use by this session until the function returns.
-        let (slot, _claim) = self.claim_slot(name, wait).await?;
+        let (slot, _claim) = self.become_slot_holder(name, wait).await?;
         if !slots::remove(self.gateway.client(), &slot).await? {
             return Err(SqlError::serialization("Another session has taken the replication slot over."));
         }
@@ -132,7 +132,7 @@ impl SlotAccess {
     /// Takes a slot for reading. Fails with 42704 if it does not exist, 55006 if another session on any node has it,
     /// and 55000 if it is invalid or belongs to another database.
     pub(crate) async fn acquire_slot(&self, name: &str) -> SqlResult<SlotGuard> {
-        let (slot, claim) = self.claim_slot(name, false).await?;
+        let (slot, claim) = self.become_slot_holder(name, false).await?;
         if slot.database != self.backend.database.id {
             return Err(slot_state_error(format!("replication slot \"{name}\" was not created in this database")));
         }
@@ -162,7 +162,7 @@ impl SlotAccess {
     }
 
     /// Returns this session as the holder of a slot, from the timestamp `now` on.
-    fn slot_holder(&self, now: Timestamp) -> Acquisition {
+    fn this_session_as_holder(&self, now: Timestamp) -> Acquisition {
         Acquisition { session: self.gateway.session_ref(self.backend.pid), ts: now.0 }
     }
 
@@ -198,7 +198,7 @@ impl SlotAccess {
             idle_until: source.idle_until,
             idle_selection: source.idle_selection,
             timeline_start: client.timeline_start().await?.0,
-            holder: is_temporary.then(|| self.slot_holder(now)),
+            holder: is_temporary.then(|| self.this_session_as_holder(now)),
             ..Slot::default()
         };
 
@@ -208,7 +208,7 @@ impl SlotAccess {
     }
 
     /// Makes this session the holder of a slot, whether that is valid or not. With `wait`, waits until it is free.
-    async fn claim_slot(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
+    async fn become_slot_holder(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
         self.check_slot_privilege()?;
         check_name(name).map_err(|_| slots::missing(name))?;
 
@@ -222,14 +222,14 @@ impl SlotAccess {
             let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
             let record = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
 
-            let new_holder = self.slot_holder(txn.start_ts());
+            let new_holder = self.this_session_as_holder(txn.start_ts());
             // How long to wait for another holder; `None` if the slot is free, or already this session's.
             let max_wait = match record.holder {
                 Some(holder) if holder.session != new_holder.session => {
                     let sessions = SessionList::fetch(&client).await?;
                     match slots::holder_liveness(&record, &sessions).await? {
                         Liveness::Alive(_) => Some(SLOT_RELEASE_TIMEOUT),
-                        Liveness::Unknown => Some(FAILOVER_TIMEOUT),
+                        Liveness::Unknown => Some(SLOT_HOLDER_FAILOVER_TIMEOUT),
                         Liveness::Gone => None,
                     }
                 }
