@@ -14,7 +14,7 @@ use crate::latch::hash_key;
 
 /// Maximum number of shared row locks that one store keeps in compact form (`SharedLockPack`). Their key hashes take
 /// 128 MiB.
-const MAX_PACKED_ROWS: usize = 1 << 24;
+const MAX_PACKED_ROWS_PER_STORE: usize = 1 << 24;
 /// Maximum number of `SharedLockPack`s (compact sets of shared row locks) on one store. Each lock request checks them
 /// all.
 const MAX_SHARED_LOCK_PACKS: usize = 4096;
@@ -58,8 +58,8 @@ impl RowLocks {
         let is_own = |lock: &LockHolder| (lock.owner, lock.mode, lock.region_and_term) == (owner, mode, scope);
         let is_held = |key: &Bytes| self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_own));
         let packed_rows: usize = self.packed_shared_locks.iter().map(|pack| pack.key_hashes.len()).sum();
-        let has_room =
-            self.packed_shared_locks.len() < MAX_SHARED_LOCK_PACKS && packed_rows + keys.len() <= MAX_PACKED_ROWS;
+        let has_room = self.packed_shared_locks.len() < MAX_SHARED_LOCK_PACKS
+            && packed_rows + keys.len() <= MAX_PACKED_ROWS_PER_STORE;
         let [first, .., last] = keys else { return false };
         if !(has_room && keys.is_sorted() && self.is_owner_alive(owner, now) && keys.iter().all(is_held)) {
             return false;

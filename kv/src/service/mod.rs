@@ -130,7 +130,7 @@ struct SharedServiceState {
     spawner: Arc<dyn Spawn>,
     pushdown_scan: Option<Arc<dyn StoreScan>>,
     caches: Arc<Caches>,
-    node_services: NodeServices,
+    late_bound_services: LateBoundServices,
     pd_time_estimator: PdTimeEstimator,
     safe_point_lease: SafePointLease,
     latches: Arc<LatchTable>,
@@ -144,7 +144,7 @@ struct SharedServiceState {
 
 /// What the store's node registers after the service was created.
 #[derive(Default)]
-struct NodeServices {
+struct LateBoundServices {
     sql_gateway: OnceLock<Arc<dyn GatewayService>>,
     serializable_conflicts: OnceLock<Arc<ConflictTracker>>,
     vector_search: OnceLock<Arc<dyn VectorSearch>>,
@@ -183,7 +183,7 @@ impl Service {
             spawner,
             pushdown_scan: scan,
             caches,
-            node_services: NodeServices::default(),
+            late_bound_services: LateBoundServices::default(),
             pd_time_estimator: PdTimeEstimator::new(pd.clone(), clock.clone()),
             safe_point_lease: SafePointLease::new(pd, clock),
             latches: LatchTable::new(),
@@ -271,12 +271,12 @@ impl Service {
 
     /// Registers the node's SQL gateway. Only the first call counts.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayService>) {
-        let _ = self.inner.node_services.sql_gateway.set(gateway);
+        let _ = self.inner.late_bound_services.sql_gateway.set(gateway);
     }
 
     /// Registers the implementation of nearest-neighbour searches. Only the first call counts.
     pub fn serve_vectors(&self, vectors: Arc<dyn VectorSearch>) {
-        let _ = self.inner.node_services.vector_search.set(vectors);
+        let _ = self.inner.late_bound_services.vector_search.set(vectors);
     }
 
     /// Registers this node's transaction client, so that other nodes can check for conflicts with its serializable
@@ -286,7 +286,7 @@ impl Service {
         if is_restart {
             client.conflict_tracker().record_node_restart();
         }
-        let _ = self.inner.node_services.serializable_conflicts.set(Arc::clone(client.conflict_tracker()));
+        let _ = self.inner.late_bound_services.serializable_conflicts.set(Arc::clone(client.conflict_tracker()));
     }
 
     /// Returns the row lock waits on this store.
@@ -417,7 +417,7 @@ impl RequestContext<'_> {
 
     /// Forwards a request to this node's SQL gateway.
     async fn forward_to_sql_layer(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
-        let answer = match self.inner.node_services.sql_gateway.get() {
+        let answer = match self.inner.late_bound_services.sql_gateway.get() {
             Some(gateway) => self.await_with_deadline("asking the gateway", gateway.call(request)).await?,
             None => Default::default(),
         };

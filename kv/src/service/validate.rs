@@ -66,7 +66,7 @@ impl RequestContext<'_> {
     pub(super) fn handle_serial_reorder_request(&self, request: ReorderRequest) -> Reply {
         let accepted = self
             .inner
-            .node_services
+            .late_bound_services
             .serializable_conflicts
             .get()
             .is_some_and(|conflicts| conflicts.handle_reorder_request(request));

@@ -20,7 +20,7 @@ use crate::{execution::Execution, hash_table::KeySet};
 const MAX_RETAINED_SORT_KEYS: usize = 1024;
 
 type SortKeyPart<'a> = (&'a SortOrder, &'a Value);
-type OwnedSortKey = Vec<(SortOrder, Value)>;
+type OwnedSortKeyValues = Vec<(SortOrder, Value)>;
 
 /// Tracks the sort or group keys that contain records, to detect two keys that PostgreSQL would fail to compare.
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct RecordKeyChecker {
     first_record_field_types: RowShapes,
     /// The first keys seen, each with the id of its sort. They are kept in case a later record has different field
     /// types, and must be checked against them. `None` once that has happened.
-    first_keys_to_recheck: Option<Vec<(usize, OwnedSortKey)>>,
+    first_keys_to_recheck: Option<Vec<(usize, OwnedSortKeyValues)>>,
     /// For each record field of each key: the key's encoding up to that field, followed by the field's type OID. The
     /// same prefix with two different types is an error. Empty while all records have the same field types.
     key_prefixes_with_field_type: KeySet,

@@ -109,7 +109,8 @@ impl Executor {
     }
 
     /// Starts an executor whose caller prefers Arrow batches to rows. That works if the whole plan is one columnar
-    /// block; [`Executor::has_batches`] tells. `export` is [`planner::plan::ColumnarInput::export`].
+    /// block; [`Executor::has_batches`] tells. `export` is the serialised `interchange::ExportSpec` of a COPY to a
+    /// bucket. With it, the columnar engine writes the rows as Parquet files and returns one row for each file.
     pub fn start_batches(
         &mut self,
         export: Option<Bytes>,

@@ -228,6 +228,7 @@ impl Scan {
             return;
         }
 
+        // The range is never taken and then lost: a prefetch follows a page, whose read fixed the snapshot's timestamp.
         let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
         let request = ScanRequest { is_bulk: true, ..self.build_request(rest, read_ts) };
         let client = self.client.clone();

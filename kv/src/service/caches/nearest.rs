@@ -85,7 +85,7 @@ impl RequestContext<'_> {
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Reply {
-        let page = match self.inner.node_services.vector_search.get() {
+        let page = match self.inner.late_bound_services.vector_search.get() {
             Some(vectors) => self.search_nearest(&**vectors, snapshot, range, request, search),
             None => Ok(self.scan_engine_page(snapshot, range, request)),
         };
@@ -100,7 +100,7 @@ impl RequestContext<'_> {
         index: &[u8],
     ) -> Result<Reply, RegionError> {
         let snapshot = self.snapshot_for_cache_warming(range).await?;
-        let is_building = match self.inner.node_services.vector_search.get() {
+        let is_building = match self.inner.late_bound_services.vector_search.get() {
             Some(vectors) => self.start_graph_build_if_needed(&**vectors, &snapshot, range, index),
             None => Ok(false),
         };

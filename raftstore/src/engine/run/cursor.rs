@@ -30,7 +30,7 @@ impl<'a> RunLookup<'a> {
             last_lookup_key: Vec::new(),
             lookup_position_by_layer: snapshot
                 .runs()
-                .disjoint_lock_run_layers()
+                .layers()
                 .iter()
                 .map(|_| LockLayerLookupPosition::default())
                 .collect(),
@@ -66,7 +66,7 @@ impl<'a> RunLookup<'a> {
                 continue;
             }
             if bounds.is_none_or(|run| **run.key <= *key) {
-                *bounds = self.snapshot.runs().disjoint_lock_run_layers()[layer_index].runs_after_key(key).next();
+                *bounds = self.snapshot.runs().layers()[layer_index].runs_after_key(key).next();
             }
 
             // Unless the layer has the key, note where its next entry may be, so that keys before that skip the layer.

@@ -69,10 +69,10 @@ impl RunIndex {
 
     /// The number of runs.
     pub fn len(&self) -> usize {
-        self.disjoint_lock_run_layers().iter().map(|layer| layer.0.len()).sum()
+        self.layers().iter().map(|layer| layer.0.len()).sum()
     }
 
-    pub(super) fn disjoint_lock_run_layers(&self) -> &[DisjointLockRunLayer] {
+    pub(super) fn layers(&self) -> &[DisjointLockRunLayer] {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }
 
@@ -81,12 +81,12 @@ impl RunIndex {
         start: &[u8],
         end: &[u8],
     ) -> impl Iterator<Item = &'a DisjointLockRunLayer> {
-        self.disjoint_lock_run_layers().iter().filter(move |layer| layer.overlapping_runs(start, end).next().is_some())
+        self.layers().iter().filter(move |layer| layer.overlapping_runs(start, end).next().is_some())
     }
 
     /// The runs that may have entries in `start..end`, in no particular order. An empty `end` is above all keys.
     pub fn overlapping<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
-        self.disjoint_lock_run_layers().iter().flat_map(move |layer| layer.overlapping_runs(start, end))
+        self.layers().iter().flat_map(move |layer| layer.overlapping_runs(start, end))
     }
 
     /// An upper bound of the number of runs that span any one key of `start..end`.
@@ -95,7 +95,7 @@ impl RunIndex {
     }
 
     fn first_key_of_run(&self, run_key: &Bytes) -> Option<&Bytes> {
-        self.disjoint_lock_run_layers().iter().find_map(|layer| layer.0.get(run_key))
+        self.layers().iter().find_map(|layer| layer.0.get(run_key))
     }
 
     /// Records that the run stored under `run_key` begins at the key `first`, replacing its earlier bounds.
@@ -117,8 +117,7 @@ impl RunIndex {
     }
 
     fn remove_run_bounds(&mut self, run_key: &Bytes) {
-        let Some(layer_index) = self.disjoint_lock_run_layers().iter().position(|layer| layer.0.get(run_key).is_some())
-        else {
+        let Some(layer_index) = self.layers().iter().position(|layer| layer.0.get(run_key).is_some()) else {
             return;
         };
         let layers = Arc::make_mut(self.0.get_or_insert_default());

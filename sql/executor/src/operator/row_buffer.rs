@@ -58,10 +58,11 @@ impl RowBuffer {
 
         let mut bytes = 0;
         while self.row_count < count && bytes < BATCH_BYTES {
+            // An input that has ended or failed yields no more rows, so its registers need not be saved.
             let Some(row_bytes) = self.read_ahead(input, execution) else { return };
             bytes += row_bytes;
         }
-        self.end_read_ahead(input, execution);
+        self.save_input_registers(input, execution);
     }
 
     /// Appends the input's next row, which also stays in the registers. Returns its size in bytes, or `None` at the
@@ -85,7 +86,7 @@ impl RowBuffer {
     }
 
     /// Saves the input's registers, which buffered rows are about to occupy.
-    pub fn end_read_ahead(&mut self, input: &Node, execution: &mut Execution) {
+    pub fn save_input_registers(&mut self, input: &Node, execution: &mut Execution) {
         self.last_input_row = Some(execution.values(&input.output).cloned().collect());
     }
 

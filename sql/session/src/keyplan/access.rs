@@ -216,6 +216,7 @@ fn choose_best_index(
         }
 
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
+        // A key plan reads a single key range, so it cannot use an index whose range spans all hash shards.
         if !scans_all_hash_shards(&access, index.hash_shards)
             && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank)
         {

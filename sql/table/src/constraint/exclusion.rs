@@ -30,7 +30,7 @@ use crate::{
     expression::Evaluator,
     write::{
         Target,
-        locking::{MAX_ROUNDS, check_duplicate, restless},
+        locking::{MAX_ROUNDS, check_duplicate, rows_keep_changing_error},
     },
 };
 
@@ -374,7 +374,7 @@ impl ConstraintEnforcer<'_> {
                 return Ok(Some((conflict, newest_row)));
             }
         }
-        Err(restless())
+        Err(rows_keep_changing_error())
     }
 
     /// Locks the guard keys of the probes, and returns those that it has locked exclusively.

@@ -36,7 +36,7 @@ use crate::{
     read::bounds::prefix_end,
     write::{
         Target,
-        locking::{MAX_ROUNDS, absent_read_conflict_error, restless},
+        locking::{MAX_ROUNDS, absent_read_conflict_error, rows_keep_changing_error},
         target::contains_null,
     },
 };
@@ -186,7 +186,7 @@ impl ConstraintEnforcer<'_> {
             txn.lock_rows(&others, &self.waiting_lock_request(RowLockMode::KeyShare)).await?;
             awaited_rows.extend(others);
         }
-        Err(restless())
+        Err(rows_keep_changing_error())
     }
 
     /// Locks the guard keys of the unique values that are about to be checked. Another transaction that checks one of

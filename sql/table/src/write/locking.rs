@@ -376,13 +376,13 @@ pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
     let locked = txn.lock_rows(keys, &lock).await?;
     let snapshot = txn.read_ts().await?;
     if locked.iter().any(|row| row.skipped || row.commit_ts > snapshot) {
-        return Err(restless());
+        return Err(rows_keep_changing_error());
     }
     Ok(())
 }
 
 /// Returns error 40001 for a statement that gives up because other transactions keep changing its rows, for example
 /// after [`MAX_ROUNDS`] retries.
-pub fn restless() -> SqlError {
+pub fn rows_keep_changing_error() -> SqlError {
     SqlError::serialization("The rows that the statement changes went on changing.")
 }

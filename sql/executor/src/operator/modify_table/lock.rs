@@ -50,7 +50,7 @@ pub(super) enum RowLockProgress {
 
 impl RowLocks {
     /// Records that locks are being requested in `txn`, so that a later flush of its write buffer can be detected.
-    pub fn note_lock_request(&mut self, txn: &Txn) {
+    pub fn record_spill_count(&mut self, txn: &Txn) {
         self.last_request_txn_and_spill_count = Some((txn.clone(), txn.spill_count()));
     }
 
@@ -101,7 +101,7 @@ impl ModifyTableContext<'_, '_> {
         if is_between_batches && self.state.pipelined_writes.is_none() && node.kind != WriteKind::Insert {
             self.try_begin_pipelined_writes()?;
         }
-        if self.state.pipelined_writes.as_ref().is_some_and(|ahead| ahead.current_rows.is_empty()) {
+        if self.state.pipelined_writes.as_ref().is_some_and(|writes| writes.current_rows.is_empty()) {
             self.write_batch_and_prepare_next()?;
         }
 
@@ -138,8 +138,8 @@ impl ModifyTableContext<'_, '_> {
 
     /// Returns whether the buffered row at `index` is already written, and so needs no lock.
     fn is_row_already_written(&self, index: usize) -> bool {
-        let Some(write_ahead) = &self.state.pipelined_writes else { return false };
-        matches!(write_ahead.current_rows.get(index), Some(Some(row)) if row.is_written)
+        let Some(pipelined_writes) = &self.state.pipelined_writes else { return false };
+        matches!(pipelined_writes.current_rows.get(index), Some(Some(row)) if row.is_written)
     }
 
     /// Returns whether input rows should be read ahead, to lock them or look up their conflicts in one request.
@@ -193,7 +193,7 @@ impl ModifyTableContext<'_, '_> {
         let reader = &self.write_context.reader;
         let input = &self.node.input;
         let available_rows = match &self.state.pipelined_writes {
-            Some(write_ahead) => write_ahead.current_rows.len().min(BATCH_ROWS),
+            Some(pipelined_writes) => pipelined_writes.current_rows.len().min(BATCH_ROWS),
             None => self.state.input_buffer.len(),
         };
         let mut count = available_rows.min(self.state.row_locks.lock_batch_size.unwrap_or(BATCH_ROWS));
@@ -230,7 +230,7 @@ impl ModifyTableContext<'_, '_> {
 
         // Keep the results for when each row's turn comes. The next batch may be twice as large as this one.
         let locks = &mut self.state.row_locks;
-        locks.note_lock_request(txn);
+        locks.record_spill_count(txn);
         locks.lock_batch_size = Some(2 * count);
         locks.ahead.resize_with(count, RowLockProgress::default);
         for ((index, (_, mode)), row) in row_indexes.into_iter().zip(requests).zip(rows) {
@@ -401,12 +401,12 @@ impl ModifyTableContext<'_, '_> {
 
     /// Locks one row in a request of its own, waiting for other transactions.
     fn request_row_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
-        // Drop stale batch results now, because `note_lock_request` forgets the flush that made them stale.
+        // Drop stale batch results now, because `record_spill_count` forgets the flush that made them stale.
         if self.state.row_locks.has_txn_flushed_since_locking() {
             self.state.row_locks.ahead.clear();
         }
 
-        self.state.row_locks.note_lock_request(txn);
+        self.state.row_locks.record_spill_count(txn);
         let lock = self.write_context.constraints.locking.request(mode, OnLocked::Wait);
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
     }

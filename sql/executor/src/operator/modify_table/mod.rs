@@ -8,9 +8,9 @@
 mod clause;
 mod load;
 mod lock;
+mod pipelined_writes;
 mod row;
 mod upsert;
-mod write_ahead;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,7 +61,7 @@ pub(super) struct ModifyTableState {
     /// The stored value of the row that ON CONFLICT has found last.
     conflicting_row_value: bytes::Bytes,
     updates_awaiting_unique_keys: row::UpdatesAwaitingUniqueKeys,
-    pipelined_writes: Option<Box<write_ahead::PipelinedWrites>>,
+    pipelined_writes: Option<Box<pipelined_writes::PipelinedWrites>>,
     bulk_load: Option<Box<load::BulkLoad>>,
     /// The number of rows written since the unique keys were last verified.
     rows_since_unique_check: usize,

@@ -101,7 +101,8 @@ impl<'a> ModifyTableContext<'a, '_> {
     pub(super) fn process_matched_row(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
         // A large statement sends batches of rows to the stores ahead of this step. Such a row only needs its index
         // entries, events and RETURNING.
-        let mut prepared_row = self.state.pipelined_writes.as_mut().and_then(|ahead| ahead.current_rows.pop_front()?);
+        let mut prepared_row =
+            self.state.pipelined_writes.as_mut().and_then(|writes| writes.current_rows.pop_front()?);
         if let Some(row) = prepared_row.take_if(|row| row.is_written) {
             return self.run_post_write_steps(row).map(|()| true);
         }

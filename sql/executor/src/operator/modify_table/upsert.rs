@@ -13,7 +13,7 @@ use planner::plan::{OnConflict, ResultTable, WriteCommand};
 use table::constraint::exclusion::ExclusionSearch;
 use table::write::{
     conflict::{ConflictCache, ConflictSearch, ConflictingRow},
-    locking::{MAX_ROUNDS, RowVersion, restless},
+    locking::{MAX_ROUNDS, RowVersion, rows_keep_changing_error},
 };
 
 use super::{
@@ -54,7 +54,7 @@ impl<'a> ModifyTableContext<'a, '_> {
         let alike_rows = rows.iter().filter(|(table, _)| is_alike(self.conflict_search_options(table)));
         let targets = Vec::from_iter(alike_rows.map(|(table, keys)| (&*table.target, keys.clone())));
         self.state.prelocked_unique_keys = self.execution.wait(search.prefetch(&targets))?;
-        self.state.row_locks.note_lock_request(search.txn);
+        self.state.row_locks.record_spill_count(search.txn);
         Ok(())
     }
 
@@ -171,7 +171,7 @@ impl<'a> ModifyTableContext<'a, '_> {
                     // flush that has invalidated the conflict cache, so `next_input_row` would not prefetch again, and
                     // each remaining row would need a request of its own.
                     if self.state.row_locks.ahead.is_empty() {
-                        self.state.row_locks.note_lock_request(search.txn);
+                        self.state.row_locks.record_spill_count(search.txn);
                     }
                     self.execution.wait(search.find(target, keys))?
                 }
@@ -189,6 +189,6 @@ impl<'a> ModifyTableContext<'a, '_> {
             self.state.prelocked_unique_keys = ConflictCache::default();
         }
         // Other transactions have changed the row in every attempt: give up with 40001.
-        Err(restless())
+        Err(rows_keep_changing_error())
     }
 }

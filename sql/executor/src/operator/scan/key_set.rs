@@ -198,7 +198,7 @@ fn visit_row_keys(
     sink: RowKeyCallback<'_>,
 ) -> SqlResult<bool> {
     match spans {
-        KeySpans::Index(None, Spans::Keys(keys)) => try_all_match(keys, |key| sink(key)),
+        KeySpans::Index(None, Spans::Keys(keys)) => try_all(keys, |key| sink(key)),
         KeySpans::Index(index, spans) => {
             visit_index_row_keys(node, index.as_deref(), spans.clone(), None, execution, sink)
         }
@@ -207,17 +207,17 @@ fn visit_row_keys(
         }
         KeySpans::Locators(locators) => visit_ctid_row_keys(node, locators, execution, sink),
         KeySpans::AtLeast(count, part) => visit_keys_with_min_occurrences(node, *count, part, execution, sink),
-        KeySpans::Or(parts) => try_all_match(parts, |part| visit_row_keys(node, part, execution, sink)),
+        KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect_index_searches(node, parts, execution)? {
-            Some(keys) => try_all_match(keys, |key| sink(&key)),
+            Some(keys) => try_all(keys, |key| sink(&key)),
             // Every search finds many rows. Any one of them will do, because the filter rechecks the others.
-            None => try_all_match(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
+            None => try_all(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
         },
     }
 }
 
 /// Like [`Iterator::all`], for a test that can fail.
-fn try_all_match<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
+fn try_all<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
     for item in items {
         if !test(item)? {
             return Ok(false);
@@ -316,7 +316,7 @@ fn visit_ctid_row_keys(
         if keys.is_empty() {
             unknown_locators.insert(*locator);
         }
-        if !try_all_match(keys, |key| sink(&key))? {
+        if !try_all(keys, |key| sink(&key))? {
             return Ok(false);
         }
     }

@@ -48,7 +48,7 @@ fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
 
 /// Returns all registers (value slots), for writing those of the scan.
 #[inline]
-fn writable_registers<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
+fn registers_for_writing<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
     execution.state.registers.for_writing(node.columns.iter().map(|(register, _)| register.index()))
 }
 
@@ -125,7 +125,7 @@ impl ScanProjection {
         // An index entry has its columns in its own key, and those of the primary key in the row key.
         let (key, value) = match &mut self.index_only_decoder {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
-                decoder.decode(key, writable_registers(node, execution))?;
+                decoder.decode(key, registers_for_writing(node, execution))?;
                 row_key.clear();
                 index.append_row_key(key, value, row_key)?;
                 (&row_key[..], &[][..])
@@ -133,9 +133,9 @@ impl ScanProjection {
             _ => (key, value),
         };
 
-        self.pre_filter_decoder.decode(key, value, writable_registers(node, execution))?;
+        self.pre_filter_decoder.decode(key, value, registers_for_writing(node, execution))?;
         if self.has_system_columns && !self.defers_system_columns {
-            assign_system_columns(node, key, value, &mut self.ctid_state, writable_registers(node, execution))?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, registers_for_writing(node, execution))?;
         }
 
         let conditions = &node.filter[..node.filter.len() - usize::from(skips_last_condition)];
@@ -144,10 +144,10 @@ impl ScanProjection {
         }
 
         if let Some(late_decoder) = &self.post_filter_decoder {
-            late_decoder.decode(key, value, writable_registers(node, execution))?;
+            late_decoder.decode(key, value, registers_for_writing(node, execution))?;
         }
         if self.defers_system_columns {
-            assign_system_columns(node, key, value, &mut self.ctid_state, writable_registers(node, execution))?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, registers_for_writing(node, execution))?;
         }
 
         // A hashed `ctid` is recorded with its key, so that the transaction can find the row by it. It must be unique.

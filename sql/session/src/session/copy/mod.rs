@@ -585,6 +585,7 @@ impl Session {
             self.abort_implicit_transaction();
         }
 
+        // A refusal is about the COPY's target, not its data. PostgreSQL gives such an error no context.
         if matches!(copy.sink, CopyInSink::Refusal(_)) {
             return Err(error);
         }

@@ -211,19 +211,22 @@ impl ExecutorRowSource {
     /// to read from there; a negative number means backward (PostgreSQL manual, FETCH).
     pub(crate) fn seek(&mut self, session: &mut Session, motion: CursorMotion) -> SqlResult<i64> {
         let position = self.rows.position();
+        // Only a jump to an absolute position may start the query over.
+        let may_rewind = matches!(motion, CursorMotion::To(_));
+
         // A jump stops just short of its target, so that reading one row returns the target.
         let offset = match motion {
             CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=self.rows.count()).contains(&position) => {
                 return Ok(0);
             }
             CursorMotion::By(0) | CursorMotion::ToRelative(0) => {
-                return self.seek_backward(session, position - 1, false).map(|()| 1);
+                return self.seek_backward(session, position - 1, may_rewind).map(|()| 1);
             }
             CursorMotion::By(count) => return Ok(count),
             CursorMotion::ToRelative(offset) => offset,
-            CursorMotion::To(0) => return self.seek_backward(session, 0, true).map(|()| 0),
+            CursorMotion::To(0) => return self.seek_backward(session, 0, may_rewind).map(|()| 0),
             CursorMotion::To(row @ 1..) if row as u64 <= position.max(self.rows.count()) => {
-                return self.seek_backward(session, row as u64 - 1, true).map(|()| 1);
+                return self.seek_backward(session, row as u64 - 1, may_rewind).map(|()| 1);
             }
             CursorMotion::To(row @ 1..) => row - position as i64,
             CursorMotion::To(from_end) => self.skip_rows(session, i64::MAX).map(|_| from_end)?,

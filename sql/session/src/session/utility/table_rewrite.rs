@@ -216,6 +216,8 @@ impl EventTriggerRunner<'_> {
             ..TableRewriteEventState::default()
         };
 
+        // The first event fires before the command copies any row, so its triggers may still write the altered tables.
+        // A later trigger's write could miss the copy, and is refused once `has_started_rewrite` is set.
         self.session.fire_rewrite_events(1)?;
         self.session.transaction.routines.innermost_event_trigger_state()?.rewrites.has_started_rewrite = true;
         Ok(())

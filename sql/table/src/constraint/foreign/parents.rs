@@ -23,7 +23,7 @@ use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind},
     write::{
         InsertLocks, MAX_ROWS_WITH_PARENTS, Target,
-        locking::{MAX_ROUNDS, moved_away, restless},
+        locking::{MAX_ROUNDS, moved_away, rows_keep_changing_error},
     },
 };
 
@@ -517,7 +517,7 @@ impl ConstraintEnforcer<'_> {
                 return Err(parent_changed_error());
             }
         }
-        Err(restless())
+        Err(rows_keep_changing_error())
     }
 }
 

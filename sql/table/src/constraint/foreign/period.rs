@@ -27,7 +27,7 @@ use crate::{
     expression::DEFAULT_SETTINGS,
     write::{
         Target,
-        locking::{MAX_ROUNDS, moved_away, restless},
+        locking::{MAX_ROUNDS, moved_away, rows_keep_changing_error},
     },
 };
 
@@ -153,7 +153,7 @@ impl ConstraintEnforcer<'_> {
                 return Err(parent_changed_error());
             }
         }
-        Err(restless())
+        Err(rows_keep_changing_error())
     }
 
     /// Fails with 23503 if a row of `child` overlaps a gap that one of the `removed` keys has left in `parent`.

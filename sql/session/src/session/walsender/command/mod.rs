@@ -144,11 +144,11 @@ async fn start_replication(
     let slot = access.slot_access().acquire_slot(slot).await?;
     let options = OutputOptions::parse(options)?;
     let decoder = new_decoder(&access.view(), slot.begin_decoding_at(start, &options)?, options).await?;
-    let end_position = Lsn::at(slots::closed_timestamp(access.gateway).await?);
+    let current_lsn = Lsn::at(slots::closed_timestamp(access.gateway).await?);
 
     // On a thread of its own the connection would block while it reads from the client, and so stop sending.
     thread::leave().await;
-    Ok(CommandOutput::Stream(Box::new(WalSender::new(&access.view(), slot, decoder, end_position))))
+    Ok(CommandOutput::Stream(Box::new(WalSender::new(&access.view(), slot, decoder, current_lsn))))
 }
 
 /// Fails with 25001 or 25P01 unless the state of the transaction allows `action`.

@@ -66,8 +66,8 @@ pub struct WalSender {
 }
 
 impl WalSender {
-    /// Creates the sender of what `decoder` reads from `slot`. `end_position` is the present position of the database.
-    pub(super) fn new(view: &SessionView<'_>, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
+    /// Creates the sender of what `decoder` reads from `slot`. `current_lsn` is the present position of the database.
+    pub(super) fn new(view: &SessionView<'_>, slot: SlotGuard, decoder: Decoder, current_lsn: Lsn) -> Self {
         let clock = Arc::clone(&view.gateway.config().clock);
         let timeout = view.settings.show("wal_sender_timeout").ok().and_then(parse_timeout);
 
@@ -81,7 +81,7 @@ impl WalSender {
         });
 
         WalSender {
-            state: StreamState::new(slot.confirmed_lsn(), end_position, timeout, clock.now()),
+            state: StreamState::new(slot.confirmed_lsn(), current_lsn, timeout, clock.now()),
             slot: Arc::new(Mutex::new(slot)),
             confirm_flush_lsn_task: Fuse::terminated(),
             decoder_task: decoding.boxed().fuse(),

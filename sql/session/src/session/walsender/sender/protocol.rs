@@ -79,22 +79,24 @@ pub(super) struct StreamState {
     last_reply_at: Instant,
     /// Whether the client has been asked for a reply since its last one.
     is_awaiting_client_reply: bool,
-    /// Whether the client waits for a keepalive.
-    has_client_requested_keepalive: bool,
+    /// Whether a keepalive must be sent at once: at the start of the stream, and when the client has asked for one.
+    is_keepalive_due: bool,
 }
 
 impl StreamState {
-    /// Begins a stream from a slot that is at `confirmed`, while the database is at `end_position`.
-    pub fn new(confirmed: Lsn, end_position: Lsn, timeout: Option<Duration>, now: Instant) -> Self {
+    /// Begins a stream from a slot that is at `confirmed`, while the database is at `current_lsn`. The client may
+    /// have learned that position by a query, so it may confirm up to there before anything is sent.
+    pub fn new(confirmed: Lsn, current_lsn: Lsn, timeout: Option<Duration>, now: Instant) -> Self {
         StreamState {
             wal_sender_timeout: timeout,
             progress: SenderProgress { sent: confirmed, ..SenderProgress::default() },
-            highest_client_known_lsn: end_position,
+            highest_client_known_lsn: current_lsn,
             last_confirm_lsn_and_time: (confirmed, None),
             last_keepalive_lsn_and_time: (confirmed, now),
             last_reply_at: now,
             is_awaiting_client_reply: false,
-            has_client_requested_keepalive: true,
+            // The first keepalive tells the client where the stream starts, even if there is nothing to decode.
+            is_keepalive_due: true,
         }
     }
 
@@ -124,13 +126,13 @@ impl StreamState {
         // After half of the timeout without feedback, the client is asked once for a reply.
         let is_late = self.wal_sender_timeout.is_some_and(|timeout| now.since(self.last_reply_at) >= timeout / 2);
         let wants_reply = is_late && !self.is_awaiting_client_reply;
-        if !(wants_reply || self.has_client_requested_keepalive || now.since(announced_at) >= pause) {
+        if !(wants_reply || self.is_keepalive_due || now.since(announced_at) >= pause) {
             return None;
         }
 
         self.last_keepalive_lsn_and_time = (position, now);
         self.is_awaiting_client_reply = is_late;
-        self.has_client_requested_keepalive = false;
+        self.is_keepalive_due = false;
         Some(StreamMessage::Keepalive { position, wants_reply })
     }
 
@@ -146,7 +148,7 @@ impl StreamState {
                 let flushed = number()?;
                 let applied = number()?;
                 let time = number()?;
-                self.has_client_requested_keepalive |= data.try_get_u8().map_err(short)? != 0;
+                self.is_keepalive_due |= data.try_get_u8().map_err(short)? != 0;
 
                 // A position that the client cannot know would make the slot skip transactions that are yet to come.
                 let flushed = Lsn(flushed).min(self.highest_client_known_lsn.max(self.progress.sent));

@@ -222,7 +222,7 @@ impl ModifyTableContext<'_, '_> {
             rows.push_back(row);
         }
 
-        self.state.input_buffer.end_read_ahead(input, self.execution);
+        self.state.input_buffer.save_input_registers(input, self.execution);
         (rows, batch)
     }
 
@@ -300,13 +300,13 @@ impl ModifyTableContext<'_, '_> {
         let node = self.node;
         let runtime = self.execution.runtime;
         let backend = self.execution.backend;
-        let write_ahead = self.state.pipelined_writes.as_mut().expect("a written row was written ahead");
-        let writer = write_ahead
+        let pipelined_writes = self.state.pipelined_writes.as_mut().expect("a written row was written ahead");
+        let writer = pipelined_writes
             .sorted_writers_by_table
             .get_mut(&table.oid)
             .and_then(Option::as_mut)
             .expect("its table has a writer");
-        let mut deleted_row = std::mem::take(&mut write_ahead.deleted_row_decode_buffer);
+        let mut deleted_row = std::mem::take(&mut pipelined_writes.deleted_row_decode_buffer);
 
         match &update {
             Some(change) => writer.update_entries(change, runtime)?,
