@@ -186,7 +186,7 @@ impl BufferedWrite {
         versions.into_iter().map(|(generation, write)| (generation, write.clone())).collect()
     }
 
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         self.write.size_bytes() + self.older_versions.iter().map(|(_, write)| write.size_bytes()).sum::<usize>()
     }
 }
@@ -428,7 +428,7 @@ impl Buffer {
         let keys = Vec::from_iter(self.range(range, NEWEST_GENERATION).map(|(key, _)| key));
         for key in keys {
             if let Some(buffered) = self.writes.remove(&key) {
-                self.bytes -= key.len() + buffered.bytes();
+                self.bytes -= key.len() + buffered.size_bytes();
             }
         }
     }
@@ -524,7 +524,7 @@ impl Buffer {
             move_history,
             relies_on_row_conflict_check: is_covered || self.is_writing_txn_private_keys,
         };
-        self.bytes += key_bytes + new.bytes();
+        self.bytes += key_bytes + new.size_bytes();
 
         // The undo log is only kept while a savepoint is held.
         let undo_key = (!self.savepoint_marks.is_empty()).then(|| entry.key().clone());
@@ -648,7 +648,7 @@ pub(crate) fn set_default_conflict_check_ts(mutations: &mut [Mutation], ts: Time
 }
 
 fn undo_record_bytes(key: &Bytes, old: Option<&BufferedWrite>) -> usize {
-    key.len() + old.map_or(0, BufferedWrite::bytes)
+    key.len() + old.map_or(0, BufferedWrite::size_bytes)
 }
 
 #[cfg(test)]

@@ -640,7 +640,7 @@ impl Txn {
     /// Deletes `key` because its row is moving; the caller writes the row under `new_key` next. Transactions that wait
     /// for the row can then follow it ([`Txn::follow_row`]). If `new_key` is `None`, they learn only that it has moved.
     pub fn delete_moved(&self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
-        self.write_to_buffer(|buffer| buffer.delete_moved(key, new_key))
+        self.write_to_buffer(|buffer| buffer.delete_for_primary_key_change(key, new_key))
     }
 
     /// Makes this transaction conflict with writers of the key, without changing it.

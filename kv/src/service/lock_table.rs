@@ -465,7 +465,7 @@ impl WaitEdgeGuard {
 
 impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
-        let mut state = self.0.lock_table.state.lock();
+        let mut state = self.0.table.state.lock();
         // Unregister the wait, unless a newer request of the same transaction has registered it again.
         if state.waiters.get(&self.0.txn_and_row_key).is_none_or(|waiter| waiter.id == self.0.id) {
             state.locks.end_txn_wait(self.0.txn_and_row_key.0);

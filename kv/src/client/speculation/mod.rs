@@ -112,7 +112,7 @@ impl Speculation {
 
         // A guard without a lock or a write would fail the commit.
         let MutableTxnState { keys_needing_lock_check: guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
-        guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write_of_key(key).is_some());
+        guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write(key).is_some());
         Ok(())
     }
 }
