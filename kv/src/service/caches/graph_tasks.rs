@@ -44,13 +44,13 @@ impl RequestContext<'_> {
     pub(in crate::service) fn start_graph_build(&self, id: VectorGraphId, graph: SharedGraph, range: KeyRange) {
         let task = self.new_vector_graph_task(id, graph, range);
         let mut build = GraphBuild { snapshot: task.snapshot(), task_context: task };
-        spawn_blocking_step_loop(&self.inner.spawner, Box::new(move || build.add_next_entries()));
+        run_steps_in_background(&self.inner.spawner, Box::new(move || build.add_next_entries()));
     }
 
     /// Starts the task that `VectorGraphCache::begin_update` has asked for.
     pub(in crate::service) fn start_graph_update(&self, id: VectorGraphId, graph: SharedGraph, range: KeyRange) {
         let mut update = GraphUpdate(self.new_vector_graph_task(id, graph, range));
-        spawn_blocking_step_loop(&self.inner.spawner, Box::new(move || update.apply_next_changes()));
+        run_steps_in_background(&self.inner.spawner, Box::new(move || update.apply_next_changes()));
     }
 
     fn new_vector_graph_task(
@@ -72,7 +72,7 @@ impl RequestContext<'_> {
 }
 
 /// Runs `step` on a blocking thread until it returns false or fails. A node that stops waits for one step at most.
-fn spawn_blocking_step_loop(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool, MvccError> + Send>) {
+fn run_steps_in_background(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool, MvccError> + Send>) {
     let threads = Arc::clone(spawn);
     spawn.spawn_bulk(Box::pin(async move {
         loop {
