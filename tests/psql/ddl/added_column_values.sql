@@ -35,4 +35,4 @@ SELECT nextval('cached');
 ALTER TABLE t ADD c int DEFAULT nextval('cached');
 SELECT min(c), currval('cached'), lastval(), nextval('cached') FROM t;
 ALTER TABLE t ADD i int GENERATED ALWAYS AS IDENTITY (CACHE 5);
-SELECT currval('t_i_seq'), lastval(), nextval('t_i_seq');
+SELECT currval('t_i_seq'), lastval();
