@@ -2,6 +2,7 @@
 //! I/O.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -11,6 +12,7 @@ use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
+    database::{FIRST, object_with_schema, sequence_with_schema, stored, table_with_schema},
     dependency::references::References,
     error::{SqlError, SqlResult, SqlState},
     role::protection::{Protection, ProtectionChange, ProtectionKey},
@@ -113,6 +115,27 @@ impl CatalogChanges {
     /// Returns true if there are no changes.
     pub fn is_empty(&self) -> bool {
         self.garbage.is_empty() && self.records().next().is_none()
+    }
+
+    /// Converts one database's catalog changes to their stored form, in which schema names include the database's id.
+    pub fn stored(&self, database: u32) -> Cow<'_, Self> {
+        if database == FIRST {
+            return Cow::Borrowed(self);
+        }
+
+        let stored_schema = |schema: &str| stored(database, schema);
+        let mut changes = self.clone();
+        for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base.tables.values_mut()) {
+            *descriptor = table_with_schema(descriptor, &stored_schema(&descriptor.schema));
+        }
+        for descriptor in &mut changes.put_sequences {
+            *descriptor = sequence_with_schema(descriptor, &stored_schema(&descriptor.schema));
+        }
+        for descriptor in changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database) {
+            *descriptor = object_with_schema(descriptor, &stored_schema(&descriptor.schema));
+        }
+
+        Cow::Owned(changes)
     }
 
     fn dropped_ids(&self) -> impl Iterator<Item = u32> {

@@ -7,20 +7,20 @@
 //!   name in SQL       "public"  "app"         "public"
 //! ```
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use pg::ObjectKind;
 
-pub use crate::snapshot::FIRST;
+pub use crate::snapshot::{
+    FIRST,
+    stored_name::{own, stored, unprefixed},
+};
 use crate::{
     CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor,
-    changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
     snapshot::{Record, SearchPathAndRole},
 };
 
-/// Separates the database id from the schema name in a stored schema name.
-const SEPARATOR: char = '\0';
 /// The mark of a template database, in [`ObjectDescriptor::others`].
 pub const IS_TEMPLATE: &str = "is_template";
 
@@ -50,30 +50,7 @@ impl Database {
     }
 }
 
-/// Returns the stored form of a schema name or NOTIFY channel name. It is prefixed with the database id, except in the
-/// database `postgres`.
-pub fn stored(database: u32, schema: &str) -> String {
-    if database == FIRST || schema.contains(SEPARATOR) {
-        schema.to_owned()
-    } else {
-        format!("{database}{SEPARATOR}{schema}")
-    }
-}
-
-/// Strips the database prefix from a stored name. Returns `None` if the name belongs to another database.
-pub fn own(database: u32, schema: &str) -> Option<&str> {
-    match schema.split_once(SEPARATOR) {
-        None => (database == FIRST).then_some(schema),
-        Some((id, schema)) => (id.parse() == Ok(database)).then_some(schema),
-    }
-}
-
-/// Strips the database prefix from a stored name, whichever database it belongs to.
-pub fn unprefixed(schema: &str) -> &str {
-    schema.split_once(SEPARATOR).map_or(schema, |(_, schema)| schema)
-}
-
-fn table_with_schema(table: &Table, schema: &str) -> Table {
+pub(crate) fn table_with_schema(table: &Table, schema: &str) -> Table {
     if table.schema == schema {
         Arc::clone(table)
     } else {
@@ -81,7 +58,7 @@ fn table_with_schema(table: &Table, schema: &str) -> Table {
     }
 }
 
-fn sequence_with_schema(sequence: &Sequence, schema: &str) -> Sequence {
+pub(crate) fn sequence_with_schema(sequence: &Sequence, schema: &str) -> Sequence {
     if sequence.schema == schema {
         Arc::clone(sequence)
     } else {
@@ -89,7 +66,7 @@ fn sequence_with_schema(sequence: &Sequence, schema: &str) -> Sequence {
     }
 }
 
-fn object_with_schema(object: &Object, schema: &str) -> Object {
+pub(crate) fn object_with_schema(object: &Object, schema: &str) -> Object {
     if object.schema == schema {
         Arc::clone(object)
     } else {
@@ -152,32 +129,10 @@ impl CatalogSnapshot {
     }
 }
 
-impl CatalogChanges {
-    /// Converts one database's catalog changes to their stored form, in which schema names include the database's id.
-    pub fn stored(&self, database: u32) -> Cow<'_, Self> {
-        if database == FIRST {
-            return Cow::Borrowed(self);
-        }
-
-        let stored_schema = |schema: &str| stored(database, schema);
-        let mut changes = self.clone();
-        for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base.tables.values_mut()) {
-            *descriptor = table_with_schema(descriptor, &stored_schema(&descriptor.schema));
-        }
-        for descriptor in &mut changes.put_sequences {
-            *descriptor = sequence_with_schema(descriptor, &stored_schema(&descriptor.schema));
-        }
-        for descriptor in changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database) {
-            *descriptor = object_with_schema(descriptor, &stored_schema(&descriptor.schema));
-        }
-
-        Cow::Owned(changes)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::changes::CatalogChanges;
 
     #[test]
     fn a_database_sees_its_own_schemas() {

@@ -23,6 +23,7 @@ mod engine;
 mod estimate;
 mod explain;
 mod export;
+mod expression;
 mod failure;
 mod join_runner;
 mod kernel;

@@ -25,6 +25,7 @@
 //!   parse                      the grammar
 //!   node  relations  oids      the nodes of the tree; the list of system relations; object ids
 //!   redaction                  the mark of an error that shows row values
+//!   jsonb_index                the positions of the members in a jsonb text
 //!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
 //! ```
 //!
@@ -44,6 +45,7 @@ pub mod extensions;
 pub mod fold;
 mod functions;
 pub mod hash;
+mod jsonb_index;
 pub mod kernel;
 mod lower;
 mod node;

@@ -21,6 +21,7 @@ use crate::{
         overrides::{self, CallEnvironment},
         trigger_call::TriggerCall,
     },
+    jsonb_index::Operand,
     kernel::{self, kernel_catalog::KernelContext, types::RetainTypesGuard},
     parse::{parsed::not_yet, settings},
     statement::Rows,
@@ -81,7 +82,7 @@ pub trait Functions {
         runtime: &Runtime<'_>,
         function: u32,
         types: (&[u32], u32),
-        arguments: &[crate::eval::Operand<'_>],
+        arguments: &[Operand<'_>],
     ) -> Result<Value>;
     /// Starts a set-returning function that computes its values on demand. Returns `None`, without calling it, if the
     /// function cannot be streamed.

@@ -22,7 +22,10 @@ use pg::{
 };
 
 use super::tables_using;
-use crate::{CatalogSnapshot, database, oids, snapshot::schemas::INITIAL_SCHEMA_ID};
+use crate::{
+    CatalogSnapshot, oids,
+    snapshot::{schemas::INITIAL_SCHEMA_ID, stored_name},
+};
 
 /// The properties of a table, index, sequence or object on which the meaning of its dependents rests.
 #[derive(Debug, Default)]
@@ -246,7 +249,7 @@ impl References {
         }
 
         for name in &self.vacated_schemas {
-            let members = newest.members_of(&database::stored(self.database, name));
+            let members = newest.members_of(&stored_name::stored(self.database, name));
             if !members.iter().all(|id| written.contains(id) || dropped.contains(id)) {
                 return Some(format!("the contents of the schema \"{name}\""));
             }

@@ -10,6 +10,7 @@ pub mod partition_constraint;
 pub mod placement;
 pub mod schemas;
 pub(crate) mod slots;
+pub(crate) mod stored_name;
 pub(crate) mod usage;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};

@@ -5,8 +5,8 @@
 
 use pg::ObjectKind;
 
-use super::{directory::DirectoryKey, usage::tables_using};
-use crate::{CatalogSnapshot, Object, database, name::PUBLIC_SCHEMA};
+use super::{directory::DirectoryKey, stored_name, usage::tables_using};
+use crate::{CatalogSnapshot, Object, name::PUBLIC_SCHEMA};
 
 /// Stands for the initial schema among the ids that a table names. No descriptor has this id.
 pub const INITIAL_SCHEMA_ID: u32 = 0;
@@ -48,7 +48,7 @@ impl CatalogSnapshot {
     /// Like [`Self::initial_schema`], in the catalog of all databases.
     pub(crate) fn initial_schema_of(&self, database: u32) -> Option<&str> {
         let mut records = self.initial_schema_records();
-        initial_schema_name(records.find(|record| database::own(database, &record.schema).is_some()))
+        initial_schema_name(records.find(|record| stored_name::own(database, &record.schema).is_some()))
     }
 
     fn initial_schema_records(&self) -> impl Iterator<Item = &Object> {

@@ -44,7 +44,7 @@ use super::{
     function::{self, Kernel},
     unsupported_error,
 };
-use crate::optimizer::expression::{as_join_key, fold_constants, reads_only};
+use crate::expression::{as_join_key, fold_constants, reads_only};
 
 /// The rows of a subquery for all outer rows, and the conditions that select those of one outer row.
 struct SubqueryRows {

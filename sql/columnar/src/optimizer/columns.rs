@@ -11,7 +11,7 @@ use datafusion::{
     logical_expr::{Aggregate, Expr, LogicalPlan, Projection, TableScan, TableScanBuilder, Union, Window},
 };
 
-use super::expression::{inline, repeats_computation};
+use crate::expression::{inline, repeats_computation};
 
 /// A set of column names. The binder makes them unique in a plan.
 type Names = HashSet<String>;

@@ -23,10 +23,14 @@ use datafusion::{
     },
 };
 
-use super::expression::{
-    as_join_key, fold_constants, inline, is_comparison, reads_only, repeats_computation, unwrap_casts, without_alias,
+use crate::{
+    binder::may_fail,
+    expression::{
+        as_join_key, fold_constants, inline, is_comparison, reads_only, repeats_computation, unwrap_casts,
+        without_alias,
+    },
+    scan::RegionTable,
 };
-use crate::{binder::may_fail, scan::RegionTable};
 
 /// Returns the rows of `plan` that satisfy `conditions`, with those and its own conditions as low as they can go.
 pub fn push_down(plan: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {

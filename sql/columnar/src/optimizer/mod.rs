@@ -15,7 +15,6 @@
 
 mod columns;
 mod conditions;
-pub mod expression;
 pub mod join_filters;
 pub mod join_mode;
 pub mod join_order;
@@ -35,7 +34,7 @@ use datafusion::{
 
 use crate::{
     binder::may_fail,
-    estimate,
+    estimate, expression,
     state::STATES,
     subplan::{Subplan, SubplanSource},
 };

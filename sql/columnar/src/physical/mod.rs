@@ -43,8 +43,9 @@ use datafusion::{
 pub use self::barrier::PropertyBarrier;
 use self::stream::{RowStream, output_name};
 use crate::{
+    expression::without_alias,
     join_runner::JoinRunner,
-    optimizer::{expression::without_alias, short_circuit},
+    optimizer::short_circuit,
     probe_slicer::with_probe_slicers,
     scan::exec::RegionScan,
     state::{STATES, UNREACHABLE_ROWS},

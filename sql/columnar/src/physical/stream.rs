@@ -16,7 +16,7 @@ use datafusion::{
 };
 
 use super::barrier::{ASCENDING, PropertyBarrier};
-use crate::{optimizer::expression::without_alias, state};
+use crate::{expression::without_alias, state};
 
 /// The rows of a physical operator. Columns are identified by their names, which are unique in a plan.
 #[derive(Clone)]

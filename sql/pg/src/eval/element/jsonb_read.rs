@@ -9,13 +9,14 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{JsonTree, Value, json_index, oid};
 
-use super::{Place, jsonb_index::JsonbText};
+use super::Place;
 use crate::{
     eval::{
         compiler::Compiler,
         fast_path::jsonb::needs_escapes,
         node::{CompiledExpr, EvalScope},
     },
+    jsonb_index::JsonbText,
     tree::{Expr, ExprKind, Func},
 };
 

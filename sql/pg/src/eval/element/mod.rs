@@ -4,7 +4,6 @@
 //! borrowed. The other is the search in a `jsonb` value, which is held as text: so whoever keeps a value also keeps a
 //! [`JsonbIndex`] for it, and clears that when the value changes ([`Registers`]).
 
-mod jsonb_index;
 mod jsonb_read;
 mod registers;
 
@@ -14,22 +13,14 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-pub use self::{jsonb_index::JsonbIndex, registers::Registers};
+pub use self::registers::Registers;
 use super::{
     compiler::{Compiler, is_cheap},
     environment::MemoKey,
     node::{CompiledExpr, EvalScope, malformed_expr_error},
 };
+pub use crate::jsonb_index::{JsonbIndex, Operand};
 use crate::tree::{Expr, ExprKind};
-
-/// A borrowed value, with the index that its owner keeps for it.
-#[derive(Clone, Copy)]
-pub struct Operand<'a> {
-    /// The value.
-    pub value: &'a Value,
-    /// The index of the `jsonb` texts in the value; `None` if the value is gone after this evaluation.
-    pub index: Option<&'a JsonbIndex>,
-}
 
 /// A value that never changes, with its index.
 pub(super) struct IndexedValue {

@@ -7,7 +7,10 @@ use rupg_common::Result;
 use rupg_func::{Call, Session};
 use rupg_types::{Record, Value, oid};
 
-use crate::eval::{node::malformed_expr_error, value_bytes};
+use crate::{
+    eval::{node::malformed_expr_error, value_bytes},
+    jsonb_index::split_value,
+};
 
 /// `pg_proc.oid` of [`to_jsonb`].
 pub(crate) const TO_JSONB: u32 = 3787;
@@ -111,23 +114,4 @@ fn find_field<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
         rest = after_value.strip_prefix(", ").unwrap_or(after_value);
     }
     Some(None)
-}
-
-/// Splits off the first key or value from `text`, which is the inside of an object or array. Returns it and the rest.
-pub(in crate::eval) fn split_value(text: &str) -> Option<(&str, &str)> {
-    let mut bytes = text.bytes().enumerate();
-    let mut depth = 0_isize;
-    let mut in_string = false;
-    while let Some((at, byte)) = bytes.next() {
-        match byte {
-            b'"' => in_string = !in_string,
-            b'\\' => _ = bytes.next(),
-            _ if in_string => {}
-            b',' | b':' | b'}' | b']' if depth == 0 => return Some(text.split_at(at)),
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth -= 1,
-            _ => {}
-        }
-    }
-    None
 }

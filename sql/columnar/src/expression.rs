@@ -1,4 +1,4 @@
-//! Rewrites of expressions that the optimizer's passes share. None relies on a column's declared nullability.
+//! Rewrites of expressions that the binder and the optimizer share. None relies on a column's declared nullability.
 
 use std::sync::Arc;
 

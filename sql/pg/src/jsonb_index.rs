@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-use crate::eval::fast_path::jsonb::split_value;
+use rupg_types::Value;
 
 /// A container with a shorter text is always scanned.
 const MIN_INDEXED_BYTES: usize = 256;
@@ -20,6 +20,15 @@ const MIN_INDEXED_BYTES: usize = 256;
 const SCANS_BEFORE_INDEXING: u32 = 8;
 /// The length of `, ` between members, and of `: ` after a key.
 const SEPARATOR_BYTES: usize = 2;
+
+/// A borrowed value, with the index that its owner keeps for it.
+#[derive(Clone, Copy)]
+pub struct Operand<'a> {
+    /// The value.
+    pub value: &'a Value,
+    /// The index of the `jsonb` texts in the value; `None` if the value is gone after this evaluation.
+    pub index: Option<&'a JsonbIndex>,
+}
 
 /// The member positions of the `jsonb` containers in values that do not change meanwhile. It is filled as they are read.
 #[derive(Default)]
@@ -31,7 +40,7 @@ pub struct JsonbIndex {
 
 impl JsonbIndex {
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if *self.scan_count.get_mut() > 0 {
             *self = JsonbIndex::default();
         }
@@ -47,7 +56,7 @@ struct Member {
 
 /// The text of a `jsonb` value, or of a part of one.
 #[derive(Clone, Copy)]
-pub(super) struct JsonbText<'a> {
+pub(crate) struct JsonbText<'a> {
     pub text: &'a str,
     pub index: Option<&'a JsonbIndex>,
 }
@@ -139,4 +148,23 @@ impl JsonbText<'_> {
         let (token, _) = split_value(self.text.get(start..)?)?;
         (!token.is_empty()).then_some(start..start + token.len())
     }
+}
+
+/// Splits off the first key or value from `text`, which is the inside of an object or array. Returns it and the rest.
+pub(crate) fn split_value(text: &str) -> Option<(&str, &str)> {
+    let mut bytes = text.bytes().enumerate();
+    let mut depth = 0_isize;
+    let mut in_string = false;
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => _ = bytes.next(),
+            _ if in_string => {}
+            b',' | b':' | b'}' | b']' if depth == 0 => return Some(text.split_at(at)),
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
