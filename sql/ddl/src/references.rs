@@ -81,8 +81,10 @@ pub fn record(
         pending.changes.base.references.record_change(committed, INITIAL_SCHEMA_ID, false);
     }
     for id in changed_ids(before, pending) {
-        if Signature::of(before, id).is_some_and(|old| !old.holds_in(&pending.catalog, id)) {
-            pending.changes.base.references.record_change(committed, id, is_locked(id));
+        let Some(old) = Signature::of(before, id) else { continue };
+        if !old.holds_in(&pending.catalog, id) {
+            let is_locked_extension = is_locked(id) && old.is_extended_in(&pending.catalog, id);
+            pending.changes.base.references.record_change(committed, id, is_locked_extension);
         }
     }
     Ok(())

@@ -79,6 +79,15 @@ impl Signature {
             && self.constraints == now.constraints
             && self.parts.is_subset(&now.parts)
     }
+
+    /// Returns true if `id` has at most gained columns and parts in `catalog`, so that all it had is still there.
+    pub fn is_extended_in(&self, catalog: &CatalogSnapshot, id: u32) -> bool {
+        let Some(now) = Signature::of(catalog, id) else { return false };
+        (&self.schema, &self.name) == (&now.schema, &now.name)
+            && now.columns.starts_with(&self.columns)
+            && self.constraints == now.constraints
+            && self.parts.is_subset(&now.parts)
+    }
 }
 
 /// Returns the schema and the name of the table, index, sequence or object with this id.
@@ -152,7 +161,7 @@ pub struct References {
     /// The name of the initial schema, which has no id, if the transaction relies on it.
     initial_schema: Option<String>,
     /// For each id whose signature the transaction has changed: the ids and versions of its dependents at that time.
-    /// There is no version if a lock keeps others from defining anything on it.
+    /// There is no version while the transaction has only added columns to it, under a lock.
     dependents: BTreeMap<u32, Arc<BTreeMap<u32, Option<u64>>>>,
     /// The former names of the schemas that the transaction has renamed or dropped.
     vacated_schemas: BTreeSet<String>,
@@ -183,15 +192,25 @@ impl References {
     }
 
     /// Records that the transaction has dropped `id` or changed its signature, and has dealt with its dependents in the
-    /// catalog `committed`. `is_locked` means that it holds an ACCESS EXCLUSIVE lock on it.
-    pub fn record_change(&mut self, committed: &CatalogSnapshot, id: u32, is_locked: bool) {
+    /// catalog `committed`. `is_locked_extension` means that it has only added columns, under an ACCESS EXCLUSIVE lock.
+    /// Others may then rewrite those dependents.
+    pub fn record_change(&mut self, committed: &CatalogSnapshot, id: u32, is_locked_extension: bool) {
         let is_committed = id == INITIAL_SCHEMA_ID || version_of(committed, id).is_some();
-        if !is_committed || self.dependents.contains_key(&id) {
+        if !is_committed {
+            return;
+        }
+
+        if let Some(seen_dependents) = self.dependents.get_mut(&id) {
+            for (dependent, version) in Arc::make_mut(seen_dependents).iter_mut() {
+                if version.is_none() && !is_locked_extension {
+                    *version = version_of(committed, *dependent);
+                }
+            }
             return;
         }
 
         let dependents = dependents_of(committed, id).into_iter();
-        let dependents = dependents.map(|(id, version)| (id, (!is_locked).then_some(version)));
+        let dependents = dependents.map(|(id, version)| (id, (!is_locked_extension).then_some(version)));
         self.dependents.insert(id, Arc::new(dependents.collect()));
     }
 

@@ -325,7 +325,12 @@ impl TransactionAccess<'_> {
         if !is_granted? {
             return Err(not_available(name));
         }
-        Ok(())
+
+        // A transaction that has committed a definition under a weak lock is in no holder record, and may release that
+        // lock before this node has its catalog version.
+        let catching_up = async { tables.reach_version(store::version(&client.begin().await?).await?).await };
+        self.guard().run(catching_up).await?;
+        fence.check()
     }
 
     /// Locks a table in a mode of queries or DML. Fails with 55P03 if NOWAIT would have to wait.
