@@ -13,7 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, Job, JobKind, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use proto::{
     KeyRange,
-    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_range, keyspace_range, table_range},
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range, keyspace_range, table_range},
 };
 
 use crate::{
@@ -67,10 +67,11 @@ impl Garbage {
 
 /// Returns the sentinel key, by which a reader detects that a rewritten table's old data is being deleted.
 ///
-/// The old data is kept for a while for older snapshots. The sentinel is the first key of its range, and deletion
-/// proceeds in key order. So a reader that still finds the sentinel after its scan has missed no rows.
+/// The old data is kept for a while for older snapshots. The sentinel is deleted before it, so a reader that still
+/// finds the sentinel after its scan has missed no rows. It has the last index id, which no index gets, because no key
+/// may be a prefix of another one.
 pub fn sentinel_key(storage_id: u32) -> Bytes {
-    Garbage::Storage(storage_id).keys().start
+    index_prefix(SQL_KEYSPACE, storage_id, u32::MAX)
 }
 
 /// A garbage note: a stored reminder that some table or index data has to be deleted.
@@ -165,7 +166,10 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
     let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
     client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE), &job).await;
-    for range in &ranges {
+    for (garbage, range) in batch.iter().zip(&ranges) {
+        if let Garbage::Storage(storage_id) = *garbage {
+            client.delete_range_unsafe(&KeyRange::new(sentinel_key(storage_id), range.end.clone()), &job).await;
+        }
         client.delete_range_unsafe(range, &job).await;
         job.advance(1);
     }
