@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// The cost of forming one pair of rows in a join, and of a vectorised test of it, in microseconds.
-const PAIR: f64 = 0.01;
+const PAIR_COST: f64 = 0.01;
 /// The price of one pair in a semi or anti join that visits all its pairs, in microseconds. It is above the row
 /// executor's, because that stops at the first match.
-const NEEDLESS_PAIR: f64 = 0.25;
+const SEMI_JOIN_PAIR_COST: f64 = 0.25;
 
 /// Returns the plan's [`planner::plan::ColumnarCost::work`], in microseconds.
 pub fn work(plan: &LogicalPlan) -> f64 {
@@ -81,11 +81,11 @@ fn join_work(join: &Join) -> f64 {
         (left.join_rows(&right, &join.on), 0.0)
     } else if needs_one_match(join) {
         // Statistics may miss a frequent key, so assume that all keys are equal.
-        (left.rows * right.rows, NEEDLESS_PAIR)
+        (left.rows * right.rows, SEMI_JOIN_PAIR_COST)
     } else if join.filter.is_some() {
-        (left.skewed_join_rows(&right, &join.on), PAIR)
+        (left.skewed_join_rows(&right, &join.on), PAIR_COST)
     } else {
-        (left.join_rows(&right, &join.on), PAIR)
+        (left.join_rows(&right, &join.on), PAIR_COST)
     };
 
     let surplus_pairs = (pairs - left.rows - right.rows).max(0.0);

@@ -26,6 +26,11 @@ pub fn reads_only(expr: &Expr, schema: &DFSchema) -> bool {
     expr.column_refs().into_iter().all(|column| schema.has_column(column))
 }
 
+/// Returns whether some column of `expr` is in `schema`.
+pub fn reads_any_column(expr: &Expr, schema: &DFSchema) -> bool {
+    expr.column_refs().into_iter().any(|column| schema.has_column(column))
+}
+
 /// If a hash join of two inputs can test `condition`, returns its operands: first the one that reads `left`.
 pub fn as_join_key(condition: &Expr, left: &DFSchema, right: &DFSchema) -> Option<(Expr, Expr)> {
     let Expr::BinaryExpr(BinaryExpr { left: one, op: Operator::Eq, right: other }) = condition else { return None };
@@ -107,11 +112,11 @@ fn without_constant_operand(expr: Expr) -> Transformed<Expr> {
         return Transformed::no(expr);
     };
 
-    let deciding = lit(op == Operator::Or);
-    let neutral = lit(op == Operator::And);
-    if *left == deciding || *right == neutral {
+    let absorbing_element = lit(op == Operator::Or);
+    let identity_element = lit(op == Operator::And);
+    if *left == absorbing_element || *right == identity_element {
         Transformed::yes(*left)
-    } else if *right == deciding || *left == neutral {
+    } else if *right == absorbing_element || *left == identity_element {
         Transformed::yes(*right)
     } else {
         Transformed::no(Expr::BinaryExpr(BinaryExpr { left, op, right }))
@@ -149,7 +154,9 @@ fn without_cast(comparison: &Expr, table: &DFSchema) -> Option<Expr> {
 /// Returns the column below `cast`, and `constant` in that column's type. `None` unless both are exact numbers, and the
 /// constant keeps its value.
 fn narrow_operands(cast: &Expr, constant: &Expr, table: &DFSchema) -> Option<(Expr, Expr)> {
-    let (Expr::Cast(cast), Expr::Literal(value, _)) = (cast, constant) else { return None };
+    let Expr::Cast(cast) = cast else { return None };
+    let Expr::Literal(value, _) = constant else { return None };
+
     let narrow_type = table.field_with_unqualified_name(&cast.expr.try_as_col()?.name).ok()?.data_type();
     let wide_type = value.data_type();
     if ![narrow_type, &wide_type].iter().all(|number| number.is_signed_integer() || number.is_decimal()) {
@@ -157,7 +164,10 @@ fn narrow_operands(cast: &Expr, constant: &Expr, table: &DFSchema) -> Option<(Ex
     }
 
     let narrow_value = value.cast_to(narrow_type).ok()?;
-    (narrow_value.cast_to(&wide_type).ok()? == *value).then(|| (Expr::clone(&cast.expr), lit(narrow_value)))
+    if narrow_value.cast_to(&wide_type).ok()? != *value {
+        return None;
+    }
+    Some((Expr::clone(&cast.expr), lit(narrow_value)))
 }
 
 /// Returns whether `operator` is one of `= <> < <= > >=`.

@@ -44,7 +44,7 @@ use super::{
     function::{self, Kernel},
     unsupported_error,
 };
-use crate::expression::{as_join_key, fold_constants, reads_only};
+use crate::expression::{as_join_key, fold_constants, reads_any_column, reads_only};
 
 /// The rows of a subquery for all outer rows, and the conditions that select those of one outer row.
 struct SubqueryRows {
@@ -62,7 +62,7 @@ pub(super) struct PendingJoin {
 /// The only row of a subquery that aggregates without GROUP BY.
 struct AggregateRow {
     groups: SubqueryRows,
-    /// The subquery has no row unless this is true.
+    /// The HAVING condition. The subquery has no row unless it is true.
     having: Df,
     columns: Vec<BoundExpr>,
 }
@@ -74,30 +74,41 @@ impl Binder<'_> {
         mut plan: LogicalPlanBuilder,
         conditions: impl IntoIterator<Item = &'e Expr>,
     ) -> SqlResult<LogicalPlanBuilder> {
-        let mut others = Vec::new();
+        let mut filter_conditions = Vec::new();
         for condition in conditions.into_iter().flat_map(conjuncts) {
             match as_semi_join(condition) {
                 Some((link, join_type)) => plan = self.add_semi_join(plan, link, join_type)?,
-                None => others.push(condition),
+                None => filter_conditions.push(condition),
             }
         }
 
-        let others = others.into_iter().map(|condition| Ok(self.bind_scalar(condition)?.expr));
-        let Some(condition) = conjunction(others.collect::<SqlResult<Vec<_>>>()?) else { return Ok(plan) };
+        let filters = self.bind_each_condition(filter_conditions)?;
+        let Some(condition) = conjunction(filters) else { return Ok(plan) };
         self.join_subqueries(plan)?.filter(condition).map_err(from_datafusion)
+    }
+
+    fn bind_each_condition(&mut self, conditions: Vec<&Expr>) -> SqlResult<Vec<Df>> {
+        let mut bound_conditions = Vec::new();
+        for condition in conditions {
+            bound_conditions.push(self.bind_scalar(condition)?.expr);
+        }
+        Ok(bound_conditions)
     }
 
     /// Joins `plan` with the correlated subqueries of the expressions that have been bound since the last call.
     pub(super) fn join_subqueries(&mut self, mut plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
-        for pending in std::mem::take(&mut self.level().pending_joins) {
-            plan = join(plan, pending.rows, JoinType::Left, None)?;
+        for pending_join in std::mem::take(&mut self.level().pending_joins) {
+            plan = join(plan, pending_join.rows, JoinType::Left, None)?;
         }
         Ok(plan)
     }
 
     /// Fails with 0A000 if an expression has a correlated subquery in a place that has no rows to join it with.
     pub(super) fn refuse_subqueries(&mut self) -> SqlResult<()> {
-        if self.level().pending_joins.is_empty() { Ok(()) } else { Err(unsupported_error("a subquery in this place")) }
+        if !self.level().pending_joins.is_empty() {
+            return Err(unsupported_error("a subquery in this place"));
+        }
+        Ok(())
     }
 
     fn add_semi_join(
@@ -124,8 +135,8 @@ impl Binder<'_> {
         }
 
         // NOT ANY is true only if the test is false for every row, so a NULL counts as a match.
-        let null_aware_key =
-            as_join_key(&test, plan.schema(), rows.plan.schema()).filter(|_| rows.conditions.is_empty());
+        let is_correlated = !rows.conditions.is_empty();
+        let null_aware_key = if is_correlated { None } else { as_join_key(&test, plan.schema(), rows.plan.schema()) };
         if null_aware_key.is_none() {
             rows.conditions.push(test.is_not_false());
         }
@@ -146,8 +157,8 @@ impl Binder<'_> {
         if !tree::reads_outer(&link.query) {
             return self.bind_uncorrelated_value(link);
         }
-        if let Some(pending) = self.level().pending_joins.iter().find(|pending| pending.link == *link) {
-            return Ok(pending.value.clone());
+        if let Some(pending_join) = self.level().pending_joins.iter().find(|pending_join| pending_join.link == *link) {
+            return Ok(pending_join.value.clone());
         }
 
         let (rows, value) = if link.query.grouping.is_grouped {
@@ -166,7 +177,8 @@ impl Binder<'_> {
             (SubLinkKind::Exists, _) => {
                 let first_row = LogicalPlanBuilder::from(source.plan).limit(0, Some(1)).map_err(from_datafusion)?;
                 let (plan, _) = self.add_projection(first_row, vec![boolean_expr(lit(true))])?;
-                Ok(boolean_expr(scalar_subquery(plan.build().map_err(from_datafusion)?).is_not_null()))
+                let plan = plan.build().map_err(from_datafusion)?;
+                Ok(boolean_expr(scalar_subquery(plan).is_not_null()))
             }
             _ => Err(unsupported_error("this subquery")),
         }
@@ -194,7 +206,7 @@ impl Binder<'_> {
         };
 
         let (keys, conditions) = self.correlation_keys(&rows)?;
-        // Without a key there would be a group also for no rows.
+        // An aggregation without keys returns a group even if the subquery has no row.
         if keys.is_empty() {
             return Err(no_equality_error());
         }
@@ -222,11 +234,13 @@ impl Binder<'_> {
             return Ok((groups, value));
         }
 
-        // The join supplies that NULL, so the value is computed once for each group, not for each outer row.
+        // The left join gives NULL to a row without a partner. So the value can be computed below the join, once for
+        // each group.
         let name = self.name_for(&value.expr);
         let outputs = groups.plan.schema().columns().into_iter().map(Df::Column).chain([value.expr.alias(&name)]);
         let plan = groups.plan.project(Vec::from_iter(outputs)).map_err(from_datafusion)?;
-        Ok((SubqueryRows { plan, conditions: groups.conditions }, BoundExpr { expr: column(&name), form: value.form }))
+        let rows = SubqueryRows { plan, conditions: groups.conditions };
+        Ok((rows, BoundExpr { expr: column(&name), form: value.form }))
     }
 
     fn bind_aggregate_row(&mut self, link: &SubLink) -> SqlResult<AggregateRow> {
@@ -244,7 +258,7 @@ impl Binder<'_> {
             Some(having) => self.bind_scalar(having)?.expr,
             None => lit(true),
         };
-        let columns = self.bind_results(link)?;
+        let columns = self.bind_subquery_targets(link)?;
         self.refuse_subqueries()?;
         Ok(AggregateRow { groups: SubqueryRows { plan, conditions }, having, columns })
     }
@@ -253,7 +267,7 @@ impl Binder<'_> {
     fn bind_plain_subquery(&mut self, link: &SubLink) -> SqlResult<(SubqueryRows, Vec<BoundExpr>)> {
         let SubqueryRows { plan, conditions } = self.bind_correlated_rows(link)?;
         self.level().may_read_outer_row = true;
-        let columns = self.bind_results(link)?;
+        let columns = self.bind_subquery_targets(link)?;
         Ok((SubqueryRows { plan: self.join_subqueries(plan)?, conditions }, columns))
     }
 
@@ -261,33 +275,44 @@ impl Binder<'_> {
     fn bind_correlated_rows(&mut self, link: &SubLink) -> SqlResult<SubqueryRows> {
         let query = &link.query;
         check_clauses(query)?;
-        if query.set_op.is_some() || !query.windows.is_empty() || query.distinct_clause.is_on || is_cut(link)? {
+        if query.set_op.is_some()
+            || !query.windows.is_empty()
+            || query.distinct_clause.is_on
+            || limit_affects_value(link)?
+        {
             return Err(unsupported_error("a correlated subquery with a set operation, a window or a limit"));
         }
 
-        let (correlated, local): (Vec<_>, Vec<_>) =
+        let (correlated_conditions, local_conditions): (Vec<_>, Vec<_>) =
             query.filter.iter().flat_map(conjuncts).partition(|condition| reads_outer_row(condition));
         let plan = self.bind_from(query)?;
-        let plan = self.add_conditions(plan, local)?;
+        let plan = self.add_conditions(plan, local_conditions)?;
 
         self.level().may_read_outer_row = true;
-        let conditions = correlated.into_iter().map(|condition| Ok(self.bind_scalar(condition)?.expr));
-        let conditions = conditions.collect::<SqlResult<Vec<_>>>()?;
+        let conditions = self.bind_each_condition(correlated_conditions)?;
         self.level().may_read_outer_row = false;
+
         Ok(SubqueryRows { plan: self.join_subqueries(plan)?, conditions })
     }
 
     /// Binds the select list of a subquery, unless it is that of EXISTS.
-    fn bind_results(&mut self, link: &SubLink) -> SqlResult<Vec<BoundExpr>> {
-        let results = link.query.targets.iter().filter(|target| !target.junk && link.kind != SubLinkKind::Exists);
-        results.map(|target| self.bind_scalar(&target.expr)).collect()
+    fn bind_subquery_targets(&mut self, link: &SubLink) -> SqlResult<Vec<BoundExpr>> {
+        if link.kind == SubLinkKind::Exists {
+            return Ok(Vec::new());
+        }
+
+        let mut columns = Vec::new();
+        for target in link.query.targets.iter().filter(|target| !target.junk) {
+            columns.push(self.bind_scalar(&target.expr)?);
+        }
+        Ok(columns)
     }
 
     /// Returns the keys by which to group `rows` so that each outer row needs one group, and the conditions that select
     /// that group. Fails with 0A000 if a condition reads the subquery's rows, and is no equality with the outer row.
     fn correlation_keys(&mut self, rows: &SubqueryRows) -> SqlResult<(Vec<Df>, Vec<Df>)> {
         let schema = rows.plan.schema();
-        let is_outer = |expr: &Df| !expr.column_refs().into_iter().any(|column| schema.has_column(column));
+        let is_outer = |expr: &Df| !reads_any_column(expr, schema);
 
         let mut keys = Vec::new();
         let mut conditions = Vec::new();
@@ -348,7 +373,7 @@ fn as_semi_join(condition: &Expr) -> Option<(&SubLink, JoinType)> {
 }
 
 /// Returns whether the LIMIT or OFFSET of a subquery can change its value.
-fn is_cut(link: &SubLink) -> SqlResult<bool> {
+fn limit_affects_value(link: &SubLink) -> SqlResult<bool> {
     let Query { limit_clause, grouping, .. } = &link.query;
     let needs_one_row = link.kind == SubLinkKind::Exists || grouping.is_grouped;
     let skips_rows = constant_limit(limit_clause.offset.as_ref())?.is_some_and(|rows| rows > 0);

@@ -5,7 +5,7 @@
 //! | a projection, a sort, UNION ALL | always |
 //! | an aggregation | there is a GROUP BY, and the condition reads only its keys |
 //! | a window | it reads only columns of PARTITION BY |
-//! | a join | it reads one input, and [`JoinSides`] allows that |
+//! | a join | it reads one input, and [`FilterableInputs`] allows that |
 //!
 //! It passes nothing else, and so no limit and no security barrier. The binder groups and partitions only by values
 //! that are equal if their bytes are, so a condition cannot tell apart the rows of one group.
@@ -34,7 +34,7 @@ use crate::{
 
 /// Returns the rows of `plan` that satisfy `conditions`, with those and its own conditions as low as they can go.
 pub fn push_down(plan: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
-    // `conjuncts` has removed the constant true.
+    // `conjuncts` has removed the constant true, so a constant condition is false or NULL.
     if conditions.iter().any(|condition| matches!(condition, Expr::Literal(..))) {
         let schema = Arc::clone(plan.schema());
         return Ok(LogicalPlan::EmptyRelation(EmptyRelation { produce_one_row: false, schema }));
@@ -42,9 +42,9 @@ pub fn push_down(plan: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan
 
     match plan {
         LogicalPlan::Filter(filter) => {
-            let mut all = conjuncts(filter.predicate);
-            all.extend(conditions);
-            push_down(Arc::unwrap_or_clone(filter.input), all)
+            let mut all_conditions = conjuncts(filter.predicate);
+            all_conditions.extend(conditions);
+            push_down(Arc::unwrap_or_clone(filter.input), all_conditions)
         }
         LogicalPlan::Join(join) => push_into_join(join, conditions),
         LogicalPlan::TableScan(scan) if RegionTable::of(&scan).is_some() => push_into_scan(scan, conditions),
@@ -58,6 +58,7 @@ fn conjuncts(condition: Expr) -> Vec<Expr> {
     parts.flat_map(factor_out).collect()
 }
 
+/// Splits an OR into the conditions that all its branches share, and the OR of what remains of the branches.
 fn factor_out(condition: Expr) -> Vec<Expr> {
     let branches = Vec::from_iter(split_binary(&condition, Operator::Or).into_iter().map(split_conjunction));
     let is_common = |part: &Expr| !may_fail(part) && branches[1..].iter().all(|branch| branch.contains(&part));
@@ -106,7 +107,7 @@ fn push_into_inputs(node: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalP
     let mut below = Vec::new();
     for condition in conditions {
         match condition_on_input(&node, &condition)? {
-            Some(moved) => below.extend(conjuncts(moved)),
+            Some(input_condition) => below.extend(conjuncts(input_condition)),
             None => above.push(condition),
         }
     }
@@ -146,56 +147,56 @@ fn reads_partition_keys(condition: &Expr, call: &Expr) -> bool {
     condition.column_refs().into_iter().all(|column| keys.iter().any(|key| key.try_as_col() == Some(column)))
 }
 
-/// The inputs of a join, left and right, that can be filtered in its place.
-struct JoinSides {
-    /// By a condition on the join's result: the join returns this input's values, and never NULLs in their place.
-    by_result: [bool; 2],
-    /// By a condition of the join itself: a row of this input has no effect unless it has a partner.
-    by_match: [bool; 2],
+/// Which inputs of a join, left and right, a condition can be pushed into.
+struct FilterableInputs {
+    /// For a condition on the join's result: the join returns this input's values, and never NULLs in their place.
+    by_where_clause: [bool; 2],
+    /// For a condition of the join itself: a row of this input has no effect unless it has a partner.
+    by_on_clause: [bool; 2],
 }
 
-impl JoinSides {
+impl FilterableInputs {
     fn of(join_type: JoinType) -> Self {
-        let (by_result, by_match) = match join_type {
+        let (by_where_clause, by_on_clause) = match join_type {
             JoinType::Inner => ([true, true], [true, true]),
             JoinType::LeftSemi => ([true, false], [true, true]),
             JoinType::Left | JoinType::LeftAnti => ([true, false], [false, true]),
             JoinType::Right => ([false, true], [true, false]),
             _ => ([false, false], [false, false]),
         };
-        JoinSides { by_result, by_match }
+        FilterableInputs { by_where_clause, by_on_clause }
     }
 }
 
 fn push_into_join(join: Join, mut above: Vec<Expr>) -> Result<LogicalPlan> {
     let join_type = reduce_outer_join(&join, &above);
-    let sides = JoinSides::of(join_type);
+    let filterable_inputs = FilterableInputs::of(join_type);
     let schemas = [join.left.schema(), join.right.schema()];
 
-    let mut own = join.filter.map_or_else(Vec::new, conjuncts);
+    let mut join_conditions = join.filter.map_or_else(Vec::new, conjuncts);
     if join_type == JoinType::Inner {
-        own.append(&mut above);
+        join_conditions.append(&mut above);
     }
 
     let mut below = [Vec::new(), Vec::new()];
     for (side, schema) in schemas.into_iter().enumerate() {
-        if sides.by_result[side] {
+        if filterable_inputs.by_where_clause[side] {
             below[side].extend(take_conditions(&mut above, schema));
         }
-        if sides.by_match[side] {
-            below[side].extend(take_conditions(&mut own, schema));
+        if filterable_inputs.by_on_clause[side] {
+            below[side].extend(take_conditions(&mut join_conditions, schema));
         }
     }
 
-    // Only a null-aware join has a key so far. No condition may be copied across that one.
+    // Only a null-aware join comes with a key from the binder, and no condition may be copied across its key.
     let mut keys = join.on;
-    let mut others = Vec::new();
-    for condition in own {
+    let mut residual_conditions = Vec::new();
+    for condition in join_conditions {
         let Some((left_key, right_key)) = as_join_key(&condition, schemas[0], schemas[1]) else {
-            others.push(condition);
+            residual_conditions.push(condition);
             continue;
         };
-        copy_across_key([&left_key, &right_key], &sides, &mut below)?;
+        copy_across_key([&left_key, &right_key], &filterable_inputs, &mut below)?;
         keys.push((left_key, right_key));
     }
 
@@ -204,7 +205,7 @@ fn push_into_join(join: Join, mut above: Vec<Expr>) -> Result<LogicalPlan> {
         Arc::new(push_down(Arc::unwrap_or_clone(join.left), on_left)?),
         Arc::new(push_down(Arc::unwrap_or_clone(join.right), on_right)?),
         keys,
-        conjunction(others),
+        conjunction(residual_conditions),
         join_type,
         join.join_constraint,
         join.null_equality,
@@ -230,12 +231,16 @@ fn implied_condition(condition: &Expr, input: &DFSchema) -> Option<Expr> {
 }
 
 /// Copies the conditions on one column of a join's `key` to the other. Rows that match have the same bytes in both.
-fn copy_across_key(key: [&Expr; 2], sides: &JoinSides, below: &mut [Vec<Expr>; 2]) -> Result<()> {
+fn copy_across_key(key: [&Expr; 2], filterable_inputs: &FilterableInputs, below: &mut [Vec<Expr>; 2]) -> Result<()> {
     let [Some(left), Some(right)] = key.map(Expr::try_as_col) else { return Ok(()) };
 
     for (from, to, source) in [(0, 1, left), (1, 0, right)] {
+        if !filterable_inputs.by_on_clause[to] {
+            continue;
+        }
+
         let is_on_key = |condition: &&Expr| condition.column_refs().into_iter().eq([source]) && !may_fail(condition);
-        let originals = Vec::from_iter(below[from].iter().filter(is_on_key).filter(|_| sides.by_match[to]).cloned());
+        let originals = Vec::from_iter(below[from].iter().filter(is_on_key).cloned());
         let replace = |expr: Expr| match expr {
             Expr::Column(_) => Ok(Transformed::yes(key[to].clone())),
             other => Ok(Transformed::no(other)),
@@ -254,8 +259,8 @@ fn copy_across_key(key: [&Expr; 2], sides: &JoinSides, below: &mut [Vec<Expr>; 2
 /// Returns the type that `join` can have, given that `conditions` on its result reject the rows that it fills with
 /// NULLs.
 fn reduce_outer_join(join: &Join, conditions: &[Expr]) -> JoinType {
-    let needs = |input: &LogicalPlan| conditions.iter().any(|condition| rejects_nulls(condition, input.schema()));
-    match (join.join_type, needs(&join.left), needs(&join.right)) {
+    let is_required = |input: &LogicalPlan| conditions.iter().any(|condition| rejects_nulls(condition, input.schema()));
+    match (join.join_type, is_required(&join.left), is_required(&join.right)) {
         (JoinType::Left, _, true) | (JoinType::Right, true, _) | (JoinType::Full, true, true) => JoinType::Inner,
         (JoinType::Full, true, false) => JoinType::Left,
         (JoinType::Full, false, true) => JoinType::Right,

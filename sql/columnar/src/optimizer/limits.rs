@@ -13,7 +13,11 @@ use crate::{scan::RegionTable, state::UNREACHABLE_ROWS};
 /// Sets the `fetch` of each sort and scan whose rows reach a limit through nothing but projections and UNION ALL.
 pub fn push_down(plan: LogicalPlan) -> Result<LogicalPlan> {
     let push = |node: LogicalPlan| {
-        let (LogicalPlan::Limit(_), Some(fetch)) = (&node, node.fetch()?) else { return Ok(Transformed::no(node)) };
+        if !matches!(node, LogicalPlan::Limit(_)) {
+            return Ok(Transformed::no(node));
+        }
+        let Some(fetch) = node.fetch()? else { return Ok(Transformed::no(node)) };
+
         let rows = fetch.saturating_add(node.skip()?.unwrap_or(0));
         if fetch == 0 || rows >= UNREACHABLE_ROWS {
             return Ok(Transformed::no(node));

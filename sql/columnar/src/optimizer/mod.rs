@@ -54,8 +54,8 @@ pub fn is_plain_scan(plan: &LogicalPlan) -> bool {
 type SharedPlans = Vec<[Arc<LogicalPlan>; 2]>;
 
 /// Optimises `plan`, its scalar subqueries and the WITH queries that it shares.
-fn optimize(plan: LogicalPlan, shared: &mut SharedPlans) -> Result<LogicalPlan> {
-    let plan = plan.transform_up(|node| optimize_operands(node, shared))?.data;
+fn optimize(plan: LogicalPlan, shared_plans: &mut SharedPlans) -> Result<LogicalPlan> {
+    let plan = plan.transform_up(|node| optimize_operands(node, shared_plans))?.data;
     let plan = conditions::push_down(plan, Vec::new())?;
     let plan = limits::push_down(plan)?;
     let plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;
@@ -71,19 +71,19 @@ fn optimize(plan: LogicalPlan, shared: &mut SharedPlans) -> Result<LogicalPlan> 
 }
 
 /// Optimises what one node reads besides its inputs: a shared WITH query, or its expressions and their subqueries.
-fn optimize_operands(node: LogicalPlan, shared: &mut SharedPlans) -> Result<Transformed<LogicalPlan>> {
+fn optimize_operands(node: LogicalPlan, shared_plans: &mut SharedPlans) -> Result<Transformed<LogicalPlan>> {
     if let Some(Subplan { schema, source: SubplanSource::Shared(before) }) = Subplan::of(&node) {
-        let after = match shared.iter().find(|[candidate, _]| Arc::ptr_eq(candidate, before)) {
+        let after = match shared_plans.iter().find(|[candidate, _]| Arc::ptr_eq(candidate, before)) {
             Some([_, after]) => Arc::clone(after),
-            None => Arc::new(optimize(LogicalPlan::clone(before), shared)?),
+            None => Arc::new(optimize(LogicalPlan::clone(before), shared_plans)?),
         };
-        shared.push([Arc::clone(before), Arc::clone(&after)]);
+        shared_plans.push([Arc::clone(before), Arc::clone(&after)]);
         return Ok(Transformed::yes(Subplan::plan(schema, SubplanSource::Shared(after))));
     }
 
     let mut optimize_subquery = |expr: Expr| {
         let Expr::ScalarSubquery(mut scalar) = expr else { return Ok(Transformed::no(expr)) };
-        scalar.subquery = Arc::new(optimize(Arc::unwrap_or_clone(scalar.subquery), shared)?);
+        scalar.subquery = Arc::new(optimize(Arc::unwrap_or_clone(scalar.subquery), shared_plans)?);
         Ok(Transformed::yes(Expr::ScalarSubquery(scalar)))
     };
     node.map_expressions(|expr| {
@@ -95,7 +95,7 @@ fn optimize_operands(node: LogicalPlan, shared: &mut SharedPlans) -> Result<Tran
 fn has_wide_scan(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| match (node, Subplan::of(node)) {
         (LogicalPlan::TableScan(scan), _) => Ok(estimate::row_bytes(scan) > MOST_JOINED_ROW_BYTES),
-        (_, Some(Subplan { source: SubplanSource::Shared(shared), .. })) => has_wide_scan(shared),
+        (_, Some(Subplan { source: SubplanSource::Shared(query), .. })) => has_wide_scan(query),
         _ => Ok(false),
     })
 }

@@ -1,5 +1,5 @@
-//! Keeps joins that need only one match linear. DataFusion visits every pair of rows with equal keys, so the inner input
-//! is reduced to one row for each key, unless one input is known to be unique. Statistics play no part in that.
+//! Keeps joins that need only one match linear. DataFusion visits every pair of rows with equal keys, so the inner
+//! input is reduced to one row for each key, unless one input is known to be unique. Statistics play no part in that.
 //!
 //! ```text
 //!   EXISTS (… b.k = a.k)                                     GROUP BY b.k
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use datafusion::{
     common::{
-        Column, DFSchema, NullEquality, Result, ScalarValue,
+        Column, NullEquality, Result, ScalarValue,
         tree_node::{Transformed, TransformedResult, TreeNode},
     },
     functions_aggregate::expr_fn::{max, min},
@@ -28,6 +28,7 @@ use datafusion::{
 use crate::{
     binder::key_operand,
     counted_rows::CountedRows,
+    expression::{is_comparison, reads_any_column},
     scan::RegionTable,
     subplan::{Subplan, SubplanSource},
 };
@@ -56,8 +57,15 @@ pub fn needs_one_match(join: &Join) -> bool {
 /// Returns whether one input is certain to have at most one row for each key, so that the join visits no more pairs
 /// than the other input has rows.
 pub fn has_unique_input(join: &Join) -> bool {
-    let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.on.iter().map(|(left, right)| (left, right)).unzip();
-    is_unique(&join.left, &columns_among(left_keys)) || is_unique(&join.right, &columns_among(right_keys))
+    has_unique_left_keys(join) || has_unique_right_keys(join)
+}
+
+fn has_unique_left_keys(join: &Join) -> bool {
+    is_unique(&join.left, &columns_among(join.on.iter().map(|(left_key, _)| left_key)))
+}
+
+fn has_unique_right_keys(join: &Join) -> bool {
+    is_unique(&join.right, &columns_among(join.on.iter().map(|(_, right_key)| right_key)))
 }
 
 /// Returns the columns that `exprs` pass on unchanged, or as another type of integer.
@@ -95,30 +103,29 @@ fn is_unique(plan: &LogicalPlan, columns: &[Column]) -> bool {
             is_unique(&projection.input, &columns_among(positions().map(|at| &projection.expr[at])))
         }
         LogicalPlan::Aggregate(aggregate) => (0..aggregate.group_expr.len()).all(|key| positions().any(|at| at == key)),
-        LogicalPlan::Join(join) => match join.join_type {
-            JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => is_unique(&join.left, columns),
-            JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark => is_unique(&join.right, columns),
-            JoinType::Full => false,
-            JoinType::Inner | JoinType::Left | JoinType::Right => {
-                let (left_keys, right_keys): (Vec<_>, Vec<_>) =
-                    join.on.iter().map(|(left, right)| (left, right)).unzip();
-                // The rows of one input stay unique if each has at most one match, and none is made up of NULLs.
-                if columns.iter().any(|column| join.right.schema().has_column(column)) {
-                    join.join_type != JoinType::Left
-                        && is_unique(&join.left, &columns_among(left_keys))
-                        && is_unique(&join.right, columns)
-                } else {
-                    join.join_type != JoinType::Right
-                        && is_unique(&join.right, &columns_among(right_keys))
-                        && is_unique(&join.left, columns)
-                }
-            }
-        },
+        LogicalPlan::Join(join) => is_join_result_unique(join, columns),
         LogicalPlan::EmptyRelation(_) => true,
         _ => match Subplan::of(plan) {
             Some(Subplan { source: SubplanSource::Shared(query), .. }) => is_unique_by_position(query),
             _ => false,
         },
+    }
+}
+
+/// Returns whether no two rows of the result of `join` are equal in `columns`.
+fn is_join_result_unique(join: &Join, columns: &[Column]) -> bool {
+    match join.join_type {
+        JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => is_unique(&join.left, columns),
+        JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark => is_unique(&join.right, columns),
+        JoinType::Full => false,
+        JoinType::Inner | JoinType::Left | JoinType::Right => {
+            // The rows of one input stay unique if each has at most one match, and none is made up of NULLs.
+            if columns.iter().any(|column| join.right.schema().has_column(column)) {
+                join.join_type != JoinType::Left && has_unique_left_keys(join) && is_unique(&join.right, columns)
+            } else {
+                join.join_type != JoinType::Right && has_unique_right_keys(join) && is_unique(&join.left, columns)
+            }
+        }
     }
 }
 
@@ -133,20 +140,18 @@ fn constant_columns(conditions: &[Expr]) -> Vec<Column> {
     columns_among(operands)
 }
 
-fn reads(expr: &Expr, schema: &DFSchema) -> bool {
-    expr.column_refs().into_iter().any(|column| schema.has_column(column))
-}
-
-/// Returns a semi, anti or mark join with at most one inner row for each key; `None` if it needs no change or has none.
+/// Returns a semi, anti or mark join with at most one inner row for each key; `None` if `join` needs no reduction or
+/// allows none.
 fn with_reduced_inner(join: &Join) -> Result<Option<Join>> {
-    let is_left_kept = matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark);
-    if !is_left_kept || has_unique_input(join) {
+    let returns_left_rows = matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark);
+    if !returns_left_rows || has_unique_input(join) {
         return Ok(None);
     }
 
     let conditions = join.filter.iter().flat_map(split_conjunction).cloned();
     let (inner_tests, mut outer_tests): (Vec<_>, Vec<_>) =
-        conditions.partition(|test| reads(test, join.right.schema()));
+        conditions.partition(|test| reads_any_column(test, join.right.schema()));
+
     let mut calls = Vec::new();
     match &inner_tests[..] {
         [] => {}
@@ -158,10 +163,11 @@ fn with_reduced_inner(join: &Join) -> Result<Option<Join>> {
         _ => return Ok(None),
     }
 
-    // The binder's names end in a number after `#`, so these differ from all of them.
+    // The binder's names end in a number after `#`, so the names of the keys differ from all of them.
     let key_name = |at: usize| format!("key#inner{at}");
     let keys = Vec::from_iter(join.on.iter().enumerate().map(|(at, (_, key))| key.clone().alias(key_name(at))));
     let on = Vec::from_iter(join.on.iter().enumerate().map(|(at, (key, _))| (key.clone(), column(key_name(at)))));
+
     let right = if keys.is_empty() && calls.is_empty() {
         LogicalPlanBuilder::from(Arc::clone(&join.right)).limit(0, Some(1))?.build()?
     } else {
@@ -178,10 +184,10 @@ fn column(name: impl Into<String>) -> Expr {
 /// passes it. The aggregates that this reads are added to `calls`.
 fn test_of_extremes(test: &Expr, join: &Join, calls: &mut Vec<Expr>) -> Result<Option<Expr>> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = test else { return Ok(None) };
-    let (inner, operator, outer) =
-        if reads(left, join.right.schema()) { (left, Some(*op), right) } else { (right, op.swap(), left) };
+    let is_inner_first = reads_any_column(left, join.right.schema());
+    let (inner, operator, outer) = if is_inner_first { (left, Some(*op), right) } else { (right, op.swap(), left) };
     let Some(operator) = operator else { return Ok(None) };
-    if reads(inner, join.left.schema()) || reads(outer, join.right.schema()) {
+    if reads_any_column(inner, join.left.schema()) || reads_any_column(outer, join.right.schema()) {
         return Ok(None);
     }
     // DataFusion's `min` and `max` order NaN otherwise than its comparisons do.
@@ -213,6 +219,7 @@ fn with_anti_join(plan: &LogicalPlan, predicate: &Expr) -> Result<Option<Logical
         LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNothing => join,
         _ => return Ok(None),
     };
+
     let (outer, inner, on) = match join.join_type {
         JoinType::Left => (&join.left, &join.right, join.on.clone()),
         JoinType::Right => (&join.right, &join.left, join.on.iter().map(|(a, b)| (b.clone(), a.clone())).collect()),
@@ -239,24 +246,26 @@ fn with_anti_join(plan: &LogicalPlan, predicate: &Expr) -> Result<Option<Logical
         false,
     )?;
 
+    // The outer join's other rows have NULLs in the columns of the inner input.
     let mut exprs = Vec::new();
     for (column, field) in join.schema.columns().into_iter().zip(join.schema.fields()) {
-        exprs.push(if inner.schema().has_column(&column) {
-            Expr::Literal(ScalarValue::try_from(field.data_type())?, None).alias_qualified(column.relation, column.name)
+        if inner.schema().has_column(&column) {
+            let null = Expr::Literal(ScalarValue::try_from(field.data_type())?, None);
+            exprs.push(null.alias_qualified(column.relation, column.name));
         } else {
-            Expr::Column(column)
-        });
+            exprs.push(Expr::Column(column));
+        }
     }
     Ok(Some(LogicalPlan::Projection(Projection::try_new(exprs, Arc::new(LogicalPlan::Join(anti_join)))?)))
 }
 
 /// Returns the operands of the join's keys and comparisons. None of them is NULL in a matched pair.
 fn compared_operands(join: &Join) -> Vec<&Expr> {
-    use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
-
     let mut operands = Vec::from_iter(join.on.iter().flat_map(|(left, right)| [left, right]));
     for test in join.filter.iter().flat_map(split_conjunction) {
-        if let Expr::BinaryExpr(BinaryExpr { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right }) = test {
+        if let Expr::BinaryExpr(BinaryExpr { left, op, right }) = test
+            && is_comparison(*op)
+        {
             operands.extend([&**left, &**right]);
         }
     }

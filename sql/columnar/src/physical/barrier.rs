@@ -35,9 +35,11 @@ impl PropertyBarrier {
         };
         let keys = order.iter().map(key).collect::<Result<Vec<_>>>()?;
 
-        let facts = EquivalenceProperties::new_with_orderings(schema, (!keys.is_empty()).then_some(keys));
+        let ordering = (!keys.is_empty()).then_some(keys);
+        let equivalences = EquivalenceProperties::new_with_orderings(schema, ordering);
         let partitioning = input.output_partitioning().clone();
-        let properties = PlanProperties::new(facts, partitioning, input.pipeline_behavior(), input.boundedness());
+        let properties =
+            PlanProperties::new(equivalences, partitioning, input.pipeline_behavior(), input.boundedness());
         Ok(PropertyBarrier { input, order, properties: Arc::new(properties) })
     }
 }

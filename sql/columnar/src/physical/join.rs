@@ -34,8 +34,9 @@ impl PhysicalPlanner {
 
         let (mut left, left_key) = self.add_key_columns(left, join.on.iter().map(|(key, _)| key))?;
         let (mut right, right_key) = self.add_key_columns(right, join.on.iter().map(|(_, key)| key))?;
-        let pairs = left_key.iter().zip(&right_key).map(|(one, other)| Ok((left.column(one)?, right.column(other)?)));
-        let pairs = pairs.collect::<Result<_>>()?;
+        let key_pairs =
+            left_key.iter().zip(&right_key).map(|(one, other)| Ok((left.column(one)?, right.column(other)?)));
+        let key_pairs = key_pairs.collect::<Result<_>>()?;
 
         if mode == PartitionMode::Partitioned {
             left = left.partition_by(left_key, self.partitions)?;
@@ -47,7 +48,7 @@ impl PhysicalPlanner {
         let operator = HashJoinExec::try_new(
             Arc::clone(&left.operator),
             Arc::clone(&right.operator),
-            pairs,
+            key_pairs,
             compile_filter(join, &left, &right)?,
             &join.join_type,
             output_positions(join, &left, &right, outputs)?,
@@ -81,8 +82,8 @@ impl PhysicalPlanner {
             }
 
             // None of the binder's names starts with `#`.
-            self.computed_keys += 1;
-            let name = format!("#key{}", self.computed_keys);
+            self.computed_key_count += 1;
+            let name = format!("#key{}", self.computed_key_count);
             exprs.push(key.clone().alias(&name));
             names.push(name);
         }
@@ -131,7 +132,9 @@ fn compile_filter(join: &Join, left: &RowStream, right: &RowStream) -> Result<Op
     }
 
     let schema = Arc::new(Schema::new(fields));
-    let test = state::physical_expr(&unnormalize_col(condition.clone()), &DFSchema::try_from(Arc::clone(&schema))?)?;
-    let [of_left, of_right] = positions;
-    Ok(Some(JoinFilter::new(test, JoinFilter::build_column_indices(of_left, of_right), schema)))
+    let logical_schema = DFSchema::try_from(Arc::clone(&schema))?;
+    let test = state::physical_expr(&unnormalize_col(condition.clone()), &logical_schema)?;
+
+    let [left_positions, right_positions] = positions;
+    Ok(Some(JoinFilter::new(test, JoinFilter::build_column_indices(left_positions, right_positions), schema)))
 }

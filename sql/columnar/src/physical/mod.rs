@@ -57,7 +57,7 @@ use crate::{
 pub async fn plan(logical: &LogicalPlan, state: &SessionState) -> Result<Arc<dyn ExecutionPlan>> {
     let logical = short_circuit::rewrite(logical)?.unwrap_or_else(|| logical.clone());
     let scans = plan_scans(&logical, state).await?;
-    let mut planner = PhysicalPlanner { scans, partitions: state.config().target_partitions(), computed_keys: 0 };
+    let mut planner = PhysicalPlanner { scans, partitions: state.config().target_partitions(), computed_key_count: 0 };
 
     let mut physical = planner.plan(&logical)?.operator;
     for rule in state.physical_optimizers() {
@@ -99,7 +99,7 @@ struct PhysicalPlanner {
     /// The number of partitions of a shuffle.
     partitions: usize,
     /// The number of columns that have been added for join keys.
-    computed_keys: usize,
+    computed_key_count: usize,
 }
 
 impl PhysicalPlanner {
@@ -115,8 +115,11 @@ impl PhysicalPlanner {
             LogicalPlan::Sort(sort) => self.plan(&sort.input)?.sort(&sort.expr, sort.fetch),
             LogicalPlan::Limit(limit) => Ok(add_limit(self.plan(&limit.input)?, node.skip()?, node.fetch()?)),
             LogicalPlan::Union(union) => {
-                let inputs = union.inputs.iter().map(|input| Ok(self.plan(input)?.operator));
-                UnionExec::try_new(inputs.collect::<Result<_>>()?).map(RowStream::new)
+                let mut inputs = Vec::new();
+                for input in &union.inputs {
+                    inputs.push(self.plan(input)?.operator);
+                }
+                UnionExec::try_new(inputs).map(RowStream::new)
             }
             LogicalPlan::EmptyRelation(EmptyRelation { produce_one_row: true, schema }) => {
                 Ok(RowStream::new(Arc::new(PlaceholderRowExec::new(Arc::clone(schema.inner())))))
@@ -165,8 +168,8 @@ impl PhysicalPlanner {
         let builder = FilterExecBuilder::new(input.compile(&filter.predicate)?, Arc::clone(&input.operator));
         let operator = builder.apply_projection(positions_of(outputs, &input.operator.schema())?)?.build()?;
 
-        let kept_columns = input.key_order.iter().take_while(|name| outputs.contains(name)).count();
-        input.key_order.truncate(kept_columns);
+        let sorted_columns = input.key_order.iter().take_while(|name| outputs.contains(name)).count();
+        input.key_order.truncate(sorted_columns);
         Ok(RowStream { operator: Arc::new(operator), ..input })
     }
 
@@ -203,6 +206,7 @@ impl PhysicalPlanner {
         if input.is_single_partition() {
             return phase(AggregateMode::Single, groups, rows);
         }
+
         let hash_keys = input.hash_keys_among(keys);
         if !hash_keys.is_empty() {
             return Ok(RowStream { hash_keys, ..phase(AggregateMode::SinglePartitioned, groups, rows)? });
@@ -213,6 +217,7 @@ impl PhysicalPlanner {
         if keys.is_empty() {
             return phase(AggregateMode::Final, final_groups, partial.gather().operator);
         }
+
         let key = keys.iter().map(|key| key.qualified_name().1).collect();
         let RowStream { operator, hash_keys, .. } = partial.partition_by(key, self.partitions)?;
         Ok(RowStream { hash_keys, ..phase(AggregateMode::FinalPartitioned, final_groups, operator)? })
@@ -221,22 +226,23 @@ impl PhysicalPlanner {
     /// Plans window functions, which all have the same PARTITION BY and ORDER BY.
     fn plan_window(&mut self, window: &Window) -> Result<RowStream> {
         let input = self.plan(&window.input)?;
-        let Some(Expr::WindowFunction(first)) = window.window_expr.first().map(without_alias) else {
+        let Some(Expr::WindowFunction(first_call)) = window.window_expr.first().map(without_alias) else {
             return Err(internal_datafusion_err!("a window has no function"));
         };
 
-        let partition_by = &first.params.partition_by;
+        let partition_by = &first_call.params.partition_by;
         let partition_keys = partition_by.iter().map(|key| key.clone().sort(true, false));
-        let keys = Vec::from_iter(partition_keys.chain(first.params.order_by.iter().cloned()));
+        let keys = Vec::from_iter(partition_keys.chain(first_call.params.order_by.iter().cloned()));
+
         let is_parallel = !partition_by.is_empty() && !input.is_single_partition();
-        let sorted = if is_parallel {
+        let sorted_input = if is_parallel {
             let hash_key = partition_by.iter().map(|key| input.compile(key)).collect::<Result<_>>()?;
             input.shuffle(hash_key, self.partitions)?.sort_partitions(&keys, None)?
         } else {
             input.sort(&keys, None)?
         };
 
-        let schema = sorted.schema()?;
+        let schema = sorted_input.schema()?;
         let context = PhysicalPlanningContext::default();
         let compile = |call: &Expr| {
             create_window_expr(&unnormalize_col(call.clone()), &schema, STATES.state.execution_props(), &context)
@@ -244,9 +250,9 @@ impl PhysicalPlanner {
         let calls = window.window_expr.iter().map(compile).collect::<Result<Vec<_>>>()?;
 
         let operator: Arc<dyn ExecutionPlan> = if calls.iter().all(|call| call.uses_bounded_memory()) {
-            Arc::new(BoundedWindowAggExec::try_new(calls, sorted.operator, InputOrderMode::Sorted, is_parallel)?)
+            Arc::new(BoundedWindowAggExec::try_new(calls, sorted_input.operator, InputOrderMode::Sorted, is_parallel)?)
         } else {
-            Arc::new(WindowAggExec::try_new(calls, sorted.operator, is_parallel)?)
+            Arc::new(WindowAggExec::try_new(calls, sorted_input.operator, is_parallel)?)
         };
         Ok(RowStream::new(operator))
     }
@@ -254,7 +260,9 @@ impl PhysicalPlanner {
 
 fn add_limit(mut input: RowStream, skip: Option<usize>, fetch: Option<usize>) -> RowStream {
     let skip = skip.unwrap_or(0);
-    // A security barrier has such a limit. It has done its work, and would gather all rows on the gateway.
+
+    // A security barrier is a limit that no result reaches. Only the optimizer needs it, and as an operator it would
+    // gather all rows on the gateway.
     let fetch = fetch.filter(|rows| *rows < UNREACHABLE_ROWS);
     match fetch {
         None if skip == 0 => return input,
@@ -274,5 +282,8 @@ fn column_names(node: &LogicalPlan) -> Vec<String> {
 /// Returns the positions of the columns `names` in `schema`; `None` if they are all its columns, in their order.
 fn positions_of(names: &[String], schema: &Schema) -> Result<Option<Vec<usize>>> {
     let positions = names.iter().map(|name| schema.index_of(name)).collect::<Result<Vec<_>, _>>()?;
-    Ok(Some(positions).filter(|positions| !positions.iter().copied().eq(0..schema.fields().len())))
+    if positions.iter().copied().eq(0..schema.fields().len()) {
+        return Ok(None);
+    }
+    Ok(Some(positions))
 }

@@ -97,7 +97,7 @@ impl RowStream {
         Ok(RowStream::new(Arc::new(shuffle)))
     }
 
-    /// Divides the rows into `partitions` by the hash of the columns `key`, unless they are so divided.
+    /// Divides the rows into `partitions` by the hash of the columns `key`, unless they already are.
     pub fn partition_by(self, key: Vec<String>, partitions: usize) -> Result<Self> {
         if self.hash_keys.contains(&key) {
             return Ok(self);
@@ -124,10 +124,13 @@ impl RowStream {
     /// Returns all rows as one sorted partition, or the first `fetch` of them.
     pub fn sort(&self, keys: &[SortExpr], fetch: Option<usize>) -> Result<Self> {
         let runs = self.sort_partitions(keys, fetch)?;
-        let Some(ordering) = self.ordering(keys)?.filter(|_| !runs.is_single_partition()) else {
-            return Ok(runs.gather());
-        };
-        Ok(RowStream::new(Arc::new(SortPreservingMergeExec::new(ordering, runs.operator).with_fetch(fetch))))
+        if runs.is_single_partition() {
+            return Ok(runs);
+        }
+
+        let Some(ordering) = self.ordering(keys)? else { return Ok(runs.gather()) };
+        let merge = SortPreservingMergeExec::new(ordering, runs.operator).with_fetch(fetch);
+        Ok(RowStream::new(Arc::new(merge)))
     }
 
     fn ordering(&self, keys: &[SortExpr]) -> Result<Option<LexOrdering>> {

@@ -202,12 +202,8 @@ impl HashJoinState {
         // The inner side: first the rows that are in the table, then those not read yet.
         for (index, row) in self.hash_table.rows.iter().enumerate() {
             self.hash_table.copy_row_to_registers(index, &node.inner.output, execution);
-            write(
-                &mut inner,
-                self.hash_table.distinct_keys.key(row.distinct_key_index),
-                &node.inner.output,
-                execution,
-            )?;
+            let key = self.hash_table.distinct_keys.key(row.distinct_key_index);
+            write(&mut inner, key, &node.inner.output, execution)?;
         }
 
         self.hash_table = JoinHashTable::default();
@@ -339,8 +335,8 @@ struct JoinHashTable {
 impl JoinHashTable {
     /// Adds the current inner row, if the join needs it. Returns `false` if the table has thereby exceeded its memory.
     fn insert(&mut self, key: &[u8], node: &HashJoin, execution: &Execution) -> SqlResult<bool> {
-        if let MatchCandidates::Extremes(compared) = &node.candidates
-            && execution.get(compared.column).is_null()
+        if let MatchCandidates::Extremes(sort_key) = &node.candidates
+            && execution.get(sort_key.column).is_null()
         {
             return Ok(true);
         }
@@ -357,7 +353,7 @@ impl JoinHashTable {
                 self.append_to_key_chain(key, row);
             }
             MatchCandidates::First => return Ok(true),
-            MatchCandidates::Extremes(compared) => self.keep_row_if_min_or_max(key, compared, columns, execution)?,
+            MatchCandidates::Extremes(sort_key) => self.keep_row_if_min_or_max(key, sort_key, columns, execution)?,
         }
 
         let bytes = self.distinct_keys.bytes()
@@ -365,7 +361,8 @@ impl JoinHashTable {
             + self.rows.capacity() * size_of::<InnerRow>()
             + self.row_chains_by_key.capacity() * size_of::<(usize, usize)>()
             + self.flat_row_values.capacity() * size_of::<Value>();
-        Ok(self.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes))
+        let reservation = self.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation());
+        Ok(reservation.try_resize(bytes))
     }
 
     /// Stores the current row, which is in no chain yet, and returns its index.
@@ -388,20 +385,20 @@ impl JoinHashTable {
         *last_row = row;
     }
 
-    /// Keeps the current row if its `compared` value is a new extreme of `key`. The key's chain has the row with the
+    /// Keeps the current row if its value of `sort_key` is a new extreme of `key`. The key's chain has the row with the
     /// least value, and then the one with the greatest if that differs.
     fn keep_row_if_min_or_max(
         &mut self,
         key: usize,
-        compared: &SortKey,
+        sort_key: &SortKey,
         columns: &[ColumnId],
         execution: &Execution,
     ) -> SqlResult<()> {
-        let position = columns.iter().position(|column| *column == compared.column);
+        let position = columns.iter().position(|column| *column == sort_key.column);
         let position = position.ok_or_else(|| SqlError::internal("a join compares a column that it does not store"))?;
         let compare_with = |row: usize| {
-            let stored = &self.flat_row_values[row * columns.len() + position];
-            compared.order.compare(execution.get(compared.column), stored, execution.runtime)
+            let stored_value = &self.flat_row_values[row * columns.len() + position];
+            sort_key.order.compare(execution.get(sort_key.column), stored_value, execution.runtime)
         };
 
         let (least, greatest) = self.row_chains_by_key[key];
@@ -425,10 +422,11 @@ impl JoinHashTable {
     }
 
     fn overwrite_row(&mut self, row: usize, columns: &[ColumnId], execution: &Execution) {
-        for (stored, value) in self.flat_row_values[row * columns.len()..].iter_mut().zip(execution.values(columns)) {
+        let stored_values = &mut self.flat_row_values[row * columns.len()..];
+        for (stored_value, value) in stored_values.iter_mut().zip(execution.values(columns)) {
             self.row_bytes += eval::value_bytes(value);
-            self.row_bytes = self.row_bytes.saturating_sub(eval::value_bytes(stored));
-            stored.clone_from(value);
+            self.row_bytes = self.row_bytes.saturating_sub(eval::value_bytes(stored_value));
+            stored_value.clone_from(value);
         }
     }
 

@@ -40,6 +40,7 @@ impl<'a> ScanPlanner<'a> {
             let cost = goal.cost(candidate.estimate, candidate.order.keys, self.catalog.estimator());
             (ignores_advice, disabled_nodes(candidate), !candidate.is_single_row(), cost)
         };
+
         let mut best = cheapest;
         for candidate in self.all_scans(target) {
             if rank(&candidate) < rank(&best) {

@@ -49,6 +49,7 @@ const MIN_ROWS: f64 = 4000.0;
 /// The maximum estimated result size for the columnar engine, which buffers its whole result. Larger results use the
 /// row plan, which streams.
 const MAX_OUTPUT_BYTES: f64 = 256e6;
+/// The reason that EXPLAIN gives for a row plan that has won by its cost.
 const ROW_PLAN_IS_CHEAPER: &str = "its estimated cost is lower";
 
 /// What the parent plan node needs from a query block, for deciding whether to run the block on the columnar engine.
@@ -99,14 +100,16 @@ pub(crate) fn choose_engine(
     let startup = STARTUP + scans.iter().map(|scan| scan_cost(state, scan)).sum::<f64>();
     let converted_rows = if stays_in_batches { 0.0 } else { rows.rows };
     let total = startup + converted_rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
-    let least = Estimate { rows: rows.rows, width, startup, total };
-    let least_cost = if offer.loses_order { cost::sort(least, offer.wanted_rows).total } else { total };
-    let work = (row_cost + init_cost) * row_plan_risk_factor(state, &scans) - least_cost;
-    let limit = (!is_forced).then_some(ColumnarCost { work, nested_loops });
+    let lower_bound = Estimate { rows: rows.rows, width, startup, total };
+    let lower_bound_cost = if offer.loses_order { cost::sort(lower_bound, offer.wanted_rows).total } else { total };
 
-    let accepted = if !is_forced && converted_rows * width > MAX_OUTPUT_BYTES {
+    // The engine wins if the rest of its work is at most the gap between the lower bound and the row plan's cost.
+    let max_work = (row_cost + init_cost) * row_plan_risk_factor(state, &scans) - lower_bound_cost;
+    let limit = (!is_forced).then_some(ColumnarCost { work: max_work, nested_loops });
+
+    let outcome = if !is_forced && converted_rows * width > MAX_OUTPUT_BYTES {
         Err("the result is too large to buffer".into())
-    } else if !is_forced && work < 0.0 {
+    } else if !is_forced && max_work < 0.0 {
         Err(ROW_PLAN_IS_CHEAPER.into())
     } else {
         offer_block(state, engine, query(), &scans, limit)
@@ -116,8 +119,8 @@ pub(crate) fn choose_engine(
     let aliases = BTreeSet::from_iter(scans.iter().map(|scan| scan.alias.clone()));
     let mut refusals = state.columnar_refusals.borrow_mut();
     refusals
-        .retain(|earlier| !(earlier.aliases == aliases || (accepted.is_ok() && earlier.aliases.is_subset(&aliases))));
-    let AcceptedBlock { plan, arguments, work } = match accepted {
+        .retain(|earlier| !(earlier.aliases == aliases || (outcome.is_ok() && earlier.aliases.is_subset(&aliases))));
+    let AcceptedBlock { plan, arguments, work } = match outcome {
         Ok(block) => block,
         Err(reason) => {
             refusals.push(ColumnarRefusal { aliases, reason });
@@ -128,7 +131,8 @@ pub(crate) fn choose_engine(
     let columns = offer.columns.to_vec();
     let max_nested_loops = limit.map_or(usize::MAX, |limit| limit.nested_loops);
     let leaf = ColumnarScan { plan, arguments, columns, row_plan: row_plan.clone(), max_nested_loops };
-    Some(Node::new(NodeKind::Columnar(leaf), Estimate { startup: startup + work, total: total + work, ..least }))
+    let estimate = Estimate { startup: startup + work, total: total + work, ..lower_bound };
+    Some(Node::new(NodeKind::Columnar(leaf), estimate))
 }
 
 /// The engine's plan for a block.
@@ -151,6 +155,7 @@ fn offer_block(
     let runtime = state.request.runtime;
     let (block, arguments) =
         block::prepare(state, query.ok_or("the block cannot be separated from its query")?, scans)?;
+
     let plan = engine.accept(block);
     runtime.activate();
     let plan = plan.map_err(|error| error.message.clone())?;
@@ -160,6 +165,7 @@ fn offer_block(
     let cost = plan.cost(&examples, &Arc::new(SessionSnapshot::clone(runtime.session_snapshot)));
     runtime.activate();
     let cost = cost.map_err(|error| error.message.clone())?;
+
     if cost.nested_loops > limit.nested_loops {
         return Err("the columnar engine would compare all pairs of rows".into());
     }

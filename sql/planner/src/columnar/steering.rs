@@ -1,4 +1,4 @@
-//! The say of advice and of the `enable_…` settings in the choice of the engine.
+//! Applies advice and the `enable_…` settings to the choice of the engine.
 
 use crate::{
     access::AccessCatalog,
@@ -14,5 +14,8 @@ pub(super) fn steered_mode(state: &PlannerState, mode: ColumnarMode, row_plan: &
     }
 
     let scans = super::summarize(state, row_plan).scans;
-    Some(state.constraints().engine_mode(mode, row_plan, &scans)).filter(|mode| *mode != ColumnarMode::Off)
+    match state.constraints().engine_mode(mode, row_plan, &scans) {
+        ColumnarMode::Off => None,
+        mode => Some(mode),
+    }
 }

@@ -1,88 +1,90 @@
 //! Tells for each piece of advice what became of it, in the words of PostgreSQL's `pg_plan_advice`.
 
-use super::{JoinShape, PlanConstraints, is_about, permits_join, survey::Survey};
+use super::{JoinShape, PlanConstraints, choices::PlanChoices, is_about, permits_join};
 use crate::{
     advice::{Engine, JoinStrategy, Rule, ScanRule, is_same_set},
     plan::Plan,
 };
 
 /// What a plan has made of a piece of advice whose targets it reads.
-enum Outcome {
+enum AdviceOutcome {
     Followed,
     Failed,
     Inapplicable,
 }
 
-impl Outcome {
+impl AdviceOutcome {
     fn of(is_followed: bool) -> Self {
-        if is_followed { Outcome::Followed } else { Outcome::Failed }
+        if is_followed { AdviceOutcome::Followed } else { AdviceOutcome::Failed }
     }
 }
 
 impl PlanConstraints<'_> {
     /// Returns one line for each piece of advice, such as `SEQ_SCAN(t) /* matched */`.
     pub fn feedback(self, plan: &Plan) -> Vec<String> {
-        let survey = Survey::of(plan);
+        let choices = PlanChoices::of(plan);
         let pieces = self.steering.pieces().iter();
-        pieces.map(|piece| format!("{} /* {} */", piece.text, self.verdict(&piece.rule, &survey).join(", "))).collect()
+        pieces.map(|piece| format!("{} /* {} */", piece.text, self.verdict(&piece.rule, &choices).join(", "))).collect()
     }
 
-    fn verdict(self, rule: &Rule, survey: &Survey) -> Vec<&'static str> {
+    fn verdict(self, rule: &Rule, choices: &PlanChoices) -> Vec<&'static str> {
         let match_count = match rule {
             Rule::Scan(rule) if rule.partition.is_some() => {
-                usize::from(survey.scans.iter().any(|(scan, _)| is_about(rule, &scan.target, &scan.table)))
+                usize::from(choices.scans.iter().any(|(scan, _)| is_about(rule, &scan.target, &scan.table)))
             }
-            _ => rule.targets().iter().filter(|target| survey.targets.contains(*target)).count(),
+            _ => rule.targets().iter().filter(|target| choices.targets.contains(*target)).count(),
         };
         if match_count < rule.targets().len() {
             return vec![if match_count == 0 { "not matched" } else { "partially matched" }];
         }
 
-        let outcome = self.outcome(rule, survey);
+        let outcome = self.outcome(rule, choices);
         let mut words = vec!["matched"];
-        if matches!(outcome, Outcome::Inapplicable) {
+        if matches!(outcome, AdviceOutcome::Inapplicable) {
             words.push("inapplicable");
         }
         if self.steering.rules().any(|other| contradicts(rule, other) || contradicts(other, rule)) {
             words.push("conflicting");
         }
-        if !matches!(outcome, Outcome::Followed) {
+        if !matches!(outcome, AdviceOutcome::Followed) {
             words.push("failed");
         }
         words
     }
 
-    fn outcome(self, rule: &Rule, survey: &Survey) -> Outcome {
-        let joins = &survey.joins;
+    fn outcome(self, rule: &Rule, choices: &PlanChoices) -> AdviceOutcome {
+        let joins = &choices.joins;
         match rule {
-            Rule::Scan(rule) => self.scan_outcome(rule, survey),
+            Rule::Scan(rule) => self.scan_outcome(rule, choices),
             Rule::JoinOrder(order) => {
                 let joins_all = |join: &JoinShape| {
                     order.targets().iter().all(|target| join.outer.contains(target) || join.inner.contains(target))
                 };
-                Outcome::of(joins.iter().any(joins_all) && joins.iter().all(|join| permits_join(rule, join)))
+                AdviceOutcome::of(joins.iter().any(joins_all) && joins.iter().all(|join| permits_join(rule, join)))
             }
             Rule::JoinMethod(inner, strategy) => {
-                Outcome::of(joins.iter().any(|join| join.strategy == *strategy && is_same_set(inner, &join.inner)))
+                let complies = |join: &JoinShape| join.strategy == *strategy && is_same_set(inner, &join.inner);
+                AdviceOutcome::of(joins.iter().any(complies))
             }
             Rule::Engine(target, advised_engine) => {
-                let scans = survey.scans.iter().filter(|(scan, _)| scan.target == *target);
-                scans.map(|(_, engine)| engine == advised_engine).min().map_or(Outcome::Inapplicable, Outcome::of)
+                let scans = choices.scans.iter().filter(|(scan, _)| scan.target == *target);
+                let verdicts = scans.map(|(_, engine)| engine == advised_engine);
+                verdicts.min().map_or(AdviceOutcome::Inapplicable, AdviceOutcome::of)
             }
-            Rule::NoGather(_) => Outcome::Followed,
-            Rule::Unavailable(_) => Outcome::Inapplicable,
+            Rule::NoGather(_) => AdviceOutcome::Followed,
+            Rule::Unavailable(_) => AdviceOutcome::Inapplicable,
         }
     }
 
     /// A rule is inapplicable if its target is no stored table, or if none of the scanned tables has its index.
-    fn scan_outcome(self, rule: &ScanRule, survey: &Survey) -> Outcome {
-        let verdicts = survey.scans.iter().filter_map(|(scan, engine)| {
+    fn scan_outcome(self, rule: &ScanRule, choices: &PlanChoices) -> AdviceOutcome {
+        let verdicts = choices.scans.iter().filter_map(|(scan, engine)| {
             if scan.sample.is_some() || !is_about(rule, &scan.target, &scan.table) {
                 return None;
             }
             Some(self.scan_complies(rule, &scan.table, &scan.access)? && *engine == Engine::Rows)
         });
-        verdicts.min().map_or(Outcome::Inapplicable, Outcome::of)
+        verdicts.min().map_or(AdviceOutcome::Inapplicable, AdviceOutcome::of)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{scan_method, scanned_index_name, survey::Survey};
+use super::{choices::PlanChoices, scan_method, scanned_index_name};
 use crate::{
     advice::{Engine, ScanMethod, Target},
     plan::{Node, Plan, Scan},
@@ -10,7 +10,7 @@ use crate::{
 
 /// Returns the advice that describes `plan`, with one tag on each line. It is empty if the plan reads no table.
 pub fn generate_advice(plan: &Plan) -> Vec<String> {
-    let survey = Survey::of(plan);
+    let choices = PlanChoices::of(plan);
     let mut arguments_by_tag = Vec::<(&str, Vec<String>)>::new();
     let mut add = |tag: &'static str, argument: String| match arguments_by_tag.iter_mut().find(|entry| entry.0 == tag) {
         Some((_, arguments)) if arguments.contains(&argument) => {}
@@ -18,17 +18,17 @@ pub fn generate_advice(plan: &Plan) -> Vec<String> {
         None => arguments_by_tag.push((tag, vec![argument])),
     };
 
-    for join in &survey.joins {
+    for join in &choices.joins {
         add(join.strategy.tag(), as_one_item(join.inner.iter().map(Target::to_string).collect()));
     }
-    for (method, argument) in scan_arguments(&survey) {
+    for (method, argument) in scan_arguments(&choices) {
         add(method.tag(), argument);
     }
-    for (scan, _) in survey.scans.iter().filter(|(_, engine)| *engine == Engine::Columnar) {
+    for (scan, _) in choices.scans.iter().filter(|(_, engine)| *engine == Engine::Columnar) {
         add(Engine::Columnar.tag(), scan.target.to_string());
     }
 
-    let orders = survey.top_joins.iter().map(|join| format!("JOIN_ORDER({})", order_of_inputs(join).join(" ")));
+    let orders = choices.top_joins.iter().map(|join| format!("JOIN_ORDER({})", order_of_inputs(join).join(" ")));
     orders.chain(arguments_by_tag.iter().map(|(tag, arguments)| format!("{tag}({})", arguments.join(" ")))).collect()
 }
 
@@ -51,15 +51,20 @@ fn order_of_inputs(node: &Node) -> Vec<String> {
 }
 
 /// Returns the method of each scan of the row executor, with the argument of its tag.
-fn scan_arguments(survey: &Survey) -> Vec<(ScanMethod, String)> {
-    let mut choices_by_table = BTreeMap::<(&Target, u32), Vec<_>>::new();
-    for (scan, _) in survey.scans.iter().filter(|(scan, engine)| *engine == Engine::Rows && scan.sample.is_none()) {
-        choices_by_table.entry((&scan.target, scan.table.id)).or_default().push(scan_argument(scan));
+fn scan_arguments(choices: &PlanChoices) -> Vec<(ScanMethod, String)> {
+    let mut arguments_by_table = BTreeMap::<(&Target, u32), Vec<_>>::new();
+    for (scan, _) in choices.scans.iter().filter(|(scan, engine)| *engine == Engine::Rows && scan.sample.is_none()) {
+        arguments_by_table.entry((&scan.target, scan.table.id)).or_default().push(scan_argument(scan));
     }
 
     // `min` and `max` may read one table by several indexes, which no advice can say.
-    let is_unanimous = |choices: &Vec<Option<(ScanMethod, String)>>| choices.iter().all(|choice| *choice == choices[0]);
-    choices_by_table.into_values().filter(is_unanimous).filter_map(|choices| choices.into_iter().next()?).collect()
+    let is_unanimous =
+        |arguments: &Vec<Option<(ScanMethod, String)>>| arguments.iter().all(|argument| *argument == arguments[0]);
+    arguments_by_table
+        .into_values()
+        .filter(is_unanimous)
+        .filter_map(|arguments| arguments.into_iter().next()?)
+        .collect()
 }
 
 fn scan_argument(scan: &Scan) -> Option<(ScanMethod, String)> {

@@ -6,9 +6,9 @@
 //! Whether a node is disabled follows from the node alone. The planner and EXPLAIN ask the same functions, and a
 //! statement that nobody steers pays one test for each choice. Advice on a scan or a join overrides the settings there.
 
+mod choices;
 mod feedback;
 mod generate;
-mod survey;
 
 use catalog::{CatalogSnapshot, Table, descriptor::PRIMARY_INDEX};
 pub use generate::generate_advice;

@@ -15,15 +15,19 @@ use crate::{
 };
 
 impl JoinMethod {
-    /// Describes the join of the relations `earlier` with the relation `added` by this method.
-    fn shape(&self, earlier: &[Target], added: &[Target]) -> JoinShape {
+    /// Describes the join of `earlier_targets` with `added_targets` by this method.
+    fn shape(&self, earlier_targets: &[Target], added_targets: &[Target]) -> JoinShape {
         let strategy = match self {
             JoinMethod::Loop { is_memoized: true, .. } => JoinStrategy::MemoizedLoop,
             JoinMethod::Loop { .. } => JoinStrategy::PlainLoop,
             JoinMethod::Materialize => JoinStrategy::MaterializedLoop,
             JoinMethod::HashInner | JoinMethod::HashOuter => JoinStrategy::Hash,
         };
-        let [outer, inner] = if matches!(self, JoinMethod::HashOuter) { [added, earlier] } else { [earlier, added] };
+        let [outer, inner] = if matches!(self, JoinMethod::HashOuter) {
+            [added_targets, earlier_targets]
+        } else {
+            [earlier_targets, added_targets]
+        };
         JoinShape { outer: outer.to_vec(), inner: inner.to_vec(), strategy }
     }
 }
@@ -37,24 +41,24 @@ impl JoinSearch<'_> {
         outer: &CandidateSet,
         step: &Rc<JoinStep>,
     ) -> SqlResult<CandidateSet> {
-        let mut joined = self.join_candidates(outer, step, MethodChoice::Promising)?;
-        if !self.host.constraints().steering.is_active() || self.count_disabled_nodes(items, &mut joined) {
-            return Ok(joined);
+        let mut candidate_set = self.join_candidates(outer, step, MethodChoice::Promising)?;
+        if !self.host.constraints().steering.is_active() || self.count_disabled_nodes(items, &mut candidate_set) {
+            return Ok(candidate_set);
         }
 
-        let mut joined = self.join_candidates(outer, step, MethodChoice::All)?;
-        self.count_disabled_nodes(items, &mut joined);
-        Ok(joined)
+        let mut candidate_set = self.join_candidates(outer, step, MethodChoice::All)?;
+        self.count_disabled_nodes(items, &mut candidate_set);
+        Ok(candidate_set)
     }
 
     /// Sets `disabled_nodes` of each candidate. Returns whether some candidate adds none to those of its outer plan.
-    fn count_disabled_nodes(&self, items: &ItemSet, joined: &mut CandidateSet) -> bool {
+    fn count_disabled_nodes(&self, items: &ItemSet, candidate_set: &mut CandidateSet) -> bool {
         let constraints = self.host.constraints();
         let targets = |item: usize| self.list.items[item].relation.targets();
         let earlier_targets = Vec::from_iter(items.iter().flat_map(targets));
 
         let mut has_enabled_join = false;
-        for candidate in &mut joined.candidates {
+        for candidate in &mut candidate_set.candidates {
             let Some((outer, step, method)) = &candidate.join else { continue };
             let shape = method.shape(&earlier_targets, &targets(step.item));
             let added_nodes = constraints.join_violations(&shape) + constraints.disabled_nodes(&candidate.inner);

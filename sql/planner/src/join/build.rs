@@ -184,23 +184,28 @@ pub(super) fn plan_full_join(
     let needed = on.iter().flat_map(|condition| &condition.columns).chain(needed).copied().collect();
     let request = PathRequest { conditions: &[], needed: &needed, goal: &PathGoal::default() };
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
-    let violations = |hashed: usize| {
+    let violations = |build_side: usize| {
         let join = JoinShape {
-            outer: sides[1 - hashed].targets(),
-            inner: sides[hashed].targets(),
+            outer: sides[1 - build_side].targets(),
+            inner: sides[build_side].targets(),
             strategy: JoinStrategy::Hash,
         };
         host.constraints().join_violations(&join)
     };
-    let hashed = usize::from((violations(1), inputs[1].estimate.rows) <= (violations(0), inputs[0].estimate.rows));
-    inputs.swap(hashed, 1);
+
+    // Hash the input that goes against less advice, or else the smaller one.
+    let left_rank = (violations(0), inputs[0].estimate.rows);
+    let right_rank = (violations(1), inputs[1].estimate.rows);
+    let build_side = usize::from(right_rank <= left_rank);
+    inputs.swap(build_side, 1);
 
     let mut keys = Vec::new();
     let mut rest = Vec::new();
     for condition in on {
         let reads = |expr: &Expr, side: usize| host.estimator().reads(expr, |id| sides[side].columns.contains(&id));
-        let inner = hash_equality(condition)
-            .and_then(|(exprs, _)| (0..2).find(|&at| !reads(exprs[at], 1 - hashed) && !reads(exprs[1 - at], hashed)));
+        let inner = hash_equality(condition).and_then(|(exprs, _)| {
+            (0..2).find(|&at| !reads(exprs[at], 1 - build_side) && !reads(exprs[1 - at], build_side))
+        });
         let key = inner.and_then(|inner| join_key(condition, inner));
         if !key.as_ref().is_some_and(replaces_condition) {
             rest.push(Rc::clone(condition));

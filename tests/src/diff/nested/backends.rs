@@ -85,7 +85,7 @@ pub struct Sessions {
     sessions: Vec<(Backend, Engine)>,
     encoder: Encoder,
     /// The number of statements so far.
-    statements: u64,
+    statement_count: u64,
     _postgres: Option<Postgres>,
     _cluster: Option<Cluster>,
 }
@@ -98,6 +98,7 @@ impl Sessions {
         if !backends.iter().all(|backend| backend.is_postgres()) {
             cluster = Some(Cluster::start_ready(if is_distributed { distribution::NODES } else { 1 }).await);
         }
+
         let mut postgres = None;
         if backends.iter().any(|backend| backend.is_postgres()) {
             postgres = Some(Postgres::start_reference());
@@ -121,7 +122,7 @@ impl Sessions {
         if let Some(cluster) = &cluster {
             cut_into_regions(cluster, is_distributed).await?;
         }
-        Ok(Sessions { sessions, encoder, statements: 0, _postgres: postgres, _cluster: cluster })
+        Ok(Sessions { sessions, encoder, statement_count: 0, _postgres: postgres, _cluster: cluster })
     }
 
     /// Replaces the rows of `tables` on all servers.
@@ -135,8 +136,8 @@ impl Sessions {
     /// Runs `statement`, and returns its answer.
     pub async fn answer(&mut self, backend: Backend, statement: &Statement) -> Answer {
         // The comment makes the text unique, so that no plan of other statistics is reused.
-        self.statements += 1;
-        let lines = statement.lines(&format!(" /* {} */", self.statements));
+        self.statement_count += 1;
+        let lines = statement.lines(&format!(" /* {} */", self.statement_count));
         let mut answers = self.run(backend, &lines).await;
 
         // The statement of a write follows BEGIN. A lost connection ends the answers early.

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The number of statements of a seed. Replacing the rows costs about as much as three.
-const POSITIONS: u64 = 50;
+const STATEMENTS_PER_SEED: u64 = 50;
 /// The plan of one in this many queries is examined for the summary.
 const PLAN_SAMPLE_INTERVAL: u64 = 10;
 /// Of the statements without a row, only one in this many is compared, because most faults leave such a result alone.
@@ -49,44 +49,47 @@ pub async fn compare_nested(
 ) -> Result<Summary> {
     ensure!(options.backends.len() > 1, "a comparison needs two backends");
     let sessions = Sessions::start(&options.backends).await?;
-    let mut run = Run { sessions, options, on_finding, summary: Summary::default(), reports: 0 };
+    let mut comparison = Comparison { sessions, options, on_finding, summary: Summary::default(), report_count: 0 };
 
     for seed in seeds {
         let tables = Table::all_of_seed(seed);
-        run.sessions.fill(&tables).await?;
+        comparison.sessions.fill(&tables).await?;
 
-        for position in (0..POSITIONS).filter(|position| options.position.is_none_or(|only| only == *position)) {
-            run.test(&tables, Origin { seed, position }).await?;
-            if run.summary.statements >= options.statements {
-                return Ok(run.summary);
+        let is_selected = |position: &u64| options.position.is_none_or(|only| only == *position);
+        for position in (0..STATEMENTS_PER_SEED).filter(is_selected) {
+            comparison.compare_statement(&tables, Origin { seed, position }).await?;
+            if comparison.summary.statements >= options.statements {
+                return Ok(comparison.summary);
             }
         }
     }
-    Ok(run.summary)
+    Ok(comparison.summary)
 }
 
 /// Returns the tables and all statements of `seed` as a script.
 pub fn script(seed: u64) -> String {
     let tables = Table::all_of_seed(seed);
     let mut script = large_table_script() + &tables_script(&tables);
-    for position in 0..POSITIONS {
+    for position in 0..STATEMENTS_PER_SEED {
         let lines = Statement::random(&tables, seed, position).lines("");
         script.extend(lines.iter().map(|line| format!("{line}\n")));
     }
     script
 }
 
-struct Run<'a> {
+/// The state of one comparison of the backends, over all its seeds.
+struct Comparison<'a> {
     sessions: Sessions,
     options: &'a Options,
     on_finding: &'a dyn Fn(&str),
     summary: Summary,
     /// The number of differences reported so far.
-    reports: usize,
+    report_count: usize,
 }
 
-impl Run<'_> {
-    async fn test(&mut self, tables: &[Table], origin: Origin) -> Result<()> {
+impl Comparison<'_> {
+    /// Generates the statement at `origin`, and reports the first backend whose answer differs from the reference's.
+    async fn compare_statement(&mut self, tables: &[Table], origin: Origin) -> Result<()> {
         let options = self.options;
         let reference = options.backends[0];
         let statement = Statement::random(tables, origin.seed, origin.position);
@@ -119,7 +122,7 @@ impl Run<'_> {
             }
 
             let is_slow = matches!(&answer, Answer::Refused(state, _) if state == QUERY_CANCELED);
-            let may_shrink = !is_slow && !matches!(answer, Answer::Lost(_)) && self.reports < options.max_shrunk;
+            let may_shrink = !is_slow && !matches!(answer, Answer::Lost(_)) && self.report_count < options.max_shrunk;
             let difference = Difference { reference, backend, class };
             return self.report(&difference, statement, tables, origin, may_shrink).await;
         }
@@ -140,9 +143,11 @@ impl Run<'_> {
 
         // A columnar node shows its row plan if the engine has declined the block at its start.
         let plan = self.sessions.plan(Backend::Columns, statement).await;
-        self.summary.sampled_plans += 1;
         let is_declined = plan.iter().any(|line| line.trim() == "Row Plan");
-        self.summary.columnar_plans += u64::from(plan.first().is_some_and(|root| root == "Columnar") && !is_declined);
+        let has_columnar_root = plan.first().is_some_and(|root| root == "Columnar");
+
+        self.summary.sampled_plans += 1;
+        self.summary.columnar_plans += u64::from(has_columnar_root && !is_declined);
     }
 
     async fn report(
@@ -177,7 +182,7 @@ impl Run<'_> {
         text += &format!("-- ./dev compat diff --nested --seed {} --position {}\n", origin.seed, origin.position);
 
         (self.on_finding)(&text);
-        self.reports += 1;
+        self.report_count += 1;
         if difference.class.is_failure() {
             self.summary.failures.push(text);
         }

@@ -45,8 +45,8 @@ impl Difference {
         let mut tried_texts = HashSet::new();
         let mut first_cut = 0;
 
-        // After a success, go on with the cuts that remove less. Those before have just failed, and get another try
-        // only when the list ends.
+        // After a successful cut, go on with the cuts that remove less. The earlier cuts have just failed, and get
+        // another try only when the list ends.
         loop {
             let mut cuts = Vec::from_iter(statement.tree.cuts().into_iter().enumerate());
             let start = first_cut.min(cuts.len());

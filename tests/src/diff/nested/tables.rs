@@ -21,28 +21,28 @@ pub const TEXTS: [&str; 4] = ["''", "'a'", "'ab'", "'b'"];
 pub const NUMERICS: [&str; 4] = ["0.0", "0.5", "1.0", "2.5"];
 
 /// The definition of a table.
-pub struct Definition {
+pub struct TableDefinition {
     /// The table's name.
     pub name: &'static str,
     /// The text that follows the columns in CREATE TABLE, with any further statements.
-    ending: &'static str,
+    ddl_suffix: &'static str,
     /// The values of the key's first column at which the table is cut into regions.
     pub borders: &'static [u32],
 }
 
 /// The small tables: two with a key, one without, one that is ordered by a repeated column, and a partitioned one.
-pub static SMALL_TABLES: [Definition; 5] = [
-    Definition { name: "t", ending: ", PRIMARY KEY (id))", borders: &[3, 5, 7, 9, 12] },
-    Definition {
+pub static SMALL_TABLES: [TableDefinition; 5] = [
+    TableDefinition { name: "t", ddl_suffix: ", PRIMARY KEY (id))", borders: &[3, 5, 7, 9, 12] },
+    TableDefinition {
         name: "u",
-        ending: ", PRIMARY KEY (id)); CREATE INDEX ON u (a); CREATE INDEX ON u (b)",
+        ddl_suffix: ", PRIMARY KEY (id)); CREATE INDEX ON u (a); CREATE INDEX ON u (b)",
         borders: &[6],
     },
-    Definition { name: "v", ending: ")", borders: &[] },
-    Definition { name: "w", ending: ", PRIMARY KEY (c, id))", borders: &[1, 3] },
-    Definition {
+    TableDefinition { name: "v", ddl_suffix: ")", borders: &[] },
+    TableDefinition { name: "w", ddl_suffix: ", PRIMARY KEY (c, id))", borders: &[1, 3] },
+    TableDefinition {
         name: "p",
-        ending: ", PRIMARY KEY (id)) PARTITION BY RANGE (id); \
+        ddl_suffix: ", PRIMARY KEY (id)) PARTITION BY RANGE (id); \
                  CREATE TABLE p_low PARTITION OF p FOR VALUES FROM (MINVALUE) TO (7); \
                  CREATE TABLE p_high PARTITION OF p DEFAULT",
         borders: &[],
@@ -52,12 +52,13 @@ pub static SMALL_TABLES: [Definition; 5] = [
 /// The number of rows of [`LARGE_TABLE`]. It exceeds one batch of the columnar engine.
 pub const LARGE_ROWS: u32 = 8500;
 /// The large table. Its rows are the same for all seeds.
-pub static LARGE_TABLE: Definition = Definition { name: "l", ending: ", PRIMARY KEY (id))", borders: &[] };
+pub static LARGE_TABLE: TableDefinition =
+    TableDefinition { name: "l", ddl_suffix: ", PRIMARY KEY (id))", borders: &[] };
 
-impl Definition {
+impl TableDefinition {
     /// Returns the statements that create the table, as one line.
     pub fn create(&self) -> String {
-        format!("DROP TABLE IF EXISTS {0}; CREATE TABLE {0} ({COLUMNS}{1};\n", self.name, self.ending)
+        format!("DROP TABLE IF EXISTS {0}; CREATE TABLE {0} ({COLUMNS}{1};\n", self.name, self.ddl_suffix)
     }
 }
 
@@ -73,7 +74,7 @@ pub fn large_table_script() -> String {
 #[derive(Clone)]
 pub struct Table {
     /// The table's name, key and regions.
-    pub definition: &'static Definition,
+    pub definition: &'static TableDefinition,
     /// The rows, each as a tuple of VALUES.
     pub rows: Vec<String>,
 }

@@ -280,9 +280,9 @@ impl ScanState {
     /// the index's rows. Returns `false` if more rows must first be read from the index.
     #[cold]
     fn next_row_merging_old_versions(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
-        let (Some(merge), Some(output)) = (&mut self.old_version_merger, &mut self.projection) else {
-            return Ok(false);
-        };
+        let Some(merge) = &mut self.old_version_merger else { return Ok(false) };
+        let Some(output) = &mut self.projection else { return Ok(false) };
+
         // The merged rows include old versions that the index search has not tested, so the whole filter applies.
         let skips_last_condition = false;
         while let Some(row) = merge.pop_next_row_in_index_order() {

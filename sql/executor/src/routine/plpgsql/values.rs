@@ -44,8 +44,8 @@ impl<'a> VariableValues<'a> {
 
     /// Returns the index of a variable's value. The caller's index of an argument lasts from call to call.
     pub(super) fn jsonb_lookup_index(&self, id: VariableId) -> Option<&JsonbIndex> {
-        let of_caller = self.borrowed_arguments.get(id).and_then(|argument| argument.as_ref()?.index);
-        of_caller.or_else(|| self.owned_values.jsonb_index(id))
+        let caller_index = self.borrowed_arguments.get(id).and_then(|argument| argument.as_ref()?.index);
+        caller_index.or_else(|| self.owned_values.jsonb_index(id))
     }
 }
 

@@ -241,7 +241,8 @@ impl FunctionCall<'_, '_> {
                 array.values[offset] = element;
                 return Ok(());
             }
-            if let ([ArrayDim { len, lower }], [index]) = (&array.dims[..], subscripts)
+            if let [ArrayDim { len, lower }] = &array.dims[..]
+                && let [index] = subscripts
                 && lower.checked_add(*len) == Some(*index)
             {
                 let mut elements = vec![element];
@@ -261,7 +262,8 @@ impl FunctionCall<'_, '_> {
 
     /// Appends the array `tail` to the array in a variable, in place if both have one dimension.
     fn extend_array_variable(&mut self, id: VariableId, mut tail: Value) -> Result<()> {
-        if let (Value::Array(array), Value::Array(tail)) = (&mut self.variable_values[id], &mut tail)
+        if let Value::Array(array) = &mut self.variable_values[id]
+            && let Value::Array(tail) = &mut tail
             && tail.dims.len() <= 1
             && append_elements(array, &mut tail.values)
         {

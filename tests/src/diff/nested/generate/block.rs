@@ -2,7 +2,9 @@
 
 use rand::seq::SliceRandom;
 
-use super::{Feature, Generator, Operand, Outer, Query, Role, Scope, ValueType, WithQuery, conjunction, optional};
+use super::{
+    Feature, Generator, Operand, OperandRole, OuterContext, Query, Scope, ValueType, WithQuery, conjunction, optional,
+};
 use crate::diff::tree::{Sort, Tree};
 
 const SET_OPERATIONS: [&str; 7] = ["UNION ALL", "UNION ALL", "UNION ALL", "UNION", "UNION", "INTERSECT", "EXCEPT"];
@@ -24,7 +26,7 @@ const LIMITS: [&str; 11] = [
 
 /// The kind of a SELECT.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum SelectKind {
     Plain,
     Grouped,
     /// Aggregates without GROUP BY, so at most one row.
@@ -35,14 +37,14 @@ pub(super) enum Shape {
 
 impl Generator<'_> {
     /// Generates any query with columns of `types`.
-    pub(super) fn query(&mut self, types: &[ValueType], outer: &Outer) -> Query {
+    pub(super) fn query(&mut self, types: &[ValueType], outer: &OuterContext) -> Query {
         if self.nests(Feature::With, 40) {
             return self.with_query(types, outer);
         }
         self.query_body(types, outer)
     }
 
-    fn query_body(&mut self, types: &[ValueType], outer: &Outer) -> Query {
+    fn query_body(&mut self, types: &[ValueType], outer: &OuterContext) -> Query {
         if self.nests(Feature::SetOperations, 40) {
             return self.set_operation(types, outer);
         }
@@ -51,23 +53,23 @@ impl Generator<'_> {
         }
 
         let aggregated_percentage = if outer.columns.is_empty() { 12 } else { 35 };
-        let shape = if self.uses(Feature::Grouping, aggregated_percentage) {
-            Shape::Aggregated
+        let kind = if self.uses(Feature::Grouping, aggregated_percentage) {
+            SelectKind::Aggregated
         } else if self.uses(Feature::Grouping, 45) {
-            Shape::Grouped
+            SelectKind::Grouped
         } else {
-            Shape::Plain
+            SelectKind::Plain
         };
-        self.select(types, outer, shape)
+        self.select(types, outer, kind)
     }
 
-    fn with_query(&mut self, types: &[ValueType], outer: &Outer) -> Query {
+    fn with_query(&mut self, types: &[ValueType], outer: &OuterContext) -> Query {
         let is_outermost = std::mem::take(&mut self.is_outermost);
-        self.blocks += 1;
+        self.block_count += 1;
         let name = self.alias("cte");
         let inner_types = self.column_types();
-        let inner_outer = self.through_block(outer);
-        let inner = self.query(&inner_types, &inner_outer);
+        let inner_context = self.context_for_nested_block(outer);
+        let inner = self.query(&inner_types, &inner_context);
 
         let columns = column_names(inner_types.len()).join(", ");
         let materialization = self.pick(&["", "", "", "MATERIALIZED ", "NOT MATERIALIZED "]);
@@ -80,9 +82,9 @@ impl Generator<'_> {
         Query { tree: Tree::form(Sort::Query, &template, [inner.tree, body.tree]), rows: body.rows }
     }
 
-    fn set_operation(&mut self, types: &[ValueType], outer: &Outer) -> Query {
+    fn set_operation(&mut self, types: &[ValueType], outer: &OuterContext) -> Query {
         let is_outermost = std::mem::take(&mut self.is_outermost);
-        self.blocks += 1;
+        self.block_count += 1;
         let left = self.query(types, outer);
         let right = self.query(types, outer);
 
@@ -101,12 +103,12 @@ impl Generator<'_> {
     }
 
     /// Generates VALUES, or a SELECT without FROM.
-    fn computed_rows(&mut self, types: &[ValueType], outer: &Outer) -> Query {
-        self.blocks += 1;
+    fn computed_rows(&mut self, types: &[ValueType], outer: &OuterContext) -> Query {
+        self.block_count += 1;
         let scope = Scope { operands: outer.columns.clone(), key: None, rows: 1.0, outer: outer.clone() };
 
         let mut rows = Vec::new();
-        for _ in 0..=self.below(4) {
+        for _ in 0..=self.random_below(4) {
             let mut values = Vec::new();
             for &value_type in types {
                 values.push(self.leaf(value_type, &scope));
@@ -118,26 +120,28 @@ impl Generator<'_> {
             let filter = self.filter(&scope);
             return Query { tree: Tree::form(Sort::Query, "SELECT {}{}", [rows.remove(0), filter]), rows: 1.0 };
         }
+
         let count = rows.len() as f64;
         Query { tree: Tree::form(Sort::Query, "VALUES ({})", [Tree::list("), (", 1, rows)]), rows: count }
     }
 
-    /// Generates a SELECT of the given shape.
-    pub(super) fn select(&mut self, types: &[ValueType], outer: &Outer, shape: Shape) -> Query {
+    /// Generates a SELECT of the given kind.
+    pub(super) fn select(&mut self, types: &[ValueType], outer: &OuterContext, kind: SelectKind) -> Query {
         let is_outermost = std::mem::take(&mut self.is_outermost);
-        self.blocks += 1;
+        self.block_count += 1;
         let (from, input) = self.join_tree(outer, is_outermost);
         let filter = self.filter(&input);
 
-        let has_keys = shape == Shape::Grouped || (shape == Shape::FirstRow && self.uses(Feature::Grouping, 30));
-        let (grouping, scope) = if has_keys || shape == Shape::Aggregated {
+        let has_keys =
+            kind == SelectKind::Grouped || (kind == SelectKind::FirstRow && self.uses(Feature::Grouping, 30));
+        let (grouping, scope) = if has_keys || kind == SelectKind::Aggregated {
             self.grouping(&input, has_keys)
         } else {
             (optional(None), input.clone())
         };
 
         let mut items = self.select_list(types, &scope);
-        if shape == Shape::Aggregated {
+        if kind == SelectKind::Aggregated {
             // Without an aggregate in its select list, the block might have more than one row.
             let aggregate = self.aggregate(types[0], &input);
             items[0] = self.operator_over(aggregate, types[0], &scope);
@@ -145,16 +149,16 @@ impl Generator<'_> {
         let items = items.into_iter().zip(types).map(|(item, value_type)| item.or(value_type.simplest_value()));
         let items = Tree::list(", ", types.len(), items);
 
-        let (distinct, order) = self.distinct_and_order(types.len(), &scope, shape, is_outermost);
+        let (distinct, order) = self.distinct_and_order(types.len(), &scope, kind, is_outermost);
         let parts = [distinct, items, from, filter, grouping, order];
-        let rows = if shape == Shape::FirstRow { 1.0 } else { scope.rows };
+        let rows = if kind == SelectKind::FirstRow { 1.0 } else { scope.rows };
         Query { tree: Tree::form(Sort::Query, "SELECT {}{} FROM {}{}{}{}", parts), rows }
     }
 
     fn select_list(&mut self, types: &[ValueType], scope: &Scope) -> Vec<Tree> {
         let mut items = Vec::new();
         for &value_type in types {
-            items.push(if self.uses(Feature::Windows, 30) {
+            let item = if self.uses(Feature::Windows, 30) {
                 let window = self.window(value_type, scope);
                 self.operator_over(window, value_type, scope)
             } else if self.nests(Feature::SelectSubqueries, 40) {
@@ -162,9 +166,10 @@ impl Generator<'_> {
             } else if !items.is_empty() && self.uses(Feature::Constants, 45) {
                 self.literal(value_type)
             } else {
-                let operands = self.prefer(Role::Payload, 25, &scope.operands);
+                let operands = self.prefer(OperandRole::Payload, 25, &scope.operands);
                 self.value(value_type, &Scope { operands, ..scope.clone() })
-            });
+            };
+            items.push(item);
         }
         items
     }
@@ -213,7 +218,7 @@ impl Generator<'_> {
         if !has_keys || self.chance(75) {
             for value_type in [ValueType::Integer, self.value_type()] {
                 let tree = self.aggregate(value_type, input);
-                scope.operands.push(Operand { tree, value_type, role: Role::Expression });
+                scope.operands.push(Operand { tree, value_type, role: OperandRole::Expression });
             }
         }
 
@@ -234,18 +239,24 @@ impl Generator<'_> {
             return column;
         }
         let text = self.pick(&["({} % 3)", "coalesce({}, 0)", "(- {})"]).replace("{}", &column.tree.sql(0));
-        Operand { tree: Tree::text(Sort::Value, text), value_type: ValueType::Integer, role: Role::Expression }
+        Operand { tree: Tree::text(Sort::Value, text), value_type: ValueType::Integer, role: OperandRole::Expression }
     }
 
     /// Generates the DISTINCT clause, and ORDER BY with its limits, for a select list of `width` columns.
-    fn distinct_and_order(&mut self, width: usize, scope: &Scope, shape: Shape, is_outermost: bool) -> (Tree, Tree) {
+    fn distinct_and_order(
+        &mut self,
+        width: usize,
+        scope: &Scope,
+        kind: SelectKind,
+        is_outermost: bool,
+    ) -> (Tree, Tree) {
         let is_distinct = self.uses(Feature::Distinct, 40);
-        let mut distinct = is_distinct.then(|| Tree::from("DISTINCT "));
-        if shape != Shape::FirstRow && !self.is_sorted(is_outermost) {
+        let distinct = is_distinct.then(|| Tree::from("DISTINCT "));
+        if kind != SelectKind::FirstRow && !self.is_sorted(is_outermost) {
             return (optional(distinct), optional(None));
         }
 
-        let limit = if shape == Shape::FirstRow {
+        let limit = if kind == SelectKind::FirstRow {
             Tree::from(self.pick(&[" LIMIT 1", " LIMIT 1", " LIMIT 1 OFFSET 1"]))
         } else {
             self.limit()
@@ -267,8 +278,8 @@ impl Generator<'_> {
 
         // The order chooses the rows of DISTINCT ON, so shrinking must not remove it.
         let first_position = keys[0].split(' ').next().unwrap_or_default();
-        distinct = Some(Tree::from(format!("DISTINCT ON ({first_position}) ")));
-        (optional(distinct), order)
+        let distinct_on = Tree::from(format!("DISTINCT ON ({first_position}) "));
+        (optional(Some(distinct_on)), order)
     }
 
     fn is_sorted(&mut self, is_outermost: bool) -> bool {

@@ -3,7 +3,7 @@
 //! The operators are few, and chosen by what an optimiser infers from them: whether they keep an order, and whether they
 //! turn NULL into a value. None of them fails.
 
-use super::{Feature, Generator, Operand, Outer, Role, Scope, ValueType, optional};
+use super::{Feature, Generator, Operand, OperandRole, OuterContext, Scope, ValueType, optional};
 use crate::diff::{
     nested::tables::{NUMERICS, TEXTS},
     tree::{Sort, Tree},
@@ -140,7 +140,7 @@ impl Generator<'_> {
 
         let operator = self.pick(&COMPARISONS);
         let comparison = format!("({{}} {operator} {{}})");
-        match self.below(12) {
+        match self.random_below(12) {
             0..6 => Tree::form(Sort::Value, &comparison, [left, self.literal(value_type)]),
             6..8 => Tree::form(Sort::Value, &comparison, [left, self.leaf(value_type, scope)]),
             8..10 => Tree::form(Sort::Value, self.pick(&["({} IS NULL)", "({} IS NOT NULL)"]), [left]),
@@ -168,8 +168,8 @@ impl Generator<'_> {
     }
 
     fn comparison_of(&mut self, template: &str, left: &[Operand], right: &[Operand]) -> Tree {
-        let left = self.prefer(Role::Column, 80, left);
-        let right = self.prefer(Role::Column, 80, right);
+        let left = self.prefer(OperandRole::Column, 80, left);
+        let right = self.prefer(OperandRole::Column, 80, right);
         let mut value_type = self.value_type();
         if ![&left, &right].iter().all(|side| side.iter().any(|operand| operand.value_type == value_type)) {
             value_type = ValueType::Integer;
@@ -177,7 +177,7 @@ impl Generator<'_> {
 
         let mut sides = [self.operand_or_literal(value_type, &left), self.operand_or_literal(value_type, &right)];
         if value_type == ValueType::Integer && self.chance(10) {
-            let at = self.below(2);
+            let at = self.random_below(2);
             let operator = self.pick(&["({} + 1)", "({} % 3)", "coalesce({}, 0)"]);
             sides[at] = Tree::form(Sort::Value, operator, [sides[at].clone()]);
         }
@@ -187,7 +187,7 @@ impl Generator<'_> {
     /// Generates a call of an aggregate over the rows of `input`.
     pub(super) fn aggregate(&mut self, value_type: ValueType, input: &Scope) -> Tree {
         // An aggregate over outer columns alone would belong to the outer query.
-        let input = Scope { outer: Outer { columns: Vec::new(), loops: input.outer.loops }, ..input.clone() };
+        let input = Scope { outer: OuterContext { columns: Vec::new(), loops: input.outer.loops }, ..input.clone() };
         let call = if value_type == ValueType::Integer && self.chance(8) {
             Tree::form(Sort::Value, "count(DISTINCT {})", [self.value(value_type, &input)])
         } else {

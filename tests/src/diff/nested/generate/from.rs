@@ -1,6 +1,6 @@
 //! FROM clauses: tables, subqueries, and trees of joins.
 
-use super::{Feature, Generator, Operand, Outer, Role, Scope, ValueType, block::column_names};
+use super::{Feature, Generator, Operand, OperandRole, OuterContext, Scope, ValueType, block::column_names};
 use crate::diff::{
     nested::tables::{LARGE_ROWS, LARGE_TABLE},
     tree::{Sort, Tree},
@@ -15,14 +15,14 @@ const JOIN_KEY_VALUES: f64 = 4.0;
 
 impl Generator<'_> {
     /// Generates the FROM clause of a block. Returns it with the scope of its rows.
-    pub(super) fn join_tree(&mut self, outer: &Outer, is_outermost: bool) -> (Tree, Scope) {
+    pub(super) fn join_tree(&mut self, outer: &OuterContext, is_outermost: bool) -> (Tree, Scope) {
         let counts: &[usize] =
             if is_outermost { &[1, 1, 1, 2, 2, 2, 2, 2, 3, 3] } else { &[1, 1, 1, 1, 1, 1, 2, 2, 2, 3] };
         let count = self.pick(counts);
         self.join_of(count, outer)
     }
 
-    fn join_of(&mut self, relations: usize, outer: &Outer) -> (Tree, Scope) {
+    fn join_of(&mut self, relations: usize, outer: &OuterContext) -> (Tree, Scope) {
         if relations == 1 {
             return self.relation(outer);
         }
@@ -31,8 +31,8 @@ impl Generator<'_> {
         let (left_tree, left) = self.join_of(relations - right_relations, outer);
         let is_lateral = right_relations == 1 && self.nests(Feature::Lateral, 70);
         let (right_tree, right) = if is_lateral {
-            let inner_outer = self.seen_from_subquery(&left);
-            self.derived_table("LATERAL ", &inner_outer)
+            let inner_context = self.context_for_subquery(&left);
+            self.derived_table("LATERAL ", &inner_context)
         } else {
             self.join_of(right_relations, outer)
         };
@@ -70,9 +70,9 @@ impl Generator<'_> {
         (Tree::form(Sort::Source, &format!("{{}} {join} {{}} ON {{}}"), parts), scope)
     }
 
-    fn relation(&mut self, outer: &Outer) -> (Tree, Scope) {
+    fn relation(&mut self, outer: &OuterContext) -> (Tree, Scope) {
         if !self.with_queries.is_empty() && self.chance(65) {
-            let at = self.below(self.with_queries.len());
+            let at = self.random_below(self.with_queries.len());
             let with_query = self.with_queries[at].clone();
             let alias = self.alias("r");
             let scope = subquery_scope(&alias, &with_query.types, with_query.rows, outer);
@@ -81,8 +81,8 @@ impl Generator<'_> {
         }
 
         if self.nests(Feature::DerivedTables, 50) {
-            let inner_outer = self.through_block(outer);
-            let (tree, scope) = self.derived_table("", &inner_outer);
+            let inner_context = self.context_for_nested_block(outer);
+            let (tree, scope) = self.derived_table("", &inner_context);
             return (tree, Scope { outer: outer.clone(), ..scope });
         }
 
@@ -100,7 +100,7 @@ impl Generator<'_> {
     }
 
     /// Generates a subquery in FROM, after `prefix`.
-    pub(super) fn derived_table(&mut self, prefix: &str, outer: &Outer) -> (Tree, Scope) {
+    pub(super) fn derived_table(&mut self, prefix: &str, outer: &OuterContext) -> (Tree, Scope) {
         let types = self.column_types();
         let query = self.query(&types, outer);
 
@@ -110,23 +110,23 @@ impl Generator<'_> {
     }
 
     /// Generates a reference to one of the small tables. The first operand of its scope is `id`.
-    pub(super) fn small_table(&mut self, outer: &Outer) -> (Tree, Scope) {
+    pub(super) fn small_table(&mut self, outer: &OuterContext) -> (Tree, Scope) {
         let tables = self.tables;
-        let table = &tables[self.below(tables.len())];
+        let table = &tables[self.random_below(tables.len())];
         self.table(table.definition.name, table.rows.len() as f64, outer)
     }
 
     /// Generates a reference to a table. The statement gets only some of the columns, so that its clauses often use the
     /// same one.
-    fn table(&mut self, name: &str, rows: f64, outer: &Outer) -> (Tree, Scope) {
+    fn table(&mut self, name: &str, rows: f64, outer: &OuterContext) -> (Tree, Scope) {
         let alias = self.alias(name);
-        let mut operands = vec![Operand::column(&alias, "id", ValueType::Integer, Role::Column)];
+        let mut operands = vec![Operand::column(&alias, "id", ValueType::Integer, OperandRole::Column)];
         for column in self.pick(&["a", "a", "b", "b", "a b", "a c", "b c"]).split(' ') {
-            operands.push(Operand::column(&alias, column, ValueType::Integer, Role::Column));
+            operands.push(Operand::column(&alias, column, ValueType::Integer, OperandRole::Column));
         }
         for (column, value_type) in [("s", ValueType::Text), ("n", ValueType::Numeric), ("f", ValueType::Boolean)] {
             if self.other_types.contains(&value_type) {
-                operands.push(Operand::column(&alias, column, value_type, Role::Column));
+                operands.push(Operand::column(&alias, column, value_type, OperandRole::Column));
             }
         }
 
@@ -136,26 +136,26 @@ impl Generator<'_> {
     }
 
     /// Returns what a block in FROM or WITH knows of the blocks that are `outer` to its parent.
-    pub(super) fn through_block(&mut self, outer: &Outer) -> Outer {
+    pub(super) fn context_for_nested_block(&mut self, outer: &OuterContext) -> OuterContext {
         if self.uses(Feature::DeepCorrelation, 70) {
             return outer.clone();
         }
-        Outer { columns: Vec::new(), loops: outer.loops }
+        OuterContext { columns: Vec::new(), loops: outer.loops }
     }
 
     /// Returns what a correlated subquery knows of `scope`, over whose rows it runs.
-    pub(super) fn seen_from_subquery(&mut self, scope: &Scope) -> Outer {
+    pub(super) fn context_for_subquery(&mut self, scope: &Scope) -> OuterContext {
         let mut columns =
-            Vec::from_iter(scope.operands.iter().filter(|operand| operand.role != Role::Expression).cloned());
-        columns.extend(self.through_block(&scope.outer).columns);
-        Outer { columns, loops: scope.outer.loops * scope.rows.max(1.0) }
+            Vec::from_iter(scope.operands.iter().filter(|operand| operand.role != OperandRole::Expression).cloned());
+        columns.extend(self.context_for_nested_block(&scope.outer).columns);
+        OuterContext { columns, loops: scope.outer.loops * scope.rows.max(1.0) }
     }
 }
 
-fn subquery_scope(alias: &str, types: &[ValueType], rows: f64, outer: &Outer) -> Scope {
+fn subquery_scope(alias: &str, types: &[ValueType], rows: f64, outer: &OuterContext) -> Scope {
     let mut operands = Vec::new();
     for (name, &value_type) in column_names(types.len()).iter().zip(types) {
-        let role = if operands.is_empty() { Role::Column } else { Role::Payload };
+        let role = if operands.is_empty() { OperandRole::Column } else { OperandRole::Payload };
         operands.push(Operand::column(alias, name, value_type, role));
     }
     Scope { operands, key: None, rows, outer: outer.clone() }

@@ -44,7 +44,7 @@ impl Statement {
         loop {
             let mut generator = Generator::new(&mut rng, tables);
             let statement = generator.statement();
-            if generator.blocks > 1 && generator.work <= MAX_WORK {
+            if generator.block_count > 1 && generator.work <= MAX_WORK {
                 return statement;
             }
         }
@@ -128,12 +128,12 @@ enum ValueType {
 struct Operand {
     tree: Tree,
     value_type: ValueType,
-    role: Role,
+    role: OperandRole,
 }
 
 /// What an operand is, which decides where it is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum OperandRole {
     /// A column of a table, or the first of a subquery. Joins prefer these, because their values often match.
     Column,
     /// Another column of a subquery. ORDER BY and select lists prefer these, or the optimiser would often prune them.
@@ -143,22 +143,22 @@ enum Role {
 }
 
 impl Operand {
-    fn column(alias: &str, name: &str, value_type: ValueType, role: Role) -> Operand {
+    fn column(alias: &str, name: &str, value_type: ValueType, role: OperandRole) -> Operand {
         Operand { tree: Tree::text(Sort::Value, format!("{alias}.{name}")), value_type, role }
     }
 }
 
 /// What a block knows of the blocks around it.
 #[derive(Clone)]
-struct Outer {
+struct OuterContext {
     /// The columns that it may refer to.
     columns: Vec<Operand>,
     /// The estimated number of times that it runs.
     loops: f64,
 }
 
-impl Outer {
-    const NONE: Outer = Outer { columns: Vec::new(), loops: 1.0 };
+impl OuterContext {
+    const NONE: OuterContext = OuterContext { columns: Vec::new(), loops: 1.0 };
 }
 
 /// The rows over which an expression is evaluated.
@@ -169,7 +169,7 @@ struct Scope {
     key: Option<Vec<String>>,
     /// The estimated number of rows in one run of the block.
     rows: f64,
-    outer: Outer,
+    outer: OuterContext,
 }
 
 /// A generated query, with the estimated number of its rows.
@@ -195,9 +195,9 @@ struct Generator<'a> {
     other_types: Vec<ValueType>,
     with_queries: Vec<WithQuery>,
     /// The number of aliases so far. Each is unique in the statement, so that shrinking can move its parts.
-    aliases: usize,
+    alias_count: usize,
     /// The number of blocks so far.
-    blocks: usize,
+    block_count: usize,
     /// The number of blocks from which on no further one is nested.
     max_blocks: usize,
     /// Whether the next block is the one whose rows the client gets.
@@ -230,8 +230,8 @@ impl<'a> Generator<'a> {
             other_types,
             with_queries: Vec::new(),
             is_outermost: false,
-            aliases: 0,
-            blocks: 0,
+            alias_count: 0,
+            block_count: 0,
             max_blocks,
             work: 0.0,
         }
@@ -244,7 +244,7 @@ impl<'a> Generator<'a> {
 
         self.is_outermost = true;
         let types = self.column_types();
-        Statement { tree: self.query(&types, &Outer::NONE).tree, is_write: false }
+        Statement { tree: self.query(&types, &OuterContext::NONE).tree, is_write: false }
     }
 
     /// Returns `true` in `percentage` of 100 calls.
@@ -263,40 +263,40 @@ impl<'a> Generator<'a> {
 
     /// Decides whether to use `feature`, which needs a further block, at this place.
     fn nests(&mut self, feature: Feature, percentage: u32) -> bool {
-        self.blocks < self.max_blocks && self.uses(feature, percentage)
+        self.block_count < self.max_blocks && self.uses(feature, percentage)
     }
 
-    fn below(&mut self, end: usize) -> usize {
+    fn random_below(&mut self, end: usize) -> usize {
         self.rng.random_range(0..end)
     }
 
     fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())].clone()
+        choices[self.random_below(choices.len())].clone()
     }
 
     fn alias(&mut self, prefix: &str) -> String {
-        self.aliases += 1;
-        format!("{prefix}{}", self.aliases)
+        self.alias_count += 1;
+        format!("{prefix}{}", self.alias_count)
     }
 
     fn value_type(&mut self) -> ValueType {
         if self.other_types.is_empty() || self.chance(55) {
             return ValueType::Integer;
         }
-        let at = self.below(self.other_types.len());
+        let at = self.random_below(self.other_types.len());
         self.other_types[at]
     }
 
     /// Picks an operand of `scope` that is to reach the result or decide its order.
     fn visible_operand(&mut self, scope: &Scope) -> Operand {
-        let candidates = self.prefer(Role::Payload, 50, &scope.operands);
+        let candidates = self.prefer(OperandRole::Payload, 50, &scope.operands);
         self.pick(&candidates)
     }
 
     /// In `percentage` of 100 calls, returns those of `operands` that have `role`, if there are any. Else returns all.
-    fn prefer(&mut self, role: Role, percentage: u32, operands: &[Operand]) -> Vec<Operand> {
-        let preferred = Vec::from_iter(operands.iter().filter(|operand| operand.role == role).cloned());
-        if !preferred.is_empty() && self.chance(percentage) { preferred } else { operands.to_vec() }
+    fn prefer(&mut self, role: OperandRole, percentage: u32, operands: &[Operand]) -> Vec<Operand> {
+        let preferred_operands = Vec::from_iter(operands.iter().filter(|operand| operand.role == role).cloned());
+        if !preferred_operands.is_empty() && self.chance(percentage) { preferred_operands } else { operands.to_vec() }
     }
 
     /// Chooses the columns of a query. The first is an integer, so that any two relations can be joined.

@@ -1,6 +1,6 @@
 //! Subqueries in expressions: EXISTS, IN, ANY, ALL and scalar subqueries.
 
-use super::{Feature, Generator, Outer, Scope, ValueType, block::Shape, expression::COMPARISONS};
+use super::{Feature, Generator, OuterContext, Scope, ValueType, block::SelectKind, expression::COMPARISONS};
 use crate::diff::tree::{Sort, Tree};
 
 /// EXISTS with a limit and no order. The limit is a part of the form, so that shrinking cannot expose its rows.
@@ -31,21 +31,21 @@ impl Generator<'_> {
             return Tree::form(Sort::Value, template, [self.subquery_predicate(scope)]);
         }
 
-        let outer = self.subquery_outer(scope);
+        let outer = self.random_subquery_context(scope);
         let subquery = self.scalar_subquery(value_type, &outer);
         self.operator_over(subquery, value_type, scope)
     }
 
-    fn subquery_outer(&mut self, scope: &Scope) -> Outer {
-        if self.chance(65) { self.seen_from_subquery(scope) } else { Outer::NONE }
+    fn random_subquery_context(&mut self, scope: &Scope) -> OuterContext {
+        if self.chance(65) { self.context_for_subquery(scope) } else { OuterContext::NONE }
     }
 
     fn subquery_predicate(&mut self, scope: &Scope) -> Tree {
-        let outer = self.subquery_outer(scope);
+        let outer = self.random_subquery_context(scope);
         let mut types = vec![self.value_type()];
         let operator = self.pick(&COMPARISONS);
 
-        let test = match self.below(20) {
+        let test = match self.random_below(20) {
             0..7 => {
                 let forms = if self.uses(Feature::InnerLimits, 40) {
                     LIMITED_EXISTS
@@ -76,10 +76,10 @@ impl Generator<'_> {
     }
 
     /// Generates a subquery with one column and at most one row.
-    fn scalar_subquery(&mut self, value_type: ValueType, outer: &Outer) -> Tree {
-        let query = match self.below(10) {
-            0..6 => self.select(&[value_type], outer, Shape::Aggregated).tree,
-            6..8 => self.select(&[value_type], outer, Shape::FirstRow).tree,
+    fn scalar_subquery(&mut self, value_type: ValueType, outer: &OuterContext) -> Tree {
+        let query = match self.random_below(10) {
+            0..6 => self.select(&[value_type], outer, SelectKind::Aggregated).tree,
+            6..8 => self.select(&[value_type], outer, SelectKind::FirstRow).tree,
             8 => self.one_group(value_type, outer),
             _ => self.one_row_by_id(value_type, outer),
         };
@@ -87,8 +87,8 @@ impl Generator<'_> {
     }
 
     /// Generates a grouped query whose WHERE leaves one value of the grouping key.
-    fn one_group(&mut self, value_type: ValueType, outer: &Outer) -> Tree {
-        self.blocks += 1;
+    fn one_group(&mut self, value_type: ValueType, outer: &OuterContext) -> Tree {
+        self.block_count += 1;
         let (from, scope) = self.join_tree(outer, false);
         let key = self.pick(&scope.operands);
         let key_text = key.tree.sql(0);
@@ -99,8 +99,8 @@ impl Generator<'_> {
         Tree::form(Sort::Query, &template, [aggregate, from, key_value])
     }
 
-    fn one_row_by_id(&mut self, value_type: ValueType, outer: &Outer) -> Tree {
-        self.blocks += 1;
+    fn one_row_by_id(&mut self, value_type: ValueType, outer: &OuterContext) -> Tree {
+        self.block_count += 1;
         let (table, scope) = self.small_table(outer);
 
         let item = self.value(value_type, &scope);

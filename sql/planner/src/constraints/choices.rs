@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The scans and joins of a plan, with those of its subplans and WITH queries.
-pub(super) struct Survey<'p> {
+pub(super) struct PlanChoices<'p> {
     plan: &'p Plan,
     /// The FROM items that the plan reads.
     pub targets: BTreeSet<&'p Target>,
@@ -25,9 +25,9 @@ pub(super) struct Survey<'p> {
     visited_ctes: BTreeSet<usize>,
 }
 
-impl<'p> Survey<'p> {
+impl<'p> PlanChoices<'p> {
     pub fn of(plan: &'p Plan) -> Self {
-        let mut survey = Survey {
+        let mut choices = PlanChoices {
             plan,
             targets: BTreeSet::new(),
             scans: Vec::new(),
@@ -36,13 +36,13 @@ impl<'p> Survey<'p> {
             visited_subplans: BTreeSet::new(),
             visited_ctes: BTreeSet::new(),
         };
-        survey.visit_block(&plan.root, Engine::Rows);
+        choices.visit_block(&plan.root, Engine::Rows);
 
         // A WITH query that writes runs even if nothing reads it.
         for cte in 0..plan.ctes.len() {
-            survey.visit_cte(cte, Engine::Rows);
+            choices.visit_cte(cte, Engine::Rows);
         }
-        survey
+        choices
     }
 
     fn visit_block(&mut self, root: &'p Node, engine: Engine) {
