@@ -133,8 +133,11 @@ impl Transaction {
     /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
     /// this gateway's lease on the catalog has not expired.
     pub(crate) fn check_schema_current(&self, catalog: &LeasedCatalog) -> SqlResult<()> {
+        // The lease is read first. Otherwise a renewal between the two checks could revive an expired lease, after the
+        // fence had passed without knowing of the schema changes that the renewal brings.
+        let lease = catalog.check();
         self.fence.check()?;
-        catalog.check()
+        lease
     }
 }
 
