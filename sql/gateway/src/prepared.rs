@@ -157,10 +157,12 @@ impl PreparedTransactions<'_> {
         for (table, modes) in strong_locks(record) {
             locks.take_over(table, modes).await?;
         }
+        // The lease is read first, because a renewal counts the lapse before it installs the next lease.
+        let lease = self.catalog.check();
         if self.catalog.lapses() != lapses {
             return Err(kv::Error::Fenced.into());
         }
-        self.catalog.check()?;
+        lease?;
         Ok(preparing.finish().await?)
     }
 
