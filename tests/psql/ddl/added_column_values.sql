@@ -36,3 +36,31 @@ ALTER TABLE t ADD c int DEFAULT nextval('cached');
 SELECT min(c), currval('cached'), lastval(), nextval('cached') FROM t;
 ALTER TABLE t ADD i int GENERATED ALWAYS AS IDENTITY (CACHE 5);
 SELECT currval('t_i_seq'), lastval();
+
+-- The columns of one statement are filled row by row.
+CREATE TABLE r (id int);
+INSERT INTO r VALUES (1), (2);
+ALTER TABLE r ADD j serial, ADD k int DEFAULT nextval('r_j_seq');
+SELECT * FROM r ORDER BY id;
+CREATE SEQUENCE shared;
+ALTER TABLE r DROP j CASCADE, DROP k;
+ALTER TABLE r ADD a int DEFAULT nextval('shared'), ADD b text NOT NULL DEFAULT 'b', ADD c int,
+    ADD d int GENERATED ALWAYS AS (a * 10 + length(b)) STORED, ADD e int NOT NULL GENERATED ALWAYS AS (a + 1) VIRTUAL,
+    ADD f int DEFAULT nextval('shared') CHECK (f = a + 1) UNIQUE, ADD IF NOT EXISTS id int;
+SELECT * FROM r ORDER BY id;
+ALTER TABLE r ADD g int DEFAULT nextval('shared'), ADD h int DEFAULT currval('shared'),
+    ADD i int DEFAULT nextval('shared') + 100;
+SELECT id, g, h, i FROM r ORDER BY id;
+ALTER TABLE r ADD x serial, ADD y int NOT NULL GENERATED ALWAYS AS (nullif(x, 2)) VIRTUAL;
+ALTER TABLE r ADD x serial, ADD y int NOT NULL;
+
+-- A parent is filled before its children, and a child keeps a column that it already has.
+CREATE TABLE heir (id int, k int);
+CREATE TABLE ancestor (id int);
+ALTER TABLE heir INHERIT ancestor;
+INSERT INTO ancestor VALUES (1), (2);
+INSERT INTO heir VALUES (3, 0), (4, 0);
+ALTER TABLE ancestor ADD j serial, ADD k int NOT NULL DEFAULT nextval('ancestor_j_seq');
+SELECT * FROM ancestor ORDER BY id;
+ALTER TABLE p ADD j serial, ADD k int DEFAULT nextval('p_j_seq');
+SELECT count(*), max(k) FROM p WHERE k = j + 1;

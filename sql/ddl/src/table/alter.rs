@@ -35,7 +35,7 @@ use super::{
     action, collation,
     column::{self, DefaultSequence},
     create_table, default, hint,
-    rewrite::{Rewrite, Source, rewrite},
+    rewrite::Source,
     type_change::{self, Effect, TypeChange},
 };
 use crate::{
@@ -58,7 +58,7 @@ pub struct AlterScope<'a> {
     pub session_snapshot: &'a pg::SessionSnapshot,
     /// Whether the statement says ONLY, so that it does not recurse to child tables.
     pub only: bool,
-    /// The changes of column types whose rows are still to be converted.
+    /// The new and changed columns whose rows are still to be converted.
     pub(crate) conversions: super::conversion::Conversions,
 }
 
@@ -155,6 +155,12 @@ impl AlterScope<'_> {
             return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
         }
 
+        // The tables that store this table's row type are rewritten at once, so their rows must be up to date.
+        let has_row_type_users = object::domain::columns(&pending.catalog, table.id).next().is_some();
+        if has_row_type_users {
+            Box::pin(self.conversions.run(self.gateway, pending, self.transaction)).await?;
+        }
+
         let mut new = foreign_key::next(table);
         new.next_column_id += 1;
         new.columns.push(column);
@@ -163,7 +169,7 @@ impl AlterScope<'_> {
     }
 
     /// Completes ADD COLUMN: gives the existing rows the default of the new column, which is the last one in `new`.
-    /// Then puts the descriptor `new` into `pending`.
+    /// Then puts the descriptor `new` into `pending`. A rewrite waits until the statement has added all its columns.
     async fn fill_column(
         &self,
         pending: &mut PendingDdl,
@@ -220,9 +226,9 @@ impl AlterScope<'_> {
             return Ok(());
         };
 
-        let sources = (0..at).map(Source::Column).chain([source]).collect();
-        let change = Rewrite { new, sources, checks: Vec::new() };
-        rewrite(self.gateway, pending, table, change, self.transaction).await
+        self.conversions.add(table, at, source, true);
+        pending.put(Arc::new(new));
+        Ok(())
     }
 
     /// Returns the source of the last column of `new` if its default must be evaluated for each existing row: with
@@ -241,7 +247,7 @@ impl AlterScope<'_> {
         Ok(None)
     }
 
-    /// Adds a generated column, the last column of `new`. For a stored one, rewrites the table to compute its value for
+    /// Adds a generated column, the last column of `new`. For a stored one, plans a rewrite that computes its value for
     /// the existing rows.
     async fn fill_generated(
         &self,
@@ -254,18 +260,19 @@ impl AlterScope<'_> {
         if new.columns[at].is_virtual {
             return self.put_virtual(pending, new, at).await;
         }
+
         let computed = Expression::assigned(text, &pending.catalog.saying(table, text), &new.columns[at])?;
-        let sources = (0..at).map(Source::Column).chain([Source::Computed(Arc::new(computed))]);
-        let sources = sources.collect();
-        let change = Rewrite { new, sources, checks: Vec::new() };
-        rewrite(self.gateway, pending, table, change, self.transaction).await
+        self.conversions.add(table, at, Source::Generated(Arc::new(computed)), true);
+        pending.put(Arc::new(new));
+        Ok(())
     }
 
     /// Puts `new`, whose virtual column at position `at` has got an expression, into `pending`. Fails with 23502 if
     /// that violates the column's NOT NULL.
     async fn put_virtual(&self, pending: &mut PendingDdl, new: TableDescriptor, at: usize) -> SqlResult<()> {
         let new = Arc::new(new);
-        if !new.columns[at].nullable {
+        // A planned rewrite tests NOT NULL itself, and the stored rows lack the values that it will compute.
+        if !new.columns[at].nullable && !self.conversions.will_rewrite(new.id) {
             validate::not_null(self.gateway, self.transaction, &new, at).await?;
         }
         pending.put(new);

@@ -232,23 +232,23 @@ pub(crate) async fn run_subcommands(
 
         if let Some(notice) = existing_column_notice(&table, &action)? {
             notices.push(notice);
+        } else {
+            let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
+            for constraint in action.constraints().iter().filter(|_| pass <= AlterTablePass::AddConstraint) {
+                let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
+                passes.entry(AlterTablePass::for_constraint(constraint)).or_default().push_back(later);
+            }
+            if pass != AlterTablePass::AddConstraint {
+                notices.extend(change_with_children(altering, pending, &table, &action).await?);
+            }
+        }
+
+        if !passes[&pass].is_empty() {
             continue;
         }
-
-        let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
-        for constraint in action.constraints().iter().filter(|_| pass <= AlterTablePass::AddConstraint) {
-            let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
-            passes.entry(AlterTablePass::for_constraint(constraint)).or_default().push_back(later);
-        }
-        if pass != AlterTablePass::AddConstraint {
-            notices.extend(change_with_children(altering, pending, &table, &action).await?);
-        }
-
-        if pass == AlterTablePass::AlterType && passes[&pass].is_empty() {
-            Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
+        Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
+        if pass == AlterTablePass::AlterType {
             Box::pin(crate::index::index_renewal::run(scope, pending, table.id, actions)).await?;
-        } else if pass == AlterTablePass::SetExpression && passes[&pass].is_empty() {
-            Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
         }
     }
 

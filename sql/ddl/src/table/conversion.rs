@@ -1,19 +1,21 @@
-//! Collects the ALTER COLUMN TYPE, or the SET EXPRESSION, subcommands of one statement. Each table is then rewritten
-//! once, and every USING reads the row as it was before the statement.
+//! Collects the ALTER COLUMN TYPE, the ADD COLUMN or the SET EXPRESSION subcommands of one statement. Each table is
+//! then rewritten once: every USING reads the row as it was before the statement, and new columns are filled row by
+//! row.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use catalog::{Table, TableDescriptor, error::SqlResult};
+use catalog::{Table, TableDescriptor, error::SqlResult, types::Datum};
 use gateway::Gateway;
 use parking_lot::Mutex;
-use table::expression::Check;
+use table::{codec::table::value_of, expression::Check};
 
 use super::rewrite::{Rewrite, Source, rewrite};
 use crate::{PendingDdl, constraint::DdlTransaction};
 
-/// The tables whose descriptors have new column types while their rows are not converted yet, by table id.
+/// The tables whose descriptors have new or changed columns while their rows are not converted yet. They are in the
+/// order in which the statement reached them, which decides the values that each gets from a shared sequence.
 #[derive(Default)]
-pub struct Conversions(Mutex<BTreeMap<u32, TableConversion>>);
+pub struct Conversions(Mutex<Vec<TableConversion>>);
 
 struct TableConversion {
     /// The descriptor that fits the stored rows.
@@ -27,15 +29,25 @@ struct TableConversion {
 impl Conversions {
     /// Returns the descriptor of `table` that fits its stored rows.
     pub(crate) fn stored_descriptor(&self, table: &Table) -> Table {
-        Arc::clone(self.0.lock().get(&table.id).map_or(table, |conversion| &conversion.stored_descriptor))
+        let all = self.0.lock();
+        let conversion = all.iter().find(|conversion| conversion.stored_descriptor.id == table.id);
+        Arc::clone(conversion.map_or(table, |conversion| &conversion.stored_descriptor))
     }
 
-    /// Records that the column at position `at` changes its type. `table` is the descriptor before that.
+    /// Returns whether the table with this id is going to be rewritten.
+    pub(crate) fn will_rewrite(&self, id: u32) -> bool {
+        self.0.lock().iter().any(|conversion| conversion.stored_descriptor.id == id && conversion.needs_rewrite)
+    }
+
+    /// Records that the column at position `at` is added or changed. `table` is the descriptor before that.
     pub(crate) fn add(&self, table: &Table, at: usize, source: Source, needs_rewrite: bool) {
         let mut all = self.0.lock();
-        let first =
-            || TableConversion { stored_descriptor: Arc::clone(table), sources: BTreeMap::new(), needs_rewrite };
-        let conversion = all.entry(table.id).or_insert_with(first);
+        let Some(conversion) = all.iter_mut().find(|conversion| conversion.stored_descriptor.id == table.id) else {
+            let sources = BTreeMap::from([(at, source)]);
+            all.push(TableConversion { stored_descriptor: Arc::clone(table), sources, needs_rewrite });
+            return;
+        };
+
         conversion.sources.insert(at, source);
         conversion.needs_rewrite |= needs_rewrite;
     }
@@ -48,12 +60,12 @@ impl Conversions {
         transaction: &DdlTransaction<'_>,
     ) -> SqlResult<()> {
         let conversions = std::mem::take(&mut *self.0.lock());
-        for TableConversion { stored_descriptor: old, sources, needs_rewrite } in conversions.into_values() {
+        for TableConversion { stored_descriptor: old, sources, needs_rewrite } in conversions {
             if !needs_rewrite {
                 continue;
             }
             let Some(now) = pending.catalog.by_id(old.id) else { continue };
-            let change = plan_rewrite(TableDescriptor::clone(now), sources);
+            let change = plan_rewrite(&old, TableDescriptor::clone(now), sources)?;
             rewrite(gateway, pending, &old, change, transaction).await?;
         }
         Ok(())
@@ -61,10 +73,19 @@ impl Conversions {
 }
 
 /// Describes the rewrite that takes the `changed` columns from their sources and validates the checks over them.
-fn plan_rewrite(new: TableDescriptor, mut changed: BTreeMap<usize, Source>) -> Rewrite {
+fn plan_rewrite(old: &Table, new: TableDescriptor, mut changed: BTreeMap<usize, Source>) -> SqlResult<Rewrite> {
     let is_affected = |text: &str| new.read_by(text).iter().any(|at| changed.contains_key(at));
     let affected = new.checks.iter().filter(|check| !check.not_valid && is_affected(&check.expr));
     let checks = affected.map(|check| Check::new(&new, check)).collect();
-    let sources = (0..new.columns.len()).map(|at| changed.remove(&at).unwrap_or(Source::Column(at))).collect();
-    Rewrite { new, sources, checks }
+
+    let mut sources = Vec::with_capacity(new.columns.len());
+    for (at, column) in new.columns.iter().enumerate() {
+        sources.push(match (changed.remove(&at), &column.missing) {
+            (Some(source), _) => source,
+            (None, _) if at < old.columns.len() => Source::Column(at),
+            (None, Some(stored)) => Source::Missing(value_of(stored, column.column_type)?),
+            (None, None) => Source::Missing(Datum::Null),
+        });
+    }
+    Ok(Rewrite { new, sources, checks })
 }

@@ -63,6 +63,10 @@ pub enum Source {
     Mapped(usize, Mapping),
     /// An expression over the old row.
     Computed(Arc<Expression>),
+    /// An expression over the preceding columns of the new row.
+    Generated(Arc<Expression>),
+    /// The value that a new column has in all rows stored before it was added.
+    Missing(Datum),
     /// The next value of a sequence.
     Drawn(Sequence),
     /// A new row id.
@@ -72,7 +76,7 @@ pub enum Source {
 impl Source {
     /// Returns whether the column gets values that the old rows do not have.
     fn gives_new_values(&self) -> bool {
-        !matches!(self, Source::Column(_) | Source::Retyped(_) | Source::RowId)
+        !matches!(self, Source::Column(_) | Source::Retyped(_) | Source::Missing(_) | Source::RowId)
     }
 }
 
@@ -101,7 +105,10 @@ impl Rewrite {
 
     /// Returns whether the copy of a row has the original's `xmin`, because PostgreSQL would not rewrite the table.
     fn keeps_xmin(&self) -> bool {
-        !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
+        !self
+            .sources
+            .iter()
+            .any(|source| matches!(source, Source::Computed(_) | Source::Generated(_) | Source::Drawn(_)))
     }
 }
 
@@ -219,8 +226,8 @@ pub(crate) struct RowCopier<'a> {
     sources: Vec<Source>,
     settings: FormatSettings,
     evaluator: SharedEvaluator<'a>,
-    /// For each column of the new table, the sequence values that were drawn for it but not used yet.
-    sequence_values: Vec<VecDeque<i64>>,
+    /// The sequence values that were drawn ahead and are not used yet, by row and then by column.
+    sequence_values: VecDeque<i64>,
     /// Whether the copy of a row has the original's `xmin`.
     keeps_xmin: bool,
     /// The buffer into which each old row is decoded.
@@ -240,7 +247,6 @@ impl<'a> RowCopier<'a> {
         let Rewrite { new, sources, checks } = rewrite;
         let source_codec = TableCodec::new(old);
         let target = Target::for_rewrite(Arc::new(new), checks);
-        let sequence_values = vec![VecDeque::new(); sources.len()];
 
         RowCopier {
             gateway,
@@ -251,7 +257,7 @@ impl<'a> RowCopier<'a> {
             sources,
             settings,
             evaluator,
-            sequence_values,
+            sequence_values: VecDeque::new(),
             keeps_xmin,
             old_row: vec![Datum::Null; old.columns.len()],
         }
@@ -303,10 +309,25 @@ impl<'a> RowCopier<'a> {
     }
 
     /// Calls the session's `nextval` for the next `row_count` rows, and for no more, so that a sequence has no gap.
+    /// Draws nothing if another column's expression could notice that the values are drawn ahead.
     async fn draw_sequence_values(&mut self, row_count: usize) -> SqlResult<()> {
-        for (source, values) in self.sources.iter().zip(&mut self.sequence_values) {
-            let Source::Drawn(sequence) = source else { continue };
-            values.extend(self.backend.sequences.next(sequence, row_count).await?);
+        let mut sequences = Vec::new();
+        for source in &self.sources {
+            match source {
+                Source::Drawn(sequence) => sequences.push(Arc::clone(sequence)),
+                Source::Computed(expression) if expression.may_use_sequences() => return Ok(()),
+                _ => {}
+            }
+        }
+        if sequences.is_empty() {
+            return Ok(());
+        }
+
+        let calls = vec![sequences; row_count];
+        let rows = Box::pin(self.backend.sequences.next_for_rows(&calls)).await?;
+        for value in rows.into_iter().flatten() {
+            let Datum::Int8(value) = value else { return Err(SqlError::internal("a sequence gave no integer")) };
+            self.sequence_values.push_back(value);
         }
         Ok(())
     }
@@ -430,7 +451,10 @@ impl<'a> RowCopier<'a> {
             Source::Column(at) => Ok(row[*at].clone()),
             Source::Mapped(at, map) => map(&row[*at]),
             Source::Retyped(expression) | Source::Computed(expression) => expression.eval(row, &self.evaluator),
-            Source::Drawn(_) | Source::RowId => Err(SqlError::internal("a drawn value was to be computed")),
+            Source::Missing(value) => Ok(value.clone()),
+            Source::Generated(_) | Source::Drawn(_) | Source::RowId => {
+                Err(SqlError::internal("a value does not follow from the old row"))
+            }
         }
     }
 
@@ -439,17 +463,23 @@ impl<'a> RowCopier<'a> {
         self.old_row.fill_with(Datum::default);
         self.source_codec.decode_into(key, StoredValue::Shared(value), None, &mut self.old_row)?;
 
-        let mut new_row = Vec::with_capacity(self.sources.len());
+        let mut new_row: Vec<Datum> = Vec::with_capacity(self.sources.len());
         for (at, source) in self.sources.iter().enumerate() {
-            new_row.push(match source {
-                Source::Drawn(_) => {
-                    let value = self.sequence_values[at].pop_front();
+            let datum = match source {
+                Source::Drawn(sequence) => {
+                    if self.sequence_values.is_empty() {
+                        let values = Box::pin(self.backend.sequences.next(sequence, 1)).await?;
+                        self.sequence_values.extend(values);
+                    }
+                    let value = self.sequence_values.pop_front();
                     let value = value.ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
                     cast_integer(value, self.target.table.columns[at].column_type.pg_type)?
                 }
+                Source::Generated(expression) => expression.eval(&new_row, &self.evaluator)?,
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
                 source => self.compute_value(source, &self.old_row)?,
-            });
+            };
+            new_row.push(datum);
         }
         Ok(new_row)
     }

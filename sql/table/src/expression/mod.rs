@@ -36,6 +36,8 @@ pub mod virtual_columns;
 
 /// `pg_attribute.attnum` of `tableoid`.
 const TABLE_OID: i16 = -6;
+/// The oids of `nextval`, `currval`, both `setval` and `lastval`.
+const SEQUENCE_FUNCTIONS: [u32; 5] = [1574, 1575, 1576, 1765, 2559];
 
 /// The format settings to use outside a session.
 pub static DEFAULT_SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
@@ -324,6 +326,13 @@ impl Expression {
     /// Whether the expression calls a user-defined function.
     pub fn calls_users(&self) -> bool {
         self.calls_users
+    }
+
+    /// Whether the expression may read or advance a sequence, itself or through a user-defined function.
+    pub fn may_use_sequences(&self) -> bool {
+        let is_sequence_function = |function: u32| SEQUENCE_FUNCTIONS.contains(&pg::overrides::original_oid(function));
+        let is_sequence_call = |part: &Expr| called_function(part).is_some_and(is_sequence_function);
+        self.is_volatile() && (self.calls_users || self.scalar.expr().find_local(&is_sequence_call).is_some())
     }
 
     /// Whether the expression is VOLATILE: its value may differ at each evaluation.
