@@ -121,11 +121,12 @@ pub fn shape(sql: &str) -> Option<Shape> {
 /// Returns `sql` with each literal replaced by a new parameter `$n`, as `pg_stat_statements` shows statements.
 pub fn with_parameters(sql: &str) -> String {
     let mut scanner = Scanner { bytes: sql.as_bytes(), position: 0 };
+    let mut constants = ConstantFinder::default();
     let mut literals = Vec::new();
     let mut number = 0_u64;
     loop {
         match scanner.next() {
-            Some(Some(token)) if token.is_constant(sql) => literals.push(token),
+            Some(Some(token)) if constants.is_constant(&token, sql) => literals.push(token),
             Some(Some(token)) => {
                 let parameter =
                     sql.get(token.start..token.end).and_then(|text| text.strip_prefix('$')?.parse::<u32>().ok());
@@ -147,7 +148,7 @@ pub fn with_parameters(sql: &str) -> String {
 
 /// Returns the query id of a statement: a hash of its tokens, in which all literals and parameters count as the same.
 /// Blanks, comments, semicolons, the case of unquoted words, and the sign of a number after a comparison, a comma or an
-/// opening parenthesis make no difference. A dollar-quoted string counts by its text, because it is mostly code.
+/// opening parenthesis make no difference. The dollar-quoted code of DO or of a function counts by its text.
 ///
 /// Stashed advice is stored under this id, so it must stay the same in every release. The hash is 64-bit FNV-1a.
 pub fn query_id(sql: &str) -> i64 {
@@ -156,11 +157,12 @@ pub fn query_id(sql: &str) -> i64 {
 
     let bytes = sql.as_bytes();
     let mut scanner = Scanner { bytes, position: 0 };
+    let mut constants = ConstantFinder::default();
     let mut hash = OFFSET_BASIS;
     let mut expects_operand = false;
     while scanner.position < bytes.len() {
         let start = scanner.position;
-        let is_literal = scanner.next().flatten().is_some_and(|token| token.is_constant(sql));
+        let is_literal = scanner.next().flatten().is_some_and(|token| constants.is_constant(&token, sql));
         // The scanner stops at a `?`, and in a quotation that does not end.
         scanner.position = scanner.position.clamp(start + 1, bytes.len());
 
@@ -188,13 +190,40 @@ struct Token {
     literal: Option<LiteralKind>,
 }
 
-impl Token {
-    /// Returns whether this token of `sql` is a literal or a prefixed string. Drivers write `E'…'` only for the values
-    /// that have a backslash.
-    fn is_constant(&self, sql: &str) -> bool {
-        let text = sql.as_bytes().get(self.start..self.end);
-        self.literal.is_some() || matches!(text, Some([first, .., b'\'']) if is_word_start(*first))
+/// Tells the constants of a statement from its other tokens, which it must see in order.
+#[derive(Default)]
+struct ConstantFinder {
+    /// Whether the statement is a DO block; `None` before its first token.
+    is_do_block: Option<bool>,
+    /// Whether the previous token was AS, after which a string is the body of a function.
+    follows_as: bool,
+}
+
+impl ConstantFinder {
+    /// Returns whether this token of `sql` is a literal, a prefixed string, or a dollar-quoted string that is not code.
+    /// Drivers write `E'…'` only for the values that have a backslash.
+    fn is_constant(&mut self, token: &Token, sql: &str) -> bool {
+        let bytes = sql.as_bytes();
+        let text = bytes.get(token.start..token.end).unwrap_or_default();
+        if is_blank_or_comment(text) {
+            return false;
+        }
+
+        let is_do_block = *self.is_do_block.get_or_insert_with(|| text.eq_ignore_ascii_case(b"do"));
+        let is_code = is_do_block || self.follows_as;
+        self.follows_as = text.eq_ignore_ascii_case(b"as");
+
+        match text {
+            // A dollar sign directly after a word continues that identifier.
+            [b'$', .., b'$'] => !is_code && !bytes[..token.start].last().copied().is_some_and(is_word_byte),
+            [first, .., b'\''] if is_word_start(*first) => true,
+            _ => token.literal.is_some(),
+        }
     }
+}
+
+fn is_blank_or_comment(token: &[u8]) -> bool {
+    token.starts_with(b"--") || token.starts_with(b"/*") || token.iter().all(u8::is_ascii_whitespace)
 }
 
 /// Splits a statement into literals and the rest. Every method is O(bytes consumed).
@@ -409,12 +438,23 @@ mod tests {
     #[test]
     fn values_do_not_change_the_query_id() {
         let id = |value: &str| query_id(&format!("SELECT a FROM t WHERE b = {value}"));
-        for value in ["-2", " 2.5 -- c", "'x';", "E'a\\\\b'", "x'1f'", "$1"] {
+        for value in ["-2", " 2.5 -- c", "'x';", "E'a\\\\b'", "x'1f'", "$1", "$$it's$$", "$a$ $$ $a$", "$$$$"] {
             assert_eq!(id(value), id("1"), "{value}");
         }
         assert_ne!(id("c -2"), id("c 2"));
         assert_ne!(id("-c"), id("c"));
         assert_eq!(with_parameters("SELECT $1, E'secret', 2"), "SELECT $1, $2, $3");
+    }
+
+    #[test]
+    fn dollar_quoted_code_counts_by_its_text() {
+        for start in ["/* c */ DO", "do LANGUAGE plpgsql", "CREATE FUNCTION f() RETURNS int AS -- c\n"] {
+            let sql = format!("{start} $$one$$");
+            assert_ne!(query_id(&sql), query_id(&format!("{start} $$two$$")), "{start}");
+            assert_eq!(with_parameters(&sql), sql);
+        }
+        assert_ne!(query_id("SELECT a$x$, b$x$"), query_id("SELECT a$x$, c$x$"));
+        assert_eq!(with_parameters("SELECT 1 AS a, $x$secret$x$"), "SELECT $1 AS a, $2");
     }
 
     #[test]
