@@ -3,18 +3,22 @@
 //! ```text
 //!   SpillSpace ── reservation ──► Reservation      an operator's share of the one pool
 //!       └──────── file ─────────► SpillFile ◄───── RecordStore ◄── RowStore, Sorter
+//!                                    ▲
+//!                                    └─────────── SpillMultimap
 //! ```
 //!
 //! Every write to a file has a checksum, which stays in memory. A file has no name, so a crash leaves none behind.
 //! Files are created through a driver, so that the simulator can spill without a disk.
 
 mod driver;
+mod multimap;
 mod quicksort;
 mod records;
 mod rows;
 mod sorter;
 mod space;
 
+pub use multimap::SpillMultimap;
 pub use records::{RecordCursor, RecordStore};
 pub use rows::RowStore;
 pub use sorter::{Sorter, pack, unpack};
