@@ -74,13 +74,18 @@ pub(super) struct PreparedStatement {
 }
 
 impl PreparedStatement {
-    pub(super) fn new(statement: Statement, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+    pub(super) fn new(statement: Statement, text: &str, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
         let is_dynamic = false;
-        PreparedStatement::prepare(statement, is_dynamic, runtime)
+        PreparedStatement::prepare(statement, text, is_dynamic, runtime)
     }
 
     /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE. Fails with 42501 if a privilege is missing.
-    pub(super) fn prepare(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+    pub(super) fn prepare(
+        statement: Statement,
+        text: &str,
+        is_dynamic: bool,
+        runtime: &Runtime<'_>,
+    ) -> Result<Rc<Self>> {
         statement.check_privileges()?;
         register_user_types_with_kernels(&statement);
 
@@ -101,7 +106,7 @@ impl PreparedStatement {
         Ok(Rc::new(PreparedStatement {
             expressions,
             writing_command: statement.writing_command().or(is_call.then_some("CALL")),
-            nested: NestedStatement { statement, is_dynamic, plans: OnceCell::new() },
+            nested: NestedStatement { statement, text: text.to_owned(), is_dynamic, plans: OnceCell::new() },
         }))
     }
 }

@@ -211,7 +211,8 @@ impl<'a> CallFrame<'a> {
         let prepared = self.prepare_statement_with_locks(|| {
             let analysis =
                 analyzer::analyze(parsed, &self.analysis_context().catalog, &[], false, &self.session_snapshot());
-            PreparedStatement::new(self.send_analysis_notices(analysis)?.into_single()?, &self.expression_runtime())
+            let statement = self.send_analysis_notices(analysis)?.into_single()?;
+            PreparedStatement::new(statement, parsed.text(), &self.expression_runtime())
         })?;
         Ok((prepared.nested.statement.columns(), self.run_and_collect(&prepared, &[], None)?))
     }

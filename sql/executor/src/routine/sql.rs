@@ -190,6 +190,14 @@ impl SqlFunction {
         }
     }
 
+    /// Returns the text of the body's statement at `index`. An SQL-standard body has one text for all its statements.
+    fn statement_text(&self, index: usize) -> &str {
+        match &self.definition.sql_body {
+            Some(body) => body.text(),
+            None => self.parsed_statements[index].text(),
+        }
+    }
+
     /// Casts the columns of the last statement to the result.
     fn cast_to_result_shape(&self, analyzer: &mut Analyzer<'_>, query: &mut Query) -> Result<ResultShape> {
         // `is_packed` means that the query's columns are the fields of one composite result.
@@ -237,8 +245,9 @@ impl SqlFunction {
         }
 
         let (analysis, shape) = self.analyze_statement(frame, index)?;
+        let text = self.statement_text(index);
         let parts =
-            analysis.statements.into_iter().map(|part| PreparedStatement::new(part, &frame.expression_runtime()));
+            analysis.statements.into_iter().map(|part| PreparedStatement::new(part, text, &frame.expression_runtime()));
         let statement = Rc::new(BodyStatement {
             rewritten_statements: parts.collect::<Result<_>>()?,
             result_statement_index: analysis.main,

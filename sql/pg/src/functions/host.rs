@@ -17,6 +17,8 @@ use crate::{
 pub struct NestedStatement {
     /// The analysed statement.
     pub statement: Statement,
+    /// The text from which the statement's query id is computed.
+    pub text: String,
     /// The statement is that of PL/pgSQL's EXECUTE, whose plan is to suit the values of its parameters.
     pub is_dynamic: bool,
     /// The session's cache of the statement's plans.

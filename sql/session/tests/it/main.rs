@@ -13,6 +13,7 @@ mod loads;
 mod paths;
 mod plan_cache;
 mod plans;
+mod query_ids;
 mod recording;
 mod redaction;
 mod retries;

@@ -121,7 +121,7 @@ impl AnalysedQuery {
         };
 
         let prepare = |statement: Statement| {
-            PreparedStatement::prepare(statement, is_dynamic, &frame.expression_runtime())
+            PreparedStatement::prepare(statement, parsed.text(), is_dynamic, &frame.expression_runtime())
                 .map_err(|error| error.with_position(None))
         };
         let has_effects = statements.iter().any(|part| part.is_volatile() || part.calls_users() || part.locks_rows());

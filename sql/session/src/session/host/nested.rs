@@ -1,9 +1,12 @@
 //! The statements of functions (PostgreSQL's SPI): queries, cursors, schema changes, subtransactions, and COMMIT in a
 //! procedure.
 
-use std::{cell::Cell, sync::Arc};
+use std::{
+    cell::{Cell, OnceCell},
+    sync::Arc,
+};
 
-use catalog::error::{SqlResult, outside};
+use catalog::error::{Severity, SqlError, SqlResult, SqlState, outside};
 use executor::{
     execution::Demand,
     plan_cache::{CachedQuery, PlanCacheMode},
@@ -13,6 +16,7 @@ use pg::{
     CallScope, Catalog, CursorMotion, Value,
     host::{NestedStatement, RowBatch, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
 };
+use syntax::normalise;
 use table::spill::{RecordCursor, RowStore};
 
 use super::{
@@ -33,6 +37,8 @@ struct NestedStatementPlans {
     query: Arc<CachedQuery>,
     /// The plan of the portal that was last opened for the statement.
     portal_plan: Cell<Option<Arc<StatementPlan>>>,
+    /// The statement's query id, once somebody has needed it.
+    query_id: OnceCell<i64>,
 }
 
 /// The values of a set-returning function, and the position of the next one to read.
@@ -75,7 +81,7 @@ impl SessionHost<'_> {
                 &self.catalog_seen_by_functions(),
             )
             .map_err(outside)?;
-            let plans = NestedStatementPlans { query, portal_plan: Cell::default() };
+            let plans = NestedStatementPlans { query, portal_plan: Cell::default(), query_id: OnceCell::new() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
 
@@ -87,15 +93,26 @@ impl SessionHost<'_> {
     }
 
     /// Returns the options for a query that a function runs. `scope` determines which snapshot the query reads.
+    /// Also sends the query id to a client that has asked for it.
     fn nested_query_options(
         &self,
         session: &mut Session,
         statement: &NestedStatement,
         scope: &CallScope,
     ) -> SqlResult<QueryOptions> {
-        let reader = self.reader_for_nested_query(session, self.cached_query(statement)?, scope)?;
+        let plans = self.get_or_create_nested_plans(statement)?;
+        let query_id = || *plans.query_id.get_or_init(|| normalise::query_id(&statement.text));
+        if session.settings.reports_nested_query_ids() {
+            let text = normalise::with_parameters(&statement.text);
+            let message = format!("query id {}: {text}", query_id());
+            session.backend.notice(SqlError::notice(Severity::Debug, SqlState::SUCCESS, message));
+        }
+
+        // A change of a stash invalidates the query, so its own catalog has the current advice.
+        let steering = Some(session.settings.steering_for(plans.query.catalog().roles(), query_id)?);
+        let reader = self.reader_for_nested_query(session, &plans.query, scope)?;
         let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
-        Ok(QueryOptions { reader, scope: scope.of_statement(), plan_cache_mode, ..QueryOptions::default() })
+        Ok(QueryOptions { reader, scope: scope.of_statement(), plan_cache_mode, steering, ..QueryOptions::default() })
     }
 
     /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.

@@ -62,8 +62,8 @@ pub(super) struct QueryOptions {
     pub may_commit: bool,
     /// Whether the caller takes the columnar engine's batches as they are.
     pub takes_batches: bool,
-    /// The settings and advice for a client's statement, which may have stashed advice. `None` for those of the
-    /// session.
+    /// The settings and advice for a statement of a client or a function, which may have stashed advice. `None` for
+    /// those of the session.
     pub steering: Option<Steering>,
 }
 

@@ -1,10 +1,13 @@
 //! The settings that steer the planner: `enable_…`, and those of `pg_plan_advice` and `pg_stash_advice`. Pure logic,
 //! without I/O.
 
-use catalog::{Roles, error::SqlResult};
+use catalog::{
+    Roles,
+    error::{Severity, SqlResult},
+};
 use planner::advice::{Advice, Steering};
 
-use super::Settings;
+use super::{COMPUTE_QUERY_ID_SETTING, Settings};
 
 /// The setting with advice for every statement of the session.
 pub(super) const PLAN_ADVICE_SETTING: &str = "pg_plan_advice.advice";
@@ -19,7 +22,13 @@ impl Settings {
         &self.steering
     }
 
-    /// Returns the settings and the advice for a client's statement. The session's own advice hides that of its stash,
+    /// Returns whether each statement of a function sends its query id as a DEBUG message. EXPLAIN cannot show that id,
+    /// because the statement may name variables.
+    pub(crate) fn reports_nested_query_ids(&self) -> bool {
+        matches!(self.show(COMPUTE_QUERY_ID_SETTING), Ok("on")) && self.shows_severity(Severity::Debug)
+    }
+
+    /// Returns the settings and the advice for one statement. The session's own advice hides that of its stash,
     /// so that an operator can try another plan. `query_id` is called only if the stash has entries.
     pub(crate) fn steering_for(&self, roles: &Roles, query_id: impl FnOnce() -> i64) -> SqlResult<Steering> {
         let mut steering = self.steering.clone();
