@@ -61,12 +61,14 @@ impl Binder<'_> {
 
         let mut window_exprs = Vec::new();
         let mut computed_exprs = Vec::new();
+        let mut key_columns = Vec::new();
         for expr in calls {
             let ExprKind::Window(call) = &expr.kind else { continue };
             let clause = &query.windows[call.winref - 1];
-            let Some((value, form)) = self.bind_window_call(query, clause, call, column_type_of(expr.ty)?)? else {
+            let Some((mut value, form)) = self.bind_window_call(query, clause, call, column_type_of(expr.ty)?)? else {
                 return Err(unsupported_error("this window function"));
             };
+            self.precompute_keys(&mut value, &mut key_columns);
 
             let function_name = tree::function(call.oid).map_or("window", |function| function.name);
             let name = self.unique_name(function_name);
@@ -80,6 +82,11 @@ impl Binder<'_> {
 
         let mut plan = self.join_subqueries(plan)?;
         let input_columns: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
+        if !key_columns.is_empty() {
+            let keys = key_columns.into_iter().map(|(key, name)| key.alias(name));
+            plan = plan.project(input_columns.iter().cloned().chain(keys)).map_err(from_datafusion)?;
+        }
+
         let (mut exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
             window_exprs.into_iter().map(|(expr, raw_name, name, form)| (expr, (raw_name, name, form))).unzip();
         // Build one window node per sort order. A node sorts its input once, for all its functions.
@@ -94,6 +101,22 @@ impl Binder<'_> {
         let plan = plan.project(input_columns.into_iter().chain(typed)).map_err(from_datafusion)?;
         self.level().computed_exprs.extend(computed_exprs);
         Ok(plan)
+    }
+
+    /// Replaces the function calls among a window's keys by columns, which it adds to `key_columns` with their names.
+    /// The shuffle, the sort and the window operator would each evaluate such a call again.
+    fn precompute_keys(&mut self, call: &mut Df, key_columns: &mut Vec<(Df, String)>) {
+        let Df::WindowFunction(call) = call else { return };
+        let WindowFunctionParams { partition_by, order_by, .. } = &mut call.params;
+        let keys = partition_by.iter_mut().chain(order_by.iter_mut().map(|key| &mut key.expr));
+
+        for key in keys.filter(|key| matches!(key, Df::ScalarFunction(_))) {
+            let position = key_columns.iter().position(|(other, _)| other == key).unwrap_or(key_columns.len());
+            if position == key_columns.len() {
+                key_columns.push((key.clone(), self.unique_name("key")));
+            }
+            *key = column(&key_columns[position].1);
+        }
     }
 
     fn bind_window_call(

@@ -9,7 +9,7 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Recv, Value};
 
-use super::{Extension, base_type::BaseType, int_argument, text_argument};
+use super::{Extension, base_type::BaseType, int_argument, push_hex, text_argument};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "cube",
@@ -103,10 +103,12 @@ fn ordered_bits(number: f64) -> u64 {
 /// Appends to a sort key the numbers of a list, given with their positions. Keys then compare as if their lists went
 /// on with zeros, provided that the next character is `b`.
 pub(super) fn push_sparse_key(numbers: impl Iterator<Item = (u32, f64)>, key: &mut String) {
-    key.extend(numbers.filter(|(_, number)| *number != 0.0).map(|(at, number)| {
+    for (at, number) in numbers.filter(|(_, number)| *number != 0.0) {
         let (sign, position) = if number < 0.0 { ('a', at) } else { ('c', !at) };
-        format!("{sign}{position:08x}{:016x}", ordered_bits(number))
-    }));
+        key.push(sign);
+        push_hex(position, key);
+        push_hex(ordered_bits(number), key);
+    }
 }
 
 fn syntax_error() -> Error {
@@ -176,7 +178,7 @@ impl Cube {
     }
 
     fn output(&self) -> String {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(32);
         for corner in 0..self.corner_count() {
             out.extend_from_slice(if corner == 0 { "(" } else { ",(" }.as_bytes());
             for (at, side) in self.sides.iter().enumerate() {
@@ -214,12 +216,13 @@ impl Cube {
     }
 
     fn sort_key(&self) -> String {
-        let mut key = String::new();
+        let mut key = String::with_capacity(50 * self.sides.len() + 4);
         for end in 0..2 {
             push_sparse_key((0..).zip(self.bounds().map(|side| side[end])), &mut key);
             key.push('b');
         }
-        format!("{key}{:02x}", self.sides.len())
+        push_hex(self.sides.len() as u8, &mut key);
+        key
     }
 
     /// Returns the lower and the upper bound in the dimension `at`, which counts from 0.

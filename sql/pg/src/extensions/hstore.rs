@@ -9,7 +9,7 @@ use rupg_types::{Array, ArrayDim, Record, Recv, Value, oid};
 use super::{
     Extension,
     base_type::{BaseType, forms},
-    make_array, text_argument,
+    make_array, push_hex, text_argument,
 };
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -121,11 +121,7 @@ impl Hstore {
     }
 
     fn output(&self) -> String {
-        let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-        let pair = |(key, value): (&str, Option<&str>)| {
-            format!("{}=>{}", quoted(key), value.map_or_else(|| "NULL".to_owned(), quoted))
-        };
-        self.iter().map(pair).collect::<Vec<_>>().join(", ")
+        output_pairs(&Vec::from_iter(self.iter()))
     }
 
     fn to_value(&self) -> Value {
@@ -157,6 +153,37 @@ impl Hstore {
         }
         Ok(pairs)
     }
+}
+
+/// Returns the text form of pairs that are in the order of [`Hstore`].
+fn output_pairs(pairs: &[(&str, Option<&str>)]) -> String {
+    const PUNCTUATION: &str = r#"""=>NULL, "#;
+    let length = pairs.iter().map(|(key, value)| key.len() + value.map_or(0, str::len) + PUNCTUATION.len()).sum();
+
+    let mut out = String::with_capacity(length);
+    for (key, value) in pairs {
+        if !out.is_empty() {
+            out.push_str(", ");
+        }
+        push_quoted(key, &mut out);
+        out.push_str("=>");
+        match value {
+            Some(value) => push_quoted(value, &mut out),
+            None => out.push_str("NULL"),
+        }
+    }
+    out
+}
+
+fn push_quoted(text: &str, out: &mut String) {
+    out.push('"');
+    for letter in text.chars() {
+        if matches!(letter, '"' | '\\') {
+            out.push('\\');
+        }
+        out.push(letter);
+    }
+    out.push('"');
 }
 
 struct HstoreParser<'a> {
@@ -214,15 +241,19 @@ fn null_key_error() -> Error {
 /// length -1.
 fn receive(bytes: &mut Recv<'_>) -> Result<String> {
     let count = bytes.u32()?;
-    let mut pairs = Hstore::default();
-    let mut next = || -> Result<Option<String>> {
-        let Ok(length) = usize::try_from(bytes.i32()?) else { return Ok(None) };
-        Ok(Some(Recv::new(bytes.bytes(length)?).text()?.to_owned()))
-    };
+    let mut pairs = Vec::new();
     for _ in 0..count {
-        pairs.add(next()?.ok_or_else(null_key_error)?, next()?);
+        pairs.push((receive_text(bytes)?.ok_or_else(null_key_error)?, receive_text(bytes)?));
     }
-    Ok(pairs.output())
+
+    pairs.sort_by_key(|(key, _)| (key.len(), *key));
+    pairs.dedup_by_key(|(key, _)| *key);
+    Ok(output_pairs(&pairs))
+}
+
+fn receive_text<'a>(bytes: &mut Recv<'a>) -> Result<Option<&'a str>> {
+    let Ok(length) = usize::try_from(bytes.i32()?) else { return Ok(None) };
+    Ok(Some(Recv::new(bytes.bytes(length)?).text()?))
 }
 
 fn send(text: &str) -> Result<Vec<u8>> {
@@ -240,8 +271,15 @@ fn send(text: &str) -> Result<Vec<u8>> {
 fn sort_key(text: &str) -> Result<String> {
     let pairs = Hstore::parse(text)?;
     let parts = || pairs.iter().flat_map(|(key, value)| [Some(key), value]);
-    let mut key = format!("{}\0{:08x}", parts().flatten().collect::<String>(), pairs.0.len());
-    key.extend(parts().map(|part| format!("{:08x}{}", part.map_or(0, str::len), u8::from(part.is_none()))));
+
+    let mut key = String::with_capacity(text.len() + 20 * pairs.0.len() + 9);
+    key.extend(parts().flatten());
+    key.push('\0');
+    push_hex(pairs.0.len() as u32, &mut key);
+    for part in parts() {
+        push_hex(part.map_or(0, str::len) as u32, &mut key);
+        key.push(if part.is_none() { '1' } else { '0' });
+    }
     Ok(key)
 }
 

@@ -348,6 +348,15 @@ fn make_array(values: impl Iterator<Item = Value>) -> Value {
     Value::Array(Box::new(Array::one(values.map(|value| Some(value).filter(|value| !value.is_null())).collect())))
 }
 
+/// Appends all hexadecimal digits of an unsigned integer to a sort key. `format!` takes several times as long.
+fn push_hex<N: Into<u64>>(number: N, key: &mut String) {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    let number: u64 = number.into();
+    for place in (0..2 * size_of::<N>()).rev() {
+        key.push(DIGITS[(number >> (4 * place)) as usize % 16].into());
+    }
+}
+
 fn text_argument(arguments: &[Value], at: usize) -> &str {
     if let Some(Value::Text(text)) = arguments.get(at) { text } else { "" }
 }

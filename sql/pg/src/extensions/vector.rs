@@ -314,7 +314,13 @@ pub(super) fn are_vector_types(from: u32, to: u32) -> bool {
 /// Returns a vector's sort key: eight hexadecimal digits per element, which compare in the same order as the numbers.
 fn sort_key(text: &str) -> Result<String> {
     let bits = |element: f32| if element < 0.0 { !element.to_bits() } else { element.to_bits() | 1 << 31 };
-    Ok(Single.parse(text)?.into_iter().map(|element| format!("{:08x}", bits(element))).collect())
+    let elements = Single.parse(text)?;
+
+    let mut key = String::with_capacity(8 * elements.len());
+    for element in elements {
+        super::push_hex(bits(element), &mut key);
+    }
+    Ok(key)
 }
 
 /// The elements of an argument of either type. Single precision represents every half-precision number.

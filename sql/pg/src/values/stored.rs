@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, TypeRow};
-use rupg_types::{Array, Record, Recv, Value, oid};
+use rupg_types::{Array, Range, Record, Recv, Value, oid};
 
 use super::{
     binary_parts::{BinaryLayout, ScalarConversion, layout, malformed_error},
@@ -120,20 +120,50 @@ pub fn decode(type_oid: u32, stored: &[u8]) -> Result<Value> {
     DEFAULT_SNAPSHOT.with(|session_snapshot| io::receive(type_oid, -1, &binary, session_snapshot))
 }
 
-/// The fast path of [`decode`], which needs no runtime and no search of the catalog. It knows common scalars, and rows
-/// and arrays of them. Returns `None` for any other value and for malformed bytes.
+/// The fast path of [`decode`], which needs no runtime and no search of the catalog. It knows common scalars, and rows,
+/// arrays and built-in ranges of them. Returns `None` for any other value and for malformed bytes.
 fn decode_directly(type_oid: u32, stored: &[u8]) -> Option<Value> {
     match representation(type_oid) {
         Representation::Enum => read_label(stored).ok().map(Value::Oid),
         Representation::Row => decode_row(stored),
         Representation::Array(element) => decode_array(element, stored),
         Representation::Builtin(oid::INT2VECTOR | oid::OIDVECTOR, _) => None,
-        scalar @ Representation::Builtin(base_oid, -1) => decode_scalar(scalar, stored).or_else(|| {
-            let array_type = builtin::type_by_oid(base_oid).filter(|row| row.category == b'A')?;
-            decode_array(array_type.elem, stored)
-        }),
+        scalar @ Representation::Builtin(base_oid, -1) => {
+            decode_scalar(scalar, stored).or_else(|| decode_builtin_container(base_oid, stored))
+        }
         scalar => decode_scalar(scalar, stored),
     }
+}
+
+fn decode_builtin_container(type_oid: u32, stored: &[u8]) -> Option<Value> {
+    let row = builtin::type_by_oid(type_oid)?;
+    match row.kind {
+        b'r' => decode_range(builtin::range_subtype(type_oid)?, stored).map(|range| Value::Range(Box::new(range))),
+        b'm' => decode_multirange(builtin::range_subtype(builtin::multirange_range(type_oid)?)?, stored),
+        _ if row.category == b'A' => decode_array(row.elem, stored),
+        _ => None,
+    }
+}
+
+/// Decodes a range. A stored one is canonical already.
+fn decode_range(subtype: u32, stored: &[u8]) -> Option<Range> {
+    let (flags, lower, upper) = rupg_types::range_recv(&mut Recv::new(stored)).ok()?;
+    let decode_bound = |bound: Option<&[u8]>| match bound {
+        Some(bytes) => decode_scalar(representation(subtype), bytes),
+        None => Some(Value::Null),
+    };
+    Some(Range { flags, lower: decode_bound(lower)?, upper: decode_bound(upper)? })
+}
+
+/// Decodes a multirange. The ranges of a stored one are sorted and merged already.
+fn decode_multirange(subtype: u32, stored: &[u8]) -> Option<Value> {
+    let mut reader = Recv::new(stored);
+    let mut ranges = Vec::new();
+    for _ in 0..reader.u32().ok()? {
+        let length = usize::try_from(reader.u32().ok()?).ok()?;
+        ranges.push(decode_range(subtype, reader.bytes(length).ok()?)?);
+    }
+    (reader.remaining() == 0).then_some(Value::Multirange(ranges))
 }
 
 fn decode_row(stored: &[u8]) -> Option<Value> {
@@ -195,6 +225,7 @@ fn read_builtin(type_oid: u32, typmod: i32, reader: &mut Recv<'_>) -> Option<Val
         oid::MACADDR => Value::Int8(rupg_types::macaddr_recv(reader).ok()?.cast_signed()),
         oid::DATE => Value::Date(rupg_types::date_recv(reader).ok()?),
         oid::TIME => Value::Time(rupg_types::time_recv(reader, typmod).ok()?),
+        oid::TIMETZ => rupg_types::timetz_recv(reader, typmod).map(|(time, zone)| Value::TimeTz(time, zone)).ok()?,
         oid::TIMESTAMP => Value::Timestamp(rupg_types::timestamp_recv(reader, typmod).ok()?),
         oid::TIMESTAMPTZ => Value::TimestampTz(rupg_types::timestamp_recv(reader, typmod).ok()?),
         oid::INTERVAL => Value::Interval(rupg_types::interval_recv(reader, typmod).ok()?),
