@@ -283,10 +283,30 @@ impl Estimate {
     /// Like [`Estimate::join_rows`], if the keys of both inputs have the same frequent values.
     pub fn skewed_join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
         let collision_share = |(left_key, right_key): &(Expr, Expr)| {
+            if let Some(left_share) = self.frequent_value_share(left_key)
+                && let Some(right_share) = right.frequent_value_share(right_key)
+            {
+                return left_share * right_share;
+            }
             self.column_statistics(left_key).collision_share.min(right.column_statistics(right_key).collision_share)
         };
         let share: f64 = on.iter().map(collision_share).product();
         self.join_rows(right, on).max(self.rows * right.rows * share)
+    }
+
+    /// Returns the largest share of the rows that can have the most frequent value of `key`, in (0, 1]; `None` unless
+    /// the key is skewed. A filter may keep just the rows with that value.
+    fn frequent_value_share(&self, key: &Expr) -> Option<f64> {
+        /// How many times more often than under an even distribution two rows must have equal keys.
+        const MIN_SKEW: f64 = 10.0;
+
+        let SourceColumnStatistics { distinct, table_rows, collision_share } = self.column_statistics(key);
+        if collision_share * distinct < MIN_SKEW {
+            return None;
+        }
+
+        let share_of_table = collision_share.sqrt();
+        Some((share_of_table * table_rows / self.rows).max(share_of_table).min(1.0))
     }
 
     /// Estimates an inner join with `right` on the equalities `on`: its row count and its column statistics.
