@@ -4,7 +4,7 @@
 
 Each statement runs with unique, repeated and skewed keys, at each size, on both systems in turns. Its name, which
 `--only` searches, is like `inet: not in, skewed`. The worst ones run again, several times, and are printed: first by
-their CPU time divided by PostgreSQL's, then by how much faster than the rows their CPU time grows.
+how much faster than the rows their CPU time grows, then by their CPU time divided by PostgreSQL's.
 
 CPU time is that of all nodes together, and of PostgreSQL's backend without parallel workers. The command fails when
 answers differ, when a statement fails or is stopped, or when a ratio is above 15.
@@ -98,6 +98,9 @@ TYPES = {
 FEW_VALUES = {"bool", "mood"}
 # PostgreSQL cannot hash these, so its NOT IN is quadratic.
 NOT_HASHED = {"money", "bit(32)", "tsvector", "cube", "vector(2)"}
+# PostgreSQL compares all pairs of rows to join these, and so times out above the size that follows.
+NOT_JOINED = {"vector(2)"}
+QUADRATIC_ROWS = 5_000
 # Each column of a type's table, with the number of its value in the row `id`. A fifth of the skewed keys are equal.
 KEYS = {"unique": "id", "repeated": "id % 20", "skewed": "CASE WHEN id % 5 = 0 THEN 1 ELSE id END"}
 
@@ -255,6 +258,8 @@ def cases_of(label, types, shapes, rows):
     for shape, text in shapes.items():
         if (shape == "join" and label in FEW_VALUES) or (shape == "not in" and label in NOT_HASHED):
             continue
+        if shape in JOINS and label in NOT_JOINED and rows > QUADRATIC_ROWS:
+            continue
         for key in KEYS:
             statement = text.format(t=table, other=other, k=f'"{key}"')
             yield Case(f"{label}: {shape}, {key}", rows, statement, [create_table, create_other])
@@ -327,10 +332,10 @@ def heading(title, figure):
 
 def report(sessions, cases, count):
     """Prints the worst cases, and returns the worst ratio."""
-    by_ratio = worst(sessions, [[case] for case in cases], lambda group: group[0].ratio(), count)
-    heading("the worst, in ms of CPU", "ratio")
-    for (case,) in by_ratio:
-        show(case, case.ratio())
+    # A slow first run on PostgreSQL can hide a high ratio.
+    for case in cases:
+        if case.ratio() > LIMIT / 3:
+            repeat(sessions, case)
 
     sizes_by_name = {}
     for case in cases:
@@ -338,6 +343,11 @@ def report(sessions, cases, count):
     heading("the fastest growth of the cost of a row", "growth")
     for sizes in worst(sessions, sizes_by_name.values(), growth, math.ceil(count / 3)):
         show(sizes[-1], growth(sizes))
+
+    by_ratio = worst(sessions, [[case] for case in cases], lambda group: group[0].ratio(), count)
+    heading("the worst, in ms of CPU", "ratio")
+    for (case,) in by_ratio:
+        show(case, case.ratio())
     return by_ratio[0][0].ratio()
 
 
