@@ -84,9 +84,11 @@ impl Binder<'_> {
             names.iter().zip(forms).map(|(name, form)| BoundExpr { expr: column(name), form }).collect();
         let side = column(&names[columns.len()]);
 
+        // A column of an extension's type is compared by another one, which has its sort key.
+        let is_key = |at: usize| op.groups.iter().any(|group| group.target == at);
         let (plan, columns) = match (op.kind, op.all) {
             (SetKind::Union, true) => self.add_projection(rows, columns)?,
-            (SetKind::Union, false) => self.add_distinct(rows, columns)?,
+            (SetKind::Union, false) => self.group_by_columns(rows, columns, is_key, Vec::new())?,
             (_, true) => return Err(unsupported_error("INTERSECT ALL and EXCEPT ALL")),
             (kind, false) => {
                 let first = self.unique_name("side");
@@ -94,7 +96,7 @@ impl Binder<'_> {
                 // Each row is tagged with a boolean `side`: false if it comes from the left input, true from the right.
                 // So the `min` and `max` of `side` over equal rows tell which inputs contain that row.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
-                let (rows, columns) = self.group_by_columns(rows, columns, |_| true, calls)?;
+                let (rows, columns) = self.group_by_columns(rows, columns, is_key, calls)?;
                 let condition = match kind {
                     SetKind::Except => datafusion::logical_expr::not(column(&last)),
                     _ => column(&last).and(datafusion::logical_expr::not(column(&first))),
@@ -160,15 +162,6 @@ impl Binder<'_> {
             },
         };
         self.add_projection(plan, columns.iter().enumerate().map(unpack).collect())
-    }
-
-    /// Keeps one row of each set of rows that are equal in `columns`.
-    pub(super) fn add_distinct(
-        &mut self,
-        plan: LogicalPlanBuilder,
-        columns: Vec<BoundExpr>,
-    ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
-        self.group_by_columns(plan, columns, |_| true, Vec::new())
     }
 
     /// Groups the rows by the columns whose positions `is_key` accepts. The other columns take the group's first value,
