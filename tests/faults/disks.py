@@ -1,7 +1,6 @@
 """A cluster whose nodes each have their own disk, which can be filled, slowed down or stalled."""
 
 import os
-import pathlib
 import subprocess
 import threading
 import time
@@ -9,8 +8,8 @@ import time
 import psycopg
 
 from tests.faults.network import ProxiedCluster
+from tests.harness import shims
 
-SHIM = pathlib.Path(__file__).parents[2] / "tests/shim/disk.c"
 DISK_BYTES = 16 << 30
 # Free space on a "full" disk: below a store's reserve (512 MiB), but above the part of the reserve kept for final
 # writes.
@@ -48,21 +47,17 @@ class FaultyDiskCluster(ProxiedCluster):
         self.mounted.append(place)
 
     def environment(self, n):
-        shim = self.folder / "disk.so"
-        if not shim.exists():
-            subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", shim, SHIM, "-ldl"], check=True)
-        return {"LD_PRELOAD": str(shim), "FLAREDB_DISK_FAULT": str(self.fault(n))}
-
-    def fault(self, n):
-        return self.folder / f"node{n + 1}.fault"
+        return shims.environment(self.folder, f"node{n + 1}")
 
     def suffer(self, n, fault, seconds):
-        """Applies `fault` to every sync of node `n` for `seconds`. tests/shim/disk.c defines the faults."""
-        made = self.fault(n).with_suffix(".next")
-        made.write_text(fault)
-        made.rename(self.fault(n))
+        """Applies `fault` to the syncs or reads of node `n` for `seconds`. tests/shim/disk.c defines the faults."""
+        shims.set_disk_fault(self.folder, f"node{n + 1}", fault)
         time.sleep(seconds)
-        self.fault(n).unlink()
+        shims.set_disk_fault(self.folder, f"node{n + 1}", "")
+
+    def shift_clock(self, n, seconds):
+        """Puts the wall clock of node `n` ahead of the true time, or behind it if `seconds` is negative."""
+        shims.shift_clock(self.folder, f"node{n + 1}", seconds)
 
     def fill(self, n, seconds):
         """Fills the disk of node `n` with an unrelated file for `seconds`."""

@@ -6,6 +6,10 @@
  *     stall       none ends before the file says something else
  *     fail        each ends with EIO
  *
+ * Or it says what reads do:
+ *
+ *     unreadable SUBSTRING    each read and pread of a file with SUBSTRING in its path ends with EIO
+ *
  * kill -9 does not lose the page cache; power does. This shim appends to the file that $FLAREDB_SYNC_JOURNAL names
  * one line for each sync and rename:
  *
@@ -16,6 +20,8 @@
  * what a crash does to files that are written from front to back; RocksDB and raft-engine write no others.
  */
 #define _GNU_SOURCE
+/* The fortified headers define `read` and `pread` themselves. */
+#undef _FORTIFY_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -25,6 +31,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -32,6 +39,7 @@
 #define FDS 65536
 /* How often a stalled sync looks whether it may go on. */
 #define LOOK_MS 5
+#define FAULT_BYTES 512
 
 /* One past the last byte written through this descriptor; 0: ask the file. */
 static volatile long written_to[FDS];
@@ -80,14 +88,30 @@ static long mark(int fd) {
   return fstat(fd, &status) == 0 && S_ISREG(status.st_mode) ? status.st_size : -1;
 }
 
-static void note_synced(int fd, long bytes) {
-  char link[64], path[PATH_MAX];
-  if (bytes < 0 || journal < 0) return;
+/* Whether the descriptor is of a file, and not of a socket or pipe. */
+static int path_of(int fd, char path[PATH_MAX]) {
+  char link[64];
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-  ssize_t length = readlink(link, path, sizeof path - 1);
-  if (length <= 0 || path[0] != '/') return;
+  ssize_t length = readlink(link, path, PATH_MAX - 1);
+  if (length <= 0 || path[0] != '/') return 0;
   path[length] = 0;
-  note("S %ld %s\n", bytes, path);
+  return 1;
+}
+
+static void note_synced(int fd, long bytes) {
+  char path[PATH_MAX];
+  if (bytes >= 0 && journal >= 0 && path_of(fd, path)) note("S %ld %s\n", bytes, path);
+}
+
+/* The first line of the fault file, or an empty string. */
+static void read_fault(char text[FAULT_BYTES]) {
+  int callers_errno = errno;
+  int file = fault ? open(fault, O_RDONLY | O_CLOEXEC) : -1;
+  ssize_t length = file < 0 ? 0 : syscall(SYS_read, file, text, FAULT_BYTES - 1);
+  if (file >= 0) real_close(file);
+  text[length > 0 ? length : 0] = 0;
+  text[strcspn(text, "\n")] = 0;
+  errno = callers_errno;
 }
 
 static void sleep_ms(long ms) {
@@ -97,20 +121,35 @@ static void sleep_ms(long ms) {
 /* Whether the sync may be done now. */
 static int suffer(void) {
   for (;;) {
-    char text[32] = "";
-    int file = fault ? open(fault, O_RDONLY | O_CLOEXEC) : -1;
-    if (file < 0) return 1;
-    ssize_t length = read(file, text, sizeof text - 1);
-    real_close(file);
-    if (length > 0 && strncmp(text, "fail", 4) == 0) {
+    char text[FAULT_BYTES];
+    read_fault(text);
+    if (strncmp(text, "fail", 4) == 0) {
       errno = EIO;
       return 0;
     }
-    if (length > 0 && strncmp(text, "slow ", 5) == 0) sleep_ms(atol(text + 5));
-    if (length <= 0 || strncmp(text, "stall", 5) != 0) return 1;
+    if (strncmp(text, "slow ", 5) == 0) sleep_ms(atol(text + 5));
+    if (strncmp(text, "stall", 5) != 0) return 1;
     sleep_ms(LOOK_MS);
   }
 }
+
+/* Whether a read must fail. Sets errno if so. */
+static int is_unreadable(int fd) {
+  char text[FAULT_BYTES], path[PATH_MAX];
+  read_fault(text);
+  if (strncmp(text, "unreadable ", 11) != 0 || !path_of(fd, path) || !strstr(path, text + 11)) return 0;
+  errno = EIO;
+  return 1;
+}
+
+/* The reads are bare system calls, because other libraries' constructors may read before `start` has run. */
+ssize_t read(int fd, void *data, size_t size) { return is_unreadable(fd) ? -1 : syscall(SYS_read, fd, data, size); }
+
+ssize_t pread64(int fd, void *data, size_t size, off_t at) {
+  return is_unreadable(fd) ? -1 : syscall(SYS_pread64, fd, data, size, at);
+}
+
+ssize_t pread(int fd, void *data, size_t size, off_t at) { return pread64(fd, data, size, at); }
 
 int fsync(int fd) {
   if (!suffer()) return -1;

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::{Client, NoTls};
 
-use crate::{ports::Port, power::PowerFailure, source, wait};
+use crate::{clock::ShiftedClock, ports::Port, power::PowerFailure, source, wait};
 
 /// The time limit for a cluster to become ready. Three local processes need about a second, a busy machine much longer.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -52,6 +52,7 @@ pub struct Node {
     data_dir: PathBuf,
     log_path: PathBuf,
     power_failure: Option<PowerFailure>,
+    clock: Option<ShiftedClock>,
     certs: Option<String>,
     process: Option<Child>,
 }
@@ -73,10 +74,15 @@ impl Node {
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
-    /// Makes this node's future disk syncs slow, hang or fail; see [`PowerFailure::suffer`]. The cluster must be
-    /// launched with `power`.
+    /// Makes this node's future disk syncs slow, hang or fail, or its reads fail; see [`PowerFailure::suffer`]. The
+    /// cluster must be launched with `power`.
     pub fn suffer(&self, fault: Option<&str>) {
         self.power_failure.as_ref().expect("launched with power").suffer(fault);
+    }
+    /// Puts this node's wall clock `ms` milliseconds ahead of the true time, or behind it if negative. The shift lasts
+    /// across restarts. The cluster must come from [`Cluster::launch_with_clocks`].
+    pub fn shift_clock(&self, ms: i64) {
+        self.clock.as_ref().expect("launched with clocks").set(ms);
     }
     /// Returns everything that the node has logged so far, across restarts.
     pub fn log(&self) -> String {
@@ -204,6 +210,7 @@ pub struct Cluster {
     /// The zone label of each node, by index. Nodes beyond the end of this list have no zone.
     zones: Vec<String>,
     simulates_power_failure: bool,
+    shifts_clocks: bool,
     /// Whether `wait_ready` has been called before.
     was_awaited: AtomicBool,
     certs: Option<String>,
@@ -217,40 +224,32 @@ impl Cluster {
 
     /// Like `launch`, with extra arguments for each `flaredb start`. `power` enables simulated power failures.
     pub fn launch_with(nodes: usize, extra_args: &[&str], power: bool) -> Cluster {
-        let extra_args = extra_args.iter().map(|&a| a.into()).collect();
-        Self::bootstrap(Cluster {
-            nodes: vec![],
-            initial_nodes: nodes,
-            dir: temp_dir(),
-            extra_args,
-            zones: vec![],
-            simulates_power_failure: power,
-            was_awaited: AtomicBool::new(false),
-            certs: None,
-        })
+        let mut cluster = Self::without_nodes(nodes);
+        cluster.set_extra_args(extra_args);
+        cluster.simulates_power_failure = power;
+        Self::bootstrap(cluster)
+    }
+
+    /// Like `launch`, with extra arguments, and with wall clocks that [`Node::shift_clock`] can put wrong.
+    pub fn launch_with_clocks(nodes: usize, extra_args: &[&str]) -> Cluster {
+        let mut cluster = Self::without_nodes(nodes);
+        cluster.set_extra_args(extra_args);
+        cluster.shifts_clocks = true;
+        Self::bootstrap(cluster)
     }
 
     /// Starts one node for each entry of `zones`, labelled with that zone. Does not wait for the nodes to become ready.
     pub fn launch_in_zones(zones: &[&str]) -> Cluster {
-        let founders = zones.len();
-        let zones = zones.iter().map(|&zone| zone.into()).collect();
-        Self::bootstrap(Cluster {
-            nodes: vec![],
-            initial_nodes: founders,
-            dir: temp_dir(),
-            extra_args: vec![],
-            zones,
-            simulates_power_failure: false,
-            was_awaited: AtomicBool::new(false),
-            certs: None,
-        })
+        let mut cluster = Self::without_nodes(zones.len());
+        cluster.zones = zones.iter().map(|&zone| zone.into()).collect();
+        Self::bootstrap(cluster)
     }
 
     /// Starts a cluster with TLS on all ports, and waits until it serves. No role has a password yet. Certificates are
     /// created for `node` and `client.admin`.
     pub fn start_secured(nodes: usize) -> Cluster {
-        let dir = temp_dir();
-        let certs = dir.path().join("certs").display().to_string();
+        let mut cluster = Self::without_nodes(nodes);
+        let certs = cluster.dir().join("certs").display().to_string();
         for verb in
             [&["create-ca"][..], &["create-node", "127.0.0.1", "localhost"], &["create-client", "admin", "--admin"]]
         {
@@ -258,16 +257,8 @@ impl Cluster {
                 .expect("certificates are made");
         }
 
-        let cluster = Self::bootstrap(Cluster {
-            nodes: vec![],
-            initial_nodes: nodes,
-            dir,
-            extra_args: vec![],
-            zones: vec![],
-            simulates_power_failure: false,
-            was_awaited: AtomicBool::new(false),
-            certs: Some(certs),
-        });
+        cluster.certs = Some(certs);
+        let cluster = Self::bootstrap(cluster);
         for node in &cluster.nodes {
             node.ctl(&["cluster", "wait-ready"]).expect("the cluster serves");
         }
@@ -277,6 +268,20 @@ impl Cluster {
     /// The directory of a secured cluster's certificates.
     pub fn certs(&self) -> &str {
         self.certs.as_deref().expect("a secured cluster")
+    }
+
+    fn without_nodes(initial_nodes: usize) -> Cluster {
+        Cluster {
+            nodes: vec![],
+            initial_nodes,
+            dir: temp_dir(),
+            extra_args: vec![],
+            zones: vec![],
+            simulates_power_failure: false,
+            shifts_clocks: false,
+            was_awaited: AtomicBool::new(false),
+            certs: None,
+        }
     }
 
     fn bootstrap(mut cluster: Cluster) -> Cluster {
@@ -299,6 +304,7 @@ impl Cluster {
             data_dir: dir.join(format!("node{n}")),
             log_path: dir.join(format!("node{n}.log")),
             power_failure: self.simulates_power_failure.then(|| PowerFailure::new(dir, &format!("node{n}"))),
+            clock: self.shifts_clocks.then(|| ShiftedClock::new(dir, &format!("node{n}"))),
             certs: self.certs.clone(),
             process: None,
         }
@@ -365,6 +371,9 @@ impl Cluster {
         command.args(["--user-regions", "3"]);
         if let Some(power) = &node.power_failure {
             power.wire(&mut command);
+        }
+        if let Some(clock) = &node.clock {
+            clock.preload(&mut command);
         }
 
         node.process = Some(command.spawn().expect("flaredb starts"));

@@ -8,6 +8,7 @@
 //! src/postgres     a real PostgreSQL, the oracle of tests/slt
 //! src/diff         runs random statements and programs on both servers, and shrinks the differences
 //! src/power        simulates power loss by discarding a killed process's unsynced writes
+//! src/clock        gives a process a wrong wall clock
 //! ```
 //!
 //! No test sleeps for a fixed time. [`wait::until`] polls until a condition holds, and fails with the last observed
@@ -16,6 +17,7 @@
 //! Faults that real processes cannot produce on demand (reordered messages, torn writes, a lease that expires at a
 //! particular moment) are tested by the simulator, `tests/sim`.
 
+pub mod clock;
 pub mod cluster;
 pub mod diff;
 pub mod known_failures;
@@ -23,6 +25,7 @@ pub mod lock_waits;
 pub mod ports;
 pub mod postgres;
 pub mod power;
+mod shim;
 pub mod source;
 pub mod wait;
 

@@ -15,7 +15,7 @@ use std::{
     process::Command,
 };
 
-use crate::source;
+use crate::shim;
 
 /// Simulates power failures for one node, using a preloaded library (the shim) that journals the node's syncs.
 pub struct PowerFailure {
@@ -28,36 +28,22 @@ impl PowerFailure {
     /// Compiles the LD_PRELOAD library that records a node's syncs (`tests/shim/disk.c`) into `dir`. `name` identifies
     /// the node.
     pub fn new(dir: &Path, name: &str) -> PowerFailure {
-        let shim = dir.join("disk.so");
-        if !shim.exists() {
-            let source = source::root().join("tests/shim/disk.c");
-            let status = Command::new("cc")
-                .args(["-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
-                .arg(&shim)
-                .arg(source)
-                .arg("-ldl")
-                .status()
-                .expect("a C compiler");
-            assert!(status.success(), "the shim compiles");
-        }
+        let shim = shim::compile(dir, "disk");
         PowerFailure { shim, journal: dir.join(format!("{name}.syncs")), fault_file: dir.join(format!("{name}.fault")) }
     }
 
-    /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see `tests/shim/disk.c`). `None`
-    /// clears it.
+    /// Sets the fault for all further syncs (`slow MS`, `stall`, `fail`) or reads (`unreadable SUBSTRING`) of the node;
+    /// see `tests/shim/disk.c`. `None` clears it.
     pub fn suffer(&self, fault: Option<&str>) {
-        // Write a temporary file and rename it, so that the node's process never reads a partial file.
-        let next_path = self.fault_file.with_extension("next");
         match fault {
-            Some(fault) => fs::write(&next_path, fault).and_then(|()| fs::rename(&next_path, &self.fault_file)),
-            None => fs::remove_file(&self.fault_file),
+            Some(fault) => shim::write_control_file(&self.fault_file, fault),
+            None => fs::remove_file(&self.fault_file).expect("our own file"),
         }
-        .expect("our own file");
     }
 
     /// Makes `command` preload the library that records its disk syncs and injects disk faults.
     pub fn wire(&self, command: &mut Command) {
-        command.env("LD_PRELOAD", &self.shim);
+        shim::preload(command, &self.shim);
         command.env("FLAREDB_SYNC_JOURNAL", &self.journal).env("FLAREDB_DISK_FAULT", &self.fault_file);
     }
 
@@ -140,6 +126,25 @@ mod tests {
         assert!(!sync());
         power.suffer(None);
         assert!(sync());
+    }
+
+    #[test]
+    fn only_the_named_files_are_unreadable() {
+        let dir = tempfile::tempdir().unwrap();
+        let power = PowerFailure::new(dir.path(), "n1");
+        let can_read = |name: &str| {
+            fs::write(dir.path().join(name), "bytes").unwrap();
+            let mut dd = Command::new("dd");
+            power.wire(dd.arg(format!("if={name}")).current_dir(dir.path()));
+            dd.output().unwrap().status.success()
+        };
+
+        power.suffer(Some("unreadable .sst"));
+        assert!(!can_read("1.sst"));
+        assert!(can_read("1.log"));
+
+        power.suffer(None);
+        assert!(can_read("1.sst"));
     }
 
     #[test]
