@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use proto::{
     KeyRange, LogIndex, StoreId, Timestamp,
+    clock_history::ClockHistory,
     wire::{
         CatalogLeaseResponse, FollowerProgress, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus,
         PlacementRules, RegionStatus, SafePointGrant, ServiceSafePointsRequest, ServiceSafePointsResponse, StoreStatus,
@@ -103,6 +104,24 @@ pub trait Pd: Send + Sync + 'static {
     fn is_remote(&self) -> bool {
         false
     }
+    /// Returns a new timestamp, and the history as of then that turns timestamps into Unix time.
+    async fn cluster_time(&self) -> Result<(Timestamp, ClockHistory), PdError> {
+        Ok((self.timestamp().await?, ClockHistory::default()))
+    }
+    /// The latest clock history that this node has received, which may lag behind PD's. Sends no request.
+    fn clock_history(&self) -> Arc<ClockHistory> {
+        Arc::default()
+    }
+    /// This node's wall clock minus cluster time, in ms, as of the last heartbeat; 0 unless the clock is far off. For
+    /// reports only: to tell the time, use [`Pd::cluster_time_us`].
+    fn clock_skew_ms(&self) -> i64 {
+        0
+    }
+    /// Turns a reading of this node's wall clock, just taken, into cluster time. Both are in µs since 1970. The reading
+    /// stays as it is unless it is far off, which shows at once after a jump. Sends no request and takes no lock.
+    fn cluster_time_us(&self, wall_us: u64) -> u64 {
+        wall_us
+    }
     /// Allocates `count` consecutive unique ids, and returns the first.
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError>;
     /// Returns the region that holds `key`, with its leader as far as PD knows it.
@@ -158,8 +177,8 @@ pub trait Pd: Send + Sync + 'static {
 pub trait Clock: MonotonicClock {
     /// Completes `duration` from now.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
-    /// Returns the milliseconds since the Unix epoch by this node's wall clock. For the physical part of PD's
-    /// timestamps and for display, never for ordering.
+    /// Returns the milliseconds since the Unix epoch by this node's wall clock. It may be wrong, so it neither orders
+    /// nor expires anything; see [`Pd::cluster_time`].
     fn wall_ms(&self) -> u64;
     /// Returns the wall clock in microseconds, for SQL's `now()`. A clock without that precision gives whole
     /// milliseconds.

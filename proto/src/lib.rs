@@ -19,6 +19,7 @@
 //! | **Lease** | the time in which a leader may serve reads locally; also a gateway's right to use a catalog version |
 //! | **PD** | the placement driver: a role of region 1's leader |
 //! | **TSO** | PD's timestamp oracle; [`Timestamp`] |
+//! | **Cluster time, confirmed time** | Unix time by the majority of the clocks; the time that may expire data; see [`clock_history`] |
 //! | **Gateway** | the SQL side of a node: sessions and the catalog cache |
 //! | **Operator, step** | a change to a region that PD is executing, and one stage of it |
 //! | **Placement policy, rule** | the number of replicas, the allowed stores and the preferred leaders; a policy with its key ranges |
@@ -49,6 +50,7 @@
 //! own ([`Region`], [`Epoch`], …) are written by hand and convert to and from them.
 
 pub mod batch;
+pub mod clock_history;
 pub mod error;
 pub mod id;
 pub mod keyspace;

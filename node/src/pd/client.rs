@@ -423,6 +423,14 @@ impl PdClient {
         }
     }
 
+    /// Confirms the present cluster time, so that data may expire by it after a jump of the clocks.
+    pub async fn confirm_time(&self) -> Result<wire::ConfirmTimeResponse, PdError> {
+        match self.call(Body::ConfirmTime(wire::ConfirmTimeRequest {}), self.deadline()).await? {
+            Out::ConfirmTime(confirmation) => Ok(confirmation),
+            _ => Err(unexpected_response()),
+        }
+    }
+
     /// Asks PD for a region change, such as a split or a move. Returns the operators (multi-step changes) that PD has
     /// started for it; none if nothing needs to change.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {
