@@ -1,10 +1,11 @@
 """`flaredb migrate` moves databases from PostgreSQL while they are in use.
 
-    ./dev compat migrate [shop] [objects] [failures] [--orders 20000] [--nodes 3] [--postgres-bin FOLDER]
+    ./dev compat migrate [shop] [objects] [extensions] [failures] [--orders 20000] [--nodes 3] [--postgres-bin FOLDER]
 
-shop      the shop of bench/workloads moves under pgbench's load, by one command; psql then compares all tables
-objects   what replication does not carry, or would do twice: tables without a key, large objects, triggers and others
-failures  the command and its node are killed; a refused schema, DDL at the source, a conflict and a difference
+shop        the shop of bench/workloads moves under pgbench's load, by one command; psql then compares all tables
+objects     what replication does not carry, or would do twice: tables without a key, large objects, triggers and others
+extensions  pg_cron and PostGIS, if the source has them, while a node of the cluster is down
+failures    the command and its node are killed; a refused schema, DDL at the source, a conflict and a difference
 """
 
 import argparse
@@ -252,6 +253,52 @@ def objects(migration, _):
     migration.run("a write after an interrupted cut-over is noticed", ["--cut-over"], False, "was written after")
 
 
+def cron_jobs(migration):
+    """The job's effect must reach the copy only through the subscription."""
+    migration.postgres.sql("ALTER SYSTEM SET shared_preload_libraries = pg_cron")
+    migration.postgres.crash()
+    migration.postgres.sql("ALTER SYSTEM SET cron.database_name = extensions")
+    migration.postgres.crash()
+    migration.source("""
+        CREATE EXTENSION pg_cron; CREATE TABLE tick (id uuid PRIMARY KEY);
+        SELECT cron.schedule('* * * * *', 'INSERT INTO public.tick VALUES (gen_random_uuid())')""")
+    migration.run("the report names the setting", ["--check"], True, "accepts the whole schema", "cron.database_name")
+    psql(migration.cluster, "postgres", "-c", "ALTER SYSTEM SET cron.database_name = extensions")
+    migration.run("the jobs are copied", [], True, "has caught up")
+    migration.run("--abort cleans up", ["--abort"], True, "aborted")
+    migration.checks.holds("no job stays active", migration.target("SELECT active FROM cron.job") == "f")
+    migration.run("the jobs are copied again", ["--restart"], True, "has caught up")
+    before = migration.source("SELECT count(*) FROM tick")
+    wait_for(
+        "the job fires", PATIENCE_SECONDS, lambda: migration.target(f"SELECT count(*) > {before} FROM tick") == "t"
+    )
+
+
+def extensions(migration, options):
+    available = migration.source("SELECT name FROM pg_available_extensions").splitlines()
+    for name in {"pg_cron", "postgis"} - set(available):
+        migration.checks.say(f"the source lacks {name}, so that is not tried")
+    queries = ["TABLE place"]
+    migration.source("CREATE TABLE place (id int PRIMARY KEY); INSERT INTO place VALUES (1)")
+    has_spare_node = options.nodes >= 3
+    if has_spare_node:
+        migration.cluster.kill(2)
+    if "postgis" in available:
+        migration.source("""
+            CREATE EXTENSION postgis; ALTER TABLE place ADD at geometry DEFAULT 'SRID=4326;POINT(1 2)';
+            INSERT INTO spatial_ref_sys (srid) VALUES (990000)""")
+        migration.run("an own reference system is refused", ["--check"], False, "rows (1)", "public.spatial_ref_sys")
+        migration.source("DELETE FROM spatial_ref_sys WHERE srid = 990000")
+    if "pg_cron" in available:
+        cron_jobs(migration)
+        queries += ["SELECT jobid, command, active FROM cron.job"]
+    migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal", "is complete")
+    migration.check_same("the rows are equal", queries)
+    migration.check_source_is_clean()
+    if has_spare_node:
+        migration.cluster.restart(2)
+
+
 def mistakes(migration):
     migration.source("CREATE EXTENSION file_fdw")
     migration.run("there is nothing to abort yet", ["--abort"], False, "there is no migration")
@@ -330,7 +377,7 @@ def failures(migration, options):
 
 
 def main():
-    parts = {part.__name__: part for part in (shop, objects, failures)}
+    parts = {part.__name__: part for part in (shop, objects, extensions, failures)}
     parser = argparse.ArgumentParser(
         prog="./dev compat migrate", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

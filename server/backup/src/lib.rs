@@ -19,6 +19,7 @@ mod create;
 pub mod database;
 mod encryption;
 pub mod format;
+mod local_file;
 mod log_writer;
 mod net_changes;
 mod nodes;

@@ -16,7 +16,8 @@ use platform::{
     stubs::{admin_client::AdminClient, backup_client::BackupClient},
 };
 use proto::{
-    KeyRange,
+    KeyRange, Timestamp,
+    clock_history::ClockHistory,
     wire::{
         BackupSchedule, BackupScheduleState, ClusterStatusResponse, GetBackupScheduleRequest, RegionStatus,
         ScanRegionsRequest, SetBackupScheduleRequest, StoreState,
@@ -50,24 +51,26 @@ pub(crate) fn backup_client(channel: Channel) -> BackupClient<Channel> {
 }
 
 impl Nodes {
-    /// Builds the list of nodes to call: `endpoint` itself, plus every store in the cluster `status`. Keeping
-    /// `endpoint` in the list lets the command work even if it cannot reach the stores' own addresses.
+    /// Builds the list of nodes to call: `endpoint` itself, plus every store in the cluster `status` that may
+    /// answer. Keeping `endpoint` in the list lets the command work even if it cannot reach the stores' own addresses.
+    /// Fails only if `endpoint` is malformed.
     pub fn new(channels: &Channels, endpoint: &str, status: &ClusterStatusResponse) -> anyhow::Result<Nodes> {
-        let stores = status
-            .stores
-            .iter()
-            .filter_map(|status| status.store.as_ref())
-            .filter(|store| store.state() != StoreState::Removed);
-        let addresses = [(0, endpoint)].into_iter().chain(stores.map(|store| (store.id, store.address.as_str())));
+        let node =
+            |store_id: u64, channel: Channel| Node { store_id, channel, consecutive_failures: AtomicU32::new(0) };
+        let mut nodes = vec![node(0, channels.to(&endpoint.into())?)];
 
-        let node = |(store, address): (u64, &str)| {
-            Ok(Node {
-                store_id: store,
-                channel: channels.to(&address.into())?,
-                consecutive_failures: AtomicU32::new(0),
-            })
-        };
-        Ok(Nodes { cluster_id: status.cluster_id, nodes: addresses.map(node).collect::<anyhow::Result<_>>()? })
+        for store in status.stores.iter().filter_map(|status| status.store.as_ref()) {
+            // The address of a store that is gone may belong to another cluster by now.
+            if matches!(store.state(), StoreState::Down | StoreState::Removed) {
+                continue;
+            }
+            // A store that was wiped has lost its address to its successor.
+            if let Ok(channel) = channels.to(&store.address.as_str().into()) {
+                nodes.push(node(store.id, channel));
+            }
+        }
+
+        Ok(Nodes { cluster_id: status.cluster_id, nodes })
     }
 
     /// Replaces the cluster's backup schedule, or removes it.
@@ -90,6 +93,14 @@ impl Nodes {
         let status =
             self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
         Ok(status.version.unwrap_or_default().active)
+    }
+
+    /// Asks PD for the last timestamp that it has issued, and for the clock history.
+    pub async fn cluster_time(&self) -> anyhow::Result<(Timestamp, ClockHistory)> {
+        let request = proto::wire::ClusterStatusRequest {};
+        let status =
+            self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
+        Ok((Timestamp(status.last_timestamp), status.clock_history.unwrap_or_default().into()))
     }
 
     /// Returns a Backup client for every node. The node that the user named as the endpoint may appear twice.
@@ -153,5 +164,31 @@ impl Nodes {
     /// The store that leads the region of a key.
     pub(crate) async fn leader_of(&self, key: &[u8]) -> anyhow::Result<Option<u64>> {
         Ok(self.regions(key, 1).await?.first().and_then(|region| region.leader).map(|leader| leader.store_id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::wire::{Store, StoreStatus};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn stores_that_cannot_answer_are_left_out() {
+        let status = |(id, address, state): (u64, &str, StoreState)| StoreStatus {
+            store: Some(Store { id, address: address.to_owned(), state: state as i32, ..Store::default() }),
+            ..StoreStatus::default()
+        };
+        let stores = [
+            (1, "a:1", StoreState::Up),
+            (2, "", StoreState::Up),
+            (3, "c:1", StoreState::Down),
+            (4, "d:1", StoreState::Removed),
+            (5, "e:1", StoreState::Damaged),
+        ];
+        let cluster = ClusterStatusResponse { stores: stores.map(status).to_vec(), ..ClusterStatusResponse::default() };
+
+        let nodes = Nodes::new(&Channels::default(), "a:1", &cluster).unwrap();
+        assert_eq!(Vec::from_iter(nodes.nodes.iter().map(|node| node.store_id)), [0, 1, 5]);
     }
 }

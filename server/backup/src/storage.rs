@@ -7,12 +7,13 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use object_store::{ObjectStore, ObjectStoreExt, local::LocalFileSystem, path::Path, prefix::PrefixStore};
 use platform::clock::on_thread;
-use proto::Timestamp;
+use proto::{Timestamp, clock_history::ClockHistory};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     encryption::{self, EncryptionKey},
     format::{self, FORMAT, FileEntry, LocationReservation, Manifest, RESERVATION, SegmentManifest},
+    local_file,
     timeline::{self, Span},
 };
 
@@ -150,6 +151,21 @@ impl Storage {
         Ok(ids.into_iter().map(|id| (id, timeline::latest_restorable_ts(&log, Timestamp(id)))).collect())
     }
 
+    /// Returns the later of the clock histories in the newest backup and in the end of the change log. Fails if one of
+    /// these manifests cannot be read, because an older history may lack a jump.
+    pub async fn clock_history(&self) -> anyhow::Result<ClockHistory> {
+        let mut history = ClockHistory::default();
+        if let Some(id) = self.ids().await?.pop() {
+            history = self.manifest(id).await?.clock_history;
+        }
+
+        let Some(last) = self.list_segments().await?.into_iter().max_by_key(|span| span.until) else {
+            return Ok(history);
+        };
+        let of_log = self.read_segment(last).await?.clock_history;
+        Ok(if of_log.revision() > history.revision() { of_log } else { history })
+    }
+
     /// Reads the manifest of the backup `id`.
     pub async fn manifest(&self, id: u64) -> anyhow::Result<Manifest> {
         let path = format::manifest_path(id);
@@ -204,7 +220,16 @@ impl Storage {
             self.require_reservation().await?;
         }
         let file = encryption::seal(self.key.as_ref(), path, content)?;
-        self.store.put(&path.into(), file.into()).await.map_err(flatten_error)?;
+        match self.directory.clone() {
+            Some(directory) => {
+                let name = path.to_owned();
+                let written = on_thread(move || local_file::write(&directory, &name, &file)).await;
+                written.with_context(|| format!("{path} cannot be written"))?;
+            }
+            None => {
+                self.store.put(&path.into(), file.into()).await.map_err(flatten_error)?;
+            }
+        }
         self.sync(path).await
     }
 

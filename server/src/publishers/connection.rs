@@ -31,6 +31,8 @@ pub(super) struct ReplicationConnection {
     socket: Box<dyn Socket>,
     /// The bytes that are read and not yet taken.
     input: BytesMut,
+    /// The number of bytes that were read from the socket.
+    received_bytes: u64,
     /// The major version that the server has reported.
     pub version: u32,
     /// Whether a stream of START_REPLICATION is running, rather than a COPY TO.
@@ -62,7 +64,7 @@ pub(super) fn server_error(body: &ErrorResponseBody) -> SqlError {
 
 impl ReplicationConnection {
     pub fn new(socket: Box<dyn Socket>) -> Self {
-        ReplicationConnection { socket, input: BytesMut::new(), version: 0, is_streaming: false }
+        ReplicationConnection { socket, input: BytesMut::new(), received_bytes: 0, version: 0, is_streaming: false }
     }
 
     /// Sends the message that `encode` writes.
@@ -91,9 +93,11 @@ impl ReplicationConnection {
                 return Ok(next);
             }
             self.input.reserve(READ_BYTES);
-            if self.socket.read_buf(&mut self.input).await.map_err(connection_failure)? == 0 {
+            let bytes = self.socket.read_buf(&mut self.input).await.map_err(connection_failure)?;
+            if bytes == 0 {
                 return Err(connection_failure("server closed the connection unexpectedly"));
             }
+            self.received_bytes += bytes as u64;
         }
     }
 
@@ -110,6 +114,10 @@ impl ReplicationConnection {
 impl Connection for ReplicationConnection {
     fn server_version(&self) -> u32 {
         self.version
+    }
+
+    fn received_bytes(&self) -> u64 {
+        self.received_bytes
     }
 
     async fn query(&mut self, sql: &str) -> SqlResult<Vec<TextRow>> {

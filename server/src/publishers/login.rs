@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use catalog::error::{SqlError, SqlResult};
+use futures::{StreamExt, stream::FuturesUnordered};
 use postgres_protocol::{
     authentication::{
         md5_hash,
@@ -33,6 +34,9 @@ use super::{
 
 /// How long the login at one host may take, unless the connection string has `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the login at one host may take before the next host is tried beside it, unless the connection string has
+/// `connect_timeout`.
+const NEXT_HOST_DELAY: Duration = Duration::from_secs(1);
 /// The idle time after which TCP probes the server, and the pause between the probes, unless the connection string asks
 /// for shorter ones. They end a wait for a first copy from a machine that has vanished.
 const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(5));
@@ -50,28 +54,48 @@ struct HostCandidate<'a> {
     port: u16,
 }
 
-/// Logs in at the first host that accepts it. Fails with 08006 and each host's reason.
+/// Logs in at the first host that accepts it. The hosts are tried in their order, but a silent one does not hold the
+/// others up. Fails with 08006 and each host's reason.
 pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResult<ReplicationConnection> {
-    let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-    let ports = config.get_ports();
+    let delay = if config.get_connect_timeout().is_some() { Duration::MAX } else { NEXT_HOST_DELAY };
+    let mut attempts = FuturesUnordered::new();
+    let mut next_host = 0;
     let mut reasons = Vec::new();
-    for (index, host) in config.get_hosts().iter().enumerate() {
-        let port = ports.get(index).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
-        let candidate =
-            HostCandidate { config, host, address: config.get_hostaddrs().get(index).map(|ip| ip.to_string()), port };
-        let error = match tokio::time::timeout(limit, candidate.connect(&tls)).await {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(error)) => error.message.clone(),
-            Err(_) => "timeout expired".to_owned(),
-        };
+    loop {
+        if next_host < config.get_hosts().len() {
+            attempts.push(try_host(config, next_host, &tls));
+            next_host += 1;
+        }
 
-        let name = match host {
-            Host::Tcp(name) => name.clone(),
-            Host::Unix(folder) => folder.display().to_string(),
-        };
-        reasons.push(format!("connection to server at \"{name}\", port {port} failed: {error}"));
+        match tokio::time::timeout(delay, attempts.next()).await {
+            Ok(Some(Ok(connection))) => return Ok(connection),
+            Ok(Some(Err(reason))) => reasons.push(reason),
+            Ok(None) => return Err(connection_failure(reasons.join("; "))),
+            Err(_) => {}
+        }
     }
-    Err(connection_failure(reasons.join("; ")))
+}
+
+/// Logs in at the host with this index in the connection string. The error names the host.
+async fn try_host(config: &Config, index: usize, tls: &Arc<ClientConfig>) -> Result<ReplicationConnection, String> {
+    let host = &config.get_hosts()[index];
+    let ports = config.get_ports();
+    let port = ports.get(index).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
+    let address = config.get_hostaddrs().get(index).map(|ip| ip.to_string());
+    let candidate = HostCandidate { config, host, address, port };
+
+    let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
+    let error = match tokio::time::timeout(limit, candidate.connect(tls)).await {
+        Ok(Ok(connection)) => return Ok(connection),
+        Ok(Err(error)) => error.message.clone(),
+        Err(_) => "timeout expired".to_owned(),
+    };
+
+    let name = match host {
+        Host::Tcp(name) => name.clone(),
+        Host::Unix(folder) => folder.display().to_string(),
+    };
+    Err(format!("connection to server at \"{name}\", port {port} failed: {error}"))
 }
 
 /// Returns the hash of a server's certificate that SCRAM binds the login to (RFC 5929, `tls-server-end-point`).

@@ -116,7 +116,8 @@ impl Bundle {
         self.files.extend(files.map(|(name, text)| (format!("cluster/{name}.json"), text)));
 
         let stores = status.stores.into_iter().filter_map(|status| status.store);
-        let members = stores.filter(|store| store.state() != StoreState::Removed);
+        // A store that was replaced has no address any more.
+        let members = stores.filter(|store| store.state() != StoreState::Removed && !store.address.is_empty());
         Ok(members.map(|store| (format!("store-{}", store.id), store.address)).collect())
     }
 

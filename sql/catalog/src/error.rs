@@ -27,6 +27,8 @@ sqlstates! {
     WARNING = "01000";
     /// connection_failure: a connection has failed.
     CONNECTION_FAILURE = "08006";
+    /// transaction_resolution_unknown: a prepared transaction may or may not be finished.
+    TRANSACTION_RESOLUTION_UNKNOWN = "08007";
     /// protocol_violation: a message breaks the wire protocol.
     PROTOCOL_VIOLATION = "08P01";
     /// feature_not_supported: the message names the feature.

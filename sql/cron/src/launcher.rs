@@ -12,7 +12,7 @@ use pg::{Zone, extensions::pg_cron};
 use session::SqlNode;
 
 use crate::{
-    plan::{self, Action},
+    plan::{self, Action, Calendar},
     tables::CronTables,
 };
 
@@ -99,10 +99,21 @@ impl CronLauncher {
         gateway.config().clock.sleep(Duration::from_millis(rest_ms)).await;
         gateway.check_connected()?;
 
-        let now = tables.now().await?;
+        let (ts, history) = gateway.config().pd.cluster_time().await?;
+        let now = (ts.physical_ms() / 1000).cast_signed();
         let jobs = tables.jobs().await?;
+        // The publisher runs these jobs, and their effects arrive as its changes.
+        if tables.is_subscribed().await? {
+            return Ok(Round::repeat_after(Duration::ZERO));
+        }
+
         let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
-        let plan = plan::plan(&jobs, now, &settings.zone, settings.max_running);
+        let calendar = Calendar {
+            zone: &settings.zone,
+            offset: history.offset_ms().div_euclid(1000),
+            confirmed_offset: history.confirmed_offset_ms().div_euclid(1000),
+        };
+        let plan = plan::plan(&jobs, now, &calendar, settings.max_running);
 
         self.actions.retain_mut(|action| action.take_state() == JobState::Running);
         let room = (settings.max_running + MAX_STATE_CHANGES).saturating_sub(self.actions.len());

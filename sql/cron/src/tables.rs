@@ -28,6 +28,7 @@ const SETTINGS: [(&str, &str); 8] = [
 const READ: &str = "
     SELECT jobid, j.schedule, s.schedule, s.fired_at, s.runid, s.alive_at
     FROM (SELECT jobid, schedule FROM cron.job WHERE active) j FULL JOIN cron.job_state s USING (jobid)";
+const SUBSCRIPTIONS: &str = "SELECT 1 FROM pg_subscription_rel WHERE srrelid = 'cron.job'::regclass";
 const TRACK: &str = "
     INSERT INTO cron.job_state AS s (jobid, schedule, fired_at, alive_at) VALUES ($1, $2, $3, $3)
     ON CONFLICT (jobid) DO UPDATE SET schedule = $2, fired_at = greatest(s.fired_at, $3), alive_at = greatest(s.alive_at, $3)
@@ -95,12 +96,12 @@ pub(crate) struct CronTables {
 }
 
 impl CronTables {
-    /// Returns the cluster's time in milliseconds since 1970. Unlike the wall clocks, it is the same on all nodes.
+    /// Returns the milliseconds of a new timestamp. Unlike the wall clocks, they are the same on all nodes.
     pub async fn now_ms(&self) -> SqlResult<u64> {
         Ok(self.node.gateway().client().timestamp().await?.physical_ms())
     }
 
-    /// Returns the cluster's time in seconds since 1970.
+    /// Returns the seconds of a new timestamp.
     pub async fn now(&self) -> SqlResult<i64> {
         Ok((self.now_ms().await? / 1000).cast_signed())
     }
@@ -115,6 +116,16 @@ impl CronTables {
         let job =
             |row: Vec<Datum>| Some(Job { id: integer_at(&row, 0)?, schedule: text_at(&row, 1), state: state(&row) });
         Ok(self.query(READ, Vec::new()).await?.into_iter().filter_map(job).collect())
+    }
+
+    /// Returns whether `cron.job` belongs to a subscription, even a disabled one.
+    pub async fn is_subscribed(&self) -> SqlResult<bool> {
+        let gateway = self.node.gateway();
+        let database = gateway.known_catalog().database(&self.database)?.id;
+        if gateway.known_database(database).subscriptions().next().is_none() {
+            return Ok(false);
+        }
+        Ok(!self.query(SUBSCRIPTIONS, Vec::new()).await?.is_empty())
     }
 
     /// Applies an action to a job. Returns the claim if this node has won a firing. `logs_run` is `cron.log_run`.

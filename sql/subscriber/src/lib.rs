@@ -14,6 +14,7 @@
 //! | --- | --- |
 //! | `launcher` | starts and stops this node's workers |
 //! | `worker`, `table_copy` | a worker's life: copies, stream, commits, reports |
+//! | `watchdog` | when a silent publisher counts as lost |
 //! | `mapping` | how a remote table's columns and rows correspond to a local table's |
 //! | `apply`, `batch` | writing remote changes to local tables |
 
@@ -22,6 +23,7 @@ mod batch;
 mod launcher;
 mod mapping;
 mod table_copy;
+mod watchdog;
 mod worker;
 
 pub use launcher::run;

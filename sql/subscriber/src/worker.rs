@@ -26,14 +26,12 @@ use replication::{
 };
 use session::Session;
 
-use super::{LABEL, apply::Applier, batch::ApplyError};
+use super::{LABEL, apply::Applier, batch::ApplyError, watchdog::Watchdog};
 
 /// How often a worker stores a changed position, and asks an idle publisher for a keepalive.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a worker reports while its position stays the same.
 const IDLE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a publisher may stay silent before the worker connects again: PostgreSQL's `wal_receiver_timeout`.
-const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 /// The shortest time for which the other tables are followed before a failed first copy is tried again.
 const COPY_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -155,11 +153,12 @@ impl Worker {
         self.applier = Applier::new(copied.map(|state| (state.table, Lsn(state.copied_lsn))).collect());
 
         let slot = self.parameters.slot_name.clone().unwrap_or_default();
+        let reply_limit = interruptible(&self.cancel, publisher.reply_limit()).await?;
         let sender_pid = interruptible(&self.cancel, publisher.replace_sender(&slot, self.activity.sender_pid)).await?;
         interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters)).await?;
         self.activity.sender_pid = sender_pid;
         self.report(|_| {}).await?;
-        self.apply_stream(&mut publisher, Stream::new(start), retry_at).await
+        self.apply_stream(&mut publisher, Stream::new(start), Watchdog::new(reply_limit), retry_at).await
     }
 
     /// Applies the stream until `retry_at`, the time to try a failed copy again.
@@ -167,11 +166,11 @@ impl Worker {
         &mut self,
         publisher: &mut Publisher,
         mut stream: Stream,
+        mut watchdog: Watchdog,
         retry_at: Option<Instant>,
     ) -> Result<(), WorkerError> {
-        let mut last_received = self.now();
         let mut last_reply = self.now();
-        self.last_report = (last_received, 0);
+        self.last_report = (last_reply, 0);
 
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
             let received = self.receive(publisher, &mut stream).await;
@@ -188,10 +187,7 @@ impl Worker {
             self.measure_lag(transactions.last(), !is_silent && !stream.is_in_transaction());
 
             let now = self.now();
-            if !is_silent {
-                last_received = now;
-            }
-            if now.since(last_received) > SILENCE_LIMIT {
+            if watchdog.is_publisher_lost(now, publisher.connection.received_bytes()) {
                 let message = "terminating logical replication worker due to timeout";
                 return Err(SqlError::new(SqlState::CONNECTION_FAILURE, message).into());
             }
@@ -202,6 +198,9 @@ impl Worker {
                 let update = status_update(stream.position, self.session.gateway().now_us(), is_silent);
                 interruptible(&self.cancel, publisher.connection.send(update)).await?;
                 last_reply = now;
+            }
+            if is_silent {
+                watchdog.expect_reply(now);
             }
 
             if !self.session.has_open_transaction() {

@@ -14,6 +14,7 @@
 mod comparison;
 mod cut_over;
 mod dump;
+mod extensions;
 mod follow;
 mod older_source;
 mod report;
@@ -184,7 +185,9 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
         let updates = older_source::stem_updates(&source).await?;
         let state = State { phase: Phase::Complete, ..state };
         schema::commit_with_state(&target, &updates, &state, options.skip_refused).await?;
-        for remark in older_source::remarks(&source).await? {
+        let mut remarks = older_source::remarks(&source).await?;
+        remarks.extend(extensions::cron_remarks(&source, &cluster).await?);
+        for remark in remarks {
             println!("Warning: {remark}");
         }
     }
@@ -236,7 +239,7 @@ async fn abort(source: &SourceDatabase, target: &TargetDatabase, state: State) -
     );
     let state = State { phase: Phase::Aborted, ..state };
     state.write(target).await?;
-    Subscription::new(source, target, &state).remove().await?;
+    Subscription::new(source, target, &state).abandon().await?;
     println!("The migration is aborted. The source has no slot or publication of it any more.");
     Ok(())
 }

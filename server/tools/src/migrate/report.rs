@@ -9,6 +9,7 @@ use indicatif::HumanBytes;
 
 use super::{
     dump::SchemaDump,
+    extensions::{self, HAS_USER_ROWS},
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
     servers::{ClusterConnection, Locale, SourceDatabase, TargetDatabase, digest, query_texts},
     state::{NAME_PREFIX, State},
@@ -124,7 +125,7 @@ async fn try_schema(
 
 async fn source_problems(source: &SourceDatabase, all: &[Table]) -> anyhow::Result<Vec<String>> {
     let mut problems = query_texts(&source.client, SOURCE_PROBLEMS).await?;
-    for name in tables::relations(&source.client, UNREADABLE).await? {
+    for name in tables::relations(&source.client, &format!("{UNREADABLE} AND {HAS_USER_ROWS}")).await? {
         problems.push(format!("The source's role cannot read all rows of {name}."));
     }
     let foreign = tables::relations(&source.client, "NOT pg_has_role(c.relowner, 'USAGE')").await?;
@@ -150,6 +151,7 @@ async fn remarks(
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(query_texts(&source.client, &query).await?);
     remarks.extend(super::older_source::remarks(source).await?);
+    remarks.extend(extensions::cron_remarks(source, cluster).await?);
 
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
         PasswordTransfer::Copied => None,
@@ -196,7 +198,9 @@ pub(super) async fn assess(
     let size = HumanBytes(tables.iter().map(|table| table.bytes).sum());
     let size_summary =
         format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, tables.len());
-    let diagnostics = try_schema(source, cluster, dump, &locale).await?;
+
+    let mut diagnostics = try_schema(source, cluster, dump, &locale).await?;
+    diagnostics.refusals.extend(extensions::added_rows(source).await?.iter().map(|rows| format!("The {rows}")));
     Ok(AssessmentReport { size_summary, blockers, diagnostics, remarks })
 }
 

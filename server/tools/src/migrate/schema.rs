@@ -67,20 +67,24 @@ const PROPERTIES: &str = "
 
 /// Selects the [`PostDataObjects`]: the statement that removes one, or NULL, and the statements that bring it back.
 /// The rows are in the order of the latter: a partition's trigger gets its mode after its parent's, and event triggers
-/// come last. `{USER}` stands for the condition on the schema `n`.
+/// come last. The objects of extensions are left out. `{USER}` stands for the condition on the schema `n`.
 const POSTPONED: &str = "
     WITH modes (letter, clause) AS (
         VALUES ('O', 'ENABLE'), ('D', 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
+    members AS (SELECT classid, objid FROM pg_depend WHERE deptype = 'e'),
     triggers AS (
         SELECT t.*, t.tgrelid::regclass AS own FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid
         JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER} AND relkind IN ('r', 'p')
+        AND (c.tableoid, c.oid) NOT IN (TABLE members)
         AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.oid = tgconstraint AND contype <> 't')),
     checks AS (
         SELECT k.*,
                CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE 'TABLE ' || conrelid::regclass END AS own,
                CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE conrelid::regclass::text END AS commented
         FROM pg_constraint k JOIN pg_namespace n ON n.oid = connamespace
-        WHERE {USER} AND contype IN ('c', 'n') AND NOT convalidated AND coninhcount = 0)
+        WHERE {USER} AND contype IN ('c', 'n') AND NOT convalidated AND coninhcount = 0
+        AND ('pg_class'::regclass::oid, conrelid) NOT IN (TABLE members)
+        AND ('pg_type'::regclass::oid, contypid) NOT IN (TABLE members))
     SELECT removal, array_remove(additions, NULL) FROM (
         SELECT 1, format('ALTER %s DROP CONSTRAINT IF EXISTS %I', own, conname), ARRAY[
             format('ALTER %s ADD CONSTRAINT %I %s', own, conname, pg_get_constraintdef(oid)),
@@ -95,7 +99,8 @@ const POSTPONED: &str = "
             FROM triggers t JOIN modes ON letter = tgenabled::text
         UNION ALL SELECT NULL, format('ALTER EVENT TRIGGER %I DISABLE', evtname),
             ARRAY[format('ALTER EVENT TRIGGER %I %s', evtname, clause)]
-            FROM pg_event_trigger JOIN modes ON letter = evtenabled::text
+            FROM pg_event_trigger e JOIN modes ON letter = evtenabled::text
+            WHERE (e.tableoid, e.oid) NOT IN (TABLE members)
     ) AS steps (step, removal, additions) ORDER BY step NULLS LAST, 1";
 
 /// Selects the statements that undo ALTER DEFAULT PRIVILEGES in the current database. A dump grants only what differs
@@ -119,7 +124,7 @@ const DROPS: &str = "
         SELECT 1, format('DROP EVENT TRIGGER %I', evtname) FROM pg_event_trigger
         UNION ALL SELECT 2, format('DROP EXTENSION IF EXISTS %I CASCADE', extname)
             FROM pg_extension WHERE extname <> 'plpgsql'
-        UNION ALL SELECT 3, format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace n WHERE {USER}
+        UNION ALL SELECT 3, format('DROP SCHEMA IF EXISTS %I CASCADE', nspname) FROM pg_namespace n WHERE {USER}
     ) AS steps (step, statement) ORDER BY step";
 
 /// Whether the passwords of the source's roles are copied.

@@ -11,6 +11,7 @@ use platform::clock::SystemClock;
 use postgres_protocol::escape::escape_literal;
 
 use super::{
+    extensions,
     servers::{POLL_PAUSE, SourceDatabase, TargetDatabase, is_transient, query_texts},
     state::State,
     tables::{self, RelationName, Table},
@@ -190,6 +191,15 @@ impl<'a> Subscription<'a> {
         self.await_free_slot().await?;
         let slot = format!("FROM pg_replication_slots WHERE slot_name = '{}'", self.name);
         Ok(self.source.client.batch_execute(&format!("SELECT pg_drop_replication_slot(slot_name) {slot}")).await?)
+    }
+
+    /// Like [`Subscription::remove`], but leaves the source in charge: the jobs that were copied from it do not start.
+    pub async fn abandon(&self) -> anyhow::Result<()> {
+        if self.exists().await? {
+            self.disable().await?;
+            extensions::deactivate_cron_jobs(self.target).await?;
+        }
+        self.remove().await
     }
 
     /// Drops whatever exists of the subscription, the slot and the publication.

@@ -6,7 +6,10 @@ use anyhow::ensure;
 use postgres_protocol::escape::escape_identifier;
 use tokio_postgres::{Client, Row};
 
-use super::servers::{SourceDatabase, TargetDatabase};
+use super::{
+    extensions::{self, HAS_USER_ROWS},
+    servers::{SourceDatabase, TargetDatabase},
+};
 
 /// Selects the relations of users. `c` is the row of `pg_class`, and `n` that of its schema.
 pub(super) const IS_USER_RELATION: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'flaredb')";
@@ -86,7 +89,7 @@ fn column_list(row: &Row, at: usize) -> Result<String, tokio_postgres::Error> {
     Ok(Vec::from_iter(row.try_get::<_, Vec<&str>>(at)?.into_iter().map(escape_identifier)).join(", "))
 }
 
-/// Returns the source's tables, ordered by name.
+/// Returns the source's tables, ordered by name. Those that an extension fills are left out.
 pub(super) async fn source_tables(source: &SourceDatabase) -> anyhow::Result<Vec<Table>> {
     let columns = "SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped";
     // Before version 18, the identity FULL leaves generated columns out. From 18 on, it must publish them.
@@ -105,7 +108,7 @@ pub(super) async fn source_tables(source: &SourceDatabase) -> anyhow::Result<Vec
          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
          LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisvalid AND i.indimmediate
               AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident)
-         WHERE {IS_USER_RELATION} AND (c.oid IN ({REHASHED_ROOTS})
+         WHERE {IS_USER_RELATION} AND {HAS_USER_ROWS} AND (c.oid IN ({REHASHED_ROOTS})
               OR c.relkind = 'r' AND NOT (c.relispartition AND pg_partition_root(c.oid)::oid IN ({REHASHED_ROOTS})))
          ORDER BY 1, 2"
     );
@@ -138,6 +141,10 @@ pub(super) async fn tables_to_migrate(
         ensure!(may_skip, "the cluster lacks the table {}: create it, or leave it out with --skip-refused", table.name);
         println!("The table {} is left out, because the cluster lacks it.", table.name);
     }
+    for rows in extensions::added_rows(source).await? {
+        ensure!(may_skip, "the cluster cannot store the {rows}: leave them out with --skip-refused");
+        println!("The {rows}, are left out.");
+    }
     Ok(tables)
 }
 
@@ -149,7 +156,7 @@ pub(super) async fn check_sequences(
     may_skip: bool,
 ) -> anyhow::Result<()> {
     let present = relations(&target.client, "c.relkind = 'S'").await?;
-    for name in relations(&source.client, "c.relkind = 'S'").await?.difference(&present) {
+    for name in relations(&source.client, &format!("c.relkind = 'S' AND {HAS_USER_ROWS}")).await?.difference(&present) {
         ensure!(may_skip, "the cluster lacks the sequence {name}: create it, or leave it out with --skip-refused");
         println!("The sequence {name} is left out, because the cluster lacks it.");
     }

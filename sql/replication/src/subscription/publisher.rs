@@ -1,6 +1,6 @@
 //! The commands that a subscriber sends to its publisher, which is PostgreSQL 15 or later, or FlareDB.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,6 +10,11 @@ use crate::Lsn;
 
 /// How long a worker waits for the publisher to end the sender of the former worker.
 const TERMINATION_WAIT_MS: u32 = 2000;
+/// How long PostgreSQL may take to answer a request for a keepalive: its `wal_receiver_timeout`. While it decodes a
+/// large transaction, it reads requests only every 30 s.
+const POSTGRES_REPLY_LIMIT: Duration = Duration::from_secs(60);
+/// The same for FlareDB, which answers at once. Another node takes over the slot of one that is silent for this long.
+const FLAREDB_REPLY_LIMIT: Duration = Duration::from_secs(4);
 /// The oldest major version of PostgreSQL whose catalog has the column lists and row filters of publications.
 const OLDEST_VERSION: u32 = 15;
 /// The first major version of PostgreSQL that can publish generated columns.
@@ -45,6 +50,8 @@ pub trait Connector: Send + Sync {
 pub trait Connection: Send {
     /// Returns the major version that the server has reported.
     fn server_version(&self) -> u32;
+    /// Returns the number of bytes that have arrived so far, including those of an incomplete message.
+    fn received_bytes(&self) -> u64;
     /// Sends a Query message, and returns the rows of its answer. If the answer is a COPY, returns when that begins.
     async fn query(&mut self, sql: &str) -> SqlResult<Vec<TextRow>>;
     /// Waits for CopyData messages, and returns the contents of those that have arrived; `None` at the end of the COPY.
@@ -109,6 +116,13 @@ impl Publisher {
 
     async fn query(&mut self, sql: &str, description: &str) -> SqlResult<Vec<TextRow>> {
         self.connection.query(sql).await.map_err(|error| publisher_error(format!("could not {description}"), error))
+    }
+
+    /// Returns how long the publisher may leave a request for a keepalive unanswered before it counts as lost.
+    pub async fn reply_limit(&mut self) -> SqlResult<Duration> {
+        let rows = self.query("SELECT pg_catalog.version()", "receive the version of the publisher").await?;
+        let is_flaredb = rows.iter().any(|row| field_text(row, 0).contains("FlareDB"));
+        Ok(if is_flaredb { FLAREDB_REPLY_LIMIT } else { POSTGRES_REPLY_LIMIT })
     }
 
     /// Returns those of `publications` that do not exist.

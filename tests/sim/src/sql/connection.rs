@@ -196,5 +196,6 @@ impl Connection {
 
 /// Returns whether `error` means that the outcome of the commit is unknown.
 pub(super) fn is_commit_unknown(error: &SqlError) -> bool {
-    error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN || error.sqlstate.0 == "08007"
+    error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN
+        || error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN
 }

@@ -1,5 +1,6 @@
 //! Backups and restores.
 
 mod backup;
+mod degraded;
 pub(crate) mod point_in_time;
 mod restore_database;

@@ -1,6 +1,6 @@
 //! The web console: its security rules over HTTP, its pages in Chromium, and the demo's console.
 
 mod browser;
-mod client;
+pub(crate) mod client;
 mod demo;
 mod rules;

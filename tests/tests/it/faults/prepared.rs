@@ -1,5 +1,6 @@
 //! Prepared transactions on real processes: they keep their locks when all nodes are killed, and any node finishes them.
 
+use anyhow::ensure;
 use tests::{
     cluster::{Cluster, READY_LIMIT, refusal, rows},
     wait,
@@ -66,4 +67,29 @@ async fn prepared_transactions_outlive_all_nodes() {
     assert_eq!(rows(&other, "SELECT n FROM account ORDER BY id FOR UPDATE").await, "1\n0\n0");
     assert_eq!(refusal(&other, "DELETE FROM parent WHERE id = 1").await, "23503");
     rows(&other, "INSERT INTO guarded VALUES (1); TRUNCATE child").await;
+}
+
+/// JDBC reports class 08 as `XAER_RMFAIL`, on which a transaction manager repeats the commit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_without_a_majority_asks_to_be_repeated() {
+    let cluster = Cluster::start_ready(3).await;
+    let client = cluster.nodes()[0].connect().await.expect("a session");
+    rows(&client, "CREATE TABLE payment (id int PRIMARY KEY)").await;
+    rows(&client, "BEGIN; INSERT INTO payment VALUES (1); PREPARE TRANSACTION 'order'").await;
+
+    cluster.pause(1);
+    cluster.pause(2);
+    assert_eq!(refusal(&client, "COMMIT PREPARED 'order'").await, "08007");
+
+    cluster.resume(1);
+    cluster.resume(2);
+    wait::until("the commit is repeated", READY_LIMIT, || async {
+        let Err(error) = client.batch_execute("COMMIT PREPARED 'order'").await else { return Ok(()) };
+        let code = error.code().map(|code| code.code());
+        assert!(matches!(code, Some("08007" | "42704")), "{error:?}");
+        ensure!(code == Some("42704"), "{error:?}");
+        Ok(())
+    })
+    .await;
+    assert_eq!(rows(&client, "TABLE payment").await, "1");
 }

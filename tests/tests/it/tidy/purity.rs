@@ -19,6 +19,7 @@ const PURE: &[&str] = &[
     "kv/src/graphs/",
     "sql/hnsw/src/",
     "sql/cron/src/plan.rs",
+    "sql/subscriber/src/watchdog.rs",
     "kv/src/row_cache/",
     "kv/src/sorted_run.rs",
     "kv/src/packed.rs",

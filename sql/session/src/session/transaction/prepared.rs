@@ -26,6 +26,23 @@ const PREPARE_TAG: &str = "PREPARE TRANSACTION";
 /// The longest identifier of a prepared transaction in bytes, as in PostgreSQL.
 const MAX_GID_BYTES: usize = 199;
 
+/// Turns an error of COMMIT PREPARED or ROLLBACK PREPARED into 08007, unless it refuses the statement for good. XA
+/// drivers ask for a repetition only after class 08, and report any other error as a branch that is rolled back.
+fn finish_error(error: SqlError) -> SqlError {
+    let refusals = [SqlState::UNDEFINED_OBJECT, SqlState::INSUFFICIENT_PRIVILEGE, SqlState::FEATURE_NOT_SUPPORTED];
+    if refusals.contains(&error.sqlstate) {
+        return error;
+    }
+
+    let mut cause = error.to_string();
+    if let Some(detail) = &error.detail {
+        cause = format!("{cause}: {detail}");
+    }
+    SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, "the prepared transaction may not be finished yet")
+        .with_detail(cause)
+        .with_hint("Repeat the statement, through any node.")
+}
+
 /// Returns whether the changes create or alter a temporary object, or drop a temporary table.
 fn has_temporary_object(changes: &CatalogChanges) -> bool {
     changes.put.iter().chain(&changes.dropped).any(|table| table.is_temporary())
@@ -171,7 +188,7 @@ impl Session {
     }
 
     /// Runs COMMIT PREPARED or ROLLBACK PREPARED, and returns its command tag. Fails with 42501 unless the user has
-    /// prepared the transaction or is a superuser, and with 0A000 in another database.
+    /// prepared the transaction or is a superuser, with 0A000 in another database, and with 08007 if it must be repeated.
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
         self.transaction.prevent_in_transaction_block(tag, &self.backend)?;
@@ -192,7 +209,7 @@ impl Session {
         };
 
         let transactions = self.gateway.prepared()?;
-        let record = transactions.finish(gid, commits, &authorize).await?;
+        let record = transactions.finish(gid, commits, &authorize).await.map_err(finish_error)?;
         // Make the outcome known to `pg_xact_status` and to the `pg_stat_*` views.
         xid::record_xid_status(&self.gateway, record.xid, commits);
         self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);

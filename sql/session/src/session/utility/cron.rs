@@ -27,14 +27,15 @@ impl CreatePgCron {
 }
 
 /// Fails with 42501 unless the user is a superuser, and with P0001 unless `database` is that of `cron.database_name`.
-fn check_can_create_pg_cron(catalog: &CatalogSnapshot, database: &str) -> SqlResult<()> {
+/// A session that `is_replica` may create a copy in any database, where no jobs run.
+fn check_can_create_pg_cron(catalog: &CatalogSnapshot, database: &str, is_replica: bool) -> SqlResult<()> {
     if !catalog.is_superuser() {
         return Err(denied("permission denied to create extension \"pg_cron\"")
             .with_hint("Must be superuser to create this extension."));
     }
 
     match pg_cron::DATABASE_NAME.value(&catalog.roles().system_settings) {
-        name if name == database => Ok(()),
+        name if name == database || is_replica => Ok(()),
         name => Err(SqlError::new(SqlState("P0001"), format!("can only create extension in database {name}"))
             .with_hint("Choose another database with ALTER SYSTEM SET cron.database_name.")),
     }
@@ -52,7 +53,8 @@ impl UtilityStatement for CreatePgCron {
             // The extension's tables and functions are created by ordinary statements, unless it already exists.
             let mut definitions = Vec::new();
             if session.snapshot().extension(pg_cron::NAME).is_none() {
-                check_can_create_pg_cron(&session.snapshot(), &session.backend.database.name)?;
+                let is_replica = session.settings.session_roles().replica;
+                check_can_create_pg_cron(&session.snapshot(), &session.backend.database.name, is_replica)?;
                 definitions = pg_cron::definitions()?;
             }
 
