@@ -188,7 +188,8 @@ impl Session {
     }
 
     /// Runs COMMIT PREPARED or ROLLBACK PREPARED, and returns its command tag. Fails with 42501 unless the user has
-    /// prepared the transaction or is a superuser, with 0A000 in another database, and with 08007 if it must be repeated.
+    /// prepared the transaction or is a superuser, with 0A000 in another database, and with 08007 if it must be
+    /// repeated.
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
         self.transaction.prevent_in_transaction_block(tag, &self.backend)?;
