@@ -10,6 +10,7 @@
 //! 'N' 'a'  1u8 ‖ wire::GetStoresResponse the stores' addresses as PD last reported them
 //! 'N' 'r'  1u8 ‖ wire::RecoveryNotes     unsafe recoveries that were carried out here
 //! 'N' 'd'  store ids, u64 BE each        the damaged stores that this one replaces, until they are removed
+//! 'N' 'g'  1u8 ‖ wire::AdmissionRecord   the generations of this directory and of its peers, see `admission`
 //! 'N' 'q' …, 'N' 't'                     queued eventual writes, see `eventual::queue`
 //! ```
 //!
@@ -26,6 +27,8 @@ use proto::{
 };
 use raftstore::engine::{Engine, EngineError, WriteBatch, WriteOp};
 
+use crate::founding::fork;
+
 /// Length of a data directory's UUID.
 pub const UUID_LEN: usize = 16;
 const VERSION: u8 = 1;
@@ -40,6 +43,7 @@ enum Record {
     Addresses = b'a' as isize,
     Recoveries = b'r' as isize,
     Predecessors = b'd' as isize,
+    Admission = b'g' as isize,
 }
 
 fn key(record: Record) -> Bytes {
@@ -127,6 +131,23 @@ impl Identity {
         }))
     }
 
+    /// Moves this directory into the fork called `name`, in one durable write: it gets the fork's cluster id, and forgets
+    /// what it knew about the original's processes. Does nothing if it is in that fork already, or in no cluster.
+    pub fn fork(&mut self, name: &str) -> Result<(), EngineError> {
+        let Some(original) = self.record.as_ref().filter(|record| record.fork_name != name) else { return Ok(()) };
+        let record = fork::forked_record(original, name);
+        let stores = Vec::from_iter(self.addresses()?.iter().map(fork::without_process));
+        let admission = admission_without_peers(&*self.engine)?;
+
+        self.put([
+            (Record::Founding, encode(&record)),
+            (Record::Addresses, encode_addresses(&stores)),
+            (Record::Admission, encode(&admission)),
+        ])?;
+        self.record = Some(record);
+        Ok(())
+    }
+
     /// Durably records that this store's predecessors are removed from the cluster.
     pub fn forget_predecessors(&mut self) -> Result<(), EngineError> {
         self.put([(Record::Predecessors, Bytes::new())])?;
@@ -182,12 +203,29 @@ impl Identity {
     pub fn add_recovery(&self, note: RecoveryNote) -> Result<(), EngineError> {
         let mut notes = self.recoveries()?;
         notes.notes.push(note);
-        self.put([(Record::Recoveries, encode(&notes))])
+        // The survivors may be copies of different ages, and must not refuse each other for that.
+        let admission = admission_without_peers(&*self.engine)?;
+        self.put([(Record::Recoveries, encode(&notes)), (Record::Admission, encode(&admission))])
     }
 
     fn put<const N: usize>(&self, writes: [(Record, Bytes); N]) -> Result<(), EngineError> {
         write(&*self.engine, writes)
     }
+}
+
+/// Reads what a data directory remembers of its own processes and of those of its peers.
+pub(crate) fn read_admission(engine: &dyn Engine) -> Result<wire::AdmissionRecord, EngineError> {
+    Ok(read_message(engine, Record::Admission)?.unwrap_or_default())
+}
+
+/// Durably replaces the record that [`read_admission`] returns.
+pub(crate) fn write_admission(engine: &dyn Engine, record: &wire::AdmissionRecord) -> Result<(), EngineError> {
+    write(engine, [(Record::Admission, encode(record))])
+}
+
+/// Returns a directory's admission record without its last address, its peers' generations and their verdict on it.
+fn admission_without_peers(engine: &dyn Engine) -> Result<wire::AdmissionRecord, EngineError> {
+    Ok(wire::AdmissionRecord { lineage: read_admission(engine)?.lineage, ..Default::default() })
 }
 
 fn write<const N: usize>(engine: &dyn Engine, writes: [(Record, Bytes); N]) -> Result<(), EngineError> {
