@@ -580,6 +580,10 @@ impl Node {
     pub fn cluster(&self) -> Option<ClusterId> {
         self.membership.cluster()
     }
+    /// Returns whether this node's cluster was made of copies of another, by `flaredb fork`.
+    pub fn is_fork(&self) -> bool {
+        self.membership.record().is_some_and(|record| !record.fork_name.is_empty())
+    }
     /// This node's store, once it runs.
     pub fn store(&self) -> Option<StoreId> {
         self.running.get().map(|r| r.sender.store)
@@ -604,6 +608,18 @@ impl Node {
     /// Returns whether `address` is the gRPC address of a store of this cluster.
     pub fn is_store_address(&self, address: &str) -> bool {
         self.book.stores().into_iter().any(|store| self.book.address(store).as_deref() == Some(address))
+    }
+    /// Returns this node's cluster and store, once the store runs. Never waits for the disk.
+    pub fn running_store(&self) -> Option<(ClusterId, StoreId)> {
+        self.running.get().map(|running| (running.cluster, running.sender.store))
+    }
+    /// Returns the stores that this node knows at `address`, each with the cluster's id. There are several if a store
+    /// has moved to the last address of another.
+    pub fn stores_at(&self, address: &str) -> Vec<(ClusterId, StoreId)> {
+        let cluster = self.running.get().map(|running| running.cluster).or_else(|| self.cluster());
+        let Some(cluster) = cluster else { return Vec::new() };
+        let is_there = |store: &StoreId| self.book.address(*store).as_deref() == Some(address);
+        self.book.stores().into_iter().filter(is_there).map(|store| (cluster, store)).collect()
     }
     /// The size and the free space of the store's disk.
     pub fn disk_space(&self) -> crate::DiskSpace {

@@ -166,7 +166,7 @@ impl Service {
         let callers = load_u64(&durable, keys::next_id(Sequence::Callers))?;
         let cluster_ids = load_u64(&durable, keys::next_id(Sequence::Cluster))?;
         let published = load_u64(&durable, keys::catalog_version())?.unwrap_or(0);
-        let stores = stores::load_or_bootstrap(&*meta, &durable, &settings.founders).await?;
+        let stores = stores::load_or_bootstrap(&*meta, &durable, settings.cluster, &settings.founders).await?;
         let ids = NextIds::restore(callers, cluster_ids, largest_bootstrap_id(&settings));
 
         let mut rules = settings.rules.clone();

@@ -166,6 +166,8 @@ impl Server {
         };
 
         let node = Node::open(node_config(&settings), drivers)?;
+        let weak_node = Arc::downgrade(&node);
+        routes.expect_peers(move |address| weak_node.upgrade().map(|node| node.stores_at(address)).unwrap_or_default());
         settings.memory.enforce(&node);
         kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
 
@@ -250,6 +252,8 @@ impl Server {
             tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
+        self.detach_if_forked(&gateway).await;
+
         let settings = &self.settings;
         gateway.set_client_access(gateway::config::ClientAccess {
             cluster: self.node.cluster().unwrap_or_default(),
@@ -284,6 +288,15 @@ impl Server {
         let flight = settings.flight_listen.map(tracing::field::display);
         tracing::info!(sql = %settings.sql_listen, http = %settings.http_listen, flight, "SQL is served");
         Ok(())
+    }
+
+    /// Waits until a fork has stopped the backups, subscriptions and jobs that it has inherited from its original.
+    async fn detach_if_forked(&self, gateway: &Gateway) {
+        let Some(cluster) = self.node.cluster().filter(|_| self.node.is_fork()) else { return };
+        while let Err(error) = backup::cluster::detach_fork(gateway, cluster).await {
+            tracing::info!(%error, "the fork cannot stop its original's jobs yet");
+            SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
+        }
     }
 
     /// Lets the columnar engine send tasks to the other nodes, and run theirs.

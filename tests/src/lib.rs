@@ -9,6 +9,7 @@
 //! src/diff         runs random statements and programs on both servers, and shrinks the differences
 //! src/power        simulates power loss by discarding a killed process's unsynced writes
 //! src/clock        gives a process a wrong wall clock
+//! src/names        gives a process host names that a test controls
 //! ```
 //!
 //! No test sleeps for a fixed time. [`wait::until`] polls until a condition holds, and fails with the last observed
@@ -22,6 +23,7 @@ pub mod cluster;
 pub mod diff;
 pub mod known_failures;
 pub mod lock_waits;
+pub mod names;
 pub mod ports;
 pub mod postgres;
 pub mod power;

@@ -23,6 +23,7 @@
 //! `Membership` probes, syncs and sends records. After its store has started, a node never takes part in a bootstrap
 //! again.
 
+pub mod fork;
 pub mod record;
 
 use bytes::Bytes;

@@ -73,7 +73,7 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     }
 
     let founders = stores.collect();
-    FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version }
+    FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version, fork_name: String::new() }
 }
 
 /// Returns the key ranges of a new cluster's regions. The first range holds PD's keys. The rest of the keys are divided

@@ -46,6 +46,8 @@ pub trait LinkDriver: Send + Sync + 'static {
     /// Sends all other traffic for `address` through the node at `relay`, or directly if that is `None`. Calls in flight
     /// on the former route may be lost.
     fn set_relay(&self, address: &str, relay: Option<&str>);
+    /// Closes all connections to `address`, because the store that they have reached is no longer the one meant.
+    fn reconnect(&self, address: &str);
 }
 
 /// The cluster that a [`LinkMonitor`] watches.
@@ -95,11 +97,15 @@ impl LinkMonitor {
     pub(crate) async fn run(self: Arc<Self>, peers: MonitoredCluster, spawn: Arc<dyn Spawn>) {
         let cluster_id = self.cluster.get_or_init(|| peers.cluster).0;
         let mut relays = BTreeMap::new();
+        let mut occupants = BTreeMap::new();
         let mut lacked_pd = false;
         loop {
             let with_address =
                 |store| Some((store, peers.book.address(store).filter(|address| *address != peers.own_address)?));
             let addresses = BTreeMap::from_iter(peers.book.stores().into_iter().filter_map(with_address));
+            for address in reassigned_addresses(&mut occupants, &addresses) {
+                self.driver.reconnect(&address);
+            }
 
             let now = self.clock.now();
             let reaches_pd = peers.pd.has_answered_within(PD_SILENCE_MAX);
@@ -149,5 +155,45 @@ impl LinkMonitor {
             self.driver.set_relay(address, None);
         }
         relays
+    }
+}
+
+/// Returns the addresses that a store has left and another one has now. `occupants` keeps the last stores of each
+/// address from one call to the next.
+fn reassigned_addresses(
+    occupants: &mut BTreeMap<String, Vec<StoreId>>,
+    addresses: &BTreeMap<StoreId, String>,
+) -> Vec<String> {
+    let mut current = BTreeMap::<&String, Vec<StoreId>>::new();
+    for (store, address) in addresses {
+        current.entry(address).or_default().push(*store);
+    }
+
+    let mut reassigned = Vec::new();
+    for (address, stores) in current {
+        let former_stores = occupants.insert(address.clone(), stores.clone()).unwrap_or_default();
+        if former_stores.iter().any(|store| !stores.contains(store)) {
+            reassigned.push(address.clone());
+        }
+    }
+    reassigned
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_reassigned_when_another_store_follows_its_last_one() {
+        let mut occupants = BTreeMap::new();
+        let mut step = |stores: &[(u64, &str)]| {
+            let addresses = stores.iter().map(|(store, address)| (StoreId(*store), (*address).to_owned())).collect();
+            reassigned_addresses(&mut occupants, &addresses)
+        };
+
+        assert!(step(&[(1, "a"), (2, "b")]).is_empty());
+        assert!(step(&[(1, "c"), (2, "b")]).is_empty());
+        assert_eq!(step(&[(1, "c"), (2, "a")]), ["a"]);
+        assert!(step(&[(1, "c"), (2, "a")]).is_empty());
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use proto::{
-    PD_REGION, StoreId,
+    ClusterId, PD_REGION, StoreId,
     wire::{self, RegisterStoreRequest, RegisterStoreResponse},
 };
 
@@ -19,15 +19,16 @@ const MAX_STORES: usize = 1_000;
 const UUID_LEN: usize = 16;
 
 /// Returns the stores that are registered in PD's persisted state. In a new cluster there are none yet, so it registers
-/// the initial stores `founders`.
+/// the initial stores `founders`. In a new fork, it clears the addresses, which are those of the original's nodes.
 pub(super) async fn load_or_bootstrap(
     meta: &dyn MetaStore,
     durable: &BTreeMap<Bytes, Bytes>,
+    cluster: ClusterId,
     founders: &[wire::Store],
 ) -> Result<Vec<wire::Store>, MetaError> {
     let stores: Vec<_> = durable.iter().filter(|(key, _)| keys::is_store(key)).collect();
     if stores.is_empty() {
-        meta.write(founders.iter().map(record_write).collect()).await?;
+        write_all(meta, cluster, founders).await?;
         return Ok(founders.to_vec());
     }
 
@@ -35,7 +36,24 @@ pub(super) async fn load_or_bootstrap(
         let corrupt = |e: prost::DecodeError| MetaError::Corrupt { key: key.clone(), reason: e.to_string() };
         wire::Store::decode(value.clone()).map_err(corrupt)
     };
-    stores.into_iter().map(decode).collect()
+    let mut stores = stores.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
+
+    if super::load_u64(durable, keys::cluster_id())?.is_some_and(|id| id != cluster.0) {
+        for store in &mut stores {
+            store.address.clear();
+            store.sql_address.clear();
+            store.http_address.clear();
+        }
+        write_all(meta, cluster, &stores).await?;
+    }
+    Ok(stores)
+}
+
+/// Writes the records of all stores together with the id of their cluster.
+async fn write_all(meta: &dyn MetaStore, cluster: ClusterId, stores: &[wire::Store]) -> Result<(), MetaError> {
+    let mut writes = Vec::from_iter(stores.iter().map(record_write));
+    writes.push((keys::cluster_id(), Some(keys::encode_u64(cluster.0))));
+    meta.write(writes).await
 }
 
 pub(super) fn record_write(store: &wire::Store) -> MetaWrite {

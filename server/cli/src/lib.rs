@@ -53,6 +53,8 @@ enum Command {
     Backup(backup::BackupOptions),
     /// Restores a backup or a point in time into a new cluster, or one database into a running cluster.
     Restore(backup::RestoreOptions),
+    /// Turns the copy of a stopped node's data directory into a node of a new cluster, such as a staging system.
+    Fork(tools::fork::ForkOptions),
     /// Moves a database from PostgreSQL into a cluster, while its application goes on writing. May be repeated after a
     /// failure.
     Migrate(tools::migrate::MigrateOptions),
@@ -77,6 +79,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cert(options) => cert::run(options),
         Command::Backup(options) => remote::print(backup::run(options)),
         Command::Restore(options) => remote::print(backup::restore(options)),
+        Command::Fork(options) => tools::fork::run(&options),
         Command::Migrate(options) => tools::migrate::run(options),
         Command::Workload(options) => workload::run(options),
     }
@@ -111,6 +114,7 @@ mod tests {
             "flaredb ctl cluster finalize-upgrade",
             "flaredb backup schedule set --to s3://b/p --every 6h --keep 14days --key-file k --endpoint h:1",
             "flaredb restore --from d --to-time -10min --database shop --as shop_before",
+            "flaredb fork --data-dir d --name staging",
             "flaredb debug bundle --endpoint h:1 --out f",
             "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-seconds 5",
             "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-period 5s",

@@ -12,6 +12,7 @@ use tonic::{
 };
 
 use crate::{
+    peer_check::{self, ExpectedPeers},
     relay::{self, RoutedSocket, Routes},
     socket::{CONNECT_TIMEOUT, FRAMES_MARKER, Socket, connect_tcp, exchange_preface, tls_handshake},
     tls::Tls,
@@ -68,6 +69,12 @@ impl Channels {
         Ok(self.connect_lazy(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
     }
 
+    /// Returns a new connection to whichever node answers at `address`, for asking who that is. All other connections
+    /// fail unless they reach a store that the routes expect.
+    pub fn open_to_any_node(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+        Ok(self.connect_lazy_to(address, endpoint(address)?, Arc::default()))
+    }
+
     /// Returns a new connection to `address` for the exchanges of distributed queries. Its window is unlimited, so that
     /// streams whose readers wait for another stream cannot stall that one. Each stream buffers at most 1 MiB.
     pub fn open_for_exchanges(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
@@ -78,19 +85,24 @@ impl Channels {
     /// Opens a socket to `address` for the frame protocol between nodes. It breaks when its route changes. Fails if the
     /// node cannot be reached or refuses the caller; the error's kind is `InvalidData` if TLS is the cause.
     pub async fn connect_for_frames(&self, address: &str) -> io::Result<Box<dyn Socket>> {
+        let expected = self.routes.expected_peers.clone();
         let mut socket =
-            connect(address.to_owned(), Some(FRAMES_MARKER), self.tls.clone(), self.routes.clone()).await?;
+            connect(address.to_owned(), Some(FRAMES_MARKER), expected, self.tls.clone(), self.routes.clone()).await?;
         exchange_preface(&mut socket).await?;
         Ok(Box::new(socket))
     }
 
     fn connect_lazy(&self, address: &str, endpoint: Endpoint) -> Channel {
+        self.connect_lazy_to(address, endpoint, self.routes.expected_peers.clone())
+    }
+
+    fn connect_lazy_to(&self, address: &str, endpoint: Endpoint, expected_peers: Arc<ExpectedPeers>) -> Channel {
         let address = address.to_owned();
         let tls = self.tls.clone();
         let routes = self.routes.clone();
         let _runtime = self.runtime.as_ref().map(tokio::runtime::Handle::enter);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            connect(address.clone(), None, tls.clone(), routes.clone()).map_ok(TokioIo::new)
+            connect(address.clone(), None, expected_peers.clone(), tls.clone(), routes.clone()).map_ok(TokioIo::new)
         }))
     }
 
@@ -110,25 +122,34 @@ impl Channels {
     }
 }
 
-/// Connects by the current route, and sends `marker` before the TLS handshake.
+/// Connects by the current route, and sends `marker` before the TLS handshake. Fails if stores are `expected` there,
+/// and the callee is none of them.
 async fn connect(
     address: String,
     marker: Option<u8>,
+    expected: Arc<ExpectedPeers>,
     tls: Option<Arc<Tls>>,
     routes: Arc<Routes>,
 ) -> io::Result<RoutedSocket> {
     let route = routes.route_to(&address);
     let tls = tls.as_deref();
+    let checks_peer = !expected.at(&address).is_empty();
+    let markers =
+        if checks_peer { vec![peer_check::MARKER, marker.unwrap_or(peer_check::GRPC)] } else { Vec::from_iter(marker) };
+
     let connecting = async {
         let mut socket: Box<dyn Socket> = match &route.relay {
             Some(relay) => relay::connect(relay, &address, tls).await?,
             None => Box::new(connect_tcp(&address).await?),
         };
-        if let Some(marker) = marker {
-            socket.write_u8(marker).await?;
-            socket.flush().await?;
+        socket.write_all(&markers).await?;
+        socket.flush().await?;
+
+        let mut socket = tls_handshake(socket, &address, tls).await?;
+        if checks_peer {
+            expected.verify(&mut socket, &address).await?;
         }
-        tls_handshake(socket, &address, tls).await
+        Ok::<_, io::Error>(socket)
     };
 
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;

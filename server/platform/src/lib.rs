@@ -6,6 +6,7 @@
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //!                                    socket, relay       a socket to a node: direct, or through a third node
+//!                                    peer_check          whether a socket has reached the store that was meant
 //!                                    preauth_limit       the limit on connections that have not logged in
 //!                                    memory, telemetry   the resident memory; the export of traces
 //! ```
@@ -18,6 +19,7 @@ pub mod channels;
 pub mod clock;
 pub mod data_dir;
 pub mod memory;
+pub mod peer_check;
 pub mod preauth_limit;
 pub mod relay;
 pub mod socket;

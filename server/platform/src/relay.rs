@@ -13,6 +13,7 @@ use std::{
     collections::HashMap,
     io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -25,6 +26,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::{
+    peer_check::{ExpectedPeers, Peer},
     socket::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
     tls::Tls,
 };
@@ -46,22 +48,44 @@ pub(crate) struct Route {
     pub end: CancellationToken,
 }
 
-/// The current route to each address that has been connected to.
+/// The current route to each address that has been connected to, and the stores that may answer there.
 #[derive(Debug, Default)]
-pub struct Routes(Mutex<HashMap<String, Route>>);
+pub struct Routes {
+    by_address: Mutex<HashMap<String, Route>>,
+    pub(crate) expected_peers: Arc<ExpectedPeers>,
+}
 
 impl Routes {
+    /// Makes each new connection fail unless it reaches one of the stores that `lookup` returns for its address. Anybody
+    /// may answer at an address without stores. Only the first call counts.
+    pub fn expect_peers(&self, lookup: impl Fn(&str) -> Vec<Peer> + Send + Sync + 'static) {
+        self.expected_peers.set(Box::new(lookup));
+    }
+
+    /// Returns routes that expect the same stores as these, but do not follow their relays.
+    pub fn direct(&self) -> Routes {
+        Routes { by_address: Mutex::default(), expected_peers: self.expected_peers.clone() }
+    }
+
+    /// Breaks the open connections to `address`. New ones take the same route.
+    pub fn reconnect(&self, address: &str) {
+        let former_end = self.by_address.lock().get_mut(address).map(|route| std::mem::take(&mut route.end));
+        if let Some(former_end) = former_end {
+            former_end.cancel();
+        }
+    }
+
     /// Makes new connections to `address` go through `relay`, or directly if that is `None`. Breaks the open ones.
     pub fn set_relay(&self, address: &str, relay: Option<&str>) {
         let route = Route { relay: relay.map(str::to_owned), end: CancellationToken::new() };
-        let former = self.0.lock().insert(address.to_owned(), route);
+        let former = self.by_address.lock().insert(address.to_owned(), route);
         if let Some(former) = former {
             former.end.cancel();
         }
     }
 
     pub(crate) fn route_to(&self, address: &str) -> Route {
-        self.0.lock().entry(address.to_owned()).or_default().clone()
+        self.by_address.lock().entry(address.to_owned()).or_default().clone()
     }
 }
 

@@ -78,6 +78,12 @@ impl GrpcRpc {
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
+    /// Returns a connection for one call to whoever is at `address` now. A kept one could lead to a former holder of
+    /// the name.
+    fn channel_to_any_node(&self, address: &str) -> Result<Channel, CallError> {
+        self.channels.open_to_any_node(address).map_err(|e| CallError::Unreachable(format!("{address}: {e}")))
+    }
+
     fn channel(&self, address: &str) -> Result<Channel, CallError> {
         self.channels.to(&address.into()).map_err(|e| CallError::Unreachable(format!("{address}: {e}")))
     }
@@ -116,11 +122,11 @@ fn call_timeout(header: &Option<RequestHeader>) -> Duration {
 #[async_trait]
 impl NodeRpc for GrpcRpc {
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError> {
-        let mut client = FoundingClient::new(self.channel(address)?);
+        let mut client = FoundingClient::new(self.channel_to_any_node(address)?);
         call_with_timeout(address, CALL_TIMEOUT, client.probe(request)).await.map(Response::into_inner)
     }
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError> {
-        let mut client = FoundingClient::new(self.channel(address)?);
+        let mut client = FoundingClient::new(self.channel_to_any_node(address)?);
         call_with_timeout(address, CALL_TIMEOUT, client.accept(request)).await.map(Response::into_inner)
     }
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError> {

@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt, stream};
 use node::Node;
 use platform::{
     clock::Tasks,
+    peer_check,
     preauth_limit::{
         PreauthListener, PreauthPermit, {self},
     },
@@ -84,7 +85,9 @@ pub fn admitted(
         let tasks = tasks.clone();
         async move {
             let identified = permit
-                .unless_evicted(async { timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls)).await? })
+                .unless_evicted(async {
+                    timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls, &node)).await?
+                })
                 .await;
             let (socket, caller, marker) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
@@ -118,25 +121,40 @@ async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemap
 }
 
 /// Returns the connection after its handshake, the caller, and the marker byte of a connection that is not gRPC.
+/// Tells a node that asks for it which store it has reached.
 async fn authenticate(
     mut stream: TcpStream,
     permit: &PreauthPermit,
     tls: Option<Arc<Tls>>,
+    node: &Node,
 ) -> io::Result<(Box<dyn Socket>, Subject, Option<u8>)> {
     let first_byte = permit.first_byte(&stream).await?;
-    let marker = matches!(first_byte, relay::MARKER | FRAMES_MARKER).then_some(first_byte);
-    if marker.is_some() {
-        stream.read_u8().await?;
-    }
+    let marker = match first_byte {
+        relay::MARKER | FRAMES_MARKER => Some(stream.read_u8().await?),
+        peer_check::MARKER => {
+            let [_, protocol] = stream.read_u16().await?.to_be_bytes();
+            (protocol == FRAMES_MARKER).then_some(protocol)
+        }
+        _ => None,
+    };
 
+    let (mut socket, caller) = handshake(stream, tls).await?;
+    if first_byte == peer_check::MARKER && caller.role == CertificateRole::Node {
+        peer_check::introduce(&mut socket, node.running_store()).await?;
+    }
+    Ok((socket, caller, marker))
+}
+
+/// Performs the TLS handshake, if there is `tls`, and returns the connection and the caller.
+async fn handshake(stream: TcpStream, tls: Option<Arc<Tls>>) -> io::Result<(Box<dyn Socket>, Subject)> {
     let Some(tls) = tls else {
         let anybody = Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX };
-        return Ok((Box::new(stream), anybody, marker));
+        return Ok((Box::new(stream), anybody));
     };
 
     let accepted = tls.accept(stream, tls::GRPC).await?;
     let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
-    Ok((Box::new(accepted.stream), subject, marker))
+    Ok((Box::new(accepted.stream), subject))
 }
 
 impl Connected for AuthenticatedConnection {

@@ -26,15 +26,17 @@ const PADDING: bytes::Bytes = bytes::Bytes::from_static(&[0; 1500]);
 
 /// Pings other nodes, and sets the routes to them.
 pub struct GrpcLinks {
-    /// Connections for pings alone. They ignore `routes`, and no other traffic delays them.
+    /// Connections for pings alone. They ignore the relays of `routes`, and no other traffic delays them.
     ping_channels: Channels,
+    ping_routes: Arc<Routes>,
     routes: Arc<Routes>,
 }
 
 impl GrpcLinks {
     /// Creates the driver for the connections that follow `routes`.
     pub fn new(tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> Self {
-        GrpcLinks { ping_channels: Channels::new(tls), routes }
+        let ping_routes = Arc::new(routes.direct());
+        GrpcLinks { ping_channels: Channels::with_routes(tls, ping_routes.clone()), ping_routes, routes }
     }
 }
 
@@ -52,6 +54,11 @@ impl LinkDriver for GrpcLinks {
 
     fn set_relay(&self, address: &str, relay: Option<&str>) {
         self.routes.set_relay(address, relay);
+    }
+
+    fn reconnect(&self, address: &str) {
+        self.routes.reconnect(address);
+        self.ping_routes.reconnect(address);
     }
 }
 

@@ -5,6 +5,7 @@
 //!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks; runs TPC-C
 //!   migrate   ── postgres_client ───────► both        moves a database from PostgreSQL into a cluster
 //!   cert      ── files                                makes the certificates of a cluster
+//!   fork      ── files                                gives the copy of a data directory a cluster of its own
 //!   units                                             parses the sizes and durations of all flags
 //! ```
 //!
@@ -14,6 +15,7 @@
 pub mod cert;
 pub mod ctl;
 pub mod debug;
+pub mod fork;
 pub mod migrate;
 pub mod output;
 pub mod postgres_client;

@@ -15,6 +15,7 @@
 //! ([`ChangeLog`]). The tool applies those to a backup's runs, so the cluster restores any time in the same way.
 
 mod change_log;
+mod fork;
 mod live_keys;
 mod restore;
 mod schedule;
@@ -34,6 +35,7 @@ use proto::{
 
 pub use self::{
     change_log::ChangeLog,
+    fork::detach_fork,
     live_keys::{LiveKeys, permanent_catalog},
     restore::{begin_restore, finish_restore, restore_run, split_for_restore},
     schedule::{

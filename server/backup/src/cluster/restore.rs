@@ -68,7 +68,7 @@ async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
 
 /// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
 /// their slots. Row-level TTL is paused.
-fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
+pub(super) fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
     if system_table(key) == Some(store::DESCRIPTORS)
         && let Some(table) = record::decode(value)?.with_ttl_paused()
     {

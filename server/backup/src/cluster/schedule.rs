@@ -140,6 +140,13 @@ pub fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) 
     })
 }
 
+/// Deletes the schedule in `txn`, and releases its log's changes at once. No node may be carrying it out.
+pub(super) async fn discard(gateway: &Gateway, txn: &Txn) -> SqlResult<()> {
+    let Some(state) = read_state(txn).await? else { return Ok(()) };
+    gateway.client().remove_service_safe_point(&safe_point_service(state.id)).await?;
+    Ok(txn.delete(key())?)
+}
+
 /// Makes this gateway carry out the schedule, unless there is none or another live gateway does.
 pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<ScheduleClaim> {
     let txn = gateway.client().begin().await?;

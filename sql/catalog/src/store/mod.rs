@@ -22,6 +22,7 @@
 //!   table 19 origins, table 20 subscriptions' state                      see `replication::subscription`
 //!   table 21 backup schedule                                             see `backup::cluster`
 //!   table 24 prepared transactions                                       see `prepared`
+//!   table 25 detached fork                                               see `backup::cluster`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -70,7 +71,8 @@ const SEQUENCE_VALUES: u32 = 6;
 pub(crate) const DROPPED_INDEXES: u32 = 7;
 /// The id of the internal table that stores the descriptors of other objects, such as views and functions.
 pub const OBJECTS: u32 = 11;
-pub(crate) const ROLES: u32 = 12;
+/// The id of the internal table that stores the roles and the settings of ALTER SYSTEM.
+pub const ROLES: u32 = 12;
 pub(crate) const PROTECTIONS: u32 = 13;
 /// The id of the internal table that registers running backups.
 pub const BACKUP_HOLDS: u32 = 14;
@@ -89,6 +91,8 @@ pub const SUBSCRIPTION_STATE: u32 = 20;
 pub const BACKUP_SCHEDULE: u32 = 21;
 /// The id of the internal table that stores the records of prepared transactions.
 pub const PREPARED_TRANSACTIONS: u32 = 24;
+/// The id of the internal table in which a fork records that it has stopped its original's jobs.
+pub const DETACHED_FORK: u32 = 25;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 

@@ -398,6 +398,9 @@ impl<T: Application> LinkDriver for SimRpc<T> {
             cluster.network().set_relay(self.from, to, relay.and_then(index_of));
         }
     }
+
+    // The simulated network has no connections: each message finds its node by the address.
+    fn reconnect(&self, _address: &str) {}
 }
 
 /// How often a node's counters of GC work and of historical reads are sampled.

@@ -3,9 +3,11 @@
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
+mod fork;
 mod prepared;
 mod recovery;
 mod refusals;
+mod reused_addresses;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
 mod verify;
