@@ -9,7 +9,7 @@ use proto::{
 };
 use raftstore::{Transport, snapshot::OutgoingSnapshot};
 
-use crate::{AddressBook, FrameSender};
+use crate::{AddressBook, FrameSender, admission::OwnStamp};
 
 /// The identity of the sending store.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub struct Sender {
     pub uuid: Bytes,
     /// The sending process's boot id: a counter that grows with every start of the node.
     pub boot_id: u64,
+    /// The sending process, and the generation of its data directory.
+    pub stamp: Arc<OwnStamp>,
 }
 
 /// The `Transport` of `raftstore`: resolves store ids to addresses, and adds the sender's identity.
@@ -45,7 +47,7 @@ impl Transport for FrameTransport {
         // and a new store takes the address over.
         let Some(address) = self.book.address(to) else { return };
 
-        let Sender { cluster, store, uuid, boot_id } = self.sender.clone();
+        let Sender { cluster, store, uuid, boot_id, stamp } = self.sender.clone();
         let frame = RaftFrame {
             cluster_id: cluster.0,
             from_store: store.0,
@@ -54,6 +56,7 @@ impl Transport for FrameTransport {
             messages,
             boot_id,
             max_version: self.max_version,
+            stamp: Some(stamp.get()),
         };
         self.frames.send(&address, frame);
     }
@@ -64,7 +67,7 @@ impl Transport for FrameTransport {
             return snapshot.finish(Err(format!("nobody knows where {to} is")));
         };
 
-        let Sender { cluster, store, uuid, boot_id } = self.sender.clone();
+        let Sender { cluster, store, uuid, boot_id, stamp } = self.sender.clone();
         let head = SnapshotHead {
             cluster_id: cluster.0,
             from_store: store.0,
@@ -72,6 +75,7 @@ impl Transport for FrameTransport {
             to_store: to.0,
             boot_id,
             message: Some(snapshot.message().clone()),
+            stamp: Some(stamp.get()),
         };
         self.frames.send_snapshot(&address, head, snapshot);
     }
@@ -124,7 +128,7 @@ mod tests {
     #[test]
     fn frames_of_other_clusters_stores_and_directories_are_refused() {
         let uuid = |n: u8| Bytes::copy_from_slice(&[n; 16]);
-        let me = Sender { cluster: ClusterId(7), store: StoreId(1), uuid: uuid(1), boot_id: 1 };
+        let me = Sender { cluster: ClusterId(7), store: StoreId(1), uuid: uuid(1), boot_id: 1, stamp: Arc::default() };
         let book = AddressBook::default();
         book.update(&[Store { id: 2, address: "n2:1".into(), uuid: uuid(2), ..Store::default() }]);
         let good = RaftFrame {

@@ -130,7 +130,7 @@ impl KvRpc {
 
         let mark = PathMark::now();
         let mut response = self.rpc.kv(&address, request).await.map_err(|e| match e {
-            CallError::Unreachable(reason) => unreachable(reason),
+            CallError::Unreachable(reason) | CallError::ConnectionRefused(reason) => unreachable(reason),
             CallError::Lost(reason) => RpcError::Lost(store, reason),
         })?;
         mark.record(1 + u64::from(response.sequential_round_trips));

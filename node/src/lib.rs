@@ -19,12 +19,13 @@
 //! has joined or founded its cluster and runs a store. The node acts as PD while its store leads region 1.
 //!
 //! Every message carries its cluster id. Raft traffic and heartbeats also carry the UUID of the sender's data
-//! directory. A mismatch is refused with the reason.
+//! directory. A mismatch is refused with the reason. [`admission`] tells a directory from its copies.
 //!
 //! This crate has no sockets or threads of its own, and knows no SQL. `server` implements [`NodeRpc`] over gRPC and
 //! provides [`StoreThreads`]. The simulator replaces both, and runs the same node in virtual time.
 
 pub mod address_book;
+pub mod admission;
 pub mod affinity;
 pub mod backpressure;
 pub mod cpu;

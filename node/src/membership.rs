@@ -1,7 +1,7 @@
 //! Does the I/O of cluster bootstrap for the state machine `FoundingState`. It persists this node's membership, probes
 //! the other nodes, and sends them the founding record (the new cluster's id and initial members).
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::{Either, join_all, select};
@@ -15,6 +15,7 @@ use raftstore::engine::EngineError;
 
 use crate::{
     NodeRpc,
+    admission::OwnStamp,
     founding::{
         FoundingState, ProbeResults, Step,
         record::{Founder, Proposal},
@@ -78,6 +79,7 @@ impl BootstrapState {
 /// under a mutex, so that the node cannot agree to two different clusters concurrently.
 pub struct Membership {
     address: String,
+    stamp: Arc<OwnStamp>,
     state: Mutex<BootstrapState>,
 }
 
@@ -97,12 +99,16 @@ impl Membership {
         let record = identity.record.clone();
         let started = identity.store.is_some();
         let founding = FoundingState::new(me, join, proposal, record, started);
-        Membership { address, state: Mutex::new(BootstrapState { founding, identity }) }
+        Membership { address, stamp: Arc::default(), state: Mutex::new(BootstrapState { founding, identity }) }
     }
 
     /// Returns this node's gRPC address, as other nodes know it.
     pub fn address(&self) -> &str {
         &self.address
+    }
+    /// Returns the stamp that this process puts on its messages.
+    pub fn stamp(&self) -> &Arc<OwnStamp> {
+        &self.stamp
     }
     /// Returns the UUID of the data directory.
     pub fn uuid(&self) -> Bytes {
@@ -157,8 +163,12 @@ impl Membership {
 
     /// Answers another node's request for this node's identity and bootstrap state.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
-        let mut state = self.state.lock();
-        ProbeResponse { boot_id: state.identity.boot_id, ..state.founding.answer(request) }
+        self.state.lock().founding.answer(request)
+    }
+
+    /// Returns the request with which this node asks another for its identity.
+    pub(crate) fn question(&self) -> ProbeRequest {
+        self.state.lock().founding.question()
     }
 
     /// Handles a bootstrap message with the new cluster's id and initial members (the founding record). Responds once
@@ -264,10 +274,8 @@ impl Membership {
         clock: &dyn Clock,
         mut others: Vec<String>,
     ) -> ProbeResults {
-        let (question, targets) = {
-            let state = self.state.lock();
-            (ProbeRequest { boot_id: state.identity.boot_id, ..state.founding.question() }, state.founding.targets())
-        };
+        let question = self.question();
+        let targets = self.state.lock().founding.targets();
         others.retain(|address| *address != self.address && !targets.contains(address));
 
         let probe = |address: String| {
@@ -296,18 +304,11 @@ impl Membership {
         join_all(to.into_iter().map(send)).await;
     }
 
-    /// Probes the `--join` addresses of a started node until all of them answer, and passes each round's answers to
-    /// `on_results`. If one of those nodes belongs to another cluster, returns an error message, and this node must
-    /// stop.
-    pub async fn look_around(
-        &self,
-        rpc: &dyn NodeRpc,
-        clock: &dyn Clock,
-        on_results: impl Fn(&ProbeResults) + Send,
-    ) -> Option<String> {
+    /// Probes the `--join` addresses of a started node until all of them answer. If one of those nodes belongs to
+    /// another cluster, returns an error message, and this node must stop.
+    pub async fn look_around(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Option<String> {
         loop {
             let answers = self.probe_all(rpc, clock, Vec::new()).await;
-            on_results(&answers);
             let stray = self.state.lock().founding.stray(&answers);
             if stray.is_some() || answers.iter().all(|(_, answer)| answer.is_ok()) {
                 return stray;

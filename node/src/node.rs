@@ -17,7 +17,7 @@ use proto::{
     wire::{
         self, AcceptRequest, AcceptResponse, FoundingRecord, HeartbeatRequest, HeartbeatResponse, KvRequest,
         KvResponse, PdRequest, PdResponse, PingRequest, PingResponse, ProbeRequest, ProbeResponse, RaftFrame,
-        RegionError, RegionStatus, SnapshotHead, VerifyRequest, VerifyResponse,
+        RegionError, RegionStatus, SnapshotHead, VerifyRequest, VerifyResponse, kv_request, pd_request,
     },
 };
 use raftstore::{
@@ -30,10 +30,11 @@ use tokio::sync::watch;
 
 use crate::{
     AddressBook, CpuProbe, DiskProbe, FoundingError, FrameSender, Membership, NodeRpc, PdClient, PublicKv, StoreRunner,
+    admission::Admission,
     backpressure::Backpressure,
     drain,
     eventual::EventualWriter,
-    founding::{ProbeResults, record},
+    founding::record,
     frames::{self, FrameTransport, Sender},
     gc::{GcCounts, OldVersions, coordinator::GcCoordinator as GcRounds},
     identity::{Identity, UUID_LEN},
@@ -44,6 +45,7 @@ use crate::{
     operator_steps::StepRunner,
     pd::discovery::PdDiscovery,
     pd::{
+        ClusterClock,
         client::PdClientDrivers,
         heartbeat::{Heartbeat, region_status},
         role::{PdBootstrap, PdRole},
@@ -67,6 +69,9 @@ const OUTLIVE_RETRY: Duration = Duration::from_millis(500);
 /// The maximum number of entries in `Node::refusal_reasons`, which keeps refused Raft traffic from being logged repeatedly. The
 /// limit bounds the memory that messages with forged store ids can use.
 const REFUSED_SENDERS_AT_MOST: usize = 1_000;
+
+/// The reason for refusing a message of a process that [`crate::admission`] has not let in.
+const NOT_ADMITTED: &str = "this node has not admitted the sending process";
 
 /// A node's settings.
 #[derive(Clone, Debug)]
@@ -163,6 +168,7 @@ pub struct Node {
     drivers: Drivers,
     membership: Arc<Membership>,
     book: Arc<AddressBook>,
+    admission: Arc<Admission>,
     running: OnceLock<RunningNode>,
     /// The last reason for refusing each sender's Raft messages, so that it is logged once and not at every
     /// reconnection.
@@ -219,13 +225,17 @@ impl Node {
             user_regions: config.user_regions,
             max_version: drivers.version.build().max_version,
         };
-        let membership = Membership::new(identity, address, &config.join, proposal);
+        let membership = Arc::new(Membership::new(identity, address, &config.join, proposal));
+        let book = Arc::<AddressBook>::default();
+        let admission = Admission::open(&config, drivers.clone(), membership.clone(), book.clone())
+            .map_err(FoundingError::Engine)?;
 
         Ok(Arc::new(Node {
             config,
             drivers,
-            membership: Arc::new(membership),
-            book: Arc::default(),
+            membership,
+            book,
+            admission,
             running: OnceLock::new(),
             refusal_reasons: Mutex::default(),
             stopping: Arc::default(),
@@ -270,6 +280,7 @@ impl Node {
             }
             FoundingOutcome::Newcomer => self.register(&pd).await?,
         };
+        self.admission.enter(store).await?;
 
         let engine = self.drivers.engine.clone();
         let log = self.drivers.log.clone();
@@ -280,7 +291,8 @@ impl Node {
         if let Some(links) = &self.drivers.links {
             links.set_store(handle.clone());
         }
-        let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };
+        let stamp = self.membership.stamp().clone();
+        let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id(), stamp };
         let max_version = self.drivers.version.build().max_version;
         let transport =
             FrameTransport::new(sender.clone(), max_version, self.book.clone(), self.drivers.frames.clone());
@@ -302,7 +314,9 @@ impl Node {
         self.book.update(&addresses);
 
         let region = stored_region.and_then(|r| proto::Region::try_from(r).ok());
+        let time = ClusterClock::open(self.drivers.engine.clone(), self.drivers.clock.clone());
         let drivers = PdClientDrivers {
+            time: Arc::new(time.map_err(FoundingError::Engine)?),
             rpc: self.drivers.rpc.clone(),
             book: self.book.clone(),
             clock: self.drivers.clock.clone(),
@@ -369,7 +383,7 @@ impl Node {
 
         let load = Arc::new(LoadMeter::default());
         let sizes = Arc::new(RegionSizes::new(origin.rules.split_bytes));
-        let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone()));
+        let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone(), pd.time().clone()));
         pd.set_local(sender.store, sender.boot_id, role.clone());
 
         let regions = Arc::new(store.clone());
@@ -404,7 +418,8 @@ impl Node {
         kv_rpc.service.serve_client(&client, sender.boot_id > 1);
 
         let spaces = kv::Namespaces::new(client.clone());
-        let eventual = EventualWriter::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
+        let eventual =
+            EventualWriter::open(engine.clone(), store.clone(), spaces.clone(), clock.clone(), pd.time().clone());
         let eventual = eventual.map_err(BootError::Engine)?;
         let service = kv_rpc.service.clone();
         let old_versions =
@@ -485,7 +500,11 @@ impl Node {
         self.drivers.spawn.spawn_bulk(Box::pin(GcRounds { role, client, clock }.run()));
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
-        self.drivers.spawn.spawn(Box::pin(self.clone().refresh_addresses()));
+        self.drivers.spawn.spawn(Box::pin(self.clone().check_join_list()));
+
+        let announcements = self.admission.clone().keep_admitted(running.store.clone(), self.stop_reason.clone());
+        self.drivers.spawn.spawn(Box::pin(announcements));
+        self.drivers.spawn.spawn(Box::pin(self.admission.clone().keep_generations()));
 
         if self.is_rebuilding() {
             let membership = self.membership.clone();
@@ -495,31 +514,12 @@ impl Node {
         }
     }
 
-    /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
-    /// belongs to another cluster.
-    async fn refresh_addresses(self: Arc<Self>) {
-        let on_results = |answers: &ProbeResults| {
-            for (address, answer) in answers {
-                if let Ok(answer) = answer {
-                    self.record_address(&answer.uuid, answer.boot_id, address);
-                }
-            }
-        };
-
-        let stray = self.membership.look_around(&*self.drivers.rpc, &*self.drivers.clock, on_results).await;
+    /// Stops this node if a node of `--join` belongs to another cluster.
+    async fn check_join_list(self: Arc<Self>) {
+        let stray = self.membership.look_around(&*self.drivers.rpc, &*self.drivers.clock).await;
         if let Some(reason) = stray {
             tracing::error!(reason, "this node must stop");
             self.stop_reason.send_replace(Some(reason));
-        }
-    }
-
-    /// Records another node's current address. The addresses known from bootstrap or from PD may be older.
-    fn record_address(&self, uuid: &[u8], boot_id: u64, address: &str) {
-        if self.book.seen_at(uuid, boot_id, address) {
-            tracing::info!(address, "a store has moved");
-            if let Err(error) = self.membership.remember_addresses(&self.book.records()) {
-                tracing::error!(%error, "the stores' addresses could not be remembered");
-            }
         }
     }
 
@@ -533,7 +533,8 @@ impl Node {
         let _ = self.has_reported.subscribe().wait_for(|has_reported| *has_reported).await;
     }
 
-    /// Completes with the reason when the node must stop: `--join` names another cluster, or its store was removed.
+    /// Completes with the reason when the node must stop: `--join` names another cluster, its store was removed, or
+    /// [`crate::admission`] has ended it.
     pub async fn must_end(&self) -> String {
         let mut end = self.stop_reason.subscribe();
         loop {
@@ -691,10 +692,8 @@ impl Node {
     /// Answers another node's request for this node's identity. Nodes send such probes to bootstrap or join a cluster, and
     /// to find PD.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
-        let answer = self.membership.probe(request);
-        if answer.refusal.is_empty() {
-            self.record_address(&request.uuid, request.boot_id, &request.address);
-        }
+        let mut answer = self.membership.probe(request);
+        self.admission.answer_probe(request, &mut answer);
 
         let candidates = self.running.get().into_iter().flat_map(|running| running.pd.candidates());
         ProbeResponse {
@@ -727,6 +726,13 @@ impl Node {
             if cluster_id != running.cluster {
                 return refuse(RegionError::cluster_mismatch(running.cluster, cluster_id));
             }
+
+            if let Some(pd_request::Body::RegisterStore(registration)) = &request.body
+                && running.role.is_running()
+                && let Some(refusal) = Box::pin(self.admission.check_successor(registration)).await
+            {
+                return refusal;
+            }
             running.role.call(request).await
         })
     }
@@ -734,10 +740,17 @@ impl Node {
     /// Handles a store's heartbeat, or refuses it if this node is not PD.
     pub fn heartbeat(&self, request: HeartbeatRequest) -> BoxFuture<'_, HeartbeatResponse> {
         Box::pin(async move {
-            match self.running.get() {
-                Some(running) => running.role.heartbeat(request).await,
-                None => HeartbeatResponse { refusal: "this node is not in a cluster yet".into(), ..Default::default() },
+            let refuse = |refusal: &str| HeartbeatResponse { refusal: refusal.into(), ..Default::default() };
+            let Some(running) = self.running.get() else { return refuse("this node is not in a cluster yet") };
+
+            // PD itself refuses a heartbeat of another cluster, or one without a store.
+            let sender = request.store.as_ref().and_then(|status| status.store.as_ref()).map(|store| StoreId(store.id));
+            if request.cluster_id == running.cluster.0
+                && sender.is_some_and(|store| !self.admission.admits(store, request.stamp))
+            {
+                return refuse(NOT_ADMITTED);
             }
+            running.role.heartbeat(request).await
         })
     }
 
@@ -745,6 +758,10 @@ impl Node {
     pub fn kv(&self, request: KvRequest) -> BoxFuture<'_, KvResponse> {
         Box::pin(async move {
             match self.running.get() {
+                Some(_) if self.is_unadmitted_fence(&request) => {
+                    let error = RegionError { kind: None, message: NOT_ADMITTED.into() };
+                    KvResponse { region_error: Some(error), ..KvResponse::default() }
+                }
                 Some(running) => running.kv_rpc.answer(request).await,
                 None => {
                     let region = proto::RegionId(request.header.as_ref().map_or(0, |h| h.region_id));
@@ -752,6 +769,12 @@ impl Node {
                 }
             }
         })
+    }
+
+    /// Returns whether a process that is not admitted asks to refuse the writes of its store's other processes.
+    fn is_unadmitted_fence(&self, request: &KvRequest) -> bool {
+        let (Some(kv_request::Body::Outlive(_)), Some(header)) = (&request.body, &request.header) else { return false };
+        !self.admission.may_fence(StoreId(header.caller_store), header.caller_boot)
     }
 
     /// Handles a request of a replica consistency check. The request either proposes the log entry at which all
@@ -784,6 +807,11 @@ impl Node {
             return Err(reason);
         }
 
+        // The stream stays open, because the sender may be admitted in a moment.
+        if !self.admission.admits(StoreId(frame.from_store), frame.stamp) {
+            return Ok(());
+        }
+
         // If the store's inbox is full, the messages are dropped. That is harmless, because Raft retransmits.
         let _ = running.store.deliver(frame);
         Ok(())
@@ -794,6 +822,9 @@ impl Node {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
         if let Some(reason) = frames::refusal(&running.sender, &self.book, &head) {
             return Err(reason);
+        }
+        if !self.admission.admits(StoreId(head.from_store), head.stamp) {
+            return Err(NOT_ADMITTED.into());
         }
         running.store.receive_snapshot(head.message.ok_or("a snapshot without a message")?)
     }

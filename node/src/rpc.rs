@@ -14,6 +14,9 @@ pub enum CallError {
     /// The request was never sent.
     #[error("unreachable: {0}")]
     Unreachable(String),
+    /// Nothing listens at the address. Only [`NodeRpc::probe`] has to tell this from `Unreachable`.
+    #[error("unreachable: {0}")]
+    ConnectionRefused(String),
     /// The request was sent but the response was lost. It may have been executed.
     #[error("no answer: {0}")]
     Lost(String),

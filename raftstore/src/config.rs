@@ -192,6 +192,10 @@ pub enum Planted {
     LeadOnFullDisk,
     /// Injected bug: a store starts and votes although its Raft log has lost synced records.
     CutLogVotes,
+    /// Injected bug: a second process of a store is admitted although the first is alive.
+    AdmitTwin,
+    /// Injected bug: a repair deletes unreadable data without a snapshot that replaces it.
+    RepairWithoutSnapshot,
     /// Injected bug: a split does not cut the runs that cross its borders.
     UncutRun,
 }

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::{Epoch, LogIndex, PeerId, Region, RegionId, StoreId, Timestamp, wire};
+use proto::{Epoch, KeyRange, LogIndex, PeerId, Region, RegionId, StoreId, Timestamp, wire};
 use raft::eraftpb::{ConfChangeV2, Entry};
 
 use crate::{
@@ -65,8 +65,10 @@ pub enum Event {
     DiskFree(u64),
     /// Whether this store cannot reach PD although its peers can.
     LacksPd(bool),
-    /// A file of this store is damaged, so other stores should lead.
+    /// This store must be replaced for a damaged file, so other stores should lead.
     Damaged,
+    /// All ranges that the repair of a table file cannot read. It is repeated until there are none.
+    UnreadableRanges(Vec<KeyRange>),
     /// The state engine has failed a read of this region, so another replica should lead it.
     Unreadable(RegionId),
     /// Advances the resolved timestamp of these regions, for follower reads. The caller promises that no later proposal
@@ -87,6 +89,8 @@ pub struct ProposeRequest {
     pub ops: Vec<wire::Op>,
     /// The encoded size of `ops`.
     pub bytes: usize,
+    /// See [`proto::Batch::fullest_disk`].
+    pub fullest_disk: wire::DiskRoom,
 }
 
 /// A request to split or merge a region, change its membership, or transfer its leadership.
@@ -145,6 +149,8 @@ pub struct Effects {
     pub room: wire::DiskRoom,
     /// A region whose leader has an acknowledgement from this store for entries that its log lacks.
     pub lost_log: Option<RegionId>,
+    /// A region whose leader contradicts entries that this store knows to be committed.
+    pub diverged_log: Option<RegionId>,
 }
 
 impl Effects {

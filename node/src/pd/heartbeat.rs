@@ -295,6 +295,7 @@ impl Heartbeat {
 
         loop {
             summary = ReplicaSummary::refresh(&self.store, summary);
+            self.pd.time().check_wall_clock();
             let now = self.clock.now();
             if std::mem::replace(&mut health, self.health_state()) != health {
                 reporter.last_report_at = None;
@@ -323,12 +324,13 @@ impl Heartbeat {
                     Err(reason) => reason.clone(),
                 };
                 self.log_error_change(&mut last_error, refusal_text);
-                let Ok(answer) = answer else {
+                let Ok(mut answer) = answer else {
                     self.clock.sleep(retry_pause).await;
                     retry_pause = (retry_pause * 2).min(RETRY);
                     continue;
                 };
 
+                let has_time = self.learn_time(requested_at, &mut answer);
                 if let Some(grant) = &answer.safe_point {
                     self.old_versions.granted(requested_at, grant);
                 }
@@ -342,6 +344,9 @@ impl Heartbeat {
                 }
 
                 let needs_full_report = reporter.on_accepted(now, answer.pd_term, &due);
+                if !has_time {
+                    reporter.last_report_at = None;
+                }
                 self.handle_response(answer, due.full).await;
                 self.has_reported.send_replace(true);
                 if needs_full_report {
@@ -368,6 +373,7 @@ impl Heartbeat {
                 cluster_id: self.cluster.0,
                 store: Some(StoreStatus { store: Some(self.record.clone()), ..StoreStatus::default() }),
                 listen_ms: LISTEN.as_millis() as u64,
+                stamp: Some(self.membership.stamp().get()),
                 ..HeartbeatRequest::default()
             };
             match self.pd.heartbeat(request).await {
@@ -377,6 +383,20 @@ impl Heartbeat {
                 Err(_) => self.clock.sleep(RETRY).await,
             }
         }
+    }
+
+    /// Takes the time from PD's response. Returns `false` if PD does not know it yet, so that the store asks again soon.
+    fn learn_time(&self, requested_at: Instant, answer: &mut HeartbeatResponse) -> bool {
+        let Some(sample) = answer.time.take() else { return false };
+        if !answer.refusal.is_empty() {
+            return true;
+        }
+
+        self.pd.time().learn_time(requested_at, sample);
+        if let Err(error) = self.pd.time().save_anchor() {
+            tracing::warn!(%error, "the cluster's time could not be remembered");
+        }
+        true
     }
 
     /// Returns whether the process is stopping, and how full its disk is. A change of either triggers an immediate
@@ -406,8 +426,9 @@ impl Heartbeat {
             slow_score: self.store.slow_score(),
             room: self.store.disk_room() as i32,
             cpu_percent,
+            clock_skew_ms: self.pd.time().skew_ms(),
             relayed_stores: links.filter(|link| link.relay.is_some()).map(|link| link.peer.0).collect(),
-            damaged: self.store.damage().is_set(),
+            damaged: self.store.damage().needs_replacement(),
             ..StoreStatus::default()
         };
         HeartbeatRequest {
@@ -416,8 +437,10 @@ impl Heartbeat {
             regions: due.regions.iter().map(|r| region_status(r, &self.sizes, &self.load, now)).collect(),
             full: due.full,
             wall_ms: self.clock.wall_ms(),
+            time_estimate: self.pd.time().estimate(),
             failures: self.steps.failures(),
             listen_ms: 0,
+            stamp: Some(self.membership.stamp().get()),
             // After a failed read, the next full heartbeat tries again.
             recovery_plans: if due.full { self.membership.recovery_plans().unwrap_or_default() } else { vec![] },
             safe_point: Some(self.old_versions.report()),

@@ -99,8 +99,10 @@ impl TestRpc {
             return Err(CallError::Lost("it hangs".into()));
         }
         let cut = |a: &str| net.cut.contains(a);
-        let node = net.nodes.get(to).filter(|_| !cut(to) && !cut(&self.from));
-        node.cloned().ok_or(CallError::Unreachable("nobody is there".into()))
+        if cut(to) || cut(&self.from) {
+            return Err(CallError::Unreachable("no route".into()));
+        }
+        net.nodes.get(to).cloned().ok_or(CallError::ConnectionRefused("nobody is there".into()))
     }
 }
 

@@ -1,11 +1,18 @@
-//! Damaged files as the store's users see them: a failed read moves the region's leadership to another copy.
+//! Damaged files as the store's users see them: a failed read moves the region's leadership to another copy, and a
+//! table file is repaired step by step.
 
 use std::time::Duration;
 
-use proto::{PeerRole, Region, RegionId};
+use proto::{KeyRange, PeerRole, Region, RegionId};
 
 use super::StoreHandle;
-use crate::{damage::DamageSlot, effect::Event, region::Role};
+use crate::{
+    config::Planted,
+    damage::{DamageSlot, Severity},
+    effect::Event,
+    engine::{Cf, EngineError, WriteBatch, WriteOp},
+    region::Role,
+};
 
 /// If a region's leadership returns to a store within this time after a failed read, no replica can serve that read.
 const FAILED_READ_LEADER_RETURN_WINDOW: Duration = Duration::from_secs(10);
@@ -16,9 +23,31 @@ impl StoreHandle {
         self.shared.engine.damage()
     }
 
-    /// Tells the store that its files are damaged, so that it hands its leaderships over.
+    /// Returns a region whose leader has contradicted entries that this store knows to be committed. That happens only
+    /// if a quorum has lost acknowledged writes.
+    pub fn diverged_region(&self) -> Option<RegionId> {
+        self.shared.diverged_region.get().copied()
+    }
+
+    /// Tells the store that it must be replaced, so that it hands its leaderships over.
     pub fn mark_damaged(&self) {
         self.complete(Event::Damaged);
+    }
+
+    /// Does the next step in the repair of a damaged table file, if there is one. Call it a few times a second, from one
+    /// thread that may block. After an error the next call tries again.
+    pub fn repair_table(&self) -> Result<(), EngineError> {
+        if self.damage().severity() != Some(Severity::BadTable) {
+            return Ok(());
+        }
+
+        let ranges = self.shared.engine.repair_table()?;
+        if self.config().has_planted_bug(Planted::RepairWithoutSnapshot) {
+            let delete = |range: KeyRange| WriteOp::DeleteRange(Cf::Data, range.start, range.end);
+            return self.shared.engine.write(WriteBatch { ops: ranges.into_iter().map(delete).collect() });
+        }
+        self.complete(Event::UnreadableRanges(ranges));
+        Ok(())
     }
 
     /// Reports that the engine has failed a read of `region`, and hands the region's leadership over. Returns whether

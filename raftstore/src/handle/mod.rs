@@ -292,13 +292,15 @@ impl StoreHandle {
 
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let target = *target;
-        let ops = batch.ops;
+        let Batch { ops, fullest_disk } = batch;
         let counts = self.shared.metrics.proposal_metrics(target.region);
         let started_at = self.shared.clock.now();
         let _span = self.shared.metrics.proposal_traces.start_proposal_span(target.region, bytes);
 
         // Queue the proposal for the store loop. If the store stops before it answers, the entry may still commit.
-        let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
+        let answer = self
+            .shared
+            .submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes, fullest_disk }));
         let result = match answer {
             Err(reason) => Err(inbox_rejection_error(reason, target.region).into()),
             Ok(answer) => match answer.await {
@@ -388,7 +390,8 @@ impl StoreHandle {
         }
 
         let replicas = self.statuses();
-        if let Err(reason) = receive::precheck_snapshot(&meta, self.shared.config.store, &replicas) {
+        let may_repair = self.damage().severity() == Some(Severity::BadTable);
+        if let Err(reason) = receive::precheck_snapshot(&meta, self.shared.config.store, &replicas, may_repair) {
             if receive::is_snapshot_already_applied(&meta, &replicas) {
                 // The replica already has the snapshot's state, but the leader does not know that. Pass the message on,
                 // so that Raft's response tells the leader.
@@ -629,6 +632,9 @@ impl StoreHandle {
             self.shared.metrics.disk_slow_score.set(score.into());
         }
         self.shared.metrics.disk_space_level.set(effects.room as i64);
+        if let Some(region) = effects.diverged_log {
+            self.shared.diverged_region.get_or_init(|| region);
+        }
         if let Some(region) = effects.lost_log {
             let reason = format!("the log of {region} lacks entries that it has acknowledged: the files are outdated");
             self.damage().report(Severity::LostWrites, &reason);

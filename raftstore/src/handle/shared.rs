@@ -442,6 +442,8 @@ pub(crate) struct SharedStoreState {
     pub(crate) recent_merkle_trees: RecentMerkleTrees,
     /// The term and the time of the first recent read of each region that the engine has failed.
     pub(crate) failed_reads_by_region: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
+    /// The first region whose leader has contradicted committed entries.
+    pub(crate) diverged_region: OnceLock<RegionId>,
 }
 
 impl SharedStoreState {
@@ -454,6 +456,7 @@ impl SharedStoreState {
         SharedStoreState {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
+            diverged_region: OnceLock::new(),
             recent_merkle_trees: RecentMerkleTrees::default(),
             failed_reads_by_region: Mutex::default(),
             config,

@@ -196,6 +196,32 @@ fn check_message_invariants(message: &Message) -> Result<(), DropReason> {
 pub(crate) const LOST_LOG_DROP_REASON: DropReason =
     DropReason("the leader says that more is committed than this replica ever acknowledged: its log was lost");
 
+/// The reason to drop an append of a current leader that lacks committed entries.
+pub(crate) const DIVERGED_LOG_DROP_REASON: DropReason = DropReason("the leader's log contradicts what is committed");
+
+/// Checks that a leader's append agrees with the local log up to the index `committed`. raft-rs would acknowledge that
+/// part unseen. `term_at` returns the term of a local entry, or `None` if it is truncated.
+pub(crate) fn check_append_keeps_commits(
+    message: &Message,
+    own_term: u64,
+    committed: u64,
+    term_at: impl Fn(u64) -> Option<u64>,
+) -> Result<(), DropReason> {
+    // A deposed leader may still have entries that were overwritten.
+    if message.get_msg_type() != MessageType::MsgAppend || message.term < own_term || message.index > committed {
+        return Ok(());
+    }
+
+    // If two logs agree at an index, they agree before it.
+    let last_entry = message.entries.iter().take_while(|entry| entry.index <= committed).last();
+    let (index, term) = last_entry.map_or((message.index, message.log_term), |entry| (entry.index, entry.term));
+    let is_contradiction = match term_at(index) {
+        Some(local_term) => term != local_term,
+        None => term_at(committed).is_some_and(|committed_term| term > committed_term),
+    };
+    if is_contradiction { Err(DIVERGED_LOG_DROP_REASON) } else { Ok(()) }
+}
+
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
 /// `last`. If it is not, the sender or this store has lost entries that it had acknowledged.
 pub(crate) fn check_message_matches_log(message: &Message, truncated: Position, last: u64) -> Result<(), DropReason> {
@@ -241,6 +267,18 @@ mod tests {
     fn a_message_survives() {
         let message = append();
         assert_eq!(decode_raft_message(&envelope(message.write_to_bytes().unwrap())).unwrap(), message);
+    }
+
+    #[test]
+    fn a_current_leader_must_have_the_committed_entries() {
+        // The local entries from the index `first` on all have term 6. The leader's entry 8 has term 7.
+        let check = |own_term, first, committed| {
+            check_append_keeps_commits(&append(), own_term, committed, |index| (index >= first).then_some(6))
+        };
+        assert_eq!(check(7, 1, 7), Ok(()));
+        assert_eq!(check(7, 1, 8), Err(DIVERGED_LOG_DROP_REASON));
+        assert_eq!(check(6, 20, 30), Err(DIVERGED_LOG_DROP_REASON), "the local entry is truncated");
+        assert_eq!(check(8, 1, 8), Ok(()), "a deposed leader");
     }
 
     #[test]

@@ -14,7 +14,7 @@
 //!
 //! Regions change through log entries: see `split`, `membership` and `merge`; `change` admits one change at a time.
 //! `leader_transfer` transfers leadership, `hibernate` suspends idle regions, and `resolved_ts` enables follower reads.
-//! `snapshot` and `catch_up` serve peers that cannot catch up from the log.
+//! `snapshot` and `catch_up` serve peers that cannot catch up from the log, and `repair` those with damaged data.
 //!
 //! Other replicas of the store ([`crate::store`]), applying entries ([`crate::apply`]), clocks and threads are handled
 //! elsewhere.
@@ -33,6 +33,7 @@ pub(crate) mod outbox;
 pub(crate) mod propose;
 mod quorum;
 pub(crate) mod read;
+mod repair;
 pub mod resolved_ts;
 pub(crate) mod snapshot;
 pub(crate) mod split;
@@ -286,6 +287,7 @@ impl Replica {
             || self.admin_changes.has_pending_change_or_transfer()
             || membership::is_joint(&self.region);
         self.tick_merge_timers();
+        self.tick_repair();
 
         // In a new cluster, each region's first peer campaigns without waiting for an election timeout.
         let role = self.raw_node.raft.state;
@@ -322,6 +324,9 @@ impl Replica {
             if reason == message::LOST_LOG_DROP_REASON {
                 out.region_with_lost_log = Some(self.region.id);
             }
+            if reason == message::DIVERGED_LOG_DROP_REASON {
+                out.region_with_diverged_log = Some(self.region.id);
+            }
             info!(
                 region = self.region.id.0, peer = self.peer.id.0, term = self.term().0,
                 from = envelope.from.map(|p| p.id), reason = %reason, "a Raft message was dropped"
@@ -345,6 +350,9 @@ impl Replica {
         }
 
         let from = self.validated_sender(&message, envelope)?;
+        let raft = &self.raw_node.raft;
+        let term_at = |index| raft.raft_log.term(index).ok().filter(|term| *term != 0);
+        message::check_append_keeps_commits(&message, raft.term, raft.raft_log.committed, term_at)?;
         message::check_message_matches_log(
             &message,
             self.raw_node.store().truncated_position(),
@@ -370,6 +378,7 @@ impl Replica {
         }
 
         self.handle_piggybacked_fields(now, envelope, from, &mut message, out)?;
+        self.on_peer_repair_flag(from, envelope.needs_repair, out);
         let commit = message.commit;
         // Ignore the error: raft-rs refuses only messages from non-members here.
         self.raw_node.step(message).unwrap_or_default();
@@ -878,6 +887,7 @@ impl Replica {
             range: needs_range.then(|| (&self.region.range).into()),
             absorbed_index: last_merge.index.0,
             absorbed_term: last_merge.term.0,
+            needs_repair: self.needs_repair(),
             ..wire::RaftMessage::default()
         };
         Some((to.store, envelope))

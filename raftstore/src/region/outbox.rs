@@ -52,6 +52,8 @@ pub(crate) struct Outbox {
     pub(crate) regions_awaiting_merge_source: Vec<RegionId>,
     /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
     pub(crate) region_with_lost_log: Option<RegionId>,
+    /// See [`crate::Effects::diverged_log`].
+    pub(crate) region_with_diverged_log: Option<RegionId>,
 }
 
 /// An order to stop a local replica and destroy its state.

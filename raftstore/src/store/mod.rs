@@ -232,7 +232,7 @@ impl StoreCore {
                     propose::reply_to_proposal(&mut out.replies, ticket, Err(error.into()));
                 };
 
-                if let Some(error) = self.disk_full_error(region) {
+                if let Some(error) = self.disk_full_error(region, request.fullest_disk) {
                     return refuse(error, out);
                 }
                 match self.replica_mut_noting_output(region) {
@@ -285,6 +285,7 @@ impl StoreCore {
             Event::DiskFree(bytes) => self.update_disk_space(bytes),
             Event::LacksPd(lacks_pd) => self.set_pd_unreachable(lacks_pd),
             Event::Damaged => self.store_liveness.set_damaged(self.config.store, true),
+            Event::UnreadableRanges(ranges) => self.request_repairs(now, &ranges, out),
             Event::Unreadable(region) => self.evict_leader_if_data_damaged(now, region),
             Event::Resolve(ts, regions) => self.broadcast_resolved_ts(now, ts, &regions, out),
             Event::SendCommitIndex(store, regions) => self.send_commit_index(store, &regions),
@@ -402,6 +403,7 @@ impl StoreCore {
             leader_applies,
             room: self.disk_space,
             lost_log: out.region_with_lost_log,
+            diverged_log: out.region_with_diverged_log,
             ..Effects::default()
         };
 

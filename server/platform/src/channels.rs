@@ -179,6 +179,13 @@ pub fn reason(status: &Status) -> String {
     error_chain(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
+/// Returns whether the call failed because nothing listens at its address.
+pub fn is_connection_refused(status: &Status) -> bool {
+    error_chain(status)
+        .filter_map(|error| error.downcast_ref::<io::Error>())
+        .any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
 /// Returns whether the call failed because of a certificate, or because only one side uses TLS.
 pub fn is_tls_fault(status: &Status) -> bool {
     error_chain(status)

@@ -20,7 +20,7 @@ use tonic::{Response, Status, transport::Channel};
 use super::{
     call_streams::CallStreams,
     frames::{FrameKind, calls::FrameCalls},
-    status::call_error,
+    status::{call_error, probe_error},
 };
 
 /// The timeout of a call whose header has no deadline. It is longer than an election, which a call may have to wait
@@ -123,7 +123,8 @@ fn call_timeout(header: &Option<RequestHeader>) -> Duration {
 impl NodeRpc for GrpcRpc {
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError> {
         let mut client = FoundingClient::new(self.channel_to_any_node(address)?);
-        call_with_timeout(address, CALL_TIMEOUT, client.probe(request)).await.map(Response::into_inner)
+        let call = async { client.probe(request).await.map_err(|status| probe_error(address, &status)) };
+        with_timeout(address, CALL_TIMEOUT, call).await.map(Response::into_inner)
     }
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError> {
         let mut client = FoundingClient::new(self.channel_to_any_node(address)?);
@@ -169,6 +170,13 @@ mod tests {
         let rpc = GrpcRpc::new(Arc::default(), Tasks::default());
         let answer = rpc.pd(&address, PdRequest { header, body: None }).await;
         assert!(matches!(answer, Err(CallError::Lost(_))), "{answer:?}");
+    }
+
+    #[tokio::test]
+    async fn a_probe_tells_a_closed_port() {
+        let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let answer = GrpcRpc::new(Arc::default(), Tasks::default()).probe(&address, ProbeRequest::default()).await;
+        assert!(matches!(answer, Err(CallError::ConnectionRefused(_))), "{answer:?}");
     }
 
     #[tokio::test]

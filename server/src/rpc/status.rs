@@ -1,7 +1,7 @@
 //! How a failed call is reported to its caller.
 
 use node::CallError;
-use platform::channels::{reason, was_never_sent};
+use platform::channels::{is_connection_refused, reason, was_never_sent};
 use proto::wire::{KvResponse, RegionError};
 use tonic::Status;
 
@@ -9,6 +9,14 @@ use tonic::Status;
 pub(super) fn call_error(address: &str, status: &Status) -> CallError {
     let reason = format!("{address}: {}", reason(status));
     if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }
+}
+
+/// Like [`call_error`], but tells a closed port from a host that cannot be reached.
+pub(super) fn probe_error(address: &str, status: &Status) -> CallError {
+    match call_error(address, status) {
+        CallError::Unreachable(reason) if is_connection_refused(status) => CallError::ConnectionRefused(reason),
+        error => error,
+    }
 }
 
 /// Returns the error that replaces a response of `length` bytes. Sending the response would break a shared connection,

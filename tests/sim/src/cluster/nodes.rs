@@ -320,7 +320,7 @@ impl<T: Application> SimRpc<T> {
         Answer: Send + 'static,
         Serving: Future<Output = Answer> + Send + 'static,
     {
-        let unreachable = || CallError::Unreachable(format!("{address} refuses connections"));
+        let unreachable = || CallError::ConnectionRefused(format!("{address} refuses connections"));
         let cluster = self.cluster.upgrade().ok_or_else(unreachable)?;
         let to = index_of(address).ok_or_else(unreachable)?;
 
