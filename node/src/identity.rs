@@ -11,6 +11,7 @@
 //! 'N' 'r'  1u8 ‖ wire::RecoveryNotes     unsafe recoveries that were carried out here
 //! 'N' 'd'  store ids, u64 BE each        the damaged stores that this one replaces, until they are removed
 //! 'N' 'g'  1u8 ‖ wire::AdmissionRecord   the generations of this directory and of its peers, see `admission`
+//! 'N' 'c'  wire::TimeAnchor              the estimate of the cluster's time, see `pd::time`
 //! 'N' 'q' …, 'N' 't'                     queued eventual writes, see `eventual::queue`
 //! ```
 //!
@@ -131,8 +132,8 @@ impl Identity {
         }))
     }
 
-    /// Moves this directory into the fork called `name`, in one durable write: it gets the fork's cluster id, and forgets
-    /// what it knew about the original's processes. Does nothing if it is in that fork already, or in no cluster.
+    /// Moves this directory into the fork called `name`, in one durable write: it gets the fork's cluster id, and
+    /// forgets the original's processes. Does nothing if it is in that fork already, or in no cluster.
     pub fn fork(&mut self, name: &str) -> Result<(), EngineError> {
         let Some(original) = self.record.as_ref().filter(|record| record.fork_name != name) else { return Ok(()) };
         let record = fork::forked_record(original, name);

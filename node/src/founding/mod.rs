@@ -218,11 +218,14 @@ impl FoundingState {
     }
 
     /// Returns an error message if the probe answers show that a node in the `--join` list belongs to another cluster.
-    /// Used after this node has started.
+    /// Used after this node has started. A store that advertises another address does not count, because a name may
+    /// lead to it by accident for a while.
     pub fn stray(&self, answers: &ProbeResults) -> Option<String> {
         let cluster_id = self.stored_record.as_ref()?.cluster_id;
         let foreign = |(at, answer): &(String, Result<ProbeResponse, String>)| {
-            let record = answer.as_ref().ok()?.record.as_ref().filter(|r| r.cluster_id != cluster_id)?;
+            let is_meant = |answer: &&ProbeResponse| answer.incarnation.as_ref().is_none_or(|it| it.address == *at);
+            let answer = answer.as_ref().ok().filter(is_meant)?;
+            let record = answer.record.as_ref().filter(|r| r.cluster_id != cluster_id)?;
             Some(format!(
                 "this data directory belongs to cluster {cluster_id:x}, but {at} of --join to cluster {:x}: start it with the \
                  addresses of its own cluster, or with an empty directory",

@@ -226,3 +226,18 @@ fn a_node_shares_no_cluster_with_a_build_below_the_oldest_version() {
     let Step::Sync(record) = world.me("a:1").round(&answers) else { panic!("the first founder proposes") };
     assert!(world.me("b:1").accept(&record).is_err());
 }
+
+#[test]
+fn a_name_that_leads_to_another_cluster_by_accident_stops_no_node() {
+    let founder = Founder { address: "a".into(), uuid: Bytes::from_static(&[1; 16]) };
+    let record_of = |cluster_id| record::compose(Proposal::new(cluster_id, 1), std::slice::from_ref(&founder));
+    let join = ["a".to_owned(), "b".to_owned()];
+    let founding = FoundingState::new(founder.clone(), &join, Proposal::new(1, 1), Some(record_of(1)), true);
+
+    for (advertised_address, must_stop) in [("b", true), ("elsewhere", false)] {
+        let incarnation = Some(proto::wire::Incarnation { address: advertised_address.into(), ..Default::default() });
+        let answer = ProbeResponse { record: Some(record_of(2)), incarnation, ..Default::default() };
+        let answers = vec![("b".to_owned(), Ok(answer))];
+        assert_eq!(founding.stray(&answers).is_some(), must_stop, "{advertised_address}");
+    }
+}

@@ -53,7 +53,7 @@ enum Command {
     Backup(backup::BackupOptions),
     /// Restores a backup or a point in time into a new cluster, or one database into a running cluster.
     Restore(backup::RestoreOptions),
-    /// Turns the copy of a stopped node's data directory into a node of a new cluster, such as a staging system.
+    /// Turns the copy of a data directory into a node of a new cluster, such as a staging system.
     Fork(tools::fork::ForkOptions),
     /// Moves a database from PostgreSQL into a cluster, while its application goes on writing. May be repeated after a
     /// failure.

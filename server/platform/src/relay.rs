@@ -56,8 +56,8 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Makes each new connection fail unless it reaches one of the stores that `lookup` returns for its address. Anybody
-    /// may answer at an address without stores. Only the first call counts.
+    /// Makes each new connection fail unless it reaches one of the stores that `lookup` returns for its address.
+    /// Anybody may answer at an address without stores. Only the first call counts.
     pub fn expect_peers(&self, lookup: impl Fn(&str) -> Vec<Peer> + Send + Sync + 'static) {
         self.expected_peers.set(Box::new(lookup));
     }

@@ -34,7 +34,11 @@ pub fn run(options: &ForkOptions) -> anyhow::Result<()> {
     let data_dir = DataDir::open(path, &Build::current()).context("the node must be stopped, and of this release")?;
 
     // With the ledger, an incomplete copy is refused before RocksDB's recovery can hide what it lacks.
-    let ledger = Arc::new(SyncLedger::open(&data_dir.sync_ledger()).context("the sync ledger cannot be opened")?);
+    let ledger_path = data_dir.sync_ledger();
+    let is_ledger_lost = SyncLedger::is_lost(&ledger_path).context("the sync ledger cannot be read")?;
+    ensure!(!is_ledger_lost, "{} is damaged or missing: copy the directory again", ledger_path.display());
+
+    let ledger = Arc::new(SyncLedger::open(&ledger_path).context("the sync ledger cannot be opened")?);
     let detection = DamageDetection { ledger: Some(ledger.clone()), ..DamageDetection::default() };
     let engine = RocksEngine::open_checked(&data_dir.state(), RocksOptions::default(), detection)
         .with_context(|| format!("the store in {} cannot be opened", path.display()))?;
