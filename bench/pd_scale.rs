@@ -205,7 +205,7 @@ impl Model {
         for &id in &self.live {
             let status =
                 wire::StoreStatus { store: Some(wire::Store { id, ..Default::default() }), ..Default::default() };
-            self.cluster.observe_store(self.now, &status, 0);
+            self.cluster.observe_store(self.now, &status);
         }
 
         let (plans, took) =

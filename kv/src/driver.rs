@@ -112,7 +112,7 @@ pub trait Pd: Send + Sync + 'static {
     fn clock_history(&self) -> Arc<ClockHistory> {
         Arc::default()
     }
-    /// This node's wall clock minus cluster time, in ms, as of the last heartbeat; 0 unless the clock is far off. For
+    /// This node's wall clock minus cluster time, in ms, or 0 unless it has been far off for some seconds. For
     /// reports only: to tell the time, use [`Pd::cluster_time_us`].
     fn clock_skew_ms(&self) -> i64 {
         0
@@ -184,6 +184,11 @@ pub trait Clock: MonotonicClock {
     /// milliseconds.
     fn wall_us(&self) -> u64 {
         self.wall_ms() * 1000
+    }
+    /// Identifies the machine's current boot. Readings of the monotonic clock compare across processes with the same
+    /// id. `None` if it is unknown.
+    fn machine_boot_id(&self) -> Option<String> {
+        None
     }
 }
 

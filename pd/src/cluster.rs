@@ -22,7 +22,7 @@ use proto::{
 
 pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
 
-use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS, tso::ClockWitness};
+use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS};
 
 /// The time without a heartbeat after which a store counts as disconnected, in ms. Stores send one heartbeat a second.
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
@@ -43,8 +43,8 @@ pub const MAX_SCAN: usize = 10_000;
 struct StoreHeartbeat {
     /// When the heartbeat arrived, in ms on PD's monotonic clock.
     at_ms: u64,
-    /// The store's wall clock in its last heartbeat, in ms since the Unix epoch.
-    wall_ms: u64,
+    /// The store's wall clock minus cluster time, in ms; 0 unless it is far off.
+    clock_skew_ms: i64,
     regions: u64,
     capacity_bytes: u64,
     available_bytes: u64,
@@ -134,20 +134,6 @@ impl CpuLevel {
     }
 }
 
-/// The median of the stores' wall clocks, kept as an offset from PD's monotonic clock.
-#[derive(Clone, Copy, Debug)]
-pub struct StoreClocks {
-    median_offset_ms: Option<i64>,
-}
-
-impl StoreClocks {
-    /// Returns the stores' median wall clock time at `now`, or `Unknown` until a majority of the stores has reported.
-    pub fn witness(self, now: ClockReading) -> ClockWitness {
-        let median = self.median_offset_ms.map(|offset| now.monotonic_ms.saturating_add_signed(offset));
-        median.map_or(ClockWitness::Unknown, ClockWitness::Median)
-    }
-}
-
 /// PD's in-memory view of all stores and regions.
 #[derive(Clone, Debug)]
 pub struct Cluster {
@@ -164,9 +150,6 @@ pub struct Cluster {
     /// The regions that each store leads, so that a store's report is processed without scanning all regions.
     by_leader: BTreeMap<StoreId, Leaderships>,
     placement_rules: PlacementRules,
-    /// The offset to add to PD's monotonic clock to get the stores' median wall clock time, in ms. `None` until a
-    /// majority of the stores has reported.
-    median_offset_ms: Option<i64>,
     /// Incremented whenever a region changes in a way that matters to planning.
     revision: u64,
 }
@@ -184,7 +167,6 @@ impl Default for Cluster {
             by_start: BTreeMap::new(),
             by_leader: BTreeMap::new(),
             placement_rules: PlacementRules::default(),
-            median_offset_ms: None,
             revision: 0,
         }
     }
@@ -224,7 +206,6 @@ impl Cluster {
         let id = StoreId(record.id);
         let report = self.stores.remove(&id).and_then(|s| s.report);
         self.stores.insert(id, StoreView { record, report });
-        self.median_offset_ms = self.median_offset();
     }
 
     /// A store's durable record.
@@ -246,15 +227,18 @@ impl Cluster {
     }
 
     /// Records a store's heartbeat.
-    pub fn observe_store(&mut self, now: ClockReading, status: &StoreStatus, wall_ms: u64) -> ReportOutcome {
+    pub fn observe_store(&mut self, now: ClockReading, status: &StoreStatus) -> ReportOutcome {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
         let Some(view) = self.stores.get_mut(&id) else { return ReportOutcome::Malformed };
 
         let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
         let was_overloaded = view.report.as_ref().is_some_and(|report| report.was_overloaded);
+        let was_far_off = view.report.as_ref().is_some_and(|report| report.clock_skew_ms != 0);
+        self.revision += u64::from(was_far_off != (status.clock_skew_ms != 0));
+
         view.report = Some(StoreHeartbeat {
             at_ms: now.monotonic_ms,
-            wall_ms,
+            clock_skew_ms: status.clock_skew_ms,
             regions: status.regions,
             capacity_bytes: status.capacity_bytes,
             available_bytes: status.available_bytes,
@@ -271,7 +255,6 @@ impl Cluster {
             relayed_stores: status.relayed_stores.clone(),
         });
 
-        self.median_offset_ms = self.median_offset();
         ReportOutcome::Taken
     }
 
@@ -458,6 +441,7 @@ impl Cluster {
                 boot_id: report.map_or(0, |r| r.boot_id),
                 slow_score: report.map_or(0, |r| r.slow_score),
                 cpu_percent: report.map_or(0, |r| r.cpu_percent),
+                clock_skew_ms: report.map_or(0, |r| r.clock_skew_ms),
                 stopping: report.is_some_and(|r| r.stopping),
                 snapshots: report.and_then(|r| r.snapshots),
                 room: report.map_or(0, |r| r.disk_space as i32),
@@ -573,21 +557,15 @@ impl Cluster {
         !self.by_start.is_empty() && next.is_none()
     }
 
-    /// Returns the stores' median wall clock, against which the timestamp oracle checks PD's own wall clock.
-    pub fn clocks(&self) -> StoreClocks {
-        StoreClocks { median_offset_ms: self.median_offset_ms }
+    /// Returns the stores from which PD expects heartbeats: those that were neither removed nor replaced.
+    pub fn expected_ids(&self) -> Vec<StoreId> {
+        self.stores.iter().filter(|(_, view)| view.is_expected()).map(|(id, _)| *id).collect()
     }
 
-    fn median_offset(&self) -> Option<i64> {
-        let voting: Vec<_> = self.stores.values().filter(|s| s.is_expected()).collect();
-        let reports = voting.iter().filter_map(|s| s.report.as_ref());
-        // The casts to i64 are safe, and the subtraction saturates only if a store reports a bogus wall clock time.
-        let mut offsets: Vec<_> = reports.map(|r| (r.wall_ms as i64).saturating_sub(r.at_ms as i64)).collect();
-        if offsets.len() * 2 <= voting.len() {
-            return None;
-        }
-        offsets.sort_unstable();
-        Some(offsets[(offsets.len() - 1) / 2])
+    /// Returns whether the region is PD's own, and the store should not lead it because its wall clock is far off.
+    pub fn clock_bars_leader(&self, region: RegionId, store: StoreId) -> bool {
+        let report = || self.stores.get(&store).and_then(|view| view.report.as_ref());
+        region == proto::PD_REGION && report().is_some_and(|report| report.clock_skew_ms != 0)
     }
 }
 

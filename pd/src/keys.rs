@@ -13,6 +13,7 @@
 //! kind 7  id 0         the placement rules: wire::PlacementRules
 //! kind 8  id 0         the cluster version: wire::ClusterVersion; without it, that of the founding record
 //! kind 9  id 0         the service safe points and the timeline: wire::ServiceSafePoints
+//! kind 10 id 0         the clock history: wire::ClockHistory
 //! kind 11 id 0         the id of the cluster whose addresses the stores' records hold: u64 BE
 //! ```
 //!
@@ -32,6 +33,7 @@ const KIND_SAFE_POINT: u32 = 6;
 const KIND_PLACEMENT_RULES: u32 = 7;
 const KIND_CLUSTER_VERSION: u32 = 8;
 const KIND_SERVICE_SAFE_POINTS: u32 = 9;
+const KIND_CLOCK_HISTORY: u32 = 10;
 const KIND_CLUSTER_ID: u32 = 11;
 
 fn key(kind: u32, id: u64) -> Bytes {
@@ -81,6 +83,10 @@ pub fn service_safe_points() -> Bytes {
 /// The key of the cluster's id, by which a fork notices that the stores' records are its original's.
 pub fn cluster_id() -> Bytes {
     key(KIND_CLUSTER_ID, 0)
+}
+/// The key of the clock history.
+pub fn clock_history() -> Bytes {
+    key(KIND_CLOCK_HISTORY, 0)
 }
 /// The range of all of PD's keys.
 pub fn all() -> KeyRange {

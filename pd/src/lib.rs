@@ -14,8 +14,8 @@
 //!
 //! PD's logic consists of pure state machines: time comes in as [`ClockReading`], and state to persist goes out as a
 //! value that [`Service`] writes before it responds. Only a few things are durable: the stores, the upper bound of
-//! issued timestamps, the next ids, the published catalog version, the GC safe point, the disabled schedulers and the
-//! placement rules. A new PD rebuilds everything else from the reports of stores and gateways.
+//! issued timestamps, the clock history, the next ids, the published catalog version, the GC safe point, the disabled
+//! schedulers and the placement rules. A new PD rebuilds everything else from the reports of stores and gateways.
 //!
 //! # Placement
 //!
@@ -97,6 +97,8 @@ pub enum Planted {
     /// Injected bug: while one voter is silent, another one is demoted and removed without checking that a quorum
     /// remains.
     RemovalBelowQuorum,
+    /// Injected bug: timestamps follow the wall clock of PD's node, however wrong it is.
+    TimestampsFollowWallClock,
 }
 
 #[cfg(test)]

@@ -87,7 +87,9 @@ pub fn best_leader(scheduling_view: &SchedulingView<'_>, view: &RegionView, leav
         .map(|p| p.store)
         .filter(fits)
         .min_by_key(|s| {
-            (!eligibility.prefers(*s), !eligibility.allows(*s), scheduling_view.site(*s).map(|s| s.leaders), *s)
+            let has_wrong_clock = scheduling_view.cluster.clock_bars_leader(view.id(), *s);
+            let leaders = scheduling_view.site(*s).map(|s| s.leaders);
+            (has_wrong_clock, !eligibility.prefers(*s), !eligibility.allows(*s), leaders, *s)
         })
 }
 

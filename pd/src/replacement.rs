@@ -49,7 +49,7 @@ mod tests {
         let mut cluster = Cluster::new(now, stores.iter().map(|(id, _)| record(*id)).collect(), vec![]);
         for (id, health) in stores.iter().filter(|(_, health)| *health != 's') {
             let status = StoreStatus { store: Some(record(*id)), damaged: *health == 'd', ..StoreStatus::default() };
-            cluster.observe_store(now, &status, 0);
+            cluster.observe_store(now, &status);
         }
 
         let peer = |(id, _): &(u64, char)| Peer { id: PeerId(*id), store: StoreId(*id), role: PeerRole::Voter };

@@ -14,6 +14,7 @@ mod operators;
 mod placement;
 mod safe_point;
 mod stores;
+mod time;
 mod timestamps;
 mod version;
 
@@ -42,6 +43,7 @@ use crate::{
     ids::{self, NextIds, Sequence},
     keys,
     planner::PlanningInputs,
+    tso::timekeeper::Timekeeper,
     violations,
 };
 
@@ -60,6 +62,8 @@ pub struct Settings {
     pub founded: Vec<Region>,
     /// The cluster version with which the cluster was created.
     pub founded_version: u32,
+    /// This node's estimate of the physical time, as of the reading that [`Service::start`] gets.
+    pub time_estimate: Option<wire::TimeEstimate>,
     /// The scheduling configuration. At startup, PD also disables the schedulers that an administrator has switched
     /// off.
     pub rules: Rules,
@@ -189,6 +193,13 @@ impl Service {
             at_rest: None,
         };
 
+        let oracle = TimestampOracle {
+            tso: Tso::restore(bound),
+            timekeeper: Timekeeper::restore(now, bound, time::load(&durable)?, settings.time_estimate),
+            #[cfg(feature = "planted-bugs")]
+            planted: settings.planted,
+        };
+
         tracing::info!(
             term = settings.term.0,
             peer = settings.me.id.0,
@@ -199,7 +210,7 @@ impl Service {
         Ok(Service {
             settings,
             meta,
-            oracle: Mutex::new(TimestampOracle { tso: Tso::restore(bound), clocks: state.cluster.clocks() }),
+            oracle: Mutex::new(oracle),
             state: Mutex::new(state),
             write_lock: tokio::sync::Mutex::new(()),
             failed: AtomicBool::new(false),
@@ -285,6 +296,8 @@ impl Service {
         use proto::wire::pd_response::Body as Out;
         Ok(match body {
             Body::Timestamp(r) => Out::Timestamp(self.issue_timestamps(now, r.count).await?),
+            Body::ClusterTime(_) => Out::ClusterTime(self.cluster_time(now).await?),
+            Body::ConfirmTime(_) => Out::ConfirmTime(self.confirm_time(now).await?),
             Body::AllocIds(r) => Out::AllocIds(self.alloc_ids(r.count).await?),
             Body::RegisterStore(r) => Out::RegisterStore(self.register_store(now, r).await?),
             Body::GetRegion(r) => {
@@ -304,7 +317,8 @@ impl Service {
             Body::GetStores(_) => Out::GetStores(GetStoresResponse { stores: self.stores(now) }),
             Body::ClusterStatus(_) => {
                 let safe_point = Some(self.safe_point());
-                Out::ClusterStatus(ClusterStatusResponse { safe_point, ..self.cluster_status(now) })
+                let clock_history = Some(self.clock_history().into());
+                Out::ClusterStatus(ClusterStatusResponse { safe_point, clock_history, ..self.cluster_status(now) })
             }
             Body::Plan(r) => Out::Plan(self.plan_admin_request(now, r).await?),
             Body::Operators(r) => Out::Operators(self.list_operators(now, r)),

@@ -8,11 +8,10 @@
 //!
 //! A timestamp is `physical milliseconds << 18 | logical counter`. PD issues timestamps only below a `bound` that it
 //! has persisted in region 1, and raises the bound as needed. A new PD starts at that bound, and so above everything
-//! that the old PD issued. If the wall clock steps back, PD keeps counting up from the last timestamp.
-//!
-//! A wall clock that jumps ahead must not drag the timestamps with it, because that cannot be undone. The physical part
-//! therefore stays within [`MAX_AHEAD_MS`] of the stores' median wall clock. Until a majority of the stores has
-//! reported, the last known median or the persisted bound is used instead.
+//! that the old PD issued. The physical part comes from the [`timekeeper`]. While that is behind the last timestamp,
+//! as it may be for a moment after a fail-over, PD keeps counting up from there.
+
+pub mod timekeeper;
 
 use proto::{Timestamp, timestamp::LOGICAL_BITS};
 
@@ -23,28 +22,18 @@ pub const WINDOW_MS: u64 = 1_500;
 /// PD raises the persisted upper bound of timestamps in the background when it is less than this many ms away. An idle
 /// PD skips that.
 pub const REFRESH_BELOW_MS: u64 = 1_000;
-/// How far the physical part of timestamps may run ahead of the stores' median wall clock, in ms. This limits the
-/// damage from a wrong clock on PD's node, and is still far above normal clock drift.
-pub const MAX_AHEAD_MS: u64 = 10_000;
+/// The least distance of a new bound from the last timestamp, in ms. It is small, so that fail-overs in quick succession
+/// do not drive timestamps ever further ahead of the clock.
+const MIN_WINDOW_MS: u64 = 20;
 /// The maximum number of timestamps in one request: a quarter of one millisecond's logical range.
 pub const MAX_COUNT: u32 = 1 << 16;
-
-/// The wall clock time according to the stores. The timestamp oracle uses it to limit the effect of a wrong wall clock
-/// on PD's node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockWitness {
-    /// The median of the stores' wall clocks, in ms, extrapolated from their last reports to the present.
-    Median(u64),
-    /// Fewer than a majority of the stores have reported their wall clocks to this PD.
-    Unknown,
-}
 
 /// The reason why timestamps cannot be allocated yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TsoUnavailable {
     /// Persist this new upper bound of timestamps (milliseconds), call [`Tso::extended`], then ask again.
     Extend(u64),
-    /// The cluster is new, and PD cannot check its own wall clock until a majority of the stores has reported theirs.
+    /// PD does not know the time until the stores have reported their clocks.
     ClocksUnknown,
 }
 
@@ -52,9 +41,6 @@ pub enum TsoUnavailable {
 /// caller has raised that bound and called [`Tso::extended`].
 #[derive(Clone, Debug)]
 pub struct Tso {
-    /// The cap on wall clock readings, in ms, which keeps a wrong clock from pushing timestamps into the future. `None`
-    /// in a new cluster until the stores have reported their clocks.
-    ceiling_ms: Option<u64>,
     /// The persisted upper bound of the timestamps' physical part, in ms. All issued timestamps are below it.
     bound_ms: u64,
     /// The last timestamp issued, or the last that the previous PD may have issued.
@@ -70,7 +56,6 @@ impl Tso {
     /// issued so far, or 0 in a new cluster.
     pub fn restore(durable_bound_ms: u64) -> Self {
         Tso {
-            ceiling_ms: (durable_bound_ms > 0).then_some(durable_bound_ms + MAX_AHEAD_MS),
             bound_ms: durable_bound_ms,
             last_issued: (durable_bound_ms << LOGICAL_BITS).saturating_sub(1),
             issued_since_refresh: false,
@@ -78,24 +63,16 @@ impl Tso {
         }
     }
 
-    /// Returns the physical time to use: the wall clock, capped at `MAX_AHEAD_MS` beyond the stores' median.
-    fn physical_ms(&mut self, wall_ms: u64, witness: ClockWitness) -> Option<u64> {
-        if let ClockWitness::Median(median) = witness {
-            self.ceiling_ms = Some(median.saturating_add(MAX_AHEAD_MS));
-        }
-        self.ceiling_ms.map(|ceiling| wall_ms.min(ceiling))
-    }
-
     /// Takes `count` (1 ..= [`MAX_COUNT`]) consecutive timestamps and returns the last of them.
-    pub fn allocate(&mut self, wall_ms: u64, witness: ClockWitness, count: u32) -> Result<Timestamp, TsoUnavailable> {
+    pub fn allocate(&mut self, physical_ms: u64, count: u32) -> Result<Timestamp, TsoUnavailable> {
         assert!((1..=MAX_COUNT).contains(&count), "count {count} of timestamps is out of bounds");
 
-        let physical = self.physical_ms(wall_ms, witness).ok_or(TsoUnavailable::ClocksUnknown)?;
-        let first = (self.last_issued + 1).max(physical << LOGICAL_BITS);
+        let first = (self.last_issued + 1).max(physical_ms << LOGICAL_BITS);
         let last = first + u64::from(count) - 1;
         // Only timestamps below the durable bound are issued, because the next PD starts at that bound.
         if last >> LOGICAL_BITS >= self.bound_ms {
-            return Err(TsoUnavailable::Extend((last >> LOGICAL_BITS) + WINDOW_MS));
+            let bound_ms = (physical_ms + WINDOW_MS).max((last >> LOGICAL_BITS) + MIN_WINDOW_MS);
+            return Err(TsoUnavailable::Extend(bound_ms));
         }
 
         assert!(first > self.last_issued, "timestamps only grow");
@@ -107,10 +84,9 @@ impl Tso {
 
     /// Returns a new timestamp bound to persist now, so that requests never have to wait for one. Returns `None` if the
     /// current bound is far enough ahead, or no timestamp was issued since the last call.
-    pub fn refresh(&mut self, wall_ms: u64, witness: ClockWitness) -> Option<u64> {
-        let physical = self.physical_ms(wall_ms, witness)?.max(self.last_issued >> LOGICAL_BITS);
+    pub fn refresh(&mut self, physical_ms: u64) -> Option<u64> {
         let used = std::mem::take(&mut self.issued_since_refresh);
-        (used && physical + REFRESH_BELOW_MS > self.bound_ms).then_some(physical + WINDOW_MS)
+        (used && physical_ms + REFRESH_BELOW_MS > self.bound_ms).then_some(physical_ms + WINDOW_MS)
     }
 
     /// Records that the upper bound of timestamps has been raised to `bound_ms` on disk. A lower value is ignored.
@@ -145,9 +121,9 @@ mod tests {
     /// One randomly generated event of the property test.
     #[derive(Clone, Debug)]
     enum Step {
-        /// A request: the wall clock in ms, the number of timestamps, and whether the stores' clocks are known.
-        Ask(u64, u32, bool),
-        /// The background task that raises the persisted timestamp bound runs, at this wall clock time in ms.
+        /// A request: the physical time in ms, and the number of timestamps.
+        Ask(u64, u32),
+        /// The background task that raises the persisted timestamp bound runs, at this physical time in ms.
         Refresh(u64),
         /// PD crashes. `lands` tells whether an in-flight write still becomes durable.
         Crash { lands: bool },
@@ -155,7 +131,7 @@ mod tests {
 
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
-            6 => (0..60_000u64, 1..=MAX_COUNT, any::<bool>()).prop_map(|(w, c, k)| Step::Ask(w, c, k)),
+            6 => (0..60_000u64, 1..=MAX_COUNT).prop_map(|(time, count)| Step::Ask(time, count)),
             2 => (0..60_000u64).prop_map(Step::Refresh),
             1 => any::<bool>().prop_map(|lands| Step::Crash { lands }),
         ]
@@ -169,9 +145,8 @@ mod tests {
             let mut tso = Tso::restore(0);
             for step in steps {
                 match step {
-                    Step::Ask(wall, count, known) => {
-                        let witness = if known { ClockWitness::Median(30_000) } else { ClockWitness::Unknown };
-                        match tso.allocate(wall, witness, count) {
+                    Step::Ask(time, count) => {
+                        match tso.allocate(time, count) {
                             Ok(last) => {
                                 let first = Timestamp(last.0 - u64::from(count) + 1);
                                 prop_assert!(first > newest);
@@ -183,16 +158,16 @@ mod tests {
                                 // Persisting the new bound either completes at once, or is still in flight when PD may
                                 // crash.
                                 on_its_way = Some(bound);
-                                if wall % 3 > 0 {
+                                if time % 3 > 0 {
                                     durable = bound;
                                     tso.extended(bound);
                                 }
                             }
-                            Err(TsoUnavailable::ClocksUnknown) => prop_assert!(!known && newest == Timestamp::ZERO),
+                            Err(TsoUnavailable::ClocksUnknown) => prop_assert!(false, "the caller gave the time"),
                         }
                     }
-                    Step::Refresh(wall) => {
-                        if let Some(bound) = tso.refresh(wall, ClockWitness::Median(30_000)) {
+                    Step::Refresh(time) => {
+                        if let Some(bound) = tso.refresh(time) {
                             durable = durable.max(bound);
                             tso.extended(bound);
                         }

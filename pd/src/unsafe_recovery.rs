@@ -21,12 +21,12 @@ pub const IDS_SKIPPED: u64 = 1 << 20;
 
 /// Returns the writes that repair PD's persisted records after the stores `lost` are gone for good. `durable` is the
 /// surviving replica's copy of those records. `largest_id` is the largest store, region or peer id seen anywhere, and
-/// `wall_ms` is the Unix time in milliseconds.
+/// `physical_ms` is the present physical part of timestamps.
 pub fn writes(
     durable: &BTreeMap<Bytes, Bytes>,
     lost: &[StoreId],
     largest_id: u64,
-    wall_ms: u64,
+    physical_ms: u64,
 ) -> Result<Vec<MetaWrite>, MetaError> {
     let number = |key: &Bytes| match durable.get(key) {
         None => Ok(0),
@@ -37,9 +37,9 @@ pub fn writes(
     let cluster = keys::next_id(Sequence::Cluster);
     let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
     let next_cluster = number(&cluster)?.max(largest_id).saturating_add(IDS_SKIPPED);
-    // Move the timestamp bound past anything that the lost PD issued, which is at most `WINDOW_MS` ahead of the wall
+    // Move the timestamp bound past anything that the lost PD issued, which is at most `WINDOW_MS` ahead of its
     // clock.
-    let bound = number(&keys::window())?.max(wall_ms).saturating_add(WINDOW_MS);
+    let bound = number(&keys::window())?.max(physical_ms).saturating_add(WINDOW_MS);
 
     let mut writes = vec![
         (callers, Some(keys::encode_u64(next_caller))),

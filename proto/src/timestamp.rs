@@ -5,7 +5,7 @@ use std::fmt;
 /// How many low bits count events within a millisecond.
 pub const LOGICAL_BITS: u32 = 18;
 
-/// A timestamp from PD, which orders transactions. The high bits are Unix milliseconds, and the low 18 bits a logical
+/// A timestamp from PD, which orders transactions. The high bits count milliseconds, and the low 18 bits are a logical
 /// counter. Zero means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
@@ -21,7 +21,7 @@ impl Timestamp {
         debug_assert!(logical < 1 << LOGICAL_BITS);
         Timestamp(physical_ms << LOGICAL_BITS | logical)
     }
-    /// Milliseconds since the Unix epoch, by PD's clock.
+    /// Elapsed milliseconds. They equal Unix time unless the wall clocks have jumped; see [`crate::clock_history`].
     pub fn physical_ms(self) -> u64 {
         self.0 >> LOGICAL_BITS
     }

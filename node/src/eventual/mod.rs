@@ -10,7 +10,8 @@
 //!
 //! A write needs no quorum, leader or PD. Neither does a read, if this store has a replica of the key. A queued write
 //! survives a restart of this node, but not the loss of its disk. Of two writes of a key, the one with the later
-//! timestamp wins on all nodes. Timestamps come from wall clocks, so a node whose clock is ahead wins over others.
+//! timestamp wins on all nodes. Timestamps are the node's estimate of PD's physical time, so a wrong wall clock gains
+//! at most half a second, unless the machine has rebooted and has not heard from PD since.
 
 pub mod queue;
 
@@ -30,6 +31,7 @@ use raftstore::{
 };
 use tokio::sync::watch;
 
+use crate::pd::ClusterClock;
 use queue::{Queue, QueueFull};
 
 /// The pause before retrying to flush queued writes to regions that were unreachable.
@@ -41,6 +43,7 @@ pub struct EventualWriter {
     store: StoreHandle,
     spaces: Namespaces,
     clock: Arc<dyn Clock>,
+    time: Arc<ClusterClock>,
     queue: Mutex<Queue>,
     /// Counts accepted writes. A change wakes the background task (`carry`) that flushes the queue to the regions.
     accepted_writes: watch::Sender<u64>,
@@ -57,6 +60,7 @@ impl EventualWriter {
         store: StoreHandle,
         spaces: Namespaces,
         clock: Arc<dyn Clock>,
+        time: Arc<ClusterClock>,
     ) -> Result<EventualWriter, EngineError> {
         let mut queue = Queue::default();
         let snapshot = engine.snapshot();
@@ -79,6 +83,7 @@ impl EventualWriter {
             store,
             spaces,
             clock,
+            time,
             queue: Mutex::new(queue),
             accepted_writes: watch::Sender::new(0),
         })
@@ -91,7 +96,7 @@ impl EventualWriter {
         // Sync while holding the lock, so that readers see only durable writes, and records are written in timestamp
         // order.
         let mut queue = self.queue.lock();
-        let stamped = queue.stamp(namespace.keyspace, changes, self.clock.wall_ms(), self.store.store());
+        let stamped = queue.stamp(namespace.keyspace, changes, self.time.physical_ms(), self.store.store());
         let full =
             |QueueFull| Error::Unavailable("the queue of eventual writes is full: its regions can't be reached".into());
         let stamped = stamped.map_err(full)?;

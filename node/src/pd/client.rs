@@ -18,6 +18,7 @@ use kv::{Clock, PdError, Spawn, critical_path::PathMark, deadlock::Deadlock, row
 use parking_lot::{Mutex, RwLock};
 use proto::{
     ClusterId, KeyRange, PROTOCOL_VERSION, Region, StoreId, Timestamp,
+    clock_history::ClockHistory,
     wire::{
         self, AllocIdsRequest, CancelOperatorRequest, CancelOperatorResponse, CatalogLeaseRequest,
         CatalogPublishRequest, ClusterStatusRequest, ClusterStatusResponse, FindRegionRequest, FindRegionResponse,
@@ -32,7 +33,10 @@ use proto::{
 use raftstore::Instant;
 use tokio::sync::{Notify, oneshot};
 
-use super::role::{MAX_WAIT_MS, PdRole};
+use super::{
+    ClusterClock,
+    role::{MAX_WAIT_MS, PdRole},
+};
 use crate::{AddressBook, CallError, NodeRpc, NodeVersion};
 
 /// How long a call keeps searching for PD: the time of several elections.
@@ -76,6 +80,8 @@ pub struct PdClientDrivers {
     pub book: Arc<AddressBook>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
+    /// The cluster's time as this node knows it.
+    pub time: Arc<ClusterClock>,
     /// Starts background tasks.
     pub spawn: Arc<dyn Spawn>,
     /// The cluster version as this node knows it.
@@ -195,6 +201,11 @@ impl PdClient {
         let old = std::mem::replace(&mut target.candidates, peers);
         std::mem::replace(&mut target.conf_ver, region.epoch.conf_ver) != region.epoch.conf_ver
             || old != target.candidates
+    }
+
+    /// Returns the cluster's time as this node knows it.
+    pub fn time(&self) -> &Arc<ClusterClock> {
+        &self.inner.drivers.time
     }
 
     /// Returns the stores on which this client looks for PD.
@@ -618,6 +629,27 @@ impl kv::Pd for PdClient {
             spawn.spawn(Box::pin(renew_spare_timestamps(Arc::downgrade(&self.inner), Arc::clone(clock))));
         }
         spare
+    }
+
+    async fn cluster_time(&self) -> Result<(Timestamp, ClockHistory), PdError> {
+        let response = self.call(Body::ClusterTime(wire::ClusterTimeRequest {}), self.deadline()).await?;
+        let Out::ClusterTime(time) = response else { return Err(unexpected_response()) };
+
+        let history = ClockHistory::from(time.history.unwrap_or_default());
+        self.time().learn_history(history.clone());
+        Ok((Timestamp(time.timestamp), history))
+    }
+
+    fn clock_history(&self) -> Arc<ClockHistory> {
+        self.time().history()
+    }
+
+    fn clock_skew_ms(&self) -> i64 {
+        self.time().skew_ms()
+    }
+
+    fn cluster_time_us(&self, wall_us: u64) -> u64 {
+        self.time().cluster_time_us(wall_us)
     }
 
     fn is_remote(&self) -> bool {

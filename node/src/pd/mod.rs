@@ -5,6 +5,8 @@ pub(crate) mod discovery;
 pub mod heartbeat;
 pub mod region_one;
 pub mod role;
+pub mod time;
 
 pub use client::PdClient;
 pub use role::PdRole;
+pub use time::ClusterClock;

@@ -24,7 +24,7 @@ use proto::{
 use raftstore::{Instant, Leadership, ReplicaView, StoreHandle};
 use tokio::sync::watch;
 
-use super::region_one::RegionOne;
+use super::{ClusterClock, region_one::RegionOne};
 use crate::load::LoadMeter;
 
 /// How often PD checks whether to raise the persisted upper bound of its timestamps. The check must run a few times per
@@ -63,6 +63,7 @@ pub struct PdRole {
     origin: PdBootstrap,
     store: StoreHandle,
     clock: Arc<dyn Clock>,
+    time: Arc<ClusterClock>,
     /// Watches who leads region 1, as this store's replica sees it. Shows no leader if the store has no such replica.
     leadership: watch::Receiver<Leadership>,
     running: RwLock<Option<Arc<Service>>>,
@@ -81,10 +82,16 @@ pub fn now(clock: &dyn Clock) -> ClockReading {
 
 impl PdRole {
     /// Creates the role for this node's store. It is inactive until [`PdRole::run`].
-    pub fn new(origin: PdBootstrap, store: StoreHandle, load: Arc<LoadMeter>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(
+        origin: PdBootstrap,
+        store: StoreHandle,
+        load: Arc<LoadMeter>,
+        clock: Arc<dyn Clock>,
+        time: Arc<ClusterClock>,
+    ) -> Self {
         let leadership = store.watch(PD_REGION);
         let (running, deadlocks, other_pd_seen) = Default::default();
-        PdRole { origin, store, clock, leadership, running, deadlock_detector: deadlocks, load, other_pd_seen }
+        PdRole { origin, store, clock, time, leadership, running, deadlock_detector: deadlocks, load, other_pd_seen }
     }
 
     /// Whether this node is PD, as far as it knows.
@@ -164,6 +171,7 @@ impl PdRole {
             founders: self.origin.founders.clone(),
             founded: self.origin.founded.clone(),
             founded_version: self.origin.founded_version,
+            time_estimate: self.time.estimate(),
             rules: self.origin.rules.clone(),
             #[cfg(feature = "planted-bugs")]
             planted: self.origin.planted,
@@ -196,7 +204,7 @@ impl PdRole {
         if let Some(service) = service
             && let Err(error) = service.tick(now(&*self.clock)).await
         {
-            tracing::warn!(term = service.term().0, %error, "PD could not extend its timestamp window");
+            tracing::warn!(term = service.term().0, %error, "PD could not persist its time");
             return;
         }
 

@@ -33,7 +33,7 @@ use raftstore::{
     store::recovery::{RecoveryFloor, SurvivingReplica, catch_up, go_on_alone, list_replicas},
 };
 
-use crate::identity::Identity;
+use crate::{identity::Identity, pd::ClusterClock};
 pub use plan::{FORMAT, RecoveryOptions};
 
 /// Why an unsafe recovery could not inspect a store, or apply its plan.
@@ -140,9 +140,14 @@ impl StoppedStore {
         Ok(done)
     }
 
-    /// Applies the plan to this store, and returns the regions recovered here. `wall_ms` is the Unix time in
-    /// milliseconds. Idempotent.
-    pub fn apply(&self, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<Region>, RecoveryError> {
+    /// Returns the present physical part of timestamps. It rests on the wall clock only if the machine has rebooted.
+    pub fn physical_ms(&self, clock: Arc<dyn kv::Clock>) -> Result<u64, RecoveryError> {
+        Ok(ClusterClock::open(self.engine.clone(), clock)?.physical_ms())
+    }
+
+    /// Applies the plan to this store, and returns the regions recovered here. `physical_ms` comes from
+    /// [`StoppedStore::physical_ms`]. Idempotent.
+    pub fn apply(&self, plan: &RecoveryPlan, physical_ms: u64) -> Result<Vec<Region>, RecoveryError> {
         if self.is_done(plan)? {
             let notes = self.identity.recoveries()?.notes;
             let done = notes.into_iter().filter(|n| n.plan_id == plan.plan_id).flat_map(|n| n.regions);
@@ -159,7 +164,7 @@ impl StoppedStore {
                 continue;
             }
             let keeps = rescue.keeps.clone().map(|range| (range.into(), rescue.version_floor));
-            regions.push(self.recover_region(plan, id, keeps, wall_ms)?);
+            regions.push(self.recover_region(plan, id, keeps, physical_ms)?);
         }
         regions.extend(self.recover_split_regions(plan)?);
 
@@ -209,11 +214,11 @@ impl StoppedStore {
         plan: &RecoveryPlan,
         region: RegionId,
         keeps: Option<(KeyRange, u64)>,
-        wall_ms: u64,
+        physical_ms: u64,
     ) -> Result<Region, RecoveryError> {
         let floor = RecoveryFloor { conf_ver: plan.conf_ver_floor, term: Term(plan.term_floor), keeps };
         let extra_writes = |state: &dyn Snapshot| match region {
-            PD_REGION => pd_counter_writes(state, plan, wall_ms),
+            PD_REGION => pd_counter_writes(state, plan, physical_ms),
             _ => Ok(Vec::new()),
         };
         Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, extra_writes)?)
@@ -245,7 +250,7 @@ fn region_of(rescue: &wire::Rescue) -> RegionId {
 
 /// Returns the writes that advance PD's persisted id and timestamp counters past any value that the lost stores may
 /// have issued.
-fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
+fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, physical_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
     let range = pd::keys::all();
     let mut cursor = state.cursor(Cf::Data, &range.start, &range.end);
     let mut durable = BTreeMap::new();
@@ -256,7 +261,7 @@ fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) ->
     }
 
     let lost: Vec<_> = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
-    let writes = pd::unsafe_recovery::writes(&durable, &lost, plan.largest_id, wall_ms);
+    let writes = pd::unsafe_recovery::writes(&durable, &lost, plan.largest_id, physical_ms);
     let writes = writes.map_err(|e| EngineError::Corrupt(e.to_string()))?;
 
     let op = |(key, value): pd::MetaWrite| match value {

@@ -117,11 +117,7 @@ fn a_score_near_the_border_does_not_change_the_verdict_to_and_fro() {
     let store = wire::Store { id: 1, ..wire::Store::default() };
     let mut cluster = Cluster::new(now, vec![store.clone()], Vec::new());
     let verdicts = [49, 50, 49, 35, 34, 49].map(|slow_score| {
-        cluster.observe_store(
-            now,
-            &StoreStatus { store: Some(store.clone()), slow_score, ..StoreStatus::default() },
-            0,
-        );
+        cluster.observe_store(now, &StoreStatus { store: Some(store.clone()), slow_score, ..StoreStatus::default() });
         cluster.store_looks(now).all(|store| store.slow)
     });
     assert_eq!(verdicts, [false, true, true, true, false, false]);

@@ -13,11 +13,7 @@ use proto::{
 };
 use test_each_file::test_each_path;
 
-use crate::{
-    CatalogLeases, ClockReading, Cluster, Tso,
-    cluster::RegionView,
-    tso::{ClockWitness, TsoUnavailable},
-};
+use crate::{CatalogLeases, ClockReading, Cluster, Tso, cluster::RegionView, tso::TsoUnavailable};
 
 test_each_path! { in "pd/testscripts/tso" as tso => |path: &std::path::Path| run(&mut TsoScript(Tso::restore(0)), path) }
 test_each_path! { in "pd/testscripts/catalog_lease" as catalog_lease => |path: &std::path::Path| {
@@ -67,18 +63,17 @@ impl Runner for TsoScript {
             return Ok(String::new());
         }
 
-        let wall = number(&mut args, "wall")?.ok_or("wall=")?;
-        let witness = number(&mut args, "median")?.map_or(ClockWitness::Unknown, ClockWitness::Median);
+        let physical_ms = number(&mut args, "at")?.ok_or("at=")?;
         let count = number(&mut args, "count")?.unwrap_or(1);
         args.reject_next()?;
 
         Ok(match command.name.as_str() {
-            "allocate" => match self.0.allocate(wall, witness, count) {
+            "allocate" => match self.0.allocate(physical_ms, count) {
                 Ok(last) => last.to_string(),
                 Err(TsoUnavailable::Extend(bound)) => format!("extend {bound}"),
                 Err(TsoUnavailable::ClocksUnknown) => "clocks unknown".into(),
             },
-            "refresh" => self.0.refresh(wall, witness).map_or("enough".into(), |b| b.to_string()),
+            "refresh" => self.0.refresh(physical_ms).map_or("enough".into(), |b| b.to_string()),
             other => return Err(format!("unknown command {other}").into()),
         })
     }
@@ -219,9 +214,8 @@ impl Runner for ClusterScript {
             }
             "store" => {
                 let id = args.next_pos().ok_or("a store")?.parse()?;
-                let wall = number(&mut args, "wall")?.unwrap_or(0);
                 let store = Some(Store { id, ..Store::default() });
-                observed(self.cluster.observe_store(self.now, &StoreStatus { store, ..StoreStatus::default() }, wall))
+                observed(self.cluster.observe_store(self.now, &StoreStatus { store, ..StoreStatus::default() }))
             }
             "full" => {
                 self.cluster.retain_led(StoreId(number(&mut args, "store")?.ok_or("store=")?), &Default::default());
@@ -246,10 +240,6 @@ impl Runner for ClusterScript {
             "regions" => self.listing(),
             "stores" => self.stores(),
             "ready" => if self.cluster.is_ready(self.now) { "yes" } else { "no" }.into(),
-            "clock" => match self.cluster.clocks().witness(self.now) {
-                ClockWitness::Median(ms) => ms.to_string(),
-                ClockWitness::Unknown => "unknown".into(),
-            },
             other => return Err(format!("unknown command {other}").into()),
         };
 

@@ -89,7 +89,7 @@ impl PlanScript {
                 ..StoreStatus::default()
             };
             if !self.silent.contains(&id) {
-                self.cluster.observe_store(self.now, &status, 0);
+                self.cluster.observe_store(self.now, &status);
             }
         }
     }

@@ -60,6 +60,10 @@ fn outweighs_group(scheduling_view: &SchedulingView<'_>, pd: &RegionView) -> boo
 
 fn transfer_home(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let to = scheduling_view.home(view).filter(|home| !view.is_led_by(*home) && scheduling_view.is_bound(view))?;
+    if scheduling_view.cluster.clock_bars_leader(view.id(), to) {
+        return None;
+    }
+
     let reason = match view.gateway() {
         None => format!("small tables in use gather on {to}"),
         Some(_) => format!("the gateway of {to} sends most of its requests"),

@@ -1,4 +1,5 @@
 //! Moves leaders, including PD's, off stores that are draining, removed or stopping, or whose disk is slow or full.
+//! Moves PD off a store whose wall clock is far off.
 
 use proto::wire::StoreState;
 
@@ -16,7 +17,10 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let mut plans = Vec::new();
     for view in scheduling_view.cluster.views() {
         let Some(site) = view.leader.and_then(|l| scheduling_view.site(l.store)) else { continue };
-        let Some(cause) = eviction_reason(site) else { continue };
+        let has_wrong_clock = |store| scheduling_view.cluster.clock_bars_leader(view.id(), store);
+        let store_cause = eviction_reason(site);
+        let clock_cause = has_wrong_clock(site.store).then_some("has a clock that is far off");
+        let Some(cause) = store_cause.or(clock_cause) else { continue };
         if !scheduling_view.is_free(view) || view.is_joint() {
             continue;
         }
@@ -24,6 +28,10 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
         let from = site.store;
         let left = site.leaders;
         let Some(to) = best_leader(&scheduling_view, view, &[from]) else { continue };
+        if store_cause.is_none() && has_wrong_clock(to) {
+            continue;
+        }
+
         let reason = format!("{from} {cause} and leads {left} regions; {to} takes this one");
         let plan = make(view, Kind::Repair, RULE, vec![Step::TransferLeader { to }], reason);
         if scheduling_view.has_room(&plan) {

@@ -23,6 +23,7 @@ impl Service {
                 self.note_recoveries(&request.recovery_plans).await?;
                 self.update_store_record(&request).await?;
                 self.activate_version().await?;
+                self.observe_clocks(now, store, &request).await?;
                 let stale = request.stale.clone();
                 let safe_point = self.on_gc_report(now, store, request.safe_point.as_ref());
                 self.apply_heartbeat(now, request);
@@ -52,6 +53,7 @@ impl Service {
             may_replace: is_admitted && replacement::is_given_up(&state.cluster, store),
             safe_point,
             version: Some(state.version),
+            time: self.time_sample(now),
         })
     }
 
@@ -190,8 +192,7 @@ impl Service {
         let mut state = self.state.lock();
         let Some(status) = &request.store else { return };
         let store = StoreId(status.store.as_ref().map_or(0, |s| s.id));
-        state.cluster.observe_store(now, status, request.wall_ms);
-        self.oracle.lock().clocks = state.cluster.clocks();
+        state.cluster.observe_store(now, status);
 
         if request.full {
             let id = |r: &proto::wire::RegionStatus| RegionId(r.region.as_ref().map_or(0, |r| r.id));

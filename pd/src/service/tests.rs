@@ -94,6 +94,8 @@ async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
         founders: (1..=3).map(founder).collect(),
         founded: vec![pd_region, user],
         founded_version: LATEST,
+        // The first PD of each test has the term 5. The node of a later one has heard the time from it.
+        time_estimate: (term > 5).then_some(wire::TimeEstimate { physical_ms: now.wall_ms, history_revision: 0 }),
         rules: Rules::default(),
         #[cfg(feature = "planted-bugs")]
         planted: None,

@@ -5,23 +5,30 @@ use proto::{Timestamp, wire::TimestampResponse};
 
 use super::{RequestError, Service};
 use crate::{
-    ClockReading, MetaError, Tso,
-    cluster::StoreClocks,
-    keys,
-    tso::{MAX_COUNT, TsoUnavailable},
+    ClockReading, MetaError, Tso, keys,
+    tso::{MAX_COUNT, TsoUnavailable, timekeeper::Timekeeper},
 };
 
 /// The state needed to issue timestamps. It has its own lock, so that no transaction waits for a planning round.
 pub(super) struct TimestampOracle {
     pub tso: Tso,
-    /// The stores' wall clocks, which limit how far timestamps may run ahead. Copied from `Cluster::clocks` at each
-    /// heartbeat.
-    pub clocks: StoreClocks,
+    pub timekeeper: Timekeeper,
+    #[cfg(feature = "planted-bugs")]
+    pub planted: Option<crate::Planted>,
 }
 
 impl TimestampOracle {
+    fn physical_ms(&self, now: ClockReading) -> Option<u64> {
+        #[cfg(feature = "planted-bugs")]
+        if self.planted == Some(crate::Planted::TimestampsFollowWallClock) {
+            return Some(now.wall_ms);
+        }
+        self.timekeeper.physical_ms(now)
+    }
+
     fn allocate(&mut self, now: ClockReading, count: u32) -> Result<Timestamp, TsoUnavailable> {
-        self.tso.allocate(now.wall_ms, self.clocks.witness(now), count)
+        let physical_ms = self.physical_ms(now).ok_or(TsoUnavailable::ClocksUnknown)?;
+        self.tso.allocate(physical_ms, count)
     }
 }
 
@@ -70,12 +77,16 @@ impl Service {
         }
     }
 
-    /// Raises the persisted timestamp bound ahead of time if timestamps are being requested. Call it several times per
-    /// [`crate::tso::REFRESH_BELOW_MS`].
+    /// Adjusts the cluster's time, and raises the persisted timestamp bound ahead of time if timestamps are being
+    /// requested. Call it several times per [`crate::tso::REFRESH_BELOW_MS`].
     pub async fn tick(&self, now: ClockReading) -> Result<(), MetaError> {
+        self.adjust_time(now).await?;
+
         let new_limit = {
-            let TimestampOracle { tso, clocks } = &mut *self.oracle.lock();
-            tso.refresh(now.wall_ms, clocks.witness(now))
+            let mut oracle = self.oracle.lock();
+            oracle.timekeeper.slew(now);
+            let physical_ms = oracle.physical_ms(now);
+            physical_ms.and_then(|physical_ms| oracle.tso.refresh(physical_ms))
         };
         match new_limit {
             Some(bound_ms) => self.extend_tso_window(bound_ms).await,

@@ -11,7 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// The real clocks: CLOCK_BOOTTIME for leases, the wall clock for PD's timestamps, and tokio's timer for sleeps.
+/// The real clocks: CLOCK_BOOTTIME for elapsed time, the wall clock for dates, and tokio's timer for sleeps.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -36,6 +36,10 @@ impl kv::Clock for SystemClock {
         #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
         let now = SystemTime::now();
         now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64)
+    }
+    fn machine_boot_id(&self) -> Option<String> {
+        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        Some(id.trim().to_owned()).filter(|id| !id.is_empty())
     }
 }
 

@@ -23,14 +23,14 @@ use proto::{
     KeyRange,
     wire::{
         AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, CheckTablesRequest,
-        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, DescribeKeysRequest,
-        DescribeKeysResponse, DiagnoseRequest, DiagnoseResponse, Done, FinalizeUpgradeRequest, FindRegionRequest,
-        FindRegionResponse, FindTableRequest, FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest,
-        HeartbeatResponse, KvRequest, KvResponse, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse,
-        PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RegionError, ResetLoginRulesRequest,
-        ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest, SchedulersResponse, SetPasswordRequest,
-        SnapshotChunk, SnapshotReceived, StoreChangeRequest, StoreChangeResponse, VerifyRegionRequest,
-        VerifyRegionResponse, VerifyRequest, VerifyResponse,
+        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, ConfirmTimeRequest,
+        ConfirmTimeResponse, DescribeKeysRequest, DescribeKeysResponse, DiagnoseRequest, DiagnoseResponse, Done,
+        FinalizeUpgradeRequest, FindRegionRequest, FindRegionResponse, FindTableRequest, FindTableResponse,
+        GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse,
+        OperatorsRequest, OperatorsResponse, PdRequest, PdResponse, PlanRequest, PlanResponse, ProbeRequest,
+        ProbeResponse, RaftFrame, RegionError, ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse,
+        SchedulersRequest, SchedulersResponse, SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest,
+        StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
 use sql_port::SqlListener;
@@ -256,6 +256,9 @@ impl Admin for Services {
     }
     async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> RpcResult<ClusterVersion> {
         Ok(Response::new(self.pd()?.finalize_upgrade().await.map_err(pd_error_status)?))
+    }
+    async fn confirm_time(&self, _: Request<ConfirmTimeRequest>) -> RpcResult<ConfirmTimeResponse> {
+        Ok(Response::new(self.pd()?.confirm_time().await.map_err(pd_error_status)?))
     }
     async fn diagnose(&self, _: Request<DiagnoseRequest>) -> RpcResult<DiagnoseResponse> {
         let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;

@@ -82,9 +82,13 @@ pub enum Fault {
     FailedLog,
     /// A node's wall clock jumps forwards or backwards by up to five seconds.
     ClockJump,
-    /// All wall clocks are set back by the fault's duration. Meanwhile the physical part of PD's timestamps stands
-    /// still, and only their logical counter advances.
+    /// All wall clocks are set back again and again, by too little to count as far off. Meanwhile the physical part of
+    /// PD's timestamps mostly stands still, and only their logical counter advances.
     StandingClock,
+    /// A node's wall clock is wrong by a minute, an hour or 40 days, and the node may crash meanwhile.
+    WrongClock,
+    /// Like `WrongClock`, for all wall clocks. They may stay wrong.
+    WrongClocks,
     /// A node is cut off for longer than its SQL catalog lease lasts. It is isolated, or unable to receive, or paused.
     Exile,
     /// Like `Exile` (a node is isolated or paused), but for longer, so that the other nodes also treat its leases as
@@ -127,6 +131,18 @@ pub const DELAYS: &[Fault] = &[
     Fault::Crash,
 ];
 
+/// Wall clocks that are far off, and faults that move PD or leave locks behind.
+pub const WRONG_CLOCKS: &[Fault] = &[
+    Fault::WrongClock,
+    Fault::WrongClock,
+    Fault::WrongClocks,
+    Fault::WrongClocks,
+    Fault::Crash,
+    Fault::CrashAll,
+    Fault::Isolate,
+    Fault::Pause,
+];
+
 /// Faults that make a disk unwritable. The cluster must keep serving without it.
 pub const DEAD_DISKS: &[Fault] = &[Fault::FullDisk, Fault::FullDisk, Fault::FailedLog];
 
@@ -153,6 +169,10 @@ pub const OVERLOAD: &[Fault] =
 /// The longest single pause of a node during CPU starvation (`Fault::Starvation`). It is a little shorter than a Raft
 /// election timeout.
 const STARVED_PAUSE_MAX: Duration = Duration::from_millis(800);
+/// The step by which `Fault::StandingClock` sets the wall clocks back.
+const CLOCK_STEP: Duration = Duration::from_millis(400);
+/// The errors of a wrong wall clock, in ms: a minute, an hour and 40 days.
+const CLOCK_ERRORS_MS: [i64; 3] = [60_000, 3_600_000, 40 * 86_400_000];
 /// The range of the quiet time between two faults: from less than an election to long enough for normal work.
 const QUIET_MIN: Duration = Duration::from_millis(50);
 const QUIET_MAX: Duration = Duration::from_millis(1500);
@@ -298,14 +318,42 @@ impl Nemesis {
                 self.world.count("clock jumps", 1);
                 self.target.jump_clock(node, self.rng.random_range(-5_000..5_000));
             }
-            Fault::StandingClock => {
-                self.world.count("standing clocks", 1);
-                let by_ms = duration.as_millis() as i64;
-                for node in 0..self.target.nodes() {
-                    self.target.jump_clock(node, -by_ms);
-                }
-                self.wait(duration).await;
-            }
+            Fault::StandingClock => self.hold_clocks(duration).await,
+            Fault::WrongClock => self.falsify_clocks(node..node + 1, duration).await,
+            Fault::WrongClocks => self.falsify_clocks(0..self.target.nodes(), duration).await,
+        }
+    }
+
+    fn jump_clocks(&self, nodes: std::ops::Range<NodeIndex>, by_ms: i64) {
+        for node in nodes {
+            self.target.jump_clock(node, by_ms);
+        }
+    }
+
+    async fn hold_clocks(&mut self, duration: Duration) {
+        self.world.count("standing clocks", 1);
+        let step_ms = CLOCK_STEP.as_millis() as i64;
+        for _ in 0..duration.as_millis().div_ceil(CLOCK_STEP.as_millis()) {
+            self.jump_clocks(0..self.target.nodes(), -step_ms);
+            self.wait(CLOCK_STEP).await;
+            self.jump_clocks(0..self.target.nodes(), step_ms);
+        }
+    }
+
+    async fn falsify_clocks(&mut self, nodes: std::ops::Range<NodeIndex>, duration: Duration) {
+        let is_all = nodes.len() > 1;
+        self.world.count(if is_all { "all clocks wrong" } else { "one clock wrong" }, 1);
+        let size_ms = CLOCK_ERRORS_MS[self.rng.random_range(0..CLOCK_ERRORS_MS.len())];
+        let error_ms = if self.rng.random_bool(0.5) { size_ms } else { -size_ms };
+        self.jump_clocks(nodes.clone(), error_ms);
+        self.wait(duration).await;
+
+        if self.rng.random_bool(0.5) {
+            let node = self.choose_node();
+            self.crash(&[node], duration).await;
+        }
+        if !is_all || self.rng.random_bool(0.5) {
+            self.jump_clocks(nodes, -error_ms);
         }
     }
 

@@ -25,6 +25,7 @@ use crate::{
         damage::{self, FileDamage},
         nodes::{HASTY_GC, KvOnly, Nodes},
         stores::Stores,
+        twins,
     },
     coverage::Coverage,
     faults::{
@@ -37,6 +38,7 @@ use crate::{
         append::Append,
         bank::Bank,
         blocks::Blocks,
+        clocks::ClockWorkload,
         feed::{FeedApplication, FeedWorkload},
         large::SpillingApplication,
         register::Register,
@@ -155,9 +157,13 @@ pub enum Kind {
     Sequence,
     /// The register workload ([`Kind::Register`]) with so few writes that followers get read leases.
     ReadLease,
+    /// Timestamps, GC and the expiry of locks under wall clocks that are far off.
+    Clocks,
     /// SQL statements that write many rows with run locks, beside small ones.
     #[cfg(feature = "sql")]
     LargeWrite,
+    /// The bank workload ([`Kind::Bank`]) beside copies of its nodes, which must all be refused.
+    Twins,
 }
 
 /// All kinds of runs in this build.
@@ -208,8 +214,10 @@ pub const KINDS: &[Kind] = &[
     Kind::LinksOfFive,
     Kind::Sequence,
     Kind::ReadLease,
+    Kind::Clocks,
     #[cfg(feature = "sql")]
     Kind::LargeWrite,
+    Kind::Twins,
 ];
 
 impl Kind {
@@ -223,6 +231,8 @@ impl Kind {
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::Links | Kind::LinksOfFive => (faults::USUAL.to_vec(), TORMENT / 5),
             Kind::Damage => (damage::OTHER_FAULTS.to_vec(), TORMENT * 2),
+            Kind::Clocks => (faults::WRONG_CLOCKS.to_vec(), TORMENT),
+            Kind::Twins => (twins::OTHER_FAULTS.to_vec(), TORMENT),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             Kind::FeedRebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT),
@@ -316,12 +326,17 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::ColumnBlocks => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
         Kind::Sequence => run_scenario(kind, world.clone(), nodes(&world), Arc::new(SequenceWorkload::default())),
         Kind::Damage => run_file_damage(&world, settings),
+        Kind::Twins => run_twins(&world, settings),
         Kind::Feed | Kind::FeedRebalance => run_change_feed(kind, &world, settings),
         Kind::Links | Kind::LinksOfFive => run_link_faults(kind, &world, settings, seed),
         Kind::RowLock => run_scenario(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
             run_scenario(kind, world.clone(), nodes, Arc::new(StaleReadWorkload::default()))
+        }
+        Kind::Clocks => {
+            let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
+            run_scenario(kind, world.clone(), nodes, Arc::new(ClockWorkload::default()))
         }
         Kind::Append => append(Append::new(Level::Strict)),
         Kind::AppendSnapshot => append(Append::new(Level::RepeatableRead)),
@@ -387,6 +402,13 @@ fn run_file_damage(world: &World, settings: &Settings) -> Report {
     let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, aggressive_pd_rules());
     FileDamage::start(nodes.clone(), Kind::Damage.fault_plan().1);
     run_scenario(Kind::Damage, world.clone(), nodes, Arc::new(Bank::default()))
+}
+
+/// Runs the bank workload while copies of the nodes are started.
+fn run_twins(world: &World, settings: &Settings) -> Report {
+    let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
+    twins::start(nodes.clone(), TORMENT);
+    run_scenario(Kind::Twins, world.clone(), nodes, Arc::new(Bank::default()))
 }
 
 /// Runs the change feed's workload on a cluster whose GC lets a consumer lag for some seconds.

@@ -155,7 +155,8 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     let wall_ms = SystemClock.wall_ms();
     // The plan accepts the loss of synced writes, so the next start must not take that loss for damage.
     opened.data_dir.reset_sync_ledger()?;
-    let regions = opened.store.apply(&plan, wall_ms)?;
+    let physical_ms = opened.store.physical_ms(Arc::new(SystemClock))?;
+    let regions = opened.store.apply(&plan, physical_ms)?;
     let regions: Vec<_> = regions.iter().map(Region::from).collect();
     append_recovery_note(data_dir, &plan, &regions, wall_ms)?;
     eprintln!("Done on store {store}. Carry the plan out on every other surviving store, then start them all.");

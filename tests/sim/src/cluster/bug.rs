@@ -83,6 +83,10 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::CutLogVotes),
     #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::AdmitTwin),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::RepairWithoutSnapshot),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::UnmarkedSnapshot),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::SleepThroughRestart),
@@ -214,6 +218,8 @@ pub const BUGS: &[Bug] = &[
     Bug::Pd(pd::Planted::TsoWindowNotPersisted),
     #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::RemovalBelowQuorum),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Pd(pd::Planted::TimestampsFollowWallClock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(catalog::planted::Planted::CommitPastLease),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]

@@ -14,7 +14,7 @@ use raftstore::{Instant, MonotonicClock};
 use super::world::{Owner, World};
 
 /// 2026-01-01 in milliseconds since 1970: where every wall clock starts.
-const EPOCH_MS: u64 = 1_767_225_600_000;
+pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
 /// A monotonic clock that runs a little fast or slow, and a wall clock that may jump.
 #[derive(Clone)]
@@ -62,6 +62,10 @@ impl kv::Clock for NodeClock {
     fn wall_ms(&self) -> u64 {
         let now = EPOCH_MS + self.world.now().as_millis() as u64;
         now.saturating_add_signed(self.wall_offset_ms.load(Ordering::Relaxed))
+    }
+    fn machine_boot_id(&self) -> Option<String> {
+        // The monotonic clock runs on through a crash.
+        Some("simulated".into())
     }
 }
 

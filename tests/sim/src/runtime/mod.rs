@@ -27,5 +27,5 @@ mod clock;
 mod executor;
 mod world;
 
-pub use clock::{NodeClock, NodeSpawn};
+pub use clock::{EPOCH_MS, NodeClock, NodeSpawn};
 pub use world::{NodeIndex, Owner, World};

@@ -7,6 +7,7 @@ pub mod append;
 pub mod bank;
 pub mod blocks;
 mod cached_reads;
+pub mod clocks;
 pub mod feed;
 pub mod large;
 pub mod register;

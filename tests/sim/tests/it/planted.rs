@@ -80,8 +80,18 @@ fn cutting_the_log_above_the_synced_state_is_found() {
 }
 
 #[test]
+fn an_admitted_twin_is_found() {
+    must_be_found(Kind::Twins, 3, Bug::Store(Store::AdmitTwin));
+}
+
+#[test]
 fn a_cut_log_that_votes_is_found() {
     must_be_found(Kind::Damage, 10, Bug::Store(Store::CutLogVotes));
+}
+
+#[test]
+fn a_repair_without_a_snapshot_is_found() {
+    must_be_found(Kind::Damage, 20, Bug::Store(Store::RepairWithoutSnapshot));
 }
 
 #[test]
@@ -333,6 +343,11 @@ fn swapping_what_was_not_compared_is_found() {
 #[test]
 fn using_timestamps_before_their_window_is_durable_is_found() {
     must_be_found(Kind::Register, 40, Bug::Pd(Pd::TsoWindowNotPersisted));
+}
+
+#[test]
+fn timestamps_that_follow_a_wrong_clock_are_found() {
+    must_be_found(Kind::Clocks, 10, Bug::Pd(Pd::TimestampsFollowWallClock));
 }
 
 #[test]

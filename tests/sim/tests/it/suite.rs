@@ -66,6 +66,13 @@ fn suite_of(kind: Kind, seeds: u64, required: &[&'static str]) {
 }
 
 #[test]
+fn wrong_clocks_neither_stop_nor_hasten_time() {
+    let required =
+        ["one clock wrong", "all clocks wrong", "crashes", "timestamps with an offset", "young snapshots read again"];
+    suite_of(Kind::Clocks, seeds(), &required);
+}
+
+#[test]
 fn values_of_sequences_are_distinct_and_in_order() {
     suite(Kind::Sequence, &["draws from sequences"]);
 }
@@ -119,8 +126,13 @@ fn strong_namespaces_are_linearizable() {
 }
 
 #[test]
+fn twins_are_refused() {
+    suite_of(Kind::Twins, seeds(), &["twins refused", "transfers"]);
+}
+
+#[test]
 fn damaged_stores_are_replaced_and_lose_nothing() {
-    suite_of(Kind::Damage, seeds(), &["logs cut", "blocks damaged", "stores replaced with PD's consent", "transfers"]);
+    suite_of(Kind::Damage, seeds(), &["logs cut", "blocks repaired", "stores replaced with PD's consent", "transfers"]);
 }
 
 #[test]
