@@ -117,6 +117,15 @@ pub enum AdminChange {
     Merge(Box<Region>),
 }
 
+/// How a leader's message contradicts the local log of a region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogConflict {
+    /// The leader has an acknowledgement from this store for entries that its log lacks.
+    Lost(RegionId),
+    /// The leader contradicts entries that this store knows to be committed.
+    Diverged(RegionId),
+}
+
 /// The I/O that the store's state machine asks for after a batch of events (one `StoreCore::turn`). The caller must
 /// handle the fields in the order in which they are declared.
 #[derive(Debug, Default)]
@@ -147,10 +156,8 @@ pub struct Effects {
     pub slow_score: Option<u32>,
     /// The disk space level of this store, to publish through the `StoreHandle`.
     pub room: wire::DiskRoom,
-    /// A region whose leader has an acknowledgement from this store for entries that its log lacks.
-    pub lost_log: Option<RegionId>,
-    /// A region whose leader contradicts entries that this store knows to be committed.
-    pub diverged_log: Option<RegionId>,
+    /// A sign that this store or a quorum of others has lost acknowledged entries.
+    pub log_conflict: Option<LogConflict>,
 }
 
 impl Effects {

@@ -22,6 +22,7 @@
 //! - [`snapshot`]: building, sending and installing a region's state as files, in production and in the simulator.
 //! - [`verify`]: checks that a region's replicas hold the same data at the same log index.
 //! - [`damage`]: what a store may still do when its files are damaged.
+//! - [`read_errors`]: reads that the disk has failed, which are repeated before they count as damage.
 //! - [`driver`]: the production threads. The simulator instead calls the same [`StoreCore::turn`] from its events.
 //!
 //! Regions are split, moved and merged online; see [`region`], and `region::merge` and its sibling modules for the
@@ -49,7 +50,9 @@ pub mod keys;
 pub mod log;
 pub mod metrics;
 mod raft_logger;
+pub mod read_errors;
 pub mod region;
+mod repair;
 pub mod snapshot;
 pub mod store;
 pub mod trace;
@@ -60,7 +63,7 @@ pub use api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, Reg
 pub use apply::Applier;
 pub use clock::{Instant, MonotonicClock};
 pub use config::{Limits, LogBounds, Planted, StoreConfig};
-pub use effect::{Effects, Event};
+pub use effect::{Effects, Event, LogConflict};
 pub use handle::{Leadership, ReplicaStatus, StoreHandle, Tenure, together, wake_together};
 pub use metrics::Metrics;
 pub use region::{

@@ -632,10 +632,10 @@ impl StoreHandle {
             self.shared.metrics.disk_slow_score.set(score.into());
         }
         self.shared.metrics.disk_space_level.set(effects.room as i64);
-        if let Some(region) = effects.diverged_log {
+        if let Some(crate::LogConflict::Diverged(region)) = effects.log_conflict {
             self.shared.diverged_region.get_or_init(|| region);
         }
-        if let Some(region) = effects.lost_log {
+        if let Some(crate::LogConflict::Lost(region)) = effects.log_conflict {
             let reason = format!("the log of {region} lacks entries that it has acknowledged: the files are outdated");
             self.damage().report(Severity::LostWrites, &reason);
         }

@@ -322,10 +322,10 @@ impl Replica {
     pub(crate) fn receive_raft_message(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
         if let Err(reason) = self.try_step_message(now, envelope, out) {
             if reason == message::LOST_LOG_DROP_REASON {
-                out.region_with_lost_log = Some(self.region.id);
+                out.log_conflict = Some(crate::LogConflict::Lost(self.region.id));
             }
             if reason == message::DIVERGED_LOG_DROP_REASON {
-                out.region_with_diverged_log = Some(self.region.id);
+                out.log_conflict = Some(crate::LogConflict::Diverged(self.region.id));
             }
             info!(
                 region = self.region.id.0, peer = self.peer.id.0, term = self.term().0,

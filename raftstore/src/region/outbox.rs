@@ -50,10 +50,8 @@ pub(crate) struct Outbox {
     pub(crate) replicas_to_remove: Vec<ReplicaRemoval>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
     pub(crate) regions_awaiting_merge_source: Vec<RegionId>,
-    /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
-    pub(crate) region_with_lost_log: Option<RegionId>,
-    /// See [`crate::Effects::diverged_log`].
-    pub(crate) region_with_diverged_log: Option<RegionId>,
+    /// See [`crate::Effects::log_conflict`].
+    pub(crate) log_conflict: Option<crate::LogConflict>,
 }
 
 /// An order to stop a local replica and destroy its state.

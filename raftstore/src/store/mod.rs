@@ -310,7 +310,7 @@ impl StoreCore {
     fn handle_admin_request(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
         let ticket = request.ticket;
         let region = request.target.region;
-        if let Some(reason) = self.admin_refusal_reason(&request.change) {
+        if let Some(reason) = self.admin_refusal_reason(region, &request.change) {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
         }
 
@@ -329,13 +329,18 @@ impl StoreCore {
     }
 
     /// Returns why the store refuses a change, for the reasons that a single replica cannot see.
-    fn admin_refusal_reason(&self, change: &AdminChange) -> Option<String> {
+    fn admin_refusal_reason(&self, region: RegionId, change: &AdminChange) -> Option<String> {
         match change {
             AdminChange::Split(new_regions) => {
                 let duplicate = new_regions.iter().find(|new| self.replicas.contains_key(&new.id))?;
                 Some(format!("{} is the id of a region that exists", duplicate.id))
             }
-            AdminChange::Transfer(to) => self.leadership_refusal_reason(*to),
+            AdminChange::Transfer(to) => {
+                if self.replicas.get(&region).is_some_and(|replica| replica.stores_needing_repair().contains(to)) {
+                    return Some(format!("the replica on {to} waits for its repair: it takes no leadership"));
+                }
+                self.leadership_refusal_reason(*to)
+            }
             AdminChange::Peers(_) | AdminChange::Merge(_) => None,
         }
     }
@@ -402,8 +407,7 @@ impl StoreCore {
             apply: apply_tasks,
             leader_applies,
             room: self.disk_space,
-            lost_log: out.region_with_lost_log,
-            diverged_log: out.region_with_diverged_log,
+            log_conflict: out.log_conflict,
             ..Effects::default()
         };
 

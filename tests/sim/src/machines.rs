@@ -144,6 +144,14 @@ impl Machines {
         DiskImage(DurableState { engine: engine.after_crash(0), log: Arc::new(log.after_crash(0)), synced_batches: 0 })
     }
 
+    /// Returns the running machine of `host` with the engines of `image`, for a second process; `None` if it is down.
+    pub fn with_image(&self, host: NodeIndex, image: DiskImage) -> Option<Machine> {
+        let owner = self.world.owner(host)?;
+        let clock = NodeClock::new(self.world.clone(), owner, self.drift_ppm[host], self.wall_offset_ms[host].clone());
+        let DurableState { engine, log, .. } = image.0;
+        Some(Machine { node: host, owner, clock, disk: self.disks[host].clone(), engine, log })
+    }
+
     /// Cuts the engines of a crashed node back to `image`. Its sync ledger stays.
     pub fn cut_back(&self, node: NodeIndex, image: DiskImage) {
         let durable_state = &mut self.durable_states.lock()[node];

@@ -238,7 +238,7 @@ impl StoreHost {
             state.core.turn(now, events)
         };
 
-        if let Some(region) = effects.lost_log {
+        if let Some(raftstore::LogConflict::Lost(region)) = effects.log_conflict {
             let store = self.handle.store();
             self.drivers.world.fail(format!("the log of {region} on {store} lacks entries that it has acknowledged"));
         }

@@ -11,6 +11,7 @@ mod bug;
 pub mod damage;
 pub mod nodes;
 pub mod stores;
+pub mod twins;
 
 use std::{collections::BTreeSet, future::Future, pin::pin, sync::Arc, time::Duration};
 

@@ -154,7 +154,35 @@ impl<T: Application> Nodes<T> {
         Cluster::new(world, nodes, settings, Nodes { application, rules, pd_checker, uses_relays: true })
     }
 
-    fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl Rng) -> NodeConfig {
+    /// Returns the I/O of a process on `machine`. `seed` decides the timing of its store.
+    pub(super) fn drivers(cluster: &Arc<Cluster<Self>>, machine: Machine, seed: u64) -> Drivers {
+        let from = machine.node;
+        let owner = machine.owner;
+        let clock = machine.clock.clone();
+
+        let world = cluster.world.clone();
+        let weak = Arc::downgrade(cluster);
+        let disk = machine.disk.clone();
+        let runner = SimStoreRunner { world: world.clone(), raft_checker: cluster.raft_checker.clone(), seed, machine };
+
+        let rpc = Arc::new(SimRpc { from, owner, cluster: weak.clone() });
+        Drivers {
+            engine: Arc::new(runner.machine.engine.clone()),
+            log: runner.machine.log.clone(),
+            links: cluster.software.uses_relays.then(|| LinkMonitor::new(rpc.clone(), Arc::new(clock.clone()))),
+            rpc,
+            frames: Arc::new(SimFrameSender { from, cluster: weak }),
+            clock: Arc::new(clock.clone()),
+            spawn: Arc::new(NodeSpawn { world, owner }),
+            runner: Arc::new(runner),
+            scan: Some(Arc::new(blocks::PairScan)),
+            disk: Arc::new(move || DiskSpace { capacity_bytes: DISK_BYTES, available_bytes: disk.free() }),
+            cpu: Arc::new(Default::default),
+            version: node::NodeVersion::in_memory(),
+        }
+    }
+
+    pub(super) fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl Rng) -> NodeConfig {
         let bug = cluster.settings.bug;
         let client = cluster.software.application.client_config(rng);
         let run_keys = if cluster.software.application.keeps_run_keys() { client.run_keys } else { RUN_KEYS };
@@ -193,41 +221,14 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
     type Client = T::Client;
 
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> NodeIncarnation {
-        let from = machine.node;
-        let owner = machine.owner;
         let clock = machine.clock.clone();
-        let mut rng = cluster.world.rng(&format!("node {owner:?}"));
-        let config = Self::config(cluster, from, &mut rng);
-
-        let world = cluster.world.clone();
-        let weak = Arc::downgrade(cluster);
-        let disk = machine.disk.clone();
-        let runner = SimStoreRunner {
-            world: world.clone(),
-            raft_checker: cluster.raft_checker.clone(),
-            seed: rng.random(),
-            machine,
-        };
-
-        let rpc = Arc::new(SimRpc { from, owner, cluster: weak.clone() });
+        let mut rng = cluster.world.rng(&format!("node {:?}", machine.owner));
+        let config = Self::config(cluster, machine.node, &mut rng);
         for to in 0..cluster.nodes() {
-            cluster.network().set_relay(from, to, None);
+            cluster.network().set_relay(machine.node, to, None);
         }
 
-        let drivers = Drivers {
-            engine: Arc::new(runner.machine.engine.clone()),
-            log: runner.machine.log.clone(),
-            links: cluster.software.uses_relays.then(|| LinkMonitor::new(rpc.clone(), Arc::new(clock.clone()))),
-            rpc,
-            frames: Arc::new(SimFrameSender { from, cluster: weak }),
-            clock: Arc::new(clock.clone()),
-            spawn: Arc::new(NodeSpawn { world, owner }),
-            runner: Arc::new(runner),
-            scan: Some(Arc::new(blocks::PairScan)),
-            disk: Arc::new(move || DiskSpace { capacity_bytes: DISK_BYTES, available_bytes: disk.free() }),
-            cpu: Arc::new(Default::default),
-            version: node::NodeVersion::in_memory(),
-        };
+        let drivers = Self::drivers(cluster, machine, rng.random());
         NodeIncarnation { node: Node::open(config, drivers).expect("a node opens what it left"), clock }
     }
 

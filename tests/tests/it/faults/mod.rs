@@ -1,5 +1,6 @@
 //! Faults of real processes: kills, failed disks, damaged files, lost majorities and invalid input.
 
+mod copies;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
@@ -7,6 +8,7 @@ mod fork;
 mod prepared;
 mod recovery;
 mod refusals;
+mod repair;
 mod reused_addresses;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
