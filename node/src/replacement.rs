@@ -8,13 +8,15 @@
 //! The new store has new peer ids. So it votes only in regions that have given it their data, and no quorum counts on
 //! a promise that the damaged store may have forgotten. The caller restarts the node and moves the files.
 //!
-//! Nothing is repaired in place. That is one mechanism for every file, at the price of copying the whole store for one
-//! bad block.
+//! A bad block in a table file with user data needs none of this: `raftstore` repairs it.
 
 use std::{sync::Arc, time::Duration};
 
 use kv::Clock;
-use proto::wire::{PeerRole, StoreChange, StoreChangeRequest, StoreIdentity};
+use proto::{
+    KeyRange,
+    wire::{PeerRole, StoreChange, StoreChangeRequest, StoreIdentity},
+};
 
 use crate::{Membership, PdClient};
 
@@ -35,6 +37,21 @@ pub fn successor(mut identity: StoreIdentity) -> StoreIdentity {
         identity.predecessors.push(store);
     }
     identity
+}
+
+/// Returns the keys of the `regions` that have no replica left on the stores `predecessors`. PD removes such a replica
+/// only after another has been built from a snapshot. `regions` must be in key order; adjacent ranges are joined.
+pub fn rebuilt_ranges(regions: &[proto::Region], predecessors: &[u64]) -> Vec<KeyRange> {
+    let is_rebuilt = |region: &&proto::Region| region.peers.iter().all(|peer| !predecessors.contains(&peer.store.0));
+
+    let mut ranges = Vec::<KeyRange>::new();
+    for region in regions.iter().filter(is_rebuilt) {
+        match ranges.last_mut() {
+            Some(last) if last.end == region.range.start => last.end = region.range.end.clone(),
+            _ => ranges.push(region.range.clone()),
+        }
+    }
+    ranges
 }
 
 /// Removes this store's predecessors from the cluster. PD refuses that until all their replicas are rebuilt.
@@ -58,6 +75,21 @@ mod tests {
     use proto::wire::{Peer, Region};
 
     use super::*;
+
+    #[test]
+    fn a_region_is_rebuilt_when_it_has_left_the_damaged_store() {
+        let region = |(start, end, store): (&'static str, &'static str, u64)| {
+            let peer =
+                proto::Peer { id: proto::PeerId(store), store: proto::StoreId(store), role: proto::PeerRole::Voter };
+            let range = KeyRange::new(start, end);
+            proto::Region { id: proto::RegionId(1), range, epoch: proto::Epoch::default(), peers: vec![peer] }
+        };
+
+        // PD does not know the region from "d" to "e".
+        let regions = [("", "a", 4), ("a", "b", 4), ("b", "c", 1), ("c", "d", 4), ("e", "", 4)].map(region);
+        let expected = [KeyRange::new("", "b"), KeyRange::new("c", "d"), KeyRange::new("e", "")];
+        assert_eq!(rebuilt_ranges(&regions, &[1]), expected);
+    }
 
     #[test]
     fn a_store_that_pd_cannot_do_without_is_not_replaced() {

@@ -47,6 +47,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'flaredb_clock_skew_seconds{job="flaredb",instance="a"}', values: -3600+0x60}
+      - {series: 'flaredb_clock_skew_seconds{job="flaredb",instance="b"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: FlareDBClockFarOff, eval_time: 1m}
+      - alertname: FlareDBClockFarOff
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: The clock of a is far from the cluster's time.
+              description: The node serves by the cluster's time. Repair its time service.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_clock_unconfirmed_jump_seconds{job="flaredb",instance="a"}', values: 3600x60}
+    alert_rule_test:
+      - {alertname: FlareDBClockJumpUnconfirmed, eval_time: 1m}
+      - alertname: FlareDBClockJumpUnconfirmed
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: The clocks have jumped ahead, and rows expire by the earlier time.
+              description: If the clocks are right, run flaredb ctl cluster confirm-time.
+
+  - interval: 1m
+    input_series:
       - {series: 'up{job="flaredb",instance="a"}', values: 1x60}
       - {series: 'flaredb_pd_regions{job="flaredb",instance="a"}', values: 4 stale}
     alert_rule_test:
@@ -375,7 +402,7 @@ tests:
           - exp_labels: {job: flaredb, instance: a, severity: critical}
             exp_annotations:
               summary: a has a damaged file.
-              description: Its store is rebuilt as soon as all other nodes are up. Its log names the file.
+              description: It heals by itself if the other nodes are up and its disk has room. Its log names the file.
       - {alertname: FlareDBStoreReplaced, eval_time: 0m}
       - alertname: FlareDBStoreReplaced
         eval_time: 30m
@@ -385,3 +412,17 @@ tests:
               summary: a has replaced a damaged store within the last day.
               description: Check its disk and memory. The folder damaged in its data directory has the reason.
       - {alertname: FlareDBStoreReplaced, eval_time: 1470m}
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_disk_read_errors_total{job="flaredb",instance="a"}', values: 0x5 3x60}
+    alert_rule_test:
+      - {alertname: FlareDBDiskReadErrors, eval_time: 4m}
+      - alertname: FlareDBDiskReadErrors
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: The disk of a fails reads.
+              description: They are tried again for five minutes before a file counts as damaged. Its log names the file.
+      - {alertname: FlareDBDiskReadErrors, eval_time: 30m}

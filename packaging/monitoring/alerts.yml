@@ -27,6 +27,22 @@ groups:
           summary: "The link from {{ $labels.instance }} to store {{ $labels.store }} is down or slow."
           description: Another node relays its traffic. Look at the network between the two.
 
+      - alert: FlareDBClockFarOff
+        expr: abs(flaredb_clock_skew_seconds) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is far from the cluster's time."
+          description: The node serves by the cluster's time. Repair its time service.
+
+      - alert: FlareDBClockJumpUnconfirmed
+        expr: max by (job) (flaredb_clock_unconfirmed_jump_seconds) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks have jumped ahead, and rows expire by the earlier time."
+          description: If the clocks are right, run flaredb ctl cluster confirm-time.
+
       - alert: FlareDBNoPlacementDriver
         expr: count by (job) (up{job="flaredb"}) unless count by (job) (flaredb_pd_regions)
         for: 2m
@@ -71,7 +87,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a damaged file."
-          description: Its store is rebuilt as soon as all other nodes are up. Its log names the file.
+          description: It heals by itself if the other nodes are up and its disk has room. Its log names the file.
+
+      - alert: FlareDBDiskReadErrors
+        expr: increase(flaredb_disk_read_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} fails reads."
+          description: They are tried again for five minutes before a file counts as damaged. Its log names the file.
 
       - alert: FlareDBStoreReplaced
         expr: flaredb_store_replaced_timestamp_seconds > 0 and time() - flaredb_store_replaced_timestamp_seconds < 86400

@@ -192,6 +192,8 @@ pub enum Planted {
     LeadOnFullDisk,
     /// Injected bug: a store starts and votes although its Raft log has lost synced records.
     CutLogVotes,
+    /// Injected bug: a store is replaced after a read error that has passed.
+    ReadErrorIsDamage,
     /// Injected bug: a second process of a store is admitted although the first is alive.
     AdmitTwin,
     /// Injected bug: a repair deletes unreadable data without a snapshot that replaces it.

@@ -19,6 +19,7 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use kv::Pd;
 use platform::{
     clock::Tasks,
     preauth_limit::{self, PreauthListener, PreauthPermit},
@@ -117,7 +118,28 @@ async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
         Some(format!("the link to {} is down or slow: {} relays\n", link.peer, link.relay?))
     };
     let body = format!("ok\n{}", String::from_iter(server.node.links().into_iter().filter_map(note)));
+    let body = body + &clock_notes(&server.node.pd_client());
+    let read_error = server.storage.damage.read_errors().recent();
+    let body = body + &read_error.map(|reason| format!("the disk fails reads: {reason}\n")).unwrap_or_default();
     server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
+}
+
+/// Returns a line for each problem with the clocks. None of them keeps a node from serving.
+fn clock_notes(pd: &impl Pd) -> String {
+    let mut notes = Vec::new();
+
+    let skew_ms = pd.clock_skew_ms();
+    if skew_ms != 0 {
+        let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
+        let seconds = skew_ms.unsigned_abs().div_ceil(1000);
+        notes.push(format!("this node's clock is {seconds} s {direction} the cluster's time\n"));
+    }
+
+    let seconds = pd.clock_history().unconfirmed_jump_ms().div_ceil(1000);
+    if seconds > 0 {
+        notes.push(format!("a jump of the clocks by {seconds} s awaits `flaredb ctl cluster confirm-time`\n"));
+    }
+    notes.concat()
 }
 
 async fn get_metrics(State(server): State<Arc<Server>>) -> impl IntoResponse {

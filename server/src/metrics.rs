@@ -34,6 +34,7 @@ fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_statement_metrics(&scrape, server);
     add_storage_metrics(&scrape, server);
     add_link_metrics(&scrape, &server.node.links());
+    add_clock_metrics(&scrape, &server.node.pd_client());
     add_damage_metrics(&scrape, server);
     if let Some(counts) = server.node.pd_counts() {
         add_pd_metrics(&scrape, &counts);
@@ -179,13 +180,24 @@ fn add_link_metrics(scrape: &ScrapeRegistry, links: &[node::links::LinkStatus]) 
     );
 }
 
+fn add_clock_metrics(scrape: &ScrapeRegistry, pd: &impl kv::Pd) {
+    let help = "This node's wall clock minus cluster time; 0 unless it is far off.";
+    let skew = Some(pd.clock_skew_ms() as f64 / 1000.0);
+    scrape.seconds_gauges("clock_skew_seconds", help, &[], std::iter::once((Vec::new(), skew)));
+
+    let help = "How far cluster time is ahead of the time by which rows expire.";
+    scrape.gauge("clock_unconfirmed_jump_seconds", help, pd.clock_history().unconfirmed_jump_ms().div_ceil(1000));
+}
+
 fn add_damage_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let Storage { damage, data_dir, scrubber, .. } = &server.storage;
-    let help = "1 from the discovery of a damaged file until the store's replicas are rebuilt.";
+    let help = "1 from the discovery of a damaged file until it is repaired, or the store is rebuilt.";
     scrape.gauge("store_damaged", help, (damage.is_set() || server.node.is_rebuilding()).into());
     let last = data_dir.last_quarantine().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let help = "When this node last replaced a damaged store; 0 if it never has.";
     scrape.gauge("store_replaced_timestamp_seconds", help, last.map_or(0, |time| time.as_secs()));
+    let help = "Reads of the store's files that the disk has failed.";
+    scrape.counter("disk_read_errors_total", help, damage.read_errors().total());
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.counter("scrub_bytes_total", "Bytes that the scrubber has verified.", load(&scrubber.counts.bytes));
     scrape.counter("scrub_passes_total", "The scrubber's passes over all files.", load(&scrubber.counts.passes));

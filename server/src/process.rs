@@ -135,7 +135,7 @@ impl Server {
         let tasks = Tasks::default();
         let routes = Arc::<Routes>::default();
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
-        let storage = Storage::open(data_dir.clone(), &settings)?;
+        let storage = Storage::open(data_dir.clone(), &settings).context(storage::io_errors::OpenFailure)?;
         if settings.is_single_node() {
             check_has_no_peers(&storage)?;
         }
@@ -232,6 +232,7 @@ impl Server {
     pub async fn start(self: &Arc<Self>) -> anyhow::Result<()> {
         self.node.start().await?;
         self.tasks.run("data directory", storage::keep_up(Arc::downgrade(self)));
+        self.tasks.run("files of damaged stores", storage::set_aside::clean_up(Arc::downgrade(self)));
         if let Some(service) = self.node.kv_service() {
             service.serve_vectors(Arc::new(hnsw::Hnsw));
         }
@@ -423,7 +424,7 @@ fn check_has_no_peers(storage: &Storage) -> anyhow::Result<()> {
 }
 
 /// Loads the node's certificate, if it has one, and checks that the other nodes will accept it.
-fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
+pub(crate) fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
     let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
     if let Some(tls) = &tls {
         let address = &settings.advertise;

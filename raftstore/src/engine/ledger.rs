@@ -46,17 +46,16 @@ pub struct FileChecksum {
 }
 
 impl FileChecksum {
-    /// Reads the file, and returns its defect if it is missing, too short, unreadable or has another checksum. `pace`
+    /// Reads the file, and returns its defect if it is missing, too short or has another checksum. `pace`
     /// gets the number of bytes after each read, and may wait.
     ///
-    /// Fails on errors that say nothing about the file, such as a lack of file descriptors.
+    /// Fails on errors that say nothing about the file's bytes, such as EIO or a lack of file descriptors.
     pub fn defect(&self, pace: &mut dyn FnMut(u64)) -> io::Result<Option<String>> {
         let defect = match File::open(&self.path).and_then(|file| extend_checksum(0, &file, 0..self.bytes, pace)) {
             Ok(crc32c) if crc32c == self.crc32c => return Ok(None),
             Ok(crc32c) => format!("has the checksum {crc32c:08x}, not {:08x}", self.crc32c),
             Err(error) if error.kind() == ErrorKind::NotFound => "is missing".into(),
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => format!("has fewer than {} bytes", self.bytes),
-            Err(error) if error.raw_os_error() == Some(libc::EIO) => format!("cannot be read: {error}"),
             Err(error) => return Err(error),
         };
         Ok(Some(format!("{} {defect}", self.path.display())))
@@ -130,6 +129,7 @@ pub struct SyncLedger {
     file: File,
     contents: Mutex<LedgerContents>,
     has_unsaved_changes: AtomicBool,
+    has_failed_read: AtomicBool,
 }
 
 impl SyncLedger {
@@ -175,6 +175,7 @@ impl SyncLedger {
             file,
             contents: contents.unwrap_or_default().into(),
             has_unsaved_changes: true.into(),
+            has_failed_read: false.into(),
         };
 
         // An empty change writes the contents, so that a new or damaged file becomes a valid ledger.
@@ -190,6 +191,11 @@ impl SyncLedger {
             self.file.sync_data()?;
         }
         Ok(())
+    }
+
+    /// Returns whether a sync has failed because its bytes could not be read back for their checksum.
+    pub fn has_failed_read(&self) -> bool {
+        self.has_failed_read.load(Ordering::Acquire)
     }
 
     /// Returns the synced part of every file in the ledger.
@@ -216,7 +222,8 @@ impl SyncLedger {
         }
 
         // The file is append-only, so only its new bytes are read to continue the checksum.
-        let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})?;
+        let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})
+            .inspect_err(|_| self.has_failed_read.store(true, Ordering::Release))?;
         self.update_and_write_file(|contents| {
             contents.synced_prefixes_by_path.insert(self.relative_path(path), (bytes, crc32c));
         })

@@ -20,7 +20,10 @@ use super::{
     parts::{self, PartWriter},
     run::{RunIndex, RunTracker},
 };
-use crate::damage::{DamageSlot, Severity};
+use crate::{
+    damage::{DamageSlot, Severity},
+    repair::RepairProgress,
+};
 
 /// How many column families there are: data, lock, meta.
 const CF_COUNT: usize = 3;
@@ -43,7 +46,9 @@ struct EngineContents {
     /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
     crash_simulation: Option<CrashSimulation>,
     /// The keys of the `data` column family whose reads fail, like those of a block with a bad checksum.
-    simulated_corrupt_range: Option<KeyRange>,
+    bad_block: RepairProgress,
+    /// The keys of the `data` column family whose reads fail with an I/O error.
+    unreadable_range: Option<KeyRange>,
 }
 
 /// Which writes survive a crash.
@@ -112,14 +117,22 @@ impl MemoryEngine {
         engine
     }
 
-    /// Makes all reads of the `data` column family's keys in `range` fail, also after a crash.
+    /// Makes all reads of the `data` column family's keys in `range` fail, also after a crash, until a
+    /// range deletion covers them.
     pub fn damage_block(&self, range: KeyRange) {
-        self.shared.state.write().simulated_corrupt_range = Some(range);
+        let mut block = RepairProgress::new(range.clone());
+        block.mark_unreadable(&range);
+        self.shared.state.write().bad_block = block;
     }
 
-    /// Returns whether [`MemoryEngine::damage_block`] was called, even if no read has noticed.
+    /// Returns whether keys of [`MemoryEngine::damage_block`] still cannot be read, even if no read has noticed.
     pub fn has_bad_block(&self) -> bool {
-        self.shared.state.read().simulated_corrupt_range.is_some()
+        !self.shared.state.read().bad_block.is_complete()
+    }
+
+    /// Makes reads of the `data` column family's keys in `range` fail with an I/O error, until the next call or crash.
+    pub fn set_unreadable_range(&self, range: Option<KeyRange>) {
+        self.shared.state.write().unreadable_range = range;
     }
 
     /// Returns the number of unsynced write batches, which a simulated crash may lose.
@@ -146,7 +159,8 @@ impl MemoryEngine {
             last_sequence: 1,
             obsolete_version_queue: VecDeque::new(),
             crash_simulation: Some(CrashSimulation { synced_records: synced, unsynced_changes: VecDeque::new() }),
-            simulated_corrupt_range: state.simulated_corrupt_range.clone(),
+            bad_block: state.bad_block.clone(),
+            unreadable_range: None,
         };
 
         let shared = SharedEngineState { state: RwLock::new(state), ..SharedEngineState::default() };
@@ -200,6 +214,10 @@ impl EngineContents {
     fn delete_range(&mut self, cf: Cf, start: &Bytes, end: &Bytes) {
         if !end.is_empty() && start >= end {
             return;
+        }
+
+        if cf == Cf::Data {
+            self.bad_block.mark_overwritten(&KeyRange::new(start.clone(), end.clone()));
         }
 
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end.clone()) };
@@ -286,6 +304,15 @@ impl Engine for MemoryEngine {
 
     fn damage(&self) -> &DamageSlot {
         &self.shared.detected_corruption
+    }
+
+    fn repair_table(&self) -> Result<Vec<KeyRange>, EngineError> {
+        let ranges = self.shared.state.read().bad_block.unreadable_ranges().to_vec();
+        if ranges.is_empty() {
+            self.sync()?;
+            self.damage().mark_table_repaired();
+        }
+        Ok(ranges)
     }
 
     fn sync(&self) -> Result<(), EngineError> {
@@ -422,13 +449,19 @@ impl Drop for MemorySnapshot {
 }
 
 impl MemorySnapshot {
-    /// Fails, and reports the damage, if `key` is in the simulated bad block.
+    /// Fails, and reports the damage, if `key` is in the simulated bad block. Fails too if it is unreadable.
     fn check_simulated_corruption(&self, state: &EngineContents, cf: Cf, key: &[u8]) -> Result<(), EngineError> {
-        if cf != Cf::Data || !state.simulated_corrupt_range.as_ref().is_some_and(|block| block.contains(key)) {
+        if cf == Cf::Data && state.unreadable_range.as_ref().is_some_and(|range| range.contains(key)) {
+            let reason = "the disk has failed a read";
+            self.shared.detected_corruption.read_errors().record(reason);
+            return Err(EngineError::Io(reason.into()));
+        }
+
+        if cf != Cf::Data || !state.bad_block.unreadable_ranges().iter().any(|range| range.contains(key)) {
             return Ok(());
         }
         let reason = "a block has a bad checksum";
-        self.shared.detected_corruption.report(Severity::BadChecksum, reason);
+        self.shared.detected_corruption.report(Severity::BadTable, reason);
         Err(EngineError::Corrupt(reason.into()))
     }
 

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -25,6 +25,8 @@ pub(super) struct LogFile {
     file: File,
     /// The end of the last write. The file may be longer, because it is preallocated or recycled.
     write_end_offset: AtomicU64,
+    /// Whether a read has failed. Recovery takes that for a bad record.
+    has_failed_read: AtomicBool,
     synced_length_ledger: Option<Arc<SyncLedger>>,
 }
 
@@ -41,6 +43,7 @@ impl LogFileSystem {
             path: path.into(),
             file,
             write_end_offset: AtomicU64::new(0),
+            has_failed_read: AtomicBool::new(false),
             synced_length_ledger: self.0.clone(),
         })
     }
@@ -90,8 +93,13 @@ impl FileSystem for LogFileSystem {
 
 impl Handle for LogFile {
     /// Recovery calls this at the first bad record. Fails with `InvalidData`, and leaves the file alone, if that record
-    /// was synced.
+    /// was synced. Fails with another error if the record may just have been unreadable.
     fn truncate(&self, offset: usize) -> io::Result<()> {
+        let is_recovering = self.write_end_offset.load(Ordering::Acquire) == 0;
+        if is_recovering && self.has_failed_read.load(Ordering::Acquire) {
+            return Err(io::Error::other(format!("the disk has failed a read of {}", self.path.display())));
+        }
+
         let offset = offset as u64;
         let synced = self.synced_length_ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
         if offset < synced {
@@ -120,7 +128,12 @@ impl Handle for LogFile {
 
 impl Read for LogFileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let bytes = self.file.file.read_at(buffer, self.offset)?;
+        let outcome = self.file.file.read_at(buffer, self.offset);
+        if outcome.as_ref().is_err_and(|error| error.kind() != ErrorKind::Interrupted) {
+            self.file.has_failed_read.store(true, Ordering::Release);
+        }
+
+        let bytes = outcome?;
         self.offset += bytes as u64;
         Ok(bytes)
     }
@@ -193,4 +206,25 @@ pub(super) fn record_recovered_files(ledger: &SyncLedger, directory: &Path) -> i
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_cuts_no_file_that_it_could_not_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("1.raftlog");
+        fs::write(&path, "acknowledged").unwrap();
+
+        // Reads fail on a descriptor that is only for writing.
+        let files = LogFileSystem(None);
+        let write_only = OpenOptions::new().write(true).open(&path).unwrap();
+        let file = Arc::new(LogFile { file: write_only, ..files.open(&path, Permission::ReadWrite).unwrap() });
+        assert!(files.new_reader(file.clone()).unwrap().read(&mut [0; 4]).is_err());
+
+        assert_ne!(Handle::truncate(&*file, 0).unwrap_err().kind(), ErrorKind::InvalidData);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "acknowledged");
+    }
 }

@@ -104,6 +104,7 @@ impl FileLog {
             .map_err(|panic| after_panic(&crate::driver::panic_message(&*panic)))?
             .map_err(|error| match convert_engine_error(error) {
                 LogError::Corrupt(defect) => LogError::Corrupt(format!("{path}: {defect}")),
+                LogError::Io(reason) => LogError::Io(format!("{path}: {reason}")),
                 error => LogError::Directory(format!("can't open the Raft log in {path}: {error}")),
             })?;
 
@@ -113,11 +114,13 @@ impl FileLog {
         Ok(FileLog { engine, detected_corruption: damage, _directory_lock: directory_lock })
     }
 
-    /// Converts an error of a read, and reports it if it is damage.
+    /// Converts an error of a read, and reports it as damage or as a failure of the disk.
     fn convert_read_error(&self, error: raft_engine::Error) -> LogError {
         let error = convert_engine_error(error);
         if matches!(error, LogError::Corrupt(_)) {
             self.detected_corruption.report(Severity::LostWrites, &error.to_string());
+        } else {
+            self.detected_corruption.read_errors().record(&error.to_string());
         }
         error
     }

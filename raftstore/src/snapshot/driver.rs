@@ -159,7 +159,9 @@ impl SnapshotDriver {
         let content = SnapshotMeta { position, region, merges, parts: Vec::new() };
         let mut generated = GeneratedSnapshot { engine: self.engine.clone(), folder: folder.into(), meta: content };
         let parts = self.engine.export(&*snapshot, &generated.meta.region.range, folder);
-        if matches!(parts, Err(EngineError::Corrupt(_))) {
+        if matches!(parts, Err(EngineError::Corrupt(_)))
+            || (parts.is_err() && self.engine.damage().read_errors().recent().is_some())
+        {
             // Another replica may have a good copy, so hand the leadership over.
             self.store_handle.read_failed(generated.meta.region.id);
         }

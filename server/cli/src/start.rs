@@ -8,7 +8,7 @@ use rustix::process::{Resource, getrlimit};
 use server::{
     config::{NodeSettings, StartOptions},
     process::{Server, runtime},
-    storage::Restart,
+    storage::{Restart, io_errors, set_aside},
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -42,7 +42,7 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
         let node = builder.spawn_scoped(scope, || runtime.block_on(run_node(settings)))?;
         node.join().unwrap_or_else(|panic| resume_unwind(panic))
     });
-    match outcome.as_ref().err().and_then(Restart::after) {
+    match outcome.as_ref().err().and_then(|error| Restart::after_failed_start(error, &data_dir)) {
         Some(restart) => restart.execute(&data_dir),
         None => outcome,
     }
@@ -57,16 +57,26 @@ async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
         tracing::warn!(limit, needed, "the limit of open files is too low for --max-connections");
     }
 
+    let restart = tokio::select! {
+        restart = io_errors::wait_for_disk(&settings) => restart?,
+        () = signals.asked() => return Ok(()),
+    };
+    if let Some(restart) = restart {
+        restart.execute(&settings.data_dir);
+    }
+
     let server = Server::open(settings).await?;
     let serve = async {
         server.start().await?;
         print_banner(&server);
+        io_errors::forget_failures().await;
         std::future::pending().await
     };
     let reason = tokio::select! {
         failure = serve => return failure,
         () = signals.asked() => None,
         reason = server.node.must_end() => Some(reason),
+        restart = set_aside::sound_predecessor(&server) => restart.execute(&server.settings.data_dir),
         (restart, may_drain) = server.storage.restart_needed() => {
             if may_drain {
                 server.drain().await;

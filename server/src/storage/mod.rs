@@ -1,6 +1,7 @@
 //! A node's files: opens the engines, watches them for damage, and restarts the process to replace a damaged store.
 //!
 //! ```text
+//!   bad table file ─► the store serves on, and repairs it ─► restart, which drops the file
 //!   bad checksum ─► the store serves on, without leaders ─► PD allows it ─┐
 //!        └─ a write or the start fails ─► restart without compactions     │
 //!                                              └─ fails again ────────────┼─► restart with an empty store
@@ -9,9 +10,11 @@
 //!
 //! A store that no other can replace keeps its files. It serves on after a bad checksum, and otherwise ends with exit
 //! code 74. `docs/operate/damaged-files.md` describes this for operators, and [`node::replacement`] has the cluster's
-//! side.
+//! side. An I/O error is no damage ([`io_errors`]), and a store that was set aside may return ([`set_aside`]).
 
+pub mod io_errors;
 mod scrubber;
+pub mod set_aside;
 
 use std::{
     os::unix::process::CommandExt,
@@ -65,6 +68,8 @@ pub struct Storage {
     ledger: Arc<SyncLedger>,
     /// Set to the reason when the store's threads have stopped at damage.
     failure: watch::Sender<Option<String>>,
+    /// Set to the reason when they have stopped at an I/O error that may pass.
+    io_failure: watch::Sender<Option<String>>,
 }
 
 /// Why a process must start again.
@@ -72,19 +77,29 @@ pub struct Storage {
 pub enum Restart {
     /// A write or the start has failed, perhaps because a compaction has met a bad checksum.
     WithoutCompactions(String),
+    /// A damaged table file is repaired, and can be dropped only while the database is closed.
+    WithoutRepairedTable,
     /// The store must be replaced by an empty one.
     WithEmptyStore(String),
+    /// Like `WithEmptyStore`, but the store is put back if it turns out to be sound before its successor is registered.
+    WithStandIn(String),
+    /// The store with this id, which was set aside, is sound.
+    WithPredecessor(u64),
+    /// An I/O error has stopped the store or its start.
+    AfterIoError(String),
 }
 
 impl Storage {
-    /// Opens the engines in a locked data directory. [`Restart::after`] tells whether an error means damage.
+    /// Opens the engines in a locked data directory. See [`Restart::after_failed_start`] for its errors.
     pub fn open(data_dir: Arc<DataDir>, settings: &NodeSettings) -> anyhow::Result<Storage> {
+        data_dir.put_back_if_marked()?;
         data_dir.quarantine_if_marked()?;
         let path = data_dir.sync_ledger();
         // Without its ledger a store cannot tell whether it has lost writes, so it must not vote. A single node has no
         // better copy, and goes on.
         let has_peers = |identity: StoreIdentity| identity.store_id != 0 && replacement::can_be_replaced(&identity);
-        if quarantine::read_identity(data_dir.path()).is_some_and(has_peers)
+        let identity_copy = quarantine::try_read_identity(data_dir.path())?;
+        if identity_copy.clone().is_some_and(has_peers)
             && SyncLedger::is_lost(&path).with_context(|| format!("{} cannot be read", path.display()))?
         {
             let error = EngineError::Corrupt(format!("{} is damaged or missing", path.display()));
@@ -94,7 +109,7 @@ impl Storage {
 
         let damage = Arc::<DamageSlot>::default();
         if let Ok(reason) = std::env::var(KNOWN_DAMAGE) {
-            damage.report(Severity::BadChecksum, &reason);
+            damage.report(Severity::BadTable, &reason);
         }
         let integrity = DamageDetection { ledger: Some(ledger.clone()), damage: damage.clone() };
 
@@ -102,23 +117,41 @@ impl Storage {
         let open = || {
             let engine = Arc::new(RocksEngine::open_checked(&data_dir.state(), options, integrity.clone())?);
             let log = Arc::new(FileLog::open_checked(&data_dir.log(), integrity)?);
-            restore_identity(&data_dir, &engine)?;
+            restore_identity(identity_copy, &engine)?;
             Ok::<_, BootError>((engine, log))
         };
         let (engine, log) = open().map_err(StartError::Boot)?;
 
         let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_rate)
             .context("starting the scrubber's thread")?;
-        Ok(Storage { data_dir, engine, log, damage, scrubber, ledger, failure: watch::Sender::new(None) })
+        Ok(Storage {
+            data_dir,
+            engine,
+            log,
+            damage,
+            scrubber,
+            ledger,
+            failure: watch::Sender::new(None),
+            io_failure: watch::Sender::new(None),
+        })
     }
 
-    /// Returns the callback for a failure of the store's threads. It ends the process at once, unless damage is known.
+    /// Returns the callback for a failure of the store's threads. It ends the process at once, unless damage is known
+    /// or a read has failed.
     pub fn failure_callback(&self) -> Arc<dyn Fn(String) + Send + Sync> {
         let damage = self.damage.clone();
         let failure = self.failure.clone();
+        let io_failure = self.io_failure.clone();
+        let engine = self.engine.clone();
+        let ledger = self.ledger.clone();
+        let directory = self.data_dir.path().to_owned();
         Arc::new(move |reason| {
             if !damage.is_set() {
-                exit_on_disk_failure(&reason);
+                if !io_errors::explains_failure(&engine, &ledger, &directory) {
+                    exit_on_disk_failure(&reason);
+                }
+                io_failure.send_replace(Some(reason));
+                return;
             }
             failure.send_replace(Some(reason));
         })
@@ -127,16 +160,23 @@ impl Storage {
     /// Completes when damage makes the process restart. The flag tells whether the node may drain first.
     pub async fn restart_needed(&self) -> (Restart, bool) {
         loop {
+            if let Some(reason) = self.io_failure.borrow().clone() {
+                return (Restart::AfterIoError(reason), false);
+            }
+
             let failure = self.failure.borrow().clone();
             if let Some(Damage { severity, reason, blocks_apply }) = self.damage.get() {
-                let may_drain = severity == Severity::Replaceable && failure.is_none();
+                let may_drain = severity != Severity::LostWrites && failure.is_none();
                 match (severity, failure) {
-                    (Severity::BadChecksum, None) => {}
-                    (Severity::BadChecksum, _) if are_compactions_enabled() => {
+                    (Severity::RepairedTable, _) => return (Restart::WithoutRepairedTable, may_drain),
+                    (Severity::BadTable | Severity::BadChecksum, None) => {}
+                    (Severity::BadTable | Severity::BadChecksum, _) if are_compactions_enabled() => {
                         return (Restart::WithoutCompactions(reason), false);
                     }
                     // The failure has another cause, such as a full disk, which is no reason to give up the data.
-                    (Severity::BadChecksum, Some(failure)) if !blocks_apply => exit_on_disk_failure(&failure),
+                    (Severity::BadTable | Severity::BadChecksum, Some(failure)) if !blocks_apply => {
+                        exit_on_disk_failure(&failure)
+                    }
                     _ => return (Restart::WithEmptyStore(reason), may_drain),
                 }
             }
@@ -163,8 +203,8 @@ fn are_compactions_enabled() -> bool {
 }
 
 /// Gives an empty store the identity that its damaged predecessor has left. Fails if the store should not be empty.
-fn restore_identity(data_dir: &DataDir, engine: &Arc<RocksEngine>) -> Result<(), EngineError> {
-    let Some(copy) = quarantine::read_identity(data_dir.path()) else { return Ok(()) };
+fn restore_identity(copy: Option<StoreIdentity>, engine: &Arc<RocksEngine>) -> Result<(), EngineError> {
+    let Some(copy) = copy else { return Ok(()) };
     if copy.store_id == 0 {
         tracing::warn!(
             predecessors = ?copy.predecessors,
@@ -179,19 +219,19 @@ fn restore_identity(data_dir: &DataDir, engine: &Arc<RocksEngine>) -> Result<(),
     }
 }
 
-/// Keeps the ledger and the copy of the identity durable, and deletes the files of replaced stores. Runs until the
-/// server is dropped.
+/// Keeps the ledger and the copy of the identity durable. Runs until the server is dropped.
 pub async fn keep_up(server: Weak<Server>) {
     let mut identity = None;
     loop {
         let Some(server) = server.upgrade() else { return };
-        let may_delete = may_delete_quarantine(&server).await;
+        server.storage.damage.read_errors().tick();
         identity = platform::clock::on_thread(move || {
             let Server { storage, node, .. } = &*server;
-            let outcome = storage.ledger.sync().context("the sync ledger cannot be synced").and_then(|()| {
-                storage.update_identity_copy(node, &mut identity)?;
-                if may_delete { storage.data_dir.delete_quarantined_stores() } else { Ok(()) }
-            });
+            let outcome = storage
+                .ledger
+                .sync()
+                .context("the sync ledger cannot be synced")
+                .and_then(|()| storage.update_identity_copy(node, &mut identity));
             if let Err(error) = outcome {
                 tracing::error!(error = format!("{error:#}"), "the data directory cannot be kept up");
             }
@@ -202,26 +242,9 @@ pub async fn keep_up(server: Weak<Server>) {
     }
 }
 
-/// Returns whether the files of damaged stores can go: their replicas are rebuilt, or the rebuild needs the space and
-/// every region works without them. After an unsafe recovery they stay, because they may have the commits that it lost.
-async fn may_delete_quarantine(server: &Server) -> bool {
-    if server.storage.data_dir.quarantined_stores().is_empty() {
-        return false;
-    }
-
-    let disk = server.node.disk_space();
-    let lacks_space = pd::scheduling_view::is_full((disk.capacity_bytes, disk.available_bytes))
-        || server.node.store_handle().disk_room() != proto::wire::DiskRoom::Enough;
-    let is_spare =
-        !server.node.is_rebuilding() || (lacks_space && server.cluster_status().await.is_ok_and(|status| status.ready));
-    is_spare
-        && server.sql_listener.gateway().is_some()
-        && server.node.client().timeline_start().await.is_ok_and(|start| start == proto::Timestamp::ZERO)
-}
-
 impl Restart {
     /// Returns the restart that a failed start calls for; `None` if the error is no damage.
-    pub fn after(error: &anyhow::Error) -> Option<Restart> {
+    fn after(error: &anyhow::Error) -> Option<Restart> {
         let error = error.downcast_ref::<StartError>().filter(|error| error.is_damage())?;
         // RocksDB begins to compact as soon as it is open. Lost writes are found again by the second start.
         if are_compactions_enabled() {
@@ -239,26 +262,41 @@ impl Restart {
         let binary = std::env::current_exe().ok().filter(|path| path.exists());
         let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
         command.arg0(arguments.next().unwrap_or_default()).args(arguments).env_remove(KNOWN_DAMAGE);
+        command.env_remove(io_errors::IO_ERROR);
 
         match self {
             Restart::WithoutCompactions(reason) => {
                 tracing::warn!(reason, "the process restarts without compactions");
                 command.env(KNOWN_DAMAGE, reason);
             }
-            Restart::WithEmptyStore(reason) => {
-                if !quarantine::read_identity(data_dir).is_some_and(|identity| replacement::can_be_replaced(&identity))
-                {
-                    let advice = "No other nodes can rebuild it, so its files stay: see docs/operate/damaged-files.md";
-                    exit_on_disk_failure(&format!("{reason}. {advice}"));
+            Restart::WithoutRepairedTable => tracing::warn!("the process restarts to drop a repaired file"),
+            Restart::WithEmptyStore(reason) => order_empty_store(data_dir, &reason, quarantine::mark_damaged),
+            Restart::WithStandIn(reason) => order_empty_store(data_dir, &reason, quarantine::mark_damaged_until_sound),
+            Restart::WithPredecessor(store) => {
+                if let Err(error) = quarantine::mark_sound(data_dir, store) {
+                    exit_on_disk_failure(&format!("{error:#}"));
                 }
-                if let Err(error) = quarantine::mark_damaged(data_dir, &reason) {
-                    exit_on_disk_failure(&format!("{reason}; {error:#}"));
-                }
-                tracing::warn!(reason, "the process restarts with an empty store");
+                tracing::warn!(store, "the store that was set aside is sound, and the process restarts with it");
+            }
+            Restart::AfterIoError(reason) => {
+                tracing::warn!(reason, "the process restarts after an I/O error");
+                io_errors::hand_on(&mut command, &reason);
             }
         }
         exit_on_disk_failure(&format!("the process cannot restart: {}", command.exec()))
     }
+}
+
+/// Has `mark` order the next start to set the store aside. Exits instead if the store cannot be replaced.
+fn order_empty_store(data_dir: &Path, reason: &str, mark: fn(&Path, &str) -> anyhow::Result<()>) {
+    if !quarantine::read_identity(data_dir).is_some_and(|identity| replacement::can_be_replaced(&identity)) {
+        let advice = "No other nodes can rebuild it, so its files stay: see docs/operate/damaged-files.md";
+        exit_on_disk_failure(&format!("{reason}. {advice}"));
+    }
+    if let Err(error) = mark(data_dir, reason) {
+        exit_on_disk_failure(&format!("{reason}; {error:#}"));
+    }
+    tracing::warn!(reason, "the process restarts with an empty store");
 }
 
 fn exit_on_disk_failure(reason: &str) -> ! {

@@ -18,6 +18,7 @@ use raftstore::{
         ledger::{FileChecksum, SyncLedger},
         rocks::RocksEngine,
     },
+    read_errors::{ReadRetry, is_device_error},
 };
 
 /// The pause before the first pass, which leaves the disk to the node's start.
@@ -75,7 +76,7 @@ impl ScrubThread {
         while self.wait(pause) && !self.damage.is_set() {
             pause = PAUSE;
             match self.scrub_files() {
-                Ok(Some(defect)) => self.damage.report(Severity::BadChecksum, &defect),
+                Ok(Some((severity, defect))) => self.damage.report(severity, &defect),
                 Ok(None) => drop(self.counts.passes.fetch_add(1, Ordering::Relaxed)),
                 Err(error) => tracing::warn!(%error, "the scrubber's pass ends early"),
             }
@@ -88,7 +89,7 @@ impl ScrubThread {
     }
 
     /// Verifies each file that exists now, and returns the first defect.
-    fn scrub_files(&self) -> anyhow::Result<Option<String>> {
+    fn scrub_files(&self) -> anyhow::Result<Option<(Severity, String)>> {
         let mut pace = |bytes: u64| {
             self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
             self.wait(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64));
@@ -99,13 +100,34 @@ impl ScrubThread {
                 break;
             }
             // A file that an engine has deleted or recycled since the pass began is no damage.
-            if let Some(defect) = file.defect(&mut pace)?
+            if let Some(defect) = self.defect_after_retries(&file, &mut pace)?
                 && self.files()?.iter().any(|live| live.path == file.path)
             {
-                return Ok(Some(defect));
+                let is_table = file.path.extension().is_some_and(|extension| extension == "sst");
+                let severity = if is_table { Severity::BadTable } else { Severity::BadChecksum };
+                return Ok(Some((severity, defect)));
             }
         }
         Ok(None)
+    }
+
+    /// Like [`FileChecksum::defect`], but repeats a read that the disk fails. A lasting error is a defect.
+    fn defect_after_retries(&self, file: &FileChecksum, pace: &mut dyn FnMut(u64)) -> std::io::Result<Option<String>> {
+        let mut retry = ReadRetry::default();
+        loop {
+            let reason = match file.defect(pace) {
+                Err(error) if is_device_error(&error) => format!("{} cannot be read: {error}", file.path.display()),
+                outcome => return outcome,
+            };
+            if retry.is_lasting() {
+                return Ok(Some(reason));
+            }
+
+            self.damage.read_errors().record(&reason);
+            if !self.wait(retry.fail()) {
+                return Ok(None);
+            }
+        }
     }
 
     fn files(&self) -> anyhow::Result<Vec<FileChecksum>> {

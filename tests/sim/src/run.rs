@@ -24,6 +24,7 @@ use crate::{
         Cluster, Settings, SystemUnderTest,
         damage::{self, FileDamage},
         nodes::{HASTY_GC, KvOnly, Nodes},
+        read_errors::PassingReadErrors,
         stores::Stores,
         twins,
     },
@@ -401,6 +402,7 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
 fn run_file_damage(world: &World, settings: &Settings) -> Report {
     let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, aggressive_pd_rules());
     FileDamage::start(nodes.clone(), Kind::Damage.fault_plan().1);
+    PassingReadErrors::start(nodes.clone(), Kind::Damage.fault_plan().1);
     run_scenario(Kind::Damage, world.clone(), nodes, Arc::new(Bank::default()))
 }
 

@@ -4,8 +4,12 @@
 //! crash RocksDB recovers to a point in time (a prefix of the batches), and the Raft log is replayed from there.
 //! [`Engine::sync`] advances that point, and with it how far the Raft log may be truncated.
 
+mod discard;
+mod ingest;
 mod integrity;
+mod manifest;
 mod reclaim;
+mod repair;
 
 use std::{
     fs,
@@ -20,8 +24,8 @@ use bytes::Bytes;
 use proto::KeyRange;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRawIterator, Env, InfoLogger, IngestExternalFileOptions, LogLevel, Options, Range, ReadOptions, SliceTransform,
-    SnapshotWithThreadMode, SstFileWriter,
+    DBRawIterator, Env, InfoLogger, LogLevel, Options, Range, ReadOptions, SliceTransform, SnapshotWithThreadMode,
+    SstFileWriter,
 };
 
 use super::{
@@ -29,13 +33,14 @@ use super::{
     SortedRecords, WriteBatch, WriteOp,
     files::DiskFiles,
     ledger::FileChecksum,
-    part_name,
     parts::{self, PartWriter},
     run::{RunIndex, RunTracker},
 };
 use crate::damage::{DamageSlot, Severity};
+pub use discard::discard_tables;
 use integrity::SyncLedgerRecorder;
 use reclaim::SpaceReclaimer;
+use repair::TableRepair;
 
 /// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
 #[derive(Clone, Copy, Debug)]
@@ -123,6 +128,7 @@ pub struct RocksEngine {
     /// The keys whose runs could not be read at the start. Reads of their locks fail.
     unreadable_lock_range: Option<Arc<KeyRange>>,
     space_reclaimer: Arc<SpaceReclaimer>,
+    table_repair: Arc<TableRepair>,
     sync_recorder: Option<Arc<SyncLedgerRecorder>>,
     detected_corruption: Arc<DamageSlot>,
     /// The last field, so that the directory is unlocked only after `db` is released. A snapshot may still keep the
@@ -161,13 +167,26 @@ impl RocksEngine {
         // With an estimate of 0, the cache sizes its table by itself.
         let estimated_entry_bytes = 0;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, estimated_entry_bytes);
-        let families = CF_NAMES.map(|(cf, name)| {
-            let mut family = column_family_options(cf, options.memtable_bytes, &cache);
-            family.set_disable_auto_compactions(damage.is_set());
-            ColumnFamilyDescriptor::new(name, family)
-        });
-        let db = DB::open_cf_descriptors(&database_options(options), directory, families)
-            .map_err(|e| open_error(directory, &e))?;
+        let open = |are_compactions_paused: bool| {
+            let families = CF_NAMES.map(|(cf, name)| {
+                let mut family = column_family_options(cf, options.memtable_bytes, &cache);
+                family.set_disable_auto_compactions(are_compactions_paused);
+                ColumnFamilyDescriptor::new(name, family)
+            });
+            DB::open_cf_descriptors(&database_options(options), directory, families)
+                .map_err(|e| open_error(directory, &e))
+        };
+
+        manifest::drop_repaired_tables(directory, || {
+            let db = open(true)?;
+            // A store that has lost writes may have lost the tombstones that cover the file.
+            if let Some(ledger) = &ledger {
+                SyncLedgerRecorder::open(&db, ledger.clone())?;
+            }
+            Ok(db)
+        })?;
+
+        let db = open(damage.is_set())?;
         // The ledger, a separate file that records each sync, shows whether recovery has lost synced writes.
         let ledger = ledger.map(|ledger| SyncLedgerRecorder::open(&db, ledger)).transpose()?.map(Arc::new);
 
@@ -185,6 +204,7 @@ impl RocksEngine {
             scratch_file_counter: Arc::default(),
             write_observer: Arc::default(),
             space_reclaimer: Arc::default(),
+            table_repair: Arc::default(),
             snapshot_files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
             sync_recorder: ledger,
             detected_corruption: damage,
@@ -202,6 +222,12 @@ impl RocksEngine {
         integrity::sst_file_checksums(&self.db)
     }
 
+    /// Returns whether a flush or a compaction has failed. RocksDB may then refuse all writes until it is reopened.
+    pub fn has_background_errors(&self) -> bool {
+        let count = |cf| rocksdb_int_property(&self.db, cf, "rocksdb.background-errors").unwrap_or(0);
+        CF_NAMES.iter().any(|(cf, _)| count(*cf) > 0)
+    }
+
     fn record_files_in_ledger(&self) -> Result<(), EngineError> {
         let Some(ledger) = &self.sync_recorder else { return Ok(()) };
         ledger.sync_and_record_files(&self.db)
@@ -214,18 +240,8 @@ impl RocksEngine {
             .join(format!("{}.sst", self.scratch_file_counter.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// Ingests the files. RocksDB syncs them and takes ownership of them.
-    fn ingest_files(&self, cf: Cf, paths: Vec<PathBuf>) -> Result<(), EngineError> {
-        let mut options = IngestExternalFileOptions::default();
-        options.set_move_files(true);
-        self.db
-            .ingest_external_file_cf_opts(self.cf_handle(cf)?, &options, paths)
-            .map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
-        // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
-        self.record_files_in_ledger()
-    }
-
     /// Adds the deletion of `start..end` to `writes`. `earlier_ops` are the operations before it in the same batch.
+    /// Returns whether it has added a range tombstone.
     fn delete_range(
         &self,
         writes: &mut rocksdb::WriteBatch,
@@ -233,10 +249,10 @@ impl RocksEngine {
         start: &[u8],
         end: &[u8],
         earlier_ops: &[WriteOp],
-    ) -> Result<(), EngineError> {
+    ) -> Result<bool, EngineError> {
         let range = start..end_key_or_max(end);
         if range.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
 
         // The database does not have the keys that this batch puts, so only a range tombstone would delete those.
@@ -246,17 +262,19 @@ impl RocksEngine {
         };
         let family = self.cf_handle(cf)?;
         // A small range is deleted key by key, because RocksDB keeps each range tombstone in memory.
-        if let Some(keys) = keys_for_point_deletes(&self.db, family, &range)
+        // Only a range tombstone makes the records of a damaged file obsolete, though.
+        if !self.detected_corruption.is_set()
+            && let Some(keys) = keys_for_point_deletes(&self.db, family, &range)
             && !earlier_ops.iter().any(is_put_in_range)
         {
             for key in keys {
                 writes.delete_cf(family, key);
             }
-        } else {
-            writes.delete_range_cf(family, range.start, range.end);
-            self.space_reclaimer.note_range_deletion(cf);
+            return Ok(false);
         }
-        Ok(())
+
+        writes.delete_range_cf(family, range.start, range.end);
+        Ok(true)
     }
 
     fn cf_handle(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
@@ -401,6 +419,8 @@ fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
     let text = error.to_string();
     if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
         EngineError::Corrupt(format!("{path}: {text}"))
+    } else if matches!(error.kind(), rocksdb::ErrorKind::IOError) {
+        EngineError::Io(format!("{path}: {text}"))
     } else {
         EngineError::Directory(format!("can't open the state in {path}: {text}"))
     }
@@ -420,7 +440,7 @@ fn engine_error(error: rocksdb::Error) -> EngineError {
 /// Reports `error` as damage if it is a failed checksum, and returns it.
 fn report_if_corruption(damage: &DamageSlot, error: EngineError) -> EngineError {
     if let EngineError::Corrupt(reason) = &error {
-        damage.report(Severity::BadChecksum, reason);
+        damage.report(Severity::BadTable, reason);
     }
     error
 }
@@ -428,6 +448,14 @@ fn report_if_corruption(damage: &DamageSlot, error: EngineError) -> EngineError 
 /// Returns a function that converts an error of the open database, and reports it if it is damage.
 fn damage_reporting_error_mapper(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
     move |error| report_if_corruption(damage, engine_error(error))
+}
+
+/// Converts an error of a read, and reports it as damage or as a failure of the disk.
+fn read_error(damage: &DamageSlot, error: rocksdb::Error) -> EngineError {
+    if matches!(error.kind(), rocksdb::ErrorKind::IOError) {
+        damage.read_errors().record(error.as_ref());
+    }
+    damage_reporting_error_mapper(damage)(error)
 }
 
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
@@ -481,14 +509,18 @@ impl Engine for RocksEngine {
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
+        let write_permit = self.table_repair.write_permit();
         let mut writes = rocksdb::WriteBatch::default();
         let families = [self.cf_handle(Cf::Data)?, self.cf_handle(Cf::Lock)?, self.cf_handle(Cf::Meta)?];
+        let mut range_tombstones = Vec::new();
         for (position, op) in batch.ops.iter().enumerate() {
             match op {
                 WriteOp::Put(cf, key, value) => writes.put_cf(families[*cf as usize], key, value),
                 WriteOp::Delete(cf, key) => writes.delete_cf(families[*cf as usize], key),
                 WriteOp::DeleteRange(cf, start, end) => {
-                    self.delete_range(&mut writes, *cf, start, end, &batch.ops[..position])?
+                    if self.delete_range(&mut writes, *cf, start, end, &batch.ops[..position])? {
+                        range_tombstones.push((*cf, &start[..]..end_key_or_max(end)));
+                    }
                 }
             }
         }
@@ -497,8 +529,15 @@ impl Engine for RocksEngine {
         self.write_observer.before_write(&batch.ops);
         self.lock_run_tracker.index_runs_before_write(&batch.ops);
         self.db.write(writes).map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
+        self.table_repair.note_range_deletions(&batch.ops);
+        drop(write_permit);
+
         self.lock_run_tracker.update_index_after_write(&batch.ops);
         self.write_observer.after_write(&batch.ops);
+
+        for (cf, range) in range_tombstones {
+            self.space_reclaimer.note_range_deletion(cf, range);
+        }
         Ok(())
     }
 
@@ -521,6 +560,10 @@ impl Engine for RocksEngine {
                 .map_err(engine_error)?;
         }
         Ok(())
+    }
+
+    fn repair_table(&self) -> Result<Vec<KeyRange>, EngineError> {
+        self.advance_table_repair()
     }
 
     fn statistics(&self) -> Vec<super::Statistic> {
@@ -583,6 +626,14 @@ impl Engine for RocksEngine {
         self.space_reclaimer.flush_memtable_tombstones(&self.db)
     }
 
+    fn has_deleted_ranges(&self) -> bool {
+        self.space_reclaimer.has_deleted_ranges()
+    }
+
+    fn compact_deleted_range(&self, free_bytes: u64) -> Result<(), EngineError> {
+        self.space_reclaimer.compact_deleted_range(&self.db, free_bytes)
+    }
+
     fn files(&self) -> &dyn Files {
         &*self.snapshot_files
     }
@@ -600,22 +651,14 @@ impl Engine for RocksEngine {
     }
 
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
-        let directory = self.snapshot_files.folder_path(folder);
-        let mut links = Vec::new();
-        for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            let part = directory.join(part_name(index));
-            let link = part.with_extension("link");
-            // Ingest a hard link, because RocksDB takes ownership of the ingested path. First remove any link that an
-            // attempt before a crash has left behind.
-            let _ = fs::remove_file(&link);
-            fs::hard_link(&part, &link).map_err(|e| file_error(&link, &e))?;
-            links.push(link);
-        }
+        self.ingest_files(cf, self.link_parts(folder, parts, cf)?)
+    }
 
-        if links.is_empty() {
-            return Ok(());
+    fn index_ingested_runs(&self, folder: &str, parts: &[Part], range: &KeyRange) -> Result<(), EngineError> {
+        match self.lock_run_tracker.index_lock_runs_in_range(&*self.snapshot(), range) {
+            Err(EngineError::Corrupt(_)) => self.index_runs_of_parts(folder, parts),
+            outcome => outcome,
         }
-        self.ingest_files(cf, links)
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
@@ -710,7 +753,7 @@ impl Snapshot for RocksSnapshot {
         let value = self
             .snapshot
             .get_pinned_cf(cf_handle(&self.db, cf)?, key)
-            .map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
+            .map_err(|error| read_error(&self.detected_corruption, error))?;
         Ok(value.map(|v| Bytes::copy_from_slice(&v)))
     }
 
@@ -748,7 +791,7 @@ impl<'a> RocksCursor<'a> {
         if iterator.valid() {
             return Ok(true);
         }
-        iterator.status().map_err(damage_reporting_error_mapper(self.detected_corruption))?;
+        iterator.status().map_err(|error| read_error(self.detected_corruption, error))?;
         Ok(false)
     }
 

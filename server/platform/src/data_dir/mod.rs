@@ -12,6 +12,7 @@
 //! ```
 
 pub mod quarantine;
+pub mod unreadable;
 
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -22,6 +23,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use proto::wire::{Build, ClusterVersion};
+use raftstore::read_errors::is_device_error;
 use rustix::fs::{FlockOperation, flock};
 
 const VERSION: &str = "VERSION";
@@ -160,12 +162,12 @@ fn parse_version(text: &str) -> Option<ClusterVersion> {
 /// Reads the cluster version. If its file is damaged or missing, the copy of the store's identity supplies it.
 fn read_version(directory: &Path) -> anyhow::Result<Option<ClusterVersion>> {
     let path = directory.join(VERSION);
-    let copy = || quarantine::read_identity(directory).and_then(|identity| identity.version);
-    if !path.is_file() {
-        return Ok(copy());
-    }
-    let bytes = fs::read(&path).with_context(|| format!("{} cannot be read", path.display()))?;
-    let version = parse_version(&String::from_utf8_lossy(&bytes)).or_else(copy);
+    let copy = quarantine::try_read_identity(directory)?.and_then(|identity| identity.version);
+    let bytes = match fs::read(&path) {
+        Err(error) if !is_device_error(&error) && !path.is_file() => return Ok(copy),
+        bytes => bytes.with_context(|| format!("{} cannot be read", path.display()))?,
+    };
+    let version = parse_version(&String::from_utf8_lossy(&bytes)).or(copy);
     version.map(Some).with_context(|| format!("{} is damaged: it should read \"active=N target=N\"", path.display()))
 }
 

@@ -83,6 +83,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::CutLogVotes),
     #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::ReadErrorIsDamage),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::AdmitTwin),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::RepairWithoutSnapshot),

@@ -10,6 +10,7 @@
 mod bug;
 pub mod damage;
 pub mod nodes;
+pub mod read_errors;
 pub mod stores;
 pub mod twins;
 

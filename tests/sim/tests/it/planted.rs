@@ -85,6 +85,11 @@ fn an_admitted_twin_is_found() {
 }
 
 #[test]
+fn a_store_that_is_given_up_for_a_passing_read_error_is_found() {
+    must_be_found(Kind::Damage, 10, Bug::Store(Store::ReadErrorIsDamage));
+}
+
+#[test]
 fn a_cut_log_that_votes_is_found() {
     must_be_found(Kind::Damage, 10, Bug::Store(Store::CutLogVotes));
 }

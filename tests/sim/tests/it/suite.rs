@@ -132,7 +132,11 @@ fn twins_are_refused() {
 
 #[test]
 fn damaged_stores_are_replaced_and_lose_nothing() {
-    suite_of(Kind::Damage, seeds(), &["logs cut", "blocks repaired", "stores replaced with PD's consent", "transfers"]);
+    suite_of(
+        Kind::Damage,
+        seeds(),
+        &["logs cut", "stores with failed reads", "blocks repaired", "stores replaced with PD's consent", "transfers"],
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod damage;
 mod disks;
 mod fork;
 mod prepared;
+mod read_errors;
 mod recovery;
 mod refusals;
 mod repair;

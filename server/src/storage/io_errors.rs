@@ -1,0 +1,228 @@
+//! What a node does when an I/O error keeps its store from starting or running: it waits, and tries again.
+//!
+//! ```text
+//!   I/O error ─► restart ─► wait until the files can be read ─► start
+//!                              └─ after minutes, if the cluster works without this store ─► set the store aside
+//! ```
+//!
+//! Each attempt is a new process, because RocksDB and raft-engine do not recover from every error while they are open.
+//! The count of attempts travels in the environment.
+
+use std::{
+    path::Path,
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::Context;
+use axum::{
+    Router,
+    http::{StatusCode, header},
+    routing::get,
+};
+use kv::Clock;
+use node::{FoundingError, StartError, replacement};
+use platform::{
+    channels::Channels,
+    clock::{SystemClock, Tasks, on_thread},
+    data_dir::{
+        quarantine,
+        unreadable::{self, Extent, UnreadableFile},
+    },
+    stubs::admin_client::AdminClient,
+    tls::Tls,
+};
+use proto::wire::ClusterStatusRequest;
+use raftstore::{
+    BootError,
+    engine::{Engine, EngineError, ledger::SyncLedger, rocks::RocksEngine},
+    log::LogError,
+    read_errors::{ReadRetry, is_device_error},
+};
+use tokio::net::TcpListener;
+
+use super::Restart;
+use crate::{config::NodeSettings, http, process::node_tls};
+
+/// The environment variable in which a process tells its restarted self of an I/O error: the number of earlier failed
+/// attempts, a space, and the reason.
+pub(super) const IO_ERROR: &str = "FLAREDB_IO_ERROR";
+/// How long a store must run before its failed attempts are forgotten.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// How long another node may take to report the cluster's status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The failed attempts of this process and of those that it has replaced.
+static FAILURES: AtomicU32 = AtomicU32::new(0);
+
+/// The context of an error from opening the engines. A later check of the files would find such damage again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenFailure;
+
+impl std::fmt::Display for OpenFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the store cannot be opened")
+    }
+}
+
+impl Restart {
+    /// Returns the restart that a failed start calls for; `None` if the error is neither an I/O error nor damage.
+    pub fn after_failed_start(error: &anyhow::Error, data_dir: &Path) -> Option<Restart> {
+        if is_io_error(error) {
+            return Some(Restart::AfterIoError(format!("{error:#}")));
+        }
+
+        // The engines take some files that they cannot read for missing or corrupt ones.
+        if error.is::<StartError>()
+            && let Some(file) = unreadable::find(data_dir, Extent::Ends)
+        {
+            return Some(Restart::AfterIoError(file.to_string()));
+        }
+
+        match Restart::after(error)? {
+            Restart::WithEmptyStore(reason) if error.is::<OpenFailure>() => Some(Restart::WithStandIn(reason)),
+            restart => Some(restart),
+        }
+    }
+}
+
+fn is_io_error(error: &anyhow::Error) -> bool {
+    let is_of_engine = matches!(
+        error.downcast_ref::<StartError>(),
+        Some(
+            StartError::Boot(BootError::Engine(EngineError::Io(_)) | BootError::Log(LogError::Io(_)))
+                | StartError::Founding(FoundingError::Engine(EngineError::Io(_)))
+        )
+    );
+    is_of_engine || error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>()).any(is_device_error)
+}
+
+/// Returns whether a failed read may be what has stopped the store's threads.
+pub(super) fn explains_failure(engine: &RocksEngine, ledger: &SyncLedger, data_dir: &Path) -> bool {
+    engine.damage().read_errors().recent().is_some()
+        || ledger.has_failed_read()
+        || engine.has_background_errors()
+        || unreadable::find(data_dir, Extent::Ends).is_some()
+}
+
+/// Tells the process that `command` starts to wait because of an I/O error.
+pub(super) fn hand_on(command: &mut Command, reason: &str) {
+    let reason = reason.replace('\0', " ");
+    command.env(IO_ERROR, format!("{} {reason}", FAILURES.load(Ordering::Relaxed)));
+}
+
+/// Forgets the failed attempts once the store has run for a while, so that the next error gets its full time.
+pub async fn forget_failures() {
+    SystemClock.sleep(FORGET_AFTER).await;
+    FAILURES.store(0, Ordering::Relaxed);
+}
+
+/// If this process follows an I/O error, waits until another start is worth trying, and answers the HTTP probes
+/// meanwhile. Returns a restart if the store is to be set aside instead.
+pub async fn wait_for_disk(settings: &NodeSettings) -> anyhow::Result<Option<Restart>> {
+    let variable = std::env::var(IO_ERROR).unwrap_or_default();
+    let Some((failures, reason)) = variable.split_once(' ') else { return Ok(None) };
+    let mut retry = ReadRetry { failures: failures.parse().with_context(|| format!("{IO_ERROR} is malformed"))? };
+
+    let tls = node_tls(settings)?;
+    let address = settings.http_listen;
+    let listener =
+        TcpListener::bind(address).await.with_context(|| format!("--http-listen {address} cannot be opened"))?;
+    let tasks = Tasks::default();
+    let lasting_error = tokio::select! {
+        () = http::accept(listener, probe_router(reason), tls.clone(), &tasks) => None,
+        file = wait_until_readable(&settings.data_dir, &mut retry, reason) => file,
+    };
+    FAILURES.store(retry.failures, Ordering::Relaxed);
+
+    let Some(file) = lasting_error else { return Ok(None) };
+    if unreadable::drop_if_redundant(&settings.data_dir, &file).unwrap_or(false) {
+        tracing::error!(reason = %file, "a file stays unreadable, and is written again");
+        return Ok(None);
+    }
+    if !works_without_store(&settings.data_dir, tls).await {
+        tracing::error!(reason = %file, "a file stays unreadable, but the cluster cannot do without this store");
+        return Ok(None);
+    }
+
+    tracing::error!(reason = %file, "A FILE OF THE STORE IS DAMAGED");
+    Ok(Some(Restart::WithStandIn(file.to_string())))
+}
+
+/// Returns when the files can be read, or with a file whose error is lasting.
+async fn wait_until_readable(data_dir: &Path, retry: &mut ReadRetry, reason: &str) -> Option<UnreadableFile> {
+    let mut reason = reason.to_owned();
+    loop {
+        let pause = retry.fail();
+        tracing::warn!(reason, failures = retry.failures, "the store waits for its disk after an I/O error");
+        SystemClock.sleep(pause).await;
+
+        let extent = if retry.is_lasting() { Extent::Whole } else { Extent::Ends };
+        let directory = data_dir.to_owned();
+        let Some(file) = on_thread(move || unreadable::find(&directory, extent)).await else {
+            // Every byte has been read, so the next error is a new one.
+            if extent == Extent::Whole {
+                *retry = ReadRetry::default();
+            }
+            return None;
+        };
+
+        if retry.is_lasting() {
+            return Some(file);
+        }
+        reason = file.to_string();
+    }
+}
+
+/// Answers the probes. It closes each connection, which would otherwise keep this answer after the node has started.
+fn probe_router(reason: &str) -> Router {
+    let answer = |status: StatusCode, body: String| {
+        get(move || std::future::ready((status, [(header::CONNECTION, "close")], body.clone())))
+    };
+    let not_ready = format!("I/O error: this node keeps its files, and tries again: {reason}\n");
+    Router::new()
+        .route("/healthz", answer(StatusCode::OK, "ok\n".into()))
+        .route("/readyz", answer(StatusCode::SERVICE_UNAVAILABLE, not_ready))
+}
+
+/// Returns whether another node reports that every region has a leader, although this store does not run.
+async fn works_without_store(data_dir: &Path, tls: Option<Arc<Tls>>) -> bool {
+    let Some(identity) = quarantine::read_identity(data_dir).filter(replacement::can_be_replaced) else { return false };
+
+    let channels = Channels::new(tls);
+    for store in identity.stores.iter().filter(|store| store.id != identity.store_id) {
+        let Ok(channel) = channels.open(&store.address, Some(STATUS_TIMEOUT)) else { continue };
+        let Ok(status) = AdminClient::new(channel).cluster_status(ClusterStatusRequest {}).await else { continue };
+
+        let status = status.into_inner();
+        if identity.record.as_ref().is_some_and(|record| record.cluster_id == status.cluster_id) {
+            return status.ready;
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_of_the_disk_are_tried_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let is_retried = |error: anyhow::Error| {
+            let restart = Restart::after_failed_start(&error.context(OpenFailure), directory.path());
+            matches!(restart, Some(Restart::AfterIoError(_)))
+        };
+        let of_engine = |error: EngineError| anyhow::Error::from(StartError::Boot(error.into()));
+        let of_file = |code: rustix::io::Errno| anyhow::Error::from(std::io::Error::from(code)).context("VERSION");
+
+        assert!(is_retried(of_engine(EngineError::Io("pread".into()))));
+        assert!(is_retried(of_file(rustix::io::Errno::STALE)));
+        assert!(!is_retried(of_engine(EngineError::Corrupt("checksum".into()))));
+        assert!(!is_retried(of_file(rustix::io::Errno::ACCESS)));
+    }
+}
