@@ -9,7 +9,7 @@
 //!
 //! Each process (*incarnation*) has a random id, which it puts on its Raft traffic and heartbeats. The receiver drops
 //! those until it has admitted the process, so safety does not rest on the sender. `registry` holds the receiver's
-//! rules, and `announce` is the side of the process that asks. `docs/internals/admission.md` has the reasons and limits.
+//! rules, and `announce` is the side of the process that asks. `docs/internals/admission.md` has the details.
 
 mod announce;
 mod lineage;

@@ -242,6 +242,10 @@ impl StoreHost {
             let store = self.handle.store();
             self.drivers.world.fail(format!("the log of {region} on {store} lacks entries that it has acknowledged"));
         }
+        if let Some(raftstore::LogConflict::Diverged(region)) = effects.log_conflict {
+            let store = self.handle.store();
+            self.drivers.world.fail(format!("the leader of {region} contradicts what {store} has committed"));
+        }
 
         self.handle.answer(&mut effects);
         self.schedule_append_flush();

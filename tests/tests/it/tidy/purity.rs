@@ -58,6 +58,8 @@ const PURE: &[&str] = &[
     "pd/src/scheduling_view",
     "pd/src/upgrade.rs",
     "pd/src/violations.rs",
+    "node/src/admission/lineage.rs",
+    "node/src/admission/registry.rs",
     "node/src/affinity.rs",
     "node/src/cpu.rs",
     "node/src/founding/mod.rs",
