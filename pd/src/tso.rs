@@ -22,8 +22,8 @@ pub const WINDOW_MS: u64 = 1_500;
 /// PD raises the persisted upper bound of timestamps in the background when it is less than this many ms away. An idle
 /// PD skips that.
 pub const REFRESH_BELOW_MS: u64 = 1_000;
-/// The least distance of a new bound from the last timestamp, in ms. It is small, so that fail-overs in quick succession
-/// do not drive timestamps ever further ahead of the clock.
+/// The least distance of a new bound from the last timestamp, in ms. It is small, so that fail-overs in quick
+/// succession do not drive timestamps ever further ahead of the clock.
 const MIN_WINDOW_MS: u64 = 20;
 /// The maximum number of timestamps in one request: a quarter of one millisecond's logical range.
 pub const MAX_COUNT: u32 = 1 << 16;

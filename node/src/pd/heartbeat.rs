@@ -385,7 +385,7 @@ impl Heartbeat {
         }
     }
 
-    /// Takes the time from PD's response. Returns `false` if PD does not know it yet, so that the store asks again soon.
+    /// Takes the time from PD's response. Returns `false` if PD does not know it yet.
     fn learn_time(&self, requested_at: Instant, answer: &mut HeartbeatResponse) -> bool {
         let Some(sample) = answer.time.take() else { return false };
         if !answer.refusal.is_empty() {
