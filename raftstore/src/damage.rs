@@ -1,6 +1,6 @@
 //! The record of a store's damaged files. Whoever finds damage reports it here, and the node acts on it.
 //!
-//! A table file with user data is repaired ([`crate::repair`]). After other damage the store is replaced by an empty
+//! A table file with user data is repaired (`crate::repair`). After other damage the store is replaced by an empty
 //! one, which gets its replicas from the others. The severity decides what it may do until then.
 //! `docs/reference/fault-model.md` has the policy for each file.
 

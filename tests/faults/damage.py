@@ -136,6 +136,10 @@ class Trial:
         ):
             return float(re.search(rf"^flaredb_{name} (\S+)$", page.read().decode(), re.MULTILINE)[1])
 
+    def repairs(self, n):
+        """How many damaged table files a node has dropped."""
+        return (self.cluster.folder / f"node{n + 1}.log").read_text().count("a damaged file is dropped")
+
     def is_healed(self, victim):
         if self.cluster.processes[victim].poll() is not None:
             raise SystemExit(f"node {victim + 1} has ended with code {self.cluster.processes[victim].returncode}")
@@ -146,10 +150,11 @@ class Trial:
         return regions and all(len(region["stores"]) == 3 for region in regions)
 
     def run(self, has_second_down):
-        """Returns the kind of the damaged file, and whether its store was replaced."""
+        """Returns the kind of the damaged file, and the outcome: replaced, repaired or harmless."""
         cluster, (victim, absent, holder) = self.cluster, self.rng.sample(range(3), 3)
         directory = cluster.folder / f"node{victim + 1}"
         replacements = len(list(directory.glob("damaged/*")))
+        repairs = self.repairs(victim)
         if has_second_down:
             cluster.kill(absent)
         earlier = read_files(directory)
@@ -186,12 +191,11 @@ class Trial:
                     flush=True,
                 )
             raise SystemExit(f"node {victim + 1}, {description}: {error}") from None
-        is_replaced = len(list(directory.glob("damaged/*"))) > replacements
-        print(
-            f"  {description}{', second node down' * has_second_down}: {'replaced' if is_replaced else 'harmless'}",
-            flush=True,
-        )
-        return kind, is_replaced
+        outcome = "repaired" if self.repairs(victim) > repairs else "harmless"
+        if len(list(directory.glob("damaged/*"))) > replacements:
+            outcome = "replaced"
+        print(f"  {description}{', second node down' * has_second_down}: {outcome}", flush=True)
+        return kind, outcome
 
 
 def run_cluster(folder, seed, runs):
@@ -223,7 +227,8 @@ def main():
         )
     counts = collections.Counter(outcome for outcomes, _ in results for outcome in outcomes)
     for kind in sorted({kind for kind, _ in counts}):
-        checks.say(f"{kind:<20} {counts[kind, True]:4} stores replaced, {counts[kind, False]:4} harmless")
+        figures = (f"{counts[kind, outcome]:4} {outcome}" for outcome in ["replaced", "repaired", "harmless"])
+        checks.say(f"{kind:<20} {', '.join(figures)}")
     failures = [failure for _, failure in results if failure]
     checks.holds(
         "no row is lost or wrong, and the cluster heals",

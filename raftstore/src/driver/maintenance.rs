@@ -1,8 +1,8 @@
-//! The thread for slow background work: syncing the state engine, purging the log, polling the disk's state.
+//! The thread for slow background work: syncing the state engine, purging the log, polling the disk, repairs.
 
 use std::{
     panic::AssertUnwindSafe,
-    sync::mpsc::{self, RecvTimeoutError, SyncSender},
+    sync::{Arc, mpsc::{self, RecvTimeoutError, SyncSender}},
     thread::JoinHandle,
     time::Duration,
 };
@@ -11,7 +11,7 @@ use proto::wire::DiskRoom;
 use tracing::{debug, error};
 
 use super::Drivers;
-use crate::{Event, StoreHandle};
+use crate::{engine::Engine, Event, StoreHandle};
 
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
 /// disk reserve between two checks.
@@ -43,6 +43,36 @@ impl EngineSyncTrigger {
     }
 }
 
+/// Compacts one deleted range at a time, on a thread of its own, so that the disk is still watched and synced
+/// meanwhile. Dropping it waits for that thread, which keeps the engine open.
+#[derive(Default)]
+struct RangeCompaction(Option<JoinHandle<()>>);
+
+impl RangeCompaction {
+    fn start_if_idle(&mut self, engine: &Arc<dyn Engine>, free_bytes: u64) {
+        if self.0.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            return;
+        }
+
+        let engine = Arc::clone(engine);
+        let compact = move || {
+            if let Err(error) = engine.compact_deleted_range(free_bytes) {
+                debug!(%error, "a deleted range was not compacted");
+            }
+        };
+        // If no thread can be started, the next check of the disk tries again.
+        self.0 = std::thread::Builder::new().name("store-reclaim".into()).spawn(compact).ok();
+    }
+}
+
+impl Drop for RangeCompaction {
+    fn drop(&mut self) {
+        if let Some(thread) = self.0.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
 impl MaintenanceThread {
     /// Starts the thread. It polls the disk's free space and damage, and syncs the state engine on request.
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
@@ -55,14 +85,29 @@ impl MaintenanceThread {
 
         let run = move || -> Result<(), String> {
             let mut is_damaged = false;
+            let mut needs_replacement = false;
             let mut checks = 0_u64;
+            let mut range_compaction = RangeCompaction::default();
             loop {
-                handle.disk_free(free_bytes());
+                let free_disk_bytes = free_bytes();
+                handle.disk_free(free_disk_bytes);
                 // Compactions stop, because one that reads a damaged block makes all later writes fail.
                 if !is_damaged && engine.damage().is_set() {
                     is_damaged = true;
-                    handle.mark_damaged();
                     engine.pause_compactions().map_err(|e| format!("pausing the compactions failed: {e}"))?;
+                }
+
+                if !needs_replacement && engine.damage().needs_replacement() {
+                    needs_replacement = true;
+                    handle.mark_damaged();
+                }
+
+                // A repair writes records again before any space is freed.
+                if is_damaged
+                    && handle.disk_room() == DiskRoom::Enough
+                    && let Err(error) = handle.repair_table()
+                {
+                    tracing::warn!(%error, "a step in the repair of a damaged file has failed, and is tried again");
                 }
 
                 // The debt says how far compactions lag behind the writes, from 0 to 100.
@@ -72,12 +117,16 @@ impl MaintenanceThread {
 
                 checks += 1;
                 // A compaction needs space before it frees any.
-                let may_compact = !is_damaged && debt == 0 && handle.disk_room() == DiskRoom::Enough;
+                let may_compact = !is_damaged && debt == 0 && handle.disk_room() != DiskRoom::None;
                 if may_compact
                     && checks.is_multiple_of(DISK_CHECKS_PER_SPACE_RECLAIM)
                     && let Err(error) = engine.reclaim_space()
                 {
                     debug!(%error, "the space of deleted records was not reclaimed");
+                }
+
+                if !is_damaged && handle.disk_room() != DiskRoom::Enough && engine.has_deleted_ranges() {
+                    range_compaction.start_if_idle(&engine, free_disk_bytes);
                 }
 
                 match commands.recv_timeout(DISK_CHECK_INTERVAL) {

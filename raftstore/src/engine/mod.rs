@@ -105,6 +105,9 @@ pub trait Engine: Send + Sync + 'static {
     fn pause_compactions(&self) -> Result<(), EngineError> {
         Ok(())
     }
+    /// Does the next step in the repair of a damaged table file, and returns the ranges that only a snapshot can
+    /// restore. The end of the repair shows in [`Engine::damage`]. Blocks; one thread at a time may call it.
+    fn repair_table(&self) -> Result<Vec<KeyRange>, EngineError>;
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), EngineError>;
     /// Returns the approximate size of the keys `start..end` on disk, in bytes, summed over the column families.
@@ -120,6 +123,15 @@ pub trait Engine: Send + Sync + 'static {
     /// Begins to free the disk space of deleted records, where no other writes would. Call it every few seconds.
     /// May block.
     fn reclaim_space(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+    /// Returns whether [`Engine::compact_deleted_range`] has work to do.
+    fn has_deleted_ranges(&self) -> bool {
+        false
+    }
+    /// Frees the disk space of the latest large range that was deleted, unless that might take more than `free_bytes`
+    /// meanwhile. For a disk that is short of space. Blocks for as long as it takes to read the range.
+    fn compact_deleted_range(&self, _free_bytes: u64) -> Result<(), EngineError> {
         Ok(())
     }
     /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May
@@ -142,6 +154,10 @@ pub trait Engine: Send + Sync + 'static {
     /// On return the ingested data is visible and durable, but earlier writes may not be durable yet. A caller that
     /// deleted old data first must therefore repeat that deletion after a crash.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
+    /// Adds the runs of ingested `parts`, whose keys are in `range`, to the index of runs.
+    fn index_ingested_runs(&self, _folder: &str, _parts: &[Part], range: &KeyRange) -> Result<(), EngineError> {
+        self.run_tracker().index_lock_runs_in_range(&*self.snapshot(), range)
+    }
     /// Builds an in-memory sorted file (for RocksDB, an SST) of `data` column family records, without changing the
     /// engine. Any engine of the same type accepts it in [`Engine::ingest_file`].
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;

@@ -34,8 +34,8 @@ impl StoreHandle {
         self.complete(Event::Damaged);
     }
 
-    /// Does the next step in the repair of a damaged table file, if there is one. Call it a few times a second, from one
-    /// thread that may block. After an error the next call tries again.
+    /// Does the next step in the repair of a damaged table file, if there is one. Call it a few times a second, from
+    /// one thread that may block. After an error the next call tries again.
     pub fn repair_table(&self) -> Result<(), EngineError> {
         if self.damage().severity() != Some(Severity::BadTable) {
             return Ok(());
@@ -72,8 +72,10 @@ impl StoreHandle {
             failures.entry(region).or_insert((view.term, now)).0
         };
 
-        // A later term means that the leadership has come back, so the other voters have failed too.
-        let may_retry = first_term == view.term && has_other_voter(&view.region);
+        // If the leadership has come back after a term for each voter, the others have failed too. Sooner, PD may have
+        // moved it back.
+        let voters = view.region.peers.iter().filter(|peer| peer.role != PeerRole::Learner).count() as u64;
+        let may_retry = view.term.0 < first_term.0 + voters && has_other_voter(&view.region);
         if may_retry {
             self.complete(Event::Unreadable(region));
         }

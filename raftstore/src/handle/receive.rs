@@ -12,7 +12,13 @@ pub(super) fn is_snapshot_already_applied(meta: &SnapshotMeta, replicas: &[Repli
 }
 
 /// Rejects a useless snapshot early, to save the transfer. The store checks again once the snapshot has arrived.
-pub(super) fn precheck_snapshot(meta: &SnapshotMeta, store: StoreId, replicas: &[ReplicaStatus]) -> Result<(), String> {
+/// `may_repair` says that some replicas of the store may have unreadable data.
+pub(super) fn precheck_snapshot(
+    meta: &SnapshotMeta,
+    store: StoreId,
+    replicas: &[ReplicaStatus],
+    may_repair: bool,
+) -> Result<(), String> {
     let region = &meta.region;
     if region.peer_on(store).is_none() {
         return Err(format!("{store} has no peer in {}", region.id));
@@ -23,7 +29,7 @@ pub(super) fn precheck_snapshot(meta: &SnapshotMeta, store: StoreId, replicas: &
     for replica in replicas {
         let local_region = &replica.view.region;
         if local_region.id == region.id {
-            crate::region::check_snapshot_is_newer(meta, local_region, replica.applied)?;
+            crate::region::check_snapshot_is_newer(meta, local_region, replica.applied, may_repair)?;
         } else if !replica.view.merged_away && local_region.range.intersect(&region.range).is_some() {
             return Err(format!("{} of this store covers keys of {}", local_region.id, region.id));
         }

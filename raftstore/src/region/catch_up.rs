@@ -23,18 +23,19 @@ use crate::{
 };
 
 /// Checks that a received snapshot is newer than the local replica, whose metadata is `local_region` and whose applied
-/// index is `applied`. Fails with the reason if it is not.
+/// index is `applied`. Fails with the reason if it is not. For a repair, the same index will do.
 pub(crate) fn check_snapshot_is_newer(
     meta: &SnapshotMeta,
     local_region: &proto::Region,
     applied: LogIndex,
+    is_repair: bool,
 ) -> Result<(), String> {
     let snapshot_epoch = meta.region.epoch;
     let local_epoch = local_region.epoch;
     if snapshot_epoch.conf_ver < local_epoch.conf_ver || snapshot_epoch.version < local_epoch.version {
         return Err(format!("its epoch is {snapshot_epoch}, this replica's is {local_epoch}"));
     }
-    if meta.position.index <= applied {
+    if meta.position.index < applied || (meta.position.index == applied && !is_repair) {
         return Err(format!("it ends at {}, this replica has applied {applied}", meta.position.index));
     }
     Ok(())
@@ -65,13 +66,20 @@ impl Replica {
         match result {
             Ok(meta) if may_send => self.raw_node.mut_store().set_sendable_snapshot(Some(meta.to_raft())),
             Ok(_) => {}
-            Err(_) => self.raw_node.mut_store().set_sendable_snapshot(None),
+            Err(_) => {
+                self.raw_node.mut_store().set_sendable_snapshot(None);
+                self.end_repair_pause();
+            }
         }
     }
 
     /// Passes a MsgSnapshot to the snapshot transport, which also sends the files.
     pub(super) fn send_snapshot(&mut self, message: Message, now: Instant, out: &mut Outbox) {
         let peer = PeerId(message.to);
+        if self.snapshots.repair.paused_peer == Some(peer) {
+            self.end_repair_pause();
+        }
+
         let is_sending = match self.encode_envelope(message, now) {
             Some((to, envelope)) if !out.snapshot_tasks.disk_full_stores.contains(&to) => {
                 self.snapshots.send(peer, to, envelope, &mut out.snapshot_tasks)
@@ -132,7 +140,8 @@ impl Replica {
             return Err("it is not between peers of its region".into());
         }
 
-        check_snapshot_is_newer(&meta, &self.region, self.applied_position.index)?;
+        let is_repair = self.is_repaired_by(&meta);
+        check_snapshot_is_newer(&meta, &self.region, self.applied_position.index, is_repair)?;
         if self.snapshots.is_installing() {
             return Err("another one is being taken".into());
         }
@@ -149,9 +158,16 @@ impl Replica {
             return Err("this replica leads".into());
         }
 
-        // raft-rs ignores a snapshot whose last entry is in the log already, so check that it has kept this one.
+        // raft-rs ignores a snapshot whose last entry is in the log already, unless it has requested one. So check
+        // that it has kept this one.
         let index = meta.position.index.0;
-        self.raw_node.step(message).map_err(|e| e.to_string())?;
+        if is_repair {
+            self.raw_node.raft.pending_request_snapshot = index;
+        }
+        let outcome = self.raw_node.step(message);
+        self.raw_node.raft.pending_request_snapshot = raft::INVALID_INDEX;
+        outcome.map_err(|e| e.to_string())?;
+
         match self.raw_node.snap() {
             Some(pending) if pending.get_metadata().index == index => Ok(meta),
             _ => Err("the log can do without it".into()),
@@ -232,6 +248,7 @@ impl Replica {
         self.peer = region.peer(self.peer.id).unwrap_or(self.peer);
         self.region = Arc::new(region);
         self.restore_merge_state(merges);
+        self.snapshots.repair.is_needed = false;
     }
 
     /// Called when the log writes up to the raft-rs `Ready` with this `number` are durable. If that completes a

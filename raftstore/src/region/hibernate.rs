@@ -118,6 +118,7 @@ impl Replica {
             && !has_requests
             && !is_changing
             && self.snapshots.has_no_snapshot()
+            && self.snapshots.repair.is_idle()
             && self.is_initialised()
             // PD's region must keep its lease, under which timestamps are served.
             && self.region.id != PD_REGION

@@ -80,6 +80,10 @@ impl Replica {
             return false;
         }
 
+        // A replica that can read its data hands over to none that cannot.
+        let damaged_stores = if self.needs_repair() { Vec::new() } else { self.stores_needing_repair() };
+        let may_lead = |store: StoreId| may_lead(store) && !damaged_stores.contains(&store);
+
         if self.is_hibernating() {
             // Leave hibernation first: only the peers' responses show which of them are caught up.
             let wakes = self.other_voters().any(|peer| may_lead(peer.store));

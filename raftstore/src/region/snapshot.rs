@@ -15,6 +15,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use proto::{LogIndex, PeerId, Region, RegionId, StoreId, wire};
 use raft::eraftpb::HardState;
 
+use super::repair::RepairState;
 use crate::{
     effect::{SendTask, SnapshotId, SnapshotTask},
     keys::Tombstone,
@@ -109,6 +110,7 @@ pub(super) struct ReplicaSnapshots {
     incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots that this replica has installed since the store started.
     installed_count: u64,
+    pub(super) repair: RepairState,
 }
 
 impl ReplicaSnapshots {
@@ -119,6 +121,7 @@ impl ReplicaSnapshots {
             outgoing: None,
             incoming: None,
             installed_count: 0,
+            repair: RepairState::default(),
         }
     }
 
@@ -229,6 +232,11 @@ impl ReplicaSnapshots {
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
     pub(super) fn first_log_index_to_keep(&self) -> Option<LogIndex> {
         self.outgoing.as_ref().map(|retained| retained.keep_log_from)
+    }
+
+    /// Returns whether an outgoing snapshot is being built.
+    pub(super) fn is_building(&self) -> bool {
+        self.outgoing.as_ref().is_some_and(|retained| !retained.is_offered_to_raft)
     }
 
     /// Returns whether there is neither an outgoing nor an incoming snapshot.

@@ -217,7 +217,7 @@ impl SnapshotInstaller {
         // Ingested records bypass the write path, so the index of runs and the observer have not seen them.
         let range = &self.task.content.region.range;
         if cf == Cf::Lock {
-            self.engine.run_tracker().index_lock_runs_in_range(&*self.engine.snapshot(), range)?;
+            self.engine.index_ingested_runs(&self.task.folder, &self.task.content.parts, range)?;
         }
         self.engine.observer().after_snapshot_ingest(range);
         Ok(())

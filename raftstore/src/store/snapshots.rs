@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use proto::{Region, RegionId, StoreId};
+use proto::{KeyRange, Region, RegionId, StoreId};
 use tracing::info;
 
 use super::StoreCore;
@@ -74,6 +74,17 @@ impl StoreSnapshots {
 }
 
 impl StoreCore {
+    /// Has the replicas with keys in `unreadable_ranges`, and no others, ask for a snapshot.
+    pub(super) fn request_repairs(&mut self, now: Instant, unreadable_ranges: &[KeyRange], out: &mut Outbox) {
+        for (region, replica) in &mut self.replicas {
+            let is_needed = unreadable_ranges.iter().any(|range| range.intersect(&replica.region().range).is_some());
+            if is_needed || replica.needs_repair() {
+                replica.set_needs_repair(now, is_needed, out);
+                self.regions_with_output.insert(*region);
+            }
+        }
+    }
+
     /// Handles a Raft snapshot whose files have arrived. It is refused if its range overlaps another local replica,
     /// which must first apply a pending split or merge. A replica that was merged into the snapshot's region is no
     /// obstacle, because the installation destroys it.

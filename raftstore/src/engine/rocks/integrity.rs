@@ -37,7 +37,7 @@ pub(super) struct SyncLedgerRecorder {
 }
 
 /// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
-fn current_manifest_path(directory: &Path) -> io::Result<Option<PathBuf>> {
+pub(super) fn current_manifest_path(directory: &Path) -> io::Result<Option<PathBuf>> {
     match fs::read(directory.join("CURRENT")) {
         Ok(name) => Ok(Some(directory.join(String::from_utf8_lossy(&name).trim_end())).filter(|path| path.is_file())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -1,5 +1,5 @@
-//! Damages the nodes' files, and does what `server::storage` does for a real process: it restarts a node with an empty
-//! store when the old one must be replaced.
+//! Damages the nodes' files, and does what `server::storage` does for a real process: it repairs bad blocks, and
+//! restarts a node with an empty store when the old one must be replaced.
 //!
 //! One store at a time is damaged, beside the run's other faults. The bank's total and the Raft invariants show a lost
 //! commit, and the final check of the regions shows a replacement that does not finish.
@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use node::{identity::Identity, replacement};
 use proto::{KeyRange, PD_REGION, wire::StoreIdentity};
-use raftstore::{Planted, engine::Engine};
+use raftstore::{Planted, damage::Severity, engine::Engine};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
@@ -39,6 +39,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The range of times for which only two nodes commit before a log is cut, and the third is then cut off.
 const WINDOW: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(4);
 
+/// The chance that the scrubber finds a bad block within one `POLL`.
+const SCRUB_CHANCE: f64 = 0.1;
+
 /// Injects the damage of one run, and restarts the damaged nodes.
 pub struct FileDamage {
     cluster: Arc<Cluster<Nodes<KvOnly>>>,
@@ -59,7 +62,8 @@ impl FileDamage {
             let node = self.rng.random_range(0..self.cluster.machines.len());
             match (self.is_cluster_healthy(), self.rng.random_bool(0.5)) {
                 (true, true) => self.truncate_log(node).await,
-                (true, false) => self.damage_block(node),
+                (true, false) if self.rng.random_bool(0.7) => self.damage_block(node),
+                (true, false) => self.cluster.engine(node).damage().report(Severity::BadChecksum, "a bad log file"),
                 (false, _) => {}
             }
             self.wait(POLL).await;
@@ -71,7 +75,8 @@ impl FileDamage {
         (0..self.cluster.machines.len()).all(|node| {
             let is_rebuilt =
                 self.cluster.incarnation(node).is_some_and(|incarnation| !incarnation.node.is_rebuilding());
-            is_rebuilt && self.cluster.client(node).is_some() && !self.cluster.engine(node).has_bad_block()
+            let engine = self.cluster.engine(node);
+            is_rebuilt && self.cluster.client(node).is_some() && !engine.has_bad_block() && !engine.damage().is_set()
         })
     }
 
@@ -128,8 +133,10 @@ impl FileDamage {
         loop {
             self.wait(POLL).await;
             for node in 0..self.cluster.machines.len() {
+                self.repair_bad_block(node);
+
                 let engine = self.cluster.engine(node);
-                if let Some(store) = self.cluster.store(node).filter(|_| engine.damage().is_set()) {
+                if let Some(store) = self.cluster.store(node).filter(|_| engine.damage().needs_replacement()) {
                     store.mark_damaged();
                 }
                 if let Some(identity) = engine.damage().reason_to_replace().and_then(|_| self.identity(node)) {
@@ -139,6 +146,22 @@ impl FileDamage {
                     self.cluster.boot(node);
                 }
             }
+        }
+    }
+
+    /// Does the next step of a node's repair, and restarts the node after the last.
+    fn repair_bad_block(&mut self, node: NodeIndex) {
+        let Some(store) = self.cluster.store(node) else { return };
+        let engine = self.cluster.engine(node);
+        if engine.has_bad_block() && self.rng.random_bool(SCRUB_CHANCE) {
+            engine.damage().report(Severity::BadTable, "the scrubber has found a bad block");
+        }
+
+        store.repair_table().expect("memory does not fail");
+        if engine.damage().severity() == Some(Severity::RepairedTable) {
+            self.cluster.world.count("blocks repaired", 1);
+            self.cluster.crash(node);
+            self.cluster.boot(node);
         }
     }
 

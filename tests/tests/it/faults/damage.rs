@@ -1,4 +1,4 @@
-//! Damaged files of real processes: no acknowledged row is lost, and the cluster rebuilds the damaged store by itself.
+//! Damaged files of real processes: no acknowledged row is lost, and the cluster heals the damaged store by itself.
 //! `./dev faults damage` tries random places of all files.
 
 use std::{
@@ -137,7 +137,7 @@ async fn a_bad_block_is_read_from_another_replica() {
         let store =
             stores.as_array().and_then(|all| all.iter().find(is_victim)).context("the store")?["id"].to_string();
         for region in reader.ctl(&["region", "list", "--table", "t"])?.as_array().context("regions")? {
-            // The store refuses leaderships once it knows of the damage.
+            // The transfer is refused once the replica waits for its repair.
             let _ = reader.ctl(&["region", "transfer-leader", &region["id"].to_string(), &store]);
         }
         assert_eq!(rows(&client, "SELECT count(*), sum(length(pad)) FROM t").await, "5000|320000");
@@ -146,7 +146,12 @@ async fn a_bad_block_is_read_from_another_replica() {
     })
     .await;
 
-    wait_for_rebuild(victim).await;
+    wait::until("the file is repaired", LIMIT, || async {
+        ensure!(victim.log().contains("a damaged file is dropped"));
+        reader.ctl(&["region", "verify", "--all"])
+    })
+    .await;
+    assert!(!victim.data_dir().join("damaged").exists());
 }
 
 #[tokio::test]
