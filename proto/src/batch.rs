@@ -23,6 +23,8 @@ impl wire::Ingest {
 pub struct Batch {
     /// The operations, in the order in which they are applied.
     pub ops: Vec<wire::Op>,
+    /// The fullest that most of the region's disks may be, or the batch is refused. By default it uses no reserve.
+    pub fullest_disk: wire::DiskRoom,
 }
 
 impl Batch {

@@ -24,6 +24,10 @@ pub const SQL_KEYSPACE: u32 = 1;
 pub const NAMESPACES_KEYSPACE: u32 = 2;
 /// The first id of user tables. Lower ids are system tables (the catalog).
 pub const FIRST_USER_TABLE: u32 = 100;
+/// The system table that stores advisory locks.
+pub const ADVISORY_LOCKS_TABLE: u32 = 8;
+/// The system table that stores the notifications of NOTIFY.
+pub const NOTIFICATIONS_TABLE: u32 = 9;
 /// Length of keyspace ‖ table ‖ index.
 pub const PREFIX_LEN: usize = 12;
 

@@ -146,7 +146,7 @@ impl Metrics {
                 .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
             disk_space_level: factory.gauge(
                 "disk_room",
-                "0: enough. 1: below the reserve, others lead. 2: nearly none, nothing is appended.",
+                "0: enough. 1: below the reserve, others lead. 2: below half of it. 3: nothing is appended.",
             ),
             apply_seconds: factory.histogram(
                 "apply_seconds",

@@ -5,9 +5,9 @@ use proto::{
     Batch, Cf, KeyRange, Timestamp,
     wire::{
         CheckSecondariesRequest, CheckSecondariesResponse, CheckTxnRequest, CheckTxnResponse, CommitRequest,
-        CommitResponse, HeartbeatTxnRequest, HeartbeatTxnResponse, KeyError, Mutation, MutationKind, NewestReads,
-        PrewriteRequest, RegionError, ResolveRequest, ResolveResponse, RollbackRequest, RollbackResponse, RowLockMode,
-        UnsafeDeleteRangeRequest, UnsafeDeleteRangeResponse, key_error, kv_response::Body,
+        CommitResponse, DiskRoom, HeartbeatTxnRequest, HeartbeatTxnResponse, KeyError, Mutation, MutationKind,
+        NewestReads, PrewriteRequest, RegionError, ResolveRequest, ResolveResponse, RollbackRequest, RollbackResponse,
+        RowLockMode, UnsafeDeleteRangeRequest, UnsafeDeleteRangeResponse, key_error, kv_response::Body,
     },
 };
 use raftstore::{ProposeError, RegionSnapshot, Target};
@@ -39,6 +39,8 @@ pub(super) struct LatchedSnapshot {
     decided_commit_guard: Option<DecidedCommitGuard>,
     /// The sorted keys of a prewrite, which speculative reads must not miss.
     prewritten_keys: Option<Vec<Bytes>>,
+    /// See [`Batch::fullest_disk`].
+    fullest_disk: DiskRoom,
 }
 
 impl RequestContext<'_> {
@@ -77,6 +79,7 @@ impl RequestContext<'_> {
         let latched = LatchedSnapshot {
             prewrite_guard: Some(prewrite_guard),
             prewritten_keys: Some(keys.clone()),
+            fullest_disk: txn::disk_reserve::fullest_disk_for_prewrite(&request, &sorted_rows),
             ..self.latch_and_snapshot(&keys).await?
         };
 
@@ -387,7 +390,7 @@ impl RequestContext<'_> {
         }
         self.refuse_if_read_leased(&snapshot, &range)?;
 
-        let mut batch = Batch::default();
+        let mut batch = Batch { fullest_disk: DiskRoom::LowReserve, ..Batch::default() };
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
@@ -410,7 +413,7 @@ impl RequestContext<'_> {
             return Ok(refuse(fault.into()));
         }
 
-        let latched = self.latch_and_snapshot(keys).await?;
+        let mut latched = self.latch_and_snapshot(keys).await?;
         let evaluation = evaluate(&self.mvcc_reader(&latched.snapshot));
         let (batch, response) = match evaluation {
             Ok(evaluation) => evaluation,
@@ -419,6 +422,10 @@ impl RequestContext<'_> {
                 return Ok(refuse(fault.into()));
             }
         };
+
+        if ending_txn.is_some_and(|start_ts| txn::disk_reserve::has_only_rollback_records(&batch, start_ts)) {
+            latched.fullest_disk = DiskRoom::Enough;
+        }
 
         let row_lock_release = ending_txn.and_then(|owner| self.inner.row_locks.release_on_apply(owner, keys));
         self.propose_and_release_locks(latched, batch, None, row_lock_release).await?;
@@ -441,6 +448,8 @@ impl RequestContext<'_> {
             running_write_guard: write_guard,
             decided_commit_guard: None,
             prewritten_keys: None,
+            // Locks that cannot be ended would block readers.
+            fullest_disk: DiskRoom::LowReserve,
         })
     }
 
@@ -474,7 +483,9 @@ impl RequestContext<'_> {
             running_write_guard: write_guard,
             decided_commit_guard: decided_commit,
             prewritten_keys,
+            fullest_disk,
         } = latched;
+        batch.fullest_disk = fullest_disk;
         let recent_write = prewritten_keys.map(|keys| self.record_write_on_drop(&snapshot, Some(&keys)));
         let unlocks_if_refused = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let on_outcome = move |is_applied| {

@@ -27,6 +27,7 @@
 pub(crate) mod check_secondaries;
 pub(crate) mod check_txn;
 pub(crate) mod commit;
+pub(crate) mod disk_reserve;
 pub(crate) mod heartbeat;
 pub mod load;
 pub(crate) mod prewrite;

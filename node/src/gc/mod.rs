@@ -339,7 +339,7 @@ impl OldVersions {
     }
 
     async fn propose_deletes(&self, target: &Target, garbage: &[(Cf, Bytes)]) -> Result<(), String> {
-        let mut batch = Batch::default();
+        let mut batch = Batch { fullest_disk: wire::DiskRoom::LowReserve, ..Batch::default() };
         for (cf, key) in garbage {
             batch.delete(*cf, key.clone());
         }

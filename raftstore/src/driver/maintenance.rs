@@ -2,7 +2,10 @@
 
 use std::{
     panic::AssertUnwindSafe,
-    sync::{Arc, mpsc::{self, RecvTimeoutError, SyncSender}},
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError, SyncSender},
+    },
     thread::JoinHandle,
     time::Duration,
 };
@@ -11,7 +14,7 @@ use proto::wire::DiskRoom;
 use tracing::{debug, error};
 
 use super::Drivers;
-use crate::{engine::Engine, Event, StoreHandle};
+use crate::{Event, StoreHandle, engine::Engine};
 
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
 /// disk reserve between two checks.

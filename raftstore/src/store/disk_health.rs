@@ -9,6 +9,7 @@
 //!
 //! The reserve lets a nearly full store keep appending as a follower. A region accepts writes while most of its voters
 //! have free space above their reserve. PD's region is tiny and essential, so it accepts writes even when they do not.
+//! So does any region for a batch that asks for the reserve, or for its upper half (`Batch::fullest_disk`).
 //!
 //! If no other store can lead (all disks are full, or the others are dead), the store keeps its leaders, so that reads
 //! continue. In an election it lets the other voters campaign first.
@@ -27,6 +28,8 @@ use crate::{clock::Instant, region::membership};
 /// The store stops appending to its Raft log when only a quarter of `StoreConfig::disk_reserve` is free. That last part
 /// is needed to flush the memtables.
 const DISK_RESERVE_DIVISOR_TO_STOP_LOG: u64 = 4;
+/// Below half of `StoreConfig::disk_reserve`, the rest is kept for the writes that make room.
+const DISK_RESERVE_DIVISOR_TO_LOW_RESERVE: u64 = 2;
 /// A store that was short of disk space counts as recovered only once it is an eighth of its disk reserve above the
 /// threshold. This hysteresis keeps leaders from moving back and forth.
 const DISK_SPACE_HYSTERESIS_DIVISOR: u64 = 8;
@@ -42,6 +45,8 @@ fn disk_space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
         |limit: u64, was_below: bool| if was_below { limit + reserve / DISK_SPACE_HYSTERESIS_DIVISOR } else { limit };
     if free < threshold(reserve / DISK_RESERVE_DIVISOR_TO_STOP_LOG, before == DiskRoom::None) {
         DiskRoom::None
+    } else if free < threshold(reserve / DISK_RESERVE_DIVISOR_TO_LOW_RESERVE, before >= DiskRoom::LowReserve) {
+        DiskRoom::LowReserve
     } else if free < threshold(reserve, before != DiskRoom::Enough) {
         DiskRoom::Reserve
     } else {
@@ -64,7 +69,7 @@ impl StoreCore {
         let reserve_mib = reserve >> 20;
         match room {
             DiskRoom::Enough => info!(store, free_mib, reserve_mib, "the disk has room again: the store may lead"),
-            DiskRoom::Reserve => warn!(
+            DiskRoom::Reserve | DiskRoom::LowReserve => warn!(
                 store,
                 free_mib, reserve_mib, "THE DISK IS FULL but for its reserve: other stores lead until there is room"
             ),
@@ -77,13 +82,13 @@ impl StoreCore {
     /// Returns the error with which a proposal is refused for lack of disk space, if any. It is `DiskFull` if at least
     /// half of the region's voters are short of space. It is `ServerBusy` if only this leader is full, because the
     /// leadership is about to move to another store.
-    pub(super) fn disk_full_error(&self, region: RegionId) -> Option<RegionError> {
+    pub(super) fn disk_full_error(&self, region: RegionId, fullest_disk: DiskRoom) -> Option<RegionError> {
         if self.disk_space == DiskRoom::Enough && self.store_liveness.all_have_disk_space() {
             return None;
         }
 
         // PD's region may use the reserve. The levels are ordered from `Enough` to `None`.
-        let fullest_allowed = if region == PD_REGION { DiskRoom::Reserve } else { DiskRoom::Enough };
+        let fullest_allowed = if region == PD_REGION { DiskRoom::LowReserve } else { fullest_disk };
         let peers = &self.replicas.get(&region)?.region().peers;
         let voters = membership::incoming_voters(peers).filter_map(|id| peers.iter().find(|peer| peer.id == id));
         let stores: Vec<_> = voters.map(|peer| peer.store).collect();
@@ -186,12 +191,12 @@ mod tests {
 
     #[test]
     fn a_store_takes_part_again_with_some_room_to_spare() {
-        let free_bytes = [600, 500, 540, 580, 500, 120, 180, 200, 500, 600];
+        let free_bytes = [600, 500, 540, 580, 500, 120, 180, 200, 300, 330, 260, 250, 600];
         let mut room = DiskRoom::Enough;
         let levels = free_bytes.map(|free| {
             room = disk_space_level(room, free, 512);
             room as i32
         });
-        assert_eq!(levels, [0, 1, 1, 0, 1, 2, 2, 1, 1, 0]);
+        assert_eq!(levels, [0, 1, 1, 0, 1, 3, 3, 2, 2, 1, 1, 2, 0]);
     }
 }

@@ -574,7 +574,16 @@ impl Script {
             let mut batch = Batch::default();
             batch.put(Cf::Data, format!("{:04}", target.region.0 - 1).into(), i.to_string().into());
             let ticket = self.ticket();
-            self.turn(id, vec![Event::Propose(ProposeRequest { ticket, target, ops: batch.ops, bytes: 10 })])?;
+            self.turn(
+                id,
+                vec![Event::Propose(ProposeRequest {
+                    ticket,
+                    target,
+                    ops: batch.ops,
+                    bytes: 10,
+                    fullest_disk: batch.fullest_disk,
+                })],
+            )?;
             self.settle()?;
         }
         self.output.clear();
@@ -613,7 +622,13 @@ impl Script {
             if self.trace {
                 writeln!(self.output, "#{} is proposed", ticket.0)?;
             }
-            events.push(Event::Propose(ProposeRequest { ticket, target, ops: batch.ops, bytes }));
+            events.push(Event::Propose(ProposeRequest {
+                ticket,
+                target,
+                ops: batch.ops,
+                bytes,
+                fullest_disk: batch.fullest_disk,
+            }));
         }
         self.turn(id, events)
     }

@@ -260,7 +260,13 @@ fn event(step: Step) -> Event {
             let mut batch = Batch::default();
             batch.put(Cf::Data, "key".into(), Timestamp::MAX.to_string().into());
             let target = Target { region: RegionId(1), epoch: region().epoch, term: None };
-            Event::Propose(ProposeRequest { ticket: RequestId(1), target, ops: batch.ops, bytes: 10 })
+            Event::Propose(ProposeRequest {
+                ticket: RequestId(1),
+                target,
+                ops: batch.ops,
+                bytes: 10,
+                fullest_disk: batch.fullest_disk,
+            })
         }
         Step::Snapshot { from, numbers, end, peers, data } => arrived(from, numbers, end, &peers, data),
         Step::Bytes(bytes) => Event::Received(vec![envelope(bytes, 2, 0)]),

@@ -133,7 +133,13 @@ fn a_thousand_regions_share_a_store() {
         let target = Target { region: id, epoch: region(id.0).epoch, term: None };
         let mut batch = Batch::default();
         batch.put(Cf::Data, format!("{:06}/key", id.0 - 1).into(), "value".into());
-        Event::Propose(ProposeRequest { ticket: RequestId(ticket as u64), target, ops: batch.ops, bytes: 20 })
+        Event::Propose(ProposeRequest {
+            ticket: RequestId(ticket as u64),
+            target,
+            ops: batch.ops,
+            bytes: 20,
+            fullest_disk: batch.fullest_disk,
+        })
     };
     let proposals: Vec<_> = led[0].iter().enumerate().map(propose).collect();
     let count = proposals.len();

@@ -611,7 +611,7 @@ impl From<kv::Error> for SqlError {
             }
             E::Unavailable(reason) => Self::unavailable(reason),
             E::DiskFull(reason) => Self::new(SqlState::DISK_FULL, reason)
-                .with_hint("Free space on the store's disk, or add a node. Reads go on."),
+                .with_hint("Drop or truncate a table, free space on the disks, or add a node. Reads go on."),
             E::TooLarge(reason) => Self::new(SqlState::PROGRAM_LIMIT_EXCEEDED, reason),
             E::SnapshotTooOld { ts, safe_point } => {
                 let message = format!("snapshot {ts} is older than the GC safe point {safe_point}");

@@ -15,7 +15,7 @@ use proto::{
 };
 
 /// The system table of notifications.
-const TABLE: u32 = 9;
+const TABLE: u32 = proto::keyspace::NOTIFICATIONS_TABLE;
 /// The index id (a part of the key prefix) of the counter row, which holds the newest notification's number. Every
 /// transaction with a NOTIFY updates that row.
 const NEWEST: u32 = 0;

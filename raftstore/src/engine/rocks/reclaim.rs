@@ -153,8 +153,12 @@ impl SpaceReclaimer {
         for (cf, tombstones_min) in MIN_TOMBSTONES_TO_FLUSH {
             let file_bytes = rocksdb_int_property(db, cf, "rocksdb.live-sst-files-size")?;
             let tombstones = rocksdb_int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
-            let is_due =
-                self.tombstone_stats[cf as usize].lock().update_and_check_flush_due(cf, file_bytes, tombstones, tombstones_min);
+            let is_due = self.tombstone_stats[cf as usize].lock().update_and_check_flush_due(
+                cf,
+                file_bytes,
+                tombstones,
+                tombstones_min,
+            );
             if is_due && file_bytes >= MIN_FILE_BYTES_TO_RECLAIM {
                 let mut options = FlushOptions::default();
                 options.set_wait(false);

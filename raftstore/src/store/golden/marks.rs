@@ -22,7 +22,16 @@ impl Script {
         let mut batch = Batch::default();
         batch.mark(args.take_key("id").ok_or("id=")?.parse()?);
         let ticket = self.ticket();
-        self.turn(id, vec![Event::Propose(ProposeRequest { ticket, target, ops: batch.ops, bytes: 10 })])
+        self.turn(
+            id,
+            vec![Event::Propose(ProposeRequest {
+                ticket,
+                target,
+                ops: batch.ops,
+                bytes: 10,
+                fullest_disk: batch.fullest_disk,
+            })],
+        )
     }
 
     /// Runs the pending hashing tasks of store `id`, for replica comparison.

@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tests::{
-    cluster::Cluster,
+    cluster::{Cluster, output, refusal, rows},
     wait::{self, Pacer, Stopwatch},
 };
 
@@ -167,6 +167,13 @@ impl SmallDisk {
         assert!(self.mount(&["-o", &format!("remount,size={mib}m")]), "our own disk is resized");
     }
 
+    /// Resizes the disk, so that `mib` are free.
+    fn leave_free(&self, mib: u32) {
+        let usage = output(Command::new("df").args(["--output=used", "-m"]).arg(&self.0)).expect("df runs");
+        let used_mib: u32 = usage.lines().last().and_then(|line| line.trim().parse().ok()).expect("a number");
+        self.resize(used_mib + mib);
+    }
+
     fn mount(&self, arguments: &[&str]) -> bool {
         Command::new("mount").args(arguments).arg(&self.0).output().is_ok_and(|done| done.status.success())
     }
@@ -211,6 +218,84 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
         let store = store(&node.ctl(&["store", "list"])?, &node.address())?;
         ensure!(store["state"] == "up", "it is {}", store["state"]);
         node.ctl(&["region", "transfer-leader", "1", &store["id"].to_string()]).map(drop)
+    })
+    .await;
+}
+
+/// Leaves `free_mib` on all disks, and waits until the metric `store_disk_room` of each node is `level`.
+async fn fill_disks(cluster: &Cluster, disks: &[SmallDisk], free_mib: u32, level: &str) {
+    for (node, disk) in cluster.nodes().iter().zip(disks) {
+        disk.leave_free(free_mib);
+        wait::until("the store has measured its disk", SETTLED_LIMIT, || async {
+            let metrics = node.get("http", "/metrics", &[])?;
+            let line =
+                metrics.lines().find(|line| line.starts_with("flaredb_store_disk_room")).context("the metric")?;
+            ensure!(line.ends_with(level), "{line}");
+            Ok(())
+        })
+        .await;
+    }
+}
+
+/// Waits until `sql`, which must change nothing that matters, is refused for lack of space.
+async fn wait_for_refusal(client: &tokio_postgres::Client, sql: &str) {
+    wait::until("the leader knows of the full disks", SETTLED_LIMIT, || async {
+        let error = client.batch_execute(sql).await.err().context("it succeeds")?;
+        ensure!(error.code().is_some_and(|code| code.code() == "53100"), "{error:?}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sql_makes_room_when_all_disks_are_full() {
+    let mut cluster = Cluster::start_ready(3).await;
+    cluster.kill_all(&[0, 1, 2]);
+    let disks: Option<Vec<_>> = cluster.nodes().iter().map(|node| SmallDisk::under(node.data_dir())).collect();
+    let Some(disks) = disks else {
+        return eprintln!("not tested: only root may mount a small disk");
+    };
+    for index in 0..3 {
+        cluster.start(index);
+    }
+    cluster.wait_ready().await;
+
+    let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    let schema = "CREATE TABLE small (id int PRIMARY KEY, n int); CREATE INDEX by_n ON small (n);
+        INSERT INTO small SELECT n, n FROM generate_series(1, 100) n;
+        CREATE TABLE large (id int PRIMARY KEY, noise bytea);
+        CREATE SCHEMA old; CREATE TABLE old.t (id serial)";
+    rows(&client, schema).await;
+    rows(&client, "CREATE DATABASE old").await;
+
+    // 24 MiB that no compression shrinks.
+    let mut noise = std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1)));
+    let value: Vec<u8> = noise.by_ref().take(256 << 10).map(|n| n.to_be_bytes()[0]).collect();
+    for id in 0..96_i32 {
+        client.execute("INSERT INTO large VALUES ($1, $2)", &[&id, &value]).await.expect("there is room");
+    }
+
+    // The upper half of the reserve takes deletions.
+    fill_disks(&cluster, &disks, 400, "1").await;
+    wait_for_refusal(&client, "UPDATE small SET n = n + 1 WHERE id = 1").await;
+    let client = cluster.nodes()[1].connect().await.expect("logins work");
+    rows(&client, "DELETE FROM small WHERE id > 50").await;
+    assert_eq!(rows(&client, "SELECT count(*) FROM small").await, "50");
+
+    // The lower half is only for the catalog.
+    fill_disks(&cluster, &disks, 200, "2").await;
+    wait_for_refusal(&client, "DELETE FROM small WHERE id = (SELECT max(id) FROM small)").await;
+    for sql in ["TRUNCATE large", "DROP INDEX by_n", "DROP SCHEMA old CASCADE", "DROP DATABASE old", "DROP TABLE small"]
+    {
+        rows(&client, sql).await;
+    }
+    assert_eq!(refusal(&client, "INSERT INTO large VALUES (1, '')").await, "53100");
+
+    // The stores recover at 576 MiB, which only the space of the truncated rows can bring about.
+    fill_disks(&cluster, &disks, 565, "1").await;
+    wait::until("writes go on", SETTLED_LIMIT, || async {
+        client.batch_execute("INSERT INTO large VALUES (1, '') ON CONFLICT DO NOTHING").await?;
+        Ok(())
     })
     .await;
 }
