@@ -1,7 +1,8 @@
-"""Workloads with history checks under kill -9, pauses, partitions, failed links and disk faults.
+"""Workloads with history checks under kill -9, pauses, partitions, disk faults, wrong clocks and twins.
 
     ./dev faults chaos [--seconds 300]
-        [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill]
+        [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill,unreadable,
+                  clock,all_clocks,twin]
         [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--round-trip MS] [--seed N]
         [--dir DIR]
 
@@ -27,6 +28,7 @@ from tests.faults.disks import FaultyDiskCluster, WriteProbe
 from tests.faults.invariants import check_cluster, check_history
 from tests.faults.throughput import RECOVERY_SECONDS, Throughput
 from tests.harness.checks import Checks
+from tests.harness.servers import free_ports
 
 WORKLOADS = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence"]
 SESSIONS = 6
@@ -44,6 +46,8 @@ FLOORS = dict.fromkeys(["part", "one_way", "slow_link", "lossy_link"], 0.5) | di
 FULL_DISK_PAUSE_SECONDS = 3
 # The delay of every sync on a slow disk.
 SLOW_MS = 150
+# How wrong a wall clock is, in either direction: a minute, an hour or 40 days.
+CLOCK_SHIFT_SECONDS = (60, 3600, 40 * 86400)
 # The fault-free time at the end, in which the workloads make their final reads.
 CALM_SECONDS = 5
 
@@ -84,6 +88,7 @@ def main():
         )
         cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False))
         cluster.add_latency(options.round_trip)
+        stores = [cluster.store(n) for n in range(3)]
         runs = {name: start(cluster, folder, name, options) for name in options.only}
         throughput = Throughput([folder / f"{name}.history" for name in runs], SESSIONS, 3)
         happened = faults(cluster, throughput, options, checks)
@@ -91,6 +96,9 @@ def main():
         for name, run in runs.items():
             check_history(folder, checks, name, run)
         check_cluster(cluster, checks)
+        quarantines = [str(path.relative_to(cluster.folder)) for path in cluster.folder.glob("node*/damaged/*")]
+        checks.holds("no store was set aside", not quarantines, ", ".join(quarantines))
+        checks.holds("no store was replaced", [cluster.store(n) for n in range(3)] == stores)
         if checks.missed:
             for log in sorted(cluster.folder.glob("*.log")):
                 print(f"  {log.name}: {log.read_text()[-1000:]}", file=sys.stderr)
@@ -245,6 +253,62 @@ def fill(cluster, chance, seconds):
     on_a_disk("fill", cluster, chance, lambda n: cluster.fill(n, seconds))
 
 
+def unreadable(cluster, chance, seconds):
+    """Restarts one node, or all, while they cannot read their state or their Raft log."""
+    nodes = chance.choice([[chance.randrange(3)], [0, 1, 2]])
+    folder = chance.choice(["state", "log"])
+    cluster.kill(*nodes)
+    for n in nodes:
+        cluster.set_disk_fault(n, f"unreadable node{n + 1}/{folder}/")
+    cluster.restart(*nodes)
+    time.sleep(seconds)
+    for n in nodes:
+        cluster.set_disk_fault(n, "")
+    cluster.wait_for_all_nodes()
+
+
+def clock(cluster, chance, seconds):
+    """Gives PD's leader or a random node a wrong wall clock."""
+    shift_clocks(cluster, chance, seconds, [chance.choice([cluster.pd_leader(), chance.randrange(3)])])
+
+
+def all_clocks(cluster, chance, seconds):
+    shift_clocks(cluster, chance, seconds, range(3))
+
+
+def shift_clocks(cluster, chance, seconds, nodes):
+    shift = chance.choice(CLOCK_SHIFT_SECONDS) * chance.choice([-1, 1])
+    for n in nodes:
+        cluster.shift_clock(n, shift)
+    time.sleep(seconds)
+    for n in nodes:
+        cluster.shift_clock(n, 0)
+
+
+def twin(cluster, chance, seconds):
+    """Copies the directory of a paused node, as a volume snapshot does, and starts the copy on other ports."""
+    n = chance.randrange(3)
+    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
+        cluster.processes[n].send_signal(signal.SIGSTOP)
+        try:
+            # A thread may still finish a system call, and so remove a file that cp has listed.
+            subprocess.run(["cp", "-a", cluster.folder / f"node{n + 1}", f"{folder}/data"], check=False)
+        finally:
+            cluster.processes[n].send_signal(signal.SIGCONT)
+
+        command = [cluster.binary, "start", "--insecure", "--data-dir", f"{folder}/data"]
+        command += ["--join", ",".join(f"127.0.0.1:{port}" for port in cluster.founders)]
+        for flag, port in zip(["--listen", "--sql-listen", "--http-listen"], free_ports(3)):
+            command += [flag, f"127.0.0.1:{port}"]
+        with open(cluster.folder / "twin.log", "a") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log)
+        try:
+            time.sleep(seconds)
+        finally:
+            process.kill()
+            process.wait()
+
+
 def on_a_disk(kind, cluster, chance, harm):
     """Applies `harm` to the disk of PD's leader or of a random node, and records the longest write pause seen through
     another node.
@@ -271,6 +335,10 @@ FAULTS = {
         (slow, 1),
         (stall, 1),
         (fill, 2),
+        (unreadable, 1),
+        (clock, 1),
+        (all_clocks, 1),
+        (twin, 1),
     ]
 }
 

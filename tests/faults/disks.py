@@ -51,9 +51,12 @@ class FaultyDiskCluster(ProxiedCluster):
 
     def suffer(self, n, fault, seconds):
         """Applies `fault` to the syncs or reads of node `n` for `seconds`. tests/shim/disk.c defines the faults."""
-        shims.set_disk_fault(self.folder, f"node{n + 1}", fault)
+        self.set_disk_fault(n, fault)
         time.sleep(seconds)
-        shims.set_disk_fault(self.folder, f"node{n + 1}", "")
+        self.set_disk_fault(n, "")
+
+    def set_disk_fault(self, n, fault):
+        shims.set_disk_fault(self.folder, f"node{n + 1}", fault)
 
     def shift_clock(self, n, seconds):
         """Puts the wall clock of node `n` ahead of the true time, or behind it if `seconds` is negative."""
