@@ -646,6 +646,10 @@ impl Node {
     pub fn pd_client(&self) -> PdClient {
         self.running().pd.clone()
     }
+    /// Like [`Node::pd_client`], but `None` until the node has started.
+    pub fn try_pd_client(&self) -> Option<PdClient> {
+        self.running.get().map(|running| running.pd.clone())
+    }
     /// The store's own handle, for tests and tools.
     pub fn store_handle(&self) -> StoreHandle {
         self.running().store.clone()

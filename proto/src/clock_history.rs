@@ -27,7 +27,7 @@ pub struct AmbiguousTime {
 }
 
 fn list(timestamps: &[Timestamp]) -> String {
-    Vec::from_iter(timestamps.iter().map(|ts| ts.0.to_string())).join(", ")
+    Vec::from_iter(timestamps.iter().map(Timestamp::to_string)).join(", ")
 }
 
 impl From<wire::ClockHistory> for ClockHistory {

@@ -118,7 +118,7 @@ async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
         Some(format!("the link to {} is down or slow: {} relays\n", link.peer, link.relay?))
     };
     let body = format!("ok\n{}", String::from_iter(server.node.links().into_iter().filter_map(note)));
-    let body = body + &clock_notes(&server.node.pd_client());
+    let body = body + &server.node.try_pd_client().map(|pd| clock_notes(&pd)).unwrap_or_default();
     let read_error = server.storage.damage.read_errors().recent();
     let body = body + &read_error.map(|reason| format!("the disk fails reads: {reason}\n")).unwrap_or_default();
     server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))

@@ -34,10 +34,12 @@ fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_statement_metrics(&scrape, server);
     add_storage_metrics(&scrape, server);
     add_link_metrics(&scrape, &server.node.links());
-    add_clock_metrics(&scrape, &server.node.pd_client());
     add_damage_metrics(&scrape, server);
     if let Some(counts) = server.node.pd_counts() {
         add_pd_metrics(&scrape, &counts);
+    }
+    if let Some(pd) = server.node.try_pd_client() {
+        add_clock_metrics(&scrape, &pd);
     }
     if let Some(counts) = server.node.verify_counts() {
         add_verify_metrics(&scrape, &counts);

@@ -175,6 +175,7 @@ impl BackupJob<'_> {
             files,
             cluster_version: self.nodes.cluster_version().await?,
             scheduled: self.trigger == Trigger::Schedule,
+            clock_history: self.nodes.cluster_time().await?.1,
         };
 
         // The manifest is written last, so that a listed backup has all its files.

@@ -22,6 +22,7 @@ use kv::SortedRun;
 use prost::Message;
 use proto::{
     Timestamp,
+    clock_history::ClockHistory,
     version::{LATEST, OLDEST},
     wire::{BackupFile, LoggedChange},
 };
@@ -50,7 +51,7 @@ const LEVEL: i32 = 1;
 const RUN_BYTES_MAX: u64 = 256 << 20;
 
 /// Describes one backup and lists all its files. A restore needs no earlier manifest.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The format version, [`FORMAT`].
     pub format: u32,
@@ -70,10 +71,13 @@ pub struct Manifest {
     /// Whether a schedule has taken the backup, and so deletes it after its retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub scheduled: bool,
+    /// The cluster's clock history at the end of the backup.
+    #[serde(default, skip_serializing_if = "is_without_jumps", with = "history_text")]
+    pub clock_history: ClockHistory,
 }
 
 /// The manifest of a segment of the change log. Its files hold all changes after `since`, up to and including `until`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SegmentManifest {
     pub format: u32,
     pub cluster: u64,
@@ -84,6 +88,9 @@ pub(crate) struct SegmentManifest {
     pub cluster_version: u32,
     /// The files with the changes, which are in any order and may repeat.
     pub files: Vec<FileEntry>,
+    /// The cluster's clock history after `until`.
+    #[serde(default, skip_serializing_if = "is_without_jumps", with = "history_text")]
+    pub clock_history: ClockHistory,
 }
 
 /// Marks a location as that of one cluster's schedule.
@@ -121,6 +128,25 @@ mod hex_text {
     }
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
         hex::decode(String::deserialize(from)?).map_err(D::Error::custom)
+    }
+}
+
+fn is_without_jumps(history: &ClockHistory) -> bool {
+    *history == ClockHistory::default()
+}
+
+/// A clock history as the hexadecimal digits of its wire message.
+mod history_text {
+    use prost::Message;
+    use proto::{clock_history::ClockHistory, wire};
+    use serde::{Deserializer, Serializer, de::Error};
+
+    pub fn serialize<S: Serializer>(history: &ClockHistory, to: S) -> Result<S::Ok, S::Error> {
+        super::hex_text::serialize(&history.to_wire().encode_to_vec(), to)
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<ClockHistory, D::Error> {
+        let bytes = super::hex_text::deserialize(from)?;
+        wire::ClockHistory::decode(&bytes[..]).map(ClockHistory::from).map_err(D::Error::custom)
     }
 }
 
@@ -236,9 +262,12 @@ pub(crate) fn file_timestamp(path: &str) -> Option<Timestamp> {
     path.split_once('/')?.1.split_once('-')?.0.parse().ok().map(Timestamp)
 }
 
-/// Formats a timestamp as a time in UTC with milliseconds, which `--to-time` reads. The logical part is cut off.
-pub fn time_text(ts: Timestamp) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ts.physical_ms())).to_string()
+/// Formats a timestamp as `--to-time` reads it: as cluster time in UTC with milliseconds, without the logical part.
+/// Where a jump of the clocks has made that time ambiguous, the timestamp itself follows in parentheses.
+pub fn time_text(ts: Timestamp, history: &ClockHistory) -> String {
+    let unix_ms = history.unix_ms(ts);
+    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms));
+    if history.timestamp_at(unix_ms).is_ok() { time.to_string() } else { format!("{time} ({ts})") }
 }
 
 /// Returns the first timestamp from `ts` on that [`time_text`] shows exactly.
@@ -305,7 +334,14 @@ mod tests {
         assert_eq!((manifest_id(&manifest_path(7)), segment_span(&segment_path(span))), (Some(7), Some(span)));
         let paths = [file_path(7, 1), changes_path(span.since, 9, 1), "files/0123.zst".to_owned()];
         assert_eq!(paths.map(|path| file_timestamp(&path)), [Some(span.since), Some(span.since), None]);
-        assert_eq!(time_text(rounded_up(Timestamp::new(1_000, 1))), "1970-01-01T00:00:01.001Z");
+    }
+
+    #[test]
+    fn times_are_shown_as_the_clocks_showed_them() {
+        let history = ClockHistory::default().with_jump(120_000, -60_000);
+        assert_eq!(time_text(rounded_up(Timestamp::new(1_000, 1)), &history), "1970-01-01T00:00:01.001Z");
+        assert_eq!(time_text(Timestamp::new(150_000, 2), &history), "1970-01-01T00:01:30.000Z (150000.2)");
+        assert_eq!(time_text(Timestamp::new(240_000, 0), &history), "1970-01-01T00:03:00.000Z");
     }
 
     #[test]
@@ -327,6 +363,7 @@ mod tests {
             catalog: entry.clone(),
             files: vec![entry],
             scheduled: true,
+            clock_history: ClockHistory::default().with_jump(5, -3),
         };
         let text = String::from_utf8(encode(&manifest).unwrap()).unwrap();
         assert_eq!(decode::<Manifest>(text.as_bytes()).unwrap(), manifest);

@@ -116,6 +116,7 @@ impl<'a> LogWriter<'a> {
             next_id: pd.alloc_ids(1).await?,
             cluster_version: pd.cluster_version().await?.active,
             files: self.segment.files.clone(),
+            clock_history: pd.cluster_time().await?.1,
         };
 
         // The manifest is stored before the state advances. Otherwise a crash in between would leave a gap in the log.

@@ -13,7 +13,7 @@ use futures::{
 };
 use kv::{SortedRun, SortedRunBuilder};
 use platform::clock::on_thread;
-use proto::{KeyRange, Timestamp, wire::LoggedChange};
+use proto::{KeyRange, Timestamp, clock_history::ClockHistory, wire::LoggedChange};
 use table::spill::SpillSpace;
 use tools::progress;
 
@@ -40,6 +40,8 @@ pub struct RestorePlan {
     pub manifest: Manifest,
     /// The time to restore.
     pub ts: Timestamp,
+    /// The location's clock history, by which times are shown.
+    pub clock_history: ClockHistory,
     segments: Vec<Span>,
 }
 
@@ -51,7 +53,7 @@ struct ClusterRequirements {
 }
 
 /// Describes the times that a location can restore, for an error message.
-fn describe_restorable_times(backups: &[Timestamp], segments: &[Span]) -> String {
+fn describe_restorable_times(backups: &[Timestamp], segments: &[Span], history: &ClockHistory) -> String {
     let log = timeline::merge_spans(segments.to_vec());
     let mut windows = BTreeMap::new();
     for backup in backups {
@@ -60,9 +62,9 @@ fn describe_restorable_times(backups: &[Timestamp], segments: &[Span]) -> String
 
     let text = |(until, from): (Timestamp, Timestamp)| {
         if until == from {
-            format!("the backup of {}", time_text(from))
+            format!("the backup of {}", time_text(from, history))
         } else {
-            format!("{} to {}", time_text(format::rounded_up(from)), time_text(until))
+            format!("{} to {}", time_text(format::rounded_up(from), history), time_text(until, history))
         }
     };
     format!("restorable: {}", Vec::from_iter(windows.into_iter().map(text)).join(", "))
@@ -80,12 +82,12 @@ impl RestorePlan {
         let latest = segments.iter().map(|segment| segment.until).fold(newest, Timestamp::max);
         let ts = ts.or(id.map(Timestamp)).unwrap_or(latest);
 
+        // The history only shows times here, so a damaged manifest that is not needed does not stop the restore.
+        let clock_history = storage.clock_history().await.unwrap_or_default();
+        let text = |ts: Timestamp| time_text(ts, &clock_history);
         let refusal = |reason: String| {
-            anyhow!(
-                "{} cannot be restored: {reason}\n{}",
-                time_text(ts),
-                describe_restorable_times(&backups, &segments)
-            )
+            let restorable = describe_restorable_times(&backups, &segments, &clock_history);
+            anyhow!("{} cannot be restored: {reason}\n{restorable}", text(ts))
         };
 
         let id = id.or(backups.iter().rfind(|backup| **backup <= ts).map(|backup| backup.0));
@@ -97,15 +99,15 @@ impl RestorePlan {
 
         let chosen =
             timeline::covering_segments(&segments, Span { since, until: ts }).map_err(|shortfall| match shortfall {
-                CoverageError::End(end) => refusal(format!("no change log follows {}", time_text(end))),
+                CoverageError::End(end) => refusal(format!("no change log follows {}", text(end))),
                 CoverageError::Gap(gap) => refusal(format!(
                     "the change log has a gap from {} to {}; {} is missing",
-                    time_text(gap.since),
-                    time_text(gap.until),
+                    text(gap.since),
+                    text(gap.until),
                     format::segment_path(gap)
                 )),
             })?;
-        Ok(RestorePlan { manifest, ts, segments: chosen })
+        Ok(RestorePlan { manifest, ts, clock_history, segments: chosen })
     }
 
     /// Reads and checks every file. The error names all bad ones.
@@ -160,7 +162,7 @@ impl RestorePlan {
         ensure!(
             faults.is_empty(),
             "{} cannot be restored from backup {id}:\n{}",
-            time_text(self.ts),
+            time_text(self.ts, &self.clock_history),
             faults.join("\n")
         );
         Ok(requirements)

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use backup::{
     EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
     cluster::BackupStatus,
@@ -17,10 +17,11 @@ use kv::Clock;
 use platform::{clock::SystemClock, stubs::admin_client::AdminClient};
 use proto::{
     Timestamp,
+    clock_history::ClockHistory,
     wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest},
 };
 use serde_json::{Value, json};
-use syntax::AsOfTime;
+use syntax::{AsOfTime, PastTime};
 use tools::{
     output::{Output, Table},
     remote::{EndpointOptions, describe_status},
@@ -28,6 +29,8 @@ use tools::{
 };
 
 const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
+/// How far this machine's clock may be from the cluster's last timestamp for a relative `--to-time`, in ms.
+const MAX_SKEW_MS: u64 = 10_000;
 
 /// Flags and verbs of `flaredb backup`.
 #[derive(Args, Debug)]
@@ -104,7 +107,7 @@ struct RestoreSourceOptions {
     /// The time, as for AS OF SYSTEM TIME: '2026-01-31 12:00:00+01', '-10min' or a timestamp of the cluster. The default
     /// zone is UTC [default: that of the backup --id, or else the latest]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
-    to_time: Option<Timestamp>,
+    to_time: Option<PastTime>,
     /// The id of the backup [default: the last one before the time]
     #[arg(long)]
     id: Option<u64>,
@@ -135,12 +138,38 @@ fn parse_interval(text: &str) -> anyhow::Result<Duration> {
     parse_duration(text, None, Duration::ZERO..=DURATION_MAX)
 }
 
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    // An absolute time is compared with the end of the log, not with this machine's clock.
-    let is_relative = text.trim_start().starts_with(['-', '+']);
-    let now = if is_relative { Timestamp::new(SystemClock.wall_ms(), 0) } else { Timestamp::MAX };
-    let resolved = AsOfTime::Text(text.to_owned()).resolve(now, &FormatSettings::default());
-    resolved.map_err(|_| "say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")
+fn parse_time(text: &str) -> Result<PastTime, &'static str> {
+    let time = AsOfTime::Text(text.to_owned()).parse(&FormatSettings::default());
+    time.map_err(|_| "say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")
+}
+
+/// Returns the timestamp of `time` in the cluster that has written to `storage`. Fails if the time is ambiguous.
+async fn resolve_time(time: PastTime, storage: &Storage) -> anyhow::Result<Timestamp> {
+    let unix_ms = match time {
+        PastTime::Timestamp(ts) => return Ok(ts),
+        PastTime::UnixMs(ms) => ms,
+        PastTime::Ago(ms) => SystemClock.wall_ms().saturating_sub(ms),
+    };
+
+    let history = storage.clock_history().await.context("only a timestamp can be restored without the newest files")?;
+    let ts = history.timestamp_at(unix_ms).map_err(|error| anyhow!("{error}\ngive one of them to --to-time"))?;
+    ensure!(
+        matches!(time, PastTime::UnixMs(_)) || ts.physical_ms() >= history.last_jump_ms(),
+        "the cluster's clocks have jumped since then: give --to-time a date and time, or a timestamp"
+    );
+    Ok(ts)
+}
+
+/// Fails if this machine's clock is too far from the cluster's to tell how long ago something was.
+async fn check_own_clock(nodes: &Nodes) -> anyhow::Result<()> {
+    let (now, history) = nodes.cluster_time().await?;
+    let skew_ms = SystemClock.wall_ms().abs_diff(history.unix_ms(now));
+    ensure!(
+        skew_ms <= MAX_SKEW_MS,
+        "this machine's clock is {} s off the cluster's: give --to-time a date and time",
+        skew_ms / 1000
+    );
+    Ok(())
 }
 
 fn open_storage(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::Result<Storage> {
@@ -150,7 +179,11 @@ fn open_storage(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::R
 impl RestoreSourceOptions {
     async fn open(&self, key_file: Option<&Path>) -> anyhow::Result<(RestorePlan, Storage)> {
         let storage = open_storage(&self.from, false, key_file)?;
-        Ok((RestorePlan::choose(&storage, self.id, self.to_time).await?, storage))
+        let ts = match self.to_time {
+            Some(time) => Some(resolve_time(time, &storage).await?),
+            None => None,
+        };
+        Ok((RestorePlan::choose(&storage, self.id, ts).await?, storage))
     }
 }
 
@@ -183,11 +216,11 @@ async fn discover_nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
     }
 }
 
-fn manifest_row(manifest: &Manifest) -> Vec<Value> {
+fn manifest_row(manifest: &Manifest, history: &ClockHistory) -> Vec<Value> {
     vec![
         // The id is a string, because many JSON parsers round numbers of this size.
         json!(manifest.id.to_string()),
-        json!(time_text(Timestamp(manifest.id))),
+        json!(time_text(Timestamp(manifest.id), history)),
         json!(manifest.all_files().count()),
         json!(manifest.all_files().map(|file| file.rows).fold(0, u64::saturating_add)),
         json!(manifest.all_files().map(|file| file.bytes).fold(0, u64::saturating_add)),
@@ -195,9 +228,9 @@ fn manifest_row(manifest: &Manifest) -> Vec<Value> {
 }
 
 /// Returns the first and the last restorable time of a window, as `--to-time` accepts them.
-fn window_bounds(window: Option<(Timestamp, Timestamp)>) -> [Value; 2] {
+fn window_bounds(window: Option<(Timestamp, Timestamp)>, history: &ClockHistory) -> [Value; 2] {
     let window = window.map(|(from, to)| (rounded_up(from), to)).filter(|(from, to)| from <= to);
-    [json!(window.map(|(from, _)| time_text(from))), json!(window.map(|(_, to)| time_text(to)))]
+    [json!(window.map(|(from, _)| time_text(from, history))), json!(window.map(|(_, to)| time_text(to, history)))]
 }
 
 fn render(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Output) -> String {
@@ -208,15 +241,15 @@ fn render(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Outpu
 }
 
 fn render_restore_outcome(plan: &RestorePlan, outcome: &str, output: Output) -> String {
-    let more = [("time", json!(time_text(plan.ts))), ("outcome", json!(outcome))];
-    render(COLUMNS.into_iter().zip(manifest_row(&plan.manifest)).chain(more), output)
+    let more = [("time", json!(time_text(plan.ts, &plan.clock_history))), ("outcome", json!(outcome))];
+    render(COLUMNS.into_iter().zip(manifest_row(&plan.manifest, &plan.clock_history)).chain(more), output)
 }
 
-fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
+fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: Output) -> String {
     let schedule = state.schedule.clone().unwrap_or_default();
     let status = BackupStatus::of(state);
     let duration = |ms| json!(humantime::format_duration(Duration::from_millis(ms)).to_string());
-    let [from, to] = window_bounds(status.restorable);
+    let [from, to] = window_bounds(status.restorable, history);
 
     let fields = [
         ("place", json!(schedule.location)),
@@ -226,10 +259,10 @@ fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
         ("log_every", duration(schedule.log_interval_ms)),
         ("catch_up", duration(schedule.catch_up_ms)),
         ("store", json!((state.owner != 0).then_some(state.store))),
-        ("last_backup", json!(status.last_backup.map(time_text))),
+        ("last_backup", json!(status.last_backup.map(|ts| time_text(ts, history)))),
         ("restorable_from", from),
         ("restorable_to", to),
-        ("last_gap_at", json!((state.gap_since != 0).then(|| time_text(Timestamp(state.gap_since))))),
+        ("last_gap_at", json!((state.gap_since != 0).then(|| time_text(Timestamp(state.gap_since), history)))),
         ("error", json!(status.error)),
     ];
     render(fields, output)
@@ -245,7 +278,8 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
             let storage = open_storage(options.to.as_deref().context("--to is missing")?, true, key_file)?;
             let trigger = Trigger::Command { full_speed: options.full_speed };
             let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
-            Ok(render(COLUMNS.into_iter().zip(manifest_row(&manifest)).chain([("new_bytes", json!(written))]), output))
+            let row = manifest_row(&manifest, &manifest.clock_history);
+            Ok(render(COLUMNS.into_iter().zip(row).chain([("new_bytes", json!(written))]), output))
         }
         Some(BackupCommand::Verify(source)) => {
             let (plan, storage) = source.open(key_file).await?;
@@ -255,9 +289,10 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
         Some(BackupCommand::List { from }) => {
             let storage = open_storage(from, false, key_file)?;
             let mut table = Table::new(&[&COLUMNS[..], &["restorable_from", "restorable_to"]].concat());
+            let history = storage.clock_history().await.unwrap_or_default();
             for (id, until) in storage.windows().await? {
-                let window = window_bounds(until.map(|until| (Timestamp(id), until)));
-                table.row([manifest_row(&storage.manifest(id).await?), window.to_vec()].concat());
+                let window = window_bounds(until.map(|until| (Timestamp(id), until)), &history);
+                table.row([manifest_row(&storage.manifest(id).await?, &history), window.to_vec()].concat());
             }
             Ok(table.render(output))
         }
@@ -271,13 +306,18 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
                     return Ok(render([("outcome", json!("removed"))], output));
                 }
             }
-            Ok(render_schedule(&nodes.schedule().await?.context("the cluster has no backup schedule")?, output))
+            let state = nodes.schedule().await?.context("the cluster has no backup schedule")?;
+            Ok(render_schedule(&state, &nodes.cluster_time().await?.1, output))
         }
     }
 }
 
 /// Restores a cluster or one database. Nothing is changed before all files have been checked.
 pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
+    if matches!(options.source.to_time, Some(PastTime::Ago(_))) {
+        check_own_clock(&discover_nodes(&options.remote).await?).await?;
+    }
+
     let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
     let nodes = discover_nodes(&options.remote).await?;
     let point = RestorePoint::open(&storage, &plan).await?;
@@ -310,9 +350,10 @@ mod tests {
     #[test]
     fn a_shown_time_can_be_given_back() {
         let ts = Timestamp::new(1_798_761_600_123, 0);
-        for text in [time_text(ts), ts.to_string(), "2027-01-01 01:00:00.123+01".to_owned()] {
-            assert_eq!(parse_time(&text), Ok(ts), "{text}");
+        for text in [time_text(ts, &ClockHistory::default()), "2027-01-01 01:00:00.123+01".to_owned()] {
+            assert_eq!(parse_time(&text), Ok(PastTime::UnixMs(ts.physical_ms())), "{text}");
         }
+        assert_eq!(parse_time(&ts.to_string()), Ok(PastTime::Timestamp(ts)));
         assert!(parse_time("-10min").is_ok() && parse_time("soon").is_err());
     }
 }

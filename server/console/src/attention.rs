@@ -63,6 +63,15 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
         Activity::default()
     });
 
+    if snapshot.unconfirmed_jump_ms > 0 {
+        let seconds = snapshot.unconfirmed_jump_ms.div_ceil(1000);
+        let text = format!(
+            "The clocks have jumped {seconds} s ahead, and rows expire by the earlier time. If the clocks are right, \
+             run flaredb ctl cluster confirm-time"
+        );
+        findings.push(Finding { severity: Severity::Warning, text, page: "stores" });
+    }
+
     let lost_stores: Vec<u64> = snapshot.stores.iter().filter(|s| s.is_unreachable()).map(|store| store.id).collect();
     let missing = |region: &RegionView| region.voters.iter().filter(|store| lost_stores.contains(store)).count();
     let has_quorum = |region: &RegionView| 2 * missing(region) < region.voters.len();
@@ -104,12 +113,17 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
     let lacks_memory =
         memory.is_some_and(|last| last.resident_bytes > last.memory_limit_bytes / 100 * MEMORY_PERCENT_MIN);
 
+    let direction = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
+    let skew_seconds = store.clock_skew_ms.unsigned_abs().div_ceil(1000);
+    let wrong_clock = format!("has a clock that is {skew_seconds} s {direction} the cluster's time");
+
     let conditions = [
         (is_full, Severity::Critical, "has a full disk", "stores"),
         (store.state == "damaged", Severity::Critical, "has a damaged file", "stores"),
         (is_nearly_full && !is_full, Severity::Warning, "has little free disk space", "stores"),
         (store.slow_score >= SLOW_SCORE_MIN, Severity::Warning, "has a slow disk", "stores"),
         (store.state == "draining", Severity::Warning, "is draining", "stores"),
+        (store.clock_skew_ms != 0, Severity::Warning, wrong_clock.as_str(), "stores"),
         (lacks_memory, Severity::Warning, "is near its memory limit", "metrics"),
     ];
 
@@ -131,6 +145,17 @@ mod tests {
 
     fn texts(snapshot: &Snapshot, activity: Activity) -> Vec<String> {
         findings(snapshot, &History::default(), Ok(activity)).into_iter().map(|finding| finding.text).collect()
+    }
+
+    #[test]
+    fn a_wrong_clock_and_an_unconfirmed_jump_are_reported() {
+        let mut snapshot = test_snapshot(0, &[1]);
+        snapshot.stores[0].clock_skew_ms = -60_000;
+        snapshot.unconfirmed_jump_ms = 3_600_000;
+
+        let texts = texts(&snapshot, Activity::default());
+        assert_eq!(texts[0], "Store 1 has a clock that is 60 s behind the cluster's time");
+        assert!(texts[1].starts_with("The clocks have jumped 3600 s ahead"), "{texts:?}");
     }
 
     #[test]

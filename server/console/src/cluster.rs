@@ -3,7 +3,9 @@
 use std::{collections::HashMap, sync::Arc};
 
 use proto::{
-    KeyRange, keyspace,
+    KeyRange,
+    clock_history::ClockHistory,
+    keyspace,
     wire::{ClusterStatusResponse, PeerRole, RegionStatus, StoreState, StoreStatus},
 };
 use serde::{Serialize, Serializer};
@@ -51,6 +53,8 @@ pub struct StoreView {
     pub slow_score: u32,
     /// The ids of the stores that this one reaches through a relay, because the direct link is down or slow.
     pub relayed_stores: Vec<u64>,
+    /// The node's wall clock minus cluster time, in milliseconds; 0 unless the clock is far off.
+    pub clock_skew_ms: i64,
 }
 
 impl StoreView {
@@ -72,6 +76,7 @@ impl StoreView {
             cpu_percent: status.cpu_percent,
             slow_score: status.slow_score,
             relayed_stores: status.relayed_stores.clone(),
+            clock_skew_ms: status.clock_skew_ms,
         })
     }
 
@@ -165,6 +170,8 @@ pub struct Snapshot {
     pub pd_store: u64,
     /// The Raft term of PD's region.
     pub pd_term: u64,
+    /// How far cluster time is ahead of the time by which data expires, in milliseconds.
+    pub unconfirmed_jump_ms: u64,
     /// All stores that have not been removed.
     pub stores: Vec<StoreView>,
     /// The display names of the regions, mostly table names. Each region refers to one by its index.
@@ -211,7 +218,9 @@ impl Snapshot {
         count_replicas(&mut stores, &regions);
 
         let pd_store = status.pd_leader.map_or(0, |leader| leader.store_id);
-        Snapshot { at_ms, pd_store, pd_term: status.pd_term, stores, labels, regions }
+        let history = ClockHistory::from(status.clock_history.clone().unwrap_or_default());
+        let unconfirmed_jump_ms = history.unconfirmed_jump_ms();
+        Snapshot { at_ms, pd_store, pd_term: status.pd_term, unconfirmed_jump_ms, stores, labels, regions }
     }
 
     /// Returns whether this cluster snapshot comes from a newly elected PD leader that does not know all regions yet.
@@ -258,7 +267,8 @@ pub(crate) fn test_snapshot(at_ms: u64, leaders: &[u64]) -> Snapshot {
         RegionView { id: n as u64 + 1, range, leader: *leader, voters: vec![1, 2, 3], ..RegionView::default() }
     };
     let regions = leaders.iter().enumerate().map(region).collect();
-    Snapshot { at_ms, pd_store: 1, pd_term: 1, stores: [1, 2, 3].map(store).into(), labels: vec!["t".into()], regions }
+    let stores = [1, 2, 3].map(store).into();
+    Snapshot { at_ms, pd_store: 1, pd_term: 1, unconfirmed_jump_ms: 0, stores, labels: vec!["t".into()], regions }
 }
 
 #[cfg(test)]

@@ -27,9 +27,14 @@ use axum::{
     Router, middleware,
     routing::{get, post},
 };
+use kv::{Clock, Pd};
 use node::Node;
 use parking_lot::Mutex;
-use platform::{channels::Channels, clock::Tasks, tls::certificate::Subject};
+use platform::{
+    channels::Channels,
+    clock::{SystemClock, Tasks},
+    tls::certificate::Subject,
+};
 use sql_port::SqlListener;
 use tokio::sync::Semaphore;
 use web_console::{history::History, logins::Logins, wire::Sample};
@@ -86,6 +91,12 @@ pub struct Console {
 }
 
 impl Console {
+    /// Returns cluster time in ms since 1970, so that the samples of a node with a wrong clock fit the others.
+    fn now_ms(&self) -> u64 {
+        let wall_us = SystemClock.wall_us();
+        self.host.node.try_pd_client().map_or(wall_us, |pd| pd.cluster_time_us(wall_us)) / 1000
+    }
+
     /// Creates the console's state, with no logins and no history yet. `channels` are the connections to other nodes.
     pub fn new(host: Host, channels: Arc<Channels>) -> Console {
         Console {

@@ -59,13 +59,12 @@ async fn subscriptions(gateway: &Arc<Gateway>) -> SqlResult<Vec<SubscriptionView
 
 async fn backup(gateway: &Arc<Gateway>) -> SqlResult<Option<BackupView>> {
     let Some(status) = backup::cluster::backup_status(gateway).await? else { return Ok(None) };
-    let now_ms = gateway.config().client.timestamp().await?.physical_ms();
-    let restorable_ms = status.restorable.map(|(first, last)| (first.physical_ms(), last.physical_ms()));
+    let (now, history) = gateway.config().pd.cluster_time().await?;
+    let lag_ms = status.restorable.map(|(_, last)| now.physical_ms().saturating_sub(last.physical_ms()));
     Ok(Some(BackupView {
-        last_backup_ms: status.last_backup.map(|ts| ts.physical_ms()),
-        restorable_ms,
-        lag_seconds: restorable_ms
-            .map(|(_, last_ms)| Duration::from_millis(now_ms.saturating_sub(last_ms)).as_secs_f64()),
+        last_backup_ms: status.last_backup.map(|ts| history.unix_ms(ts)),
+        restorable_ms: status.restorable.map(|(first, last)| (history.unix_ms(first), history.unix_ms(last))),
+        lag_seconds: lag_ms.map(|ms| Duration::from_millis(ms).as_secs_f64()),
         location: status.location,
         error: status.error,
     }))

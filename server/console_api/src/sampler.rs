@@ -91,8 +91,8 @@ pub(super) async fn run_local_sampler(console: Arc<Console>) {
     let cpu = cpu_probe();
     let mut before = CounterReading::read(&console, &cpu);
     while console.host.sql_listener.phase() == Phase::Serving {
-        SystemClock.sleep(Duration::from_millis(SAMPLE_MS - SystemClock.wall_ms() % SAMPLE_MS)).await;
-        let at_ms = (SystemClock.wall_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
+        SystemClock.sleep(Duration::from_millis(SAMPLE_MS - console.now_ms() % SAMPLE_MS)).await;
+        let at_ms = (console.now_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
 
         let totals = CounterReading::read(&console, &cpu);
         let data_dir = console.host.data_dir.clone();
@@ -127,7 +127,7 @@ pub(super) async fn run_remote_collector(console: Arc<Console>) {
 /// which samples were fetched, in milliseconds since 1970.
 pub(super) async fn collect_remote_samples(console: &Console) -> u64 {
     let mut collected_ms = console.collected_ms.lock().await;
-    let due_ms = SystemClock.wall_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
+    let due_ms = console.now_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
     if *collected_ms != due_ms {
         let snapshot = console.snapshots.lock().await.latest.clone();
         let store_id = console.host.node.store().map(|store| store.0);

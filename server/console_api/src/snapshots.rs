@@ -49,7 +49,7 @@ pub(super) async fn lock_current(console: &Console) -> MutexGuard<'_, ClusterSna
 /// Keeps the heat map and the events up to date while no console is open.
 pub(super) async fn run_refresh_loop(console: Arc<Console>) {
     loop {
-        SystemClock.sleep(Duration::from_millis(COLUMN_MS - SystemClock.wall_ms() % COLUMN_MS)).await;
+        SystemClock.sleep(Duration::from_millis(COLUMN_MS - console.now_ms() % COLUMN_MS)).await;
         if console.host.sql_listener.phase() != Phase::Serving {
             return;
         }
@@ -102,7 +102,7 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
     let operators =
         with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
     let tables = table_names(&gateway.known_catalog());
-    Ok((Snapshot::new(SystemClock.wall_ms(), &status, regions, &tables), operators))
+    Ok((Snapshot::new(console.now_ms(), &status, regions, &tables), operators))
 }
 
 /// The tables of all databases.

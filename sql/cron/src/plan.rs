@@ -1,6 +1,7 @@
 //! Decides which jobs start, and how `cron.job_state` follows `cron.job`. Pure logic, without I/O.
 //!
-//! All times are seconds since 1970.
+//! All times are the seconds of timestamps, which count elapsed time. So a jump of the clocks ends no lease, and
+//! delays no interval. Only the [`Calendar`] follows it.
 
 use pg::{Zone, extensions::pg_cron::Schedule};
 
@@ -9,6 +10,31 @@ pub(crate) const LEASE_SECONDS: i64 = 20;
 /// How late a firing may start, in seconds. That outlasts a failover, but a night's job does not start in the morning
 /// after an outage. A firing that waits for the job's previous run may be later.
 const MAX_DELAY_SECONDS: i64 = 300;
+
+/// The largest unconfirmed jump ahead under which jobs start, in seconds. A job may delete rows by their age, so a
+/// wrong date must not reach it. A smaller jump is more likely the time for which all machines were switched off.
+const MAX_UNCONFIRMED_JUMP_SECONDS: i64 = 86_400;
+
+/// Turns the seconds of timestamps into dates and times of day.
+pub(crate) struct Calendar<'a> {
+    pub zone: &'a Zone,
+    /// Cluster time minus the time of timestamps, in seconds.
+    pub offset: i64,
+    /// Confirmed time minus the time of timestamps, in seconds.
+    pub confirmed_offset: i64,
+}
+
+impl Calendar<'_> {
+    /// Whether cluster time is so far ahead that no job may start. Clocks that come back from the past are not ahead.
+    fn is_in_doubt(&self) -> bool {
+        self.offset - self.confirmed_offset.max(0) > MAX_UNCONFIRMED_JUMP_SECONDS
+    }
+
+    fn is_due(&self, schedule: &Schedule, fired_at: i64, since: i64, now: i64) -> bool {
+        let offset = self.offset;
+        schedule.is_due(fired_at + offset, since + offset, now + offset, |time| self.zone.offset_at(time))
+    }
+}
 
 /// A job's rows in both tables.
 #[derive(Clone, Debug)]
@@ -45,7 +71,7 @@ pub(crate) enum Action {
     Fire { fired_at: i64 },
 }
 
-fn next_action(job: &Job, now: i64, zone: &Zone) -> Option<Action> {
+fn next_action(job: &Job, now: i64, calendar: &Calendar<'_>) -> Option<Action> {
     match (&job.schedule, &job.state) {
         (_, Some(JobState { run: Some(run), alive_at, .. })) => {
             (now - alive_at > LEASE_SECONDS).then_some(Action::Expire { run: *run, alive_at: *alive_at })
@@ -54,9 +80,8 @@ fn next_action(job: &Job, now: i64, zone: &Zone) -> Option<Action> {
             let oldest = now - MAX_DELAY_SECONDS;
             let since = if state.alive_at >= oldest { state.fired_at } else { oldest };
             // A direct INSERT can store an invalid schedule, which never fires.
-            let is_due =
-                Schedule::parse(schedule).ok()?.is_due(state.fired_at, since, now, |time| zone.offset_at(time));
-            is_due.then_some(Action::Fire { fired_at: state.fired_at })
+            let is_due = calendar.is_due(&Schedule::parse(schedule).ok()?, state.fired_at, since, now);
+            (is_due && !calendar.is_in_doubt()).then_some(Action::Fire { fired_at: state.fired_at })
         }
         (Some(schedule), _) => Some(Action::Track { schedule: schedule.clone() }),
         (None, Some(_)) => Some(Action::Forget),
@@ -66,12 +91,12 @@ fn next_action(job: &Job, now: i64, zone: &Zone) -> Option<Action> {
 
 /// Returns the actions that are due, each with its job's id. If not all jobs may start, those go first that have not
 /// run for the longest time.
-pub(crate) fn plan(jobs: &[Job], now: i64, zone: &Zone, max_running: usize) -> Vec<(i64, Action)> {
+pub(crate) fn plan(jobs: &[Job], now: i64, calendar: &Calendar<'_>, max_running: usize) -> Vec<(i64, Action)> {
     let running = jobs.iter().filter(|job| job.state.as_ref().is_some_and(|state| state.run.is_some())).count();
     let mut firings = Vec::new();
     let mut others = Vec::new();
     for job in jobs {
-        match next_action(job, now, zone) {
+        match next_action(job, now, calendar) {
             Some(Action::Fire { fired_at }) => firings.push((fired_at, job.id)),
             Some(action) => others.push((job.id, action)),
             None => {}
@@ -95,7 +120,31 @@ mod tests {
     }
 
     fn action(job: &Job, now: i64) -> Option<Action> {
-        next_action(job, now, &Zone::utc())
+        action_after_jump(job, now, 0, 0)
+    }
+
+    fn action_after_jump(job: &Job, now: i64, offset: i64, confirmed_offset: i64) -> Option<Action> {
+        next_action(job, now, &Calendar { zone: &Zone::utc(), offset, confirmed_offset })
+    }
+
+    #[test]
+    fn a_jump_moves_the_calendar_and_no_lease() {
+        let idle = job(1, 0, None, 5);
+        let fire = Some(Action::Fire { fired_at: 0 });
+        assert_eq!(action_after_jump(&idle, 3600, 600, 0), None);
+        assert_eq!(action_after_jump(&idle, 3000, 600, 0), fire);
+        assert_eq!(action_after_jump(&idle, 3600, -7200, -7200), fire);
+        assert_eq!(action_after_jump(&job(1, 0, Some(7), 5), 6, 7200, 0), None);
+    }
+
+    #[test]
+    fn no_job_starts_after_a_large_jump_ahead_until_it_is_confirmed() {
+        let idle = job(1, 0, None, 5);
+        let fire = Some(Action::Fire { fired_at: 0 });
+        let month = 30 * 86_400;
+        assert_eq!(action_after_jump(&idle, 3600, month, 0), None);
+        assert_eq!(action_after_jump(&idle, 3600, month, month), fire);
+        assert_eq!(action_after_jump(&idle, 3600, 0, -month), fire);
     }
 
     #[test]
@@ -123,6 +172,8 @@ mod tests {
     #[test]
     fn the_job_that_has_waited_longest_gets_the_last_place() {
         let jobs = [job(1, 20, None, 20), job(2, 10, None, 10), job(3, 0, Some(7), 3600)];
-        assert_eq!(plan(&jobs, 3600, &Zone::utc(), 2), [(2, Action::Fire { fired_at: 10 })]);
+        let zone = Zone::utc();
+        let calendar = Calendar { zone: &zone, offset: 0, confirmed_offset: 0 };
+        assert_eq!(plan(&jobs, 3600, &calendar, 2), [(2, Action::Fire { fired_at: 10 })]);
     }
 }

@@ -24,6 +24,14 @@ pub struct GatewayConfig {
     pub background: Option<tokio::runtime::Handle>,
 }
 
+impl GatewayConfig {
+    /// Returns this node's view of cluster time, in microseconds since 1970 UTC. It neither orders transactions nor
+    /// expires data.
+    pub fn now_us(&self) -> u64 {
+        self.pd.cluster_time_us(self.clock.wall_us())
+    }
+}
+
 /// The contents of the client's startup packet.
 #[derive(Clone, Debug, Default)]
 pub struct Startup {

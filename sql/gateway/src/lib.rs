@@ -167,7 +167,7 @@ impl Gateway {
         let row_ids = RowIds::new(Arc::clone(&config.pd));
         let pools = Arc::new(Pools::new(config.client.clone()));
         let channels = Channels::new(config.clone());
-        let started_us = config.clock.wall_us();
+        let started_us = config.now_us();
         let counters = Arc::<Counters>::default();
 
         Arc::new(Gateway {
@@ -384,9 +384,9 @@ impl Gateway {
         &self.notify_channels
     }
 
-    /// Returns the wall-clock time in microseconds since 1970 UTC. Not for ordering transactions.
+    /// Returns [`GatewayConfig::now_us`].
     pub fn now_us(&self) -> u64 {
-        self.config.clock.wall_us()
+        self.config.now_us()
     }
 
     /// Returns how many times statements were retried after a conflict, transparently to their clients.

@@ -145,7 +145,8 @@ impl Decoder {
                     self.encoder.set_catalog(self.cursor.version.catalog.clone());
                 }
                 let positions = self.positions.assign(commit.commit_ts, remaining)?;
-                self.encoder.begin(commit, positions);
+                let commit_ms = self.source.client.pd().clock_history().unix_ms(commit.commit_ts);
+                self.encoder.begin(commit, commit_ms, positions);
                 let is_wanted = self.lsn_range.contains(&positions.commit);
                 none.insert(TransactionState { assembler: Assembler::default(), is_wanted, has_own_catalog: false })
             }

@@ -87,11 +87,11 @@ impl Encoder {
         self.types = None;
     }
 
-    /// Starts a transaction.
-    pub fn begin(&mut self, commit: CommitId, positions: TransactionPositions) {
+    /// Starts a transaction that has committed at the cluster time `commit_ms`, in milliseconds since 1970.
+    pub fn begin(&mut self, commit: CommitId, commit_ms: u64, positions: TransactionPositions) {
         self.stream.transaction = TransactionHeader {
             xid: Xmin::hashed(commit.start_ts.0).number(),
-            commit_time: commit.commit_ts.physical_ms().cast_signed() * 1000 - EPOCH_US,
+            commit_time: commit_ms.cast_signed() * 1000 - EPOCH_US,
             change: positions.first_change,
             commit: positions.commit,
             end: positions.end,

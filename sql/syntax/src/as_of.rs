@@ -19,7 +19,10 @@ use catalog::{
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use pg::{Token, token};
-use proto::Timestamp;
+use proto::{
+    Timestamp,
+    clock_history::{AmbiguousTime, ClockHistory},
+};
 
 use crate::tokens::{blank_out, find_clause, is_character, is_identifier, tokenize};
 
@@ -82,42 +85,74 @@ fn invalid_time(text: &str) -> SqlError {
         .with_hint("Say how long ago ('-10s'), when ('2026-01-31 12:00:00+00'), or a timestamp of the cluster.")
 }
 
+/// A moment of the past, in one of the ways to name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PastTime {
+    /// A timestamp of the cluster.
+    Timestamp(Timestamp),
+    /// So many milliseconds of elapsed time ago.
+    Ago(u64),
+    /// When cluster time was so many milliseconds after 1970.
+    UnixMs(u64),
+}
+
 impl AsOfTime {
-    /// Resolves to a timestamp, given PD's current time `now`. Fails with 22023 for a future or invalid time.
-    pub fn resolve(&self, now: Timestamp, settings: &FormatSettings) -> SqlResult<Timestamp> {
-        let ago = |micros: i64| -> Option<Timestamp> {
-            let ms = u64::try_from(-i128::from(micros)).ok()?.div_ceil(1_000);
-            Some(Timestamp::new(now.physical_ms().checked_sub(ms)?, 0))
+    /// Reads the clause's text. Fails with 22023 or 22007 if it is no time, or an interval into the future.
+    pub fn parse(&self, settings: &FormatSettings) -> SqlResult<PastTime> {
+        let ago = |text: &str| -> Option<PastTime> {
+            let micros = u64::try_from(-i128::from(interval_micros(text)?)).ok()?;
+            Some(PastTime::Ago(micros.div_ceil(1_000)))
         };
 
-        let (text, timestamp) = match self {
-            AsOfTime::Interval(text) => (text, interval_micros(text).and_then(ago)),
-            AsOfTime::Number(text) => (text, cluster_timestamp(text)),
-            AsOfTime::Nearby => {
-                return ago(-(NEARBY.as_micros() as i64)).ok_or_else(|| invalid_time("follower_read_timestamp()"));
-            }
-            AsOfTime::Text(text) if text.trim_start().starts_with(['-', '+']) => {
-                (text, interval_micros(text).and_then(ago))
-            }
+        let time = match self {
+            AsOfTime::Interval(text) => ago(text),
+            AsOfTime::Number(text) => cluster_timestamp(text).map(PastTime::Timestamp),
+            AsOfTime::Nearby => Some(PastTime::Ago(NEARBY.as_millis() as u64)),
+            AsOfTime::Text(text) if text.trim_start().starts_with(['-', '+']) => ago(text),
             AsOfTime::Text(text) => match cluster_timestamp(text.trim()) {
-                Some(timestamp) => (text, Some(timestamp)),
+                Some(timestamp) => Some(PastTime::Timestamp(timestamp)),
                 None => {
                     let timestamp = text::parse_plain(&Text::from(&**text), PgType::TimestampTz, settings)?;
                     let micros = if let Datum::TimestampTz(micros) = timestamp { micros } else { 0 };
-                    let ms = u64::try_from(micros / 1_000).ok().filter(|ms| *ms < 1 << MS_BITS);
-                    (text, ms.map(|ms| Timestamp::new(ms, 0)))
+                    u64::try_from(micros / 1_000)
+                        .ok()
+                        .filter(|ms| (1..1_u64 << MS_BITS).contains(ms))
+                        .map(PastTime::UnixMs)
                 }
             },
         };
+        time.filter(|time| *time != PastTime::Timestamp(Timestamp::ZERO)).ok_or_else(|| invalid_time(self.text()))
+    }
 
-        let timestamp =
-            timestamp.filter(|timestamp| *timestamp != Timestamp::ZERO).ok_or_else(|| invalid_time(text))?;
+    /// Returns the timestamp of `time`, which [`AsOfTime::parse`] has returned, given PD's current timestamp `now`.
+    /// Only [`PastTime::UnixMs`] needs `history`. Fails with 22023 for a time that is ambiguous or not of the past.
+    pub fn resolve(&self, time: PastTime, now: Timestamp, history: &ClockHistory) -> SqlResult<Timestamp> {
+        let text = self.text();
+        let timestamp = match time {
+            PastTime::Timestamp(timestamp) => timestamp,
+            PastTime::Ago(ms) if ms >= now.physical_ms() => return Err(invalid_time(text)),
+            PastTime::Ago(ms) => Timestamp::new(now.physical_ms() - ms, 0),
+            PastTime::UnixMs(ms) => history.timestamp_at(ms).map_err(|error| ambiguous_time(text, &error))?,
+        };
+
         if timestamp > now {
             let message = format!("AS OF SYSTEM TIME: \"{text}\" lies in the future");
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         Ok(timestamp)
     }
+
+    fn text(&self) -> &str {
+        match self {
+            AsOfTime::Text(text) | AsOfTime::Interval(text) | AsOfTime::Number(text) => text,
+            AsOfTime::Nearby => "follower_read_timestamp()",
+        }
+    }
+}
+
+fn ambiguous_time(text: &str, error: &AmbiguousTime) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("AS OF SYSTEM TIME: \"{text}\" is ambiguous: {error}"))
+        .with_hint("Say one of these timestamps, or how long ago ('-10s').")
 }
 
 /// How far in the past `follower_read_timestamp()` lies. It must exceed the lag of the resolved timestamp, up to which
@@ -192,8 +227,26 @@ mod tests {
     }
 
     fn resolved(text: &str) -> SqlResult<Timestamp> {
-        let now = Timestamp::new(1_767_225_600_000, 5);
-        AsOfTime::Text(text.into()).resolve(now, &FormatSettings::default())
+        resolved_with(text, &ClockHistory::default())
+    }
+
+    fn resolved_with(text: &str, history: &ClockHistory) -> SqlResult<Timestamp> {
+        let clause = AsOfTime::Text(text.into());
+        clause.resolve(clause.parse(&FormatSettings::default())?, Timestamp::new(1_767_225_600_000, 5), history)
+    }
+
+    #[test]
+    fn a_time_that_the_clocks_showed_twice_is_refused_with_timestamps_that_are_accepted() {
+        // At 23:00 the clocks went back by half an hour.
+        let history = ClockHistory::default().with_jump(1_767_222_000_000, -1_800_000);
+        let ms = |text| resolved_with(text, &history).unwrap().physical_ms();
+        assert_eq!(ms("2025-12-31 22:00:00+00"), 1_767_218_400_000);
+        assert_eq!(ms("2025-12-31 23:15:00+00"), 1_767_224_700_000);
+        assert_eq!(ms("-2h"), 1_767_218_400_000);
+
+        let message = resolved_with("2025-12-31 22:45:00+00", &history).unwrap_err().message.clone();
+        let candidates = message.rsplit(": ").next().unwrap().split(", ");
+        assert_eq!(Vec::from_iter(candidates.map(ms)), [1_767_221_100_000, 1_767_222_900_000]);
     }
 
     #[test]
@@ -225,9 +278,7 @@ mod tests {
         let ms = |text| resolved(text).unwrap().physical_ms();
         assert_eq!(ms("-10s"), 1_767_225_590_000);
 
-        let now = Timestamp::new(1_767_225_600_000, 5);
-        let settings = FormatSettings::default();
-        assert_eq!(AsOfTime::Nearby.resolve(now, &settings).unwrap().physical_ms(), 1_767_225_597_000);
+        assert_eq!(AsOfTime::Nearby.parse(&FormatSettings::default()).unwrap(), PastTime::Ago(3_000));
         assert_eq!(ms("-1h30m"), 1_767_225_600_000 - 5_400_000);
         assert_eq!(ms("-1 day 2 hours"), 1_767_225_600_000 - 93_600_000);
         assert_eq!(ms("-1500us"), 1_767_225_599_998);

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use sqlparser::ast;
 
-pub use self::as_of::{AsOfTime, NEARBY};
+pub use self::as_of::{AsOfTime, NEARBY, PastTime};
 pub use self::cursor::DeclareStatement;
 pub use self::inner::{ExecuteStatement, ExplainStatement, InnerStatement, PrepareStatement};
 pub use self::parse::parse_one;

@@ -11,7 +11,7 @@ use catalog::{
     types::{ColumnType, Datum, FormatSettings, PgType, text, values},
 };
 use futures::FutureExt;
-use gateway::{config::Startup, thread};
+use gateway::{Gateway, config::Startup, thread};
 use session::{Session, SqlNode, Step};
 use table::codec::{TableCodec, locator::Locator};
 
@@ -47,6 +47,13 @@ pub(crate) enum DeletionOutcome {
     PolicyChanged,
     /// The statement or its commit has failed, perhaps because of a single row.
     Failed(SqlError),
+}
+
+/// Returns the time by which rows expire, in microseconds since 1970: confirmed time, which no node's clock and no
+/// jump of all clocks can advance. It holds for the rows that were committed before the call.
+pub(crate) async fn expiry_time_us(gateway: &Gateway) -> SqlResult<i64> {
+    let (now, history) = gateway.config().pd.cluster_time().await?;
+    Ok(history.confirmed_unix_ms(now).cast_signed() * 1000)
 }
 
 fn has_hidden_key(table: &TableDescriptor) -> bool {
@@ -136,6 +143,9 @@ async fn run_transaction(session: &mut Session, policy: &TtlPolicy, keys: Vec<Ro
         return Ok(DeletionOutcome::PolicyChanged);
     }
     lock_result?;
+
+    let gateway = Arc::clone(session.gateway());
+    session.set_transaction_time(expiry_time_us(&gateway).await?);
 
     let (has_key, types) = key_condition(&catalog, &policy.table, keys.len());
     session.parse("", &format!("DELETE FROM ONLY {name} WHERE ({has_key}) AND {}", policy.condition), &types).await?;

@@ -121,11 +121,13 @@ async fn scan_page(
         }
     };
 
+    let now_us = deletion::expiry_time_us(&gateway).await?;
+
     // The expression may be deep or slow, so it needs a session's thread.
     thread::enter().await?;
     let catalog = gateway.known_database(policy.database.id);
     let condition = Expression::check(&policy.condition, &catalog.saying(table, &policy.condition))?;
-    let settings = FormatSettings { now_us: gateway.now_us().cast_signed(), ..FormatSettings::default() };
+    let settings = FormatSettings { now_us, ..FormatSettings::default() };
     let codec = TableCodec::new(table);
 
     let mut keys = Vec::new();

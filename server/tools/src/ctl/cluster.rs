@@ -1,12 +1,16 @@
 //! The subcommands `ctl cluster` and `ctl pd`.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use kv::Clock;
 use platform::{channels::is_tls_fault, clock::SystemClock};
-use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, FinalizeUpgradeRequest, StoreState};
+use proto::{
+    Timestamp,
+    clock_history::ClockHistory,
+    wire::{ClusterStatusRequest, ClusterStatusResponse, ConfirmTimeRequest, FinalizeUpgradeRequest, StoreState},
+};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
@@ -23,6 +27,9 @@ pub(super) enum ClusterCommand {
         #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
         timeout: Duration,
     },
+    /// Confirms that the cluster's time is right after a jump of its clocks. Rows then expire by that time. This cannot
+    /// be undone, so first compare the time in `cluster status` with a clock that you trust.
+    ConfirmTime,
     /// Ends a rolling upgrade: the cluster begins to use the new release's formats. This cannot be undone.
     FinalizeUpgrade {
         /// The maximum time to wait. The upgrade continues after the timeout.
@@ -46,8 +53,20 @@ pub(super) async fn run(
     match verb {
         ClusterCommand::Status => Ok(status_table(&fetch_status(client).await?).render_one(output)),
         ClusterCommand::WaitReady { timeout } => wait_ready(client, remote, *timeout, output).await,
+        ClusterCommand::ConfirmTime => confirm_time(client, output).await,
         ClusterCommand::FinalizeUpgrade { timeout } => finalize_upgrade(client, *timeout, output).await,
     }
+}
+
+async fn confirm_time(client: &mut Client, output: Output) -> anyhow::Result<String> {
+    let response = client.confirm_time(ConfirmTimeRequest {}).await.map_err(describe_status)?.into_inner();
+    let mut table = Table::new(&["time", "confirmed_jump_ms"]);
+    table.row(vec![json!(utc_text(response.unix_ms)), json!(response.jump_ms)]);
+    Ok(table.render_one(output))
+}
+
+fn utc_text(unix_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string()
 }
 
 async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
@@ -87,6 +106,7 @@ async fn fetch_status(client: &mut Client) -> anyhow::Result<ClusterStatusRespon
 }
 
 pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
+    let history = ClockHistory::from(status.clock_history.clone().unwrap_or_default());
     let mut table = Table::new(&[
         "cluster_id",
         "ready",
@@ -97,6 +117,8 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         "pd_leader_store",
         "pd_term",
         "last_timestamp",
+        "time",
+        "unconfirmed_jump_ms",
         "gc_safe_point",
         "cluster_version",
     ]);
@@ -110,6 +132,8 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         leader_value(status.pd_leader.as_ref()),
         json!(status.pd_term),
         json!(status.last_timestamp),
+        json!(utc_text(history.unix_ms(Timestamp(status.last_timestamp)))),
+        json!(history.unconfirmed_jump_ms()),
         json!(status.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
         json!(status.version.unwrap_or_default().active),
     ]);

@@ -230,7 +230,7 @@ impl Session {
         };
 
         // `statement_timestamp()` and `clock_timestamp()` find their clock in the format settings.
-        let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
+        let clock = host::clock::StatementClock::new(session.gateway.config());
         session.settings.format.clock = Some(Arc::new(clock));
         session.settings_editor().init_settings(startup).map_err(SqlError::fatal)?;
         session.backend.set_application_name(session.settings.show("application_name")?);

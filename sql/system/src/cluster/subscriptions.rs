@@ -115,14 +115,15 @@ impl<'a> SubscriptionOverview<'a> {
     }
 
     /// Returns the lag at the time of `txn`.
-    fn lag(&self, txn: &Txn) -> Option<Duration> {
+    fn lag(&self, client: &Client, txn: &Txn) -> Option<Duration> {
         let activity = &self.report.activity;
         if activity.measured_us == 0 {
             return None;
         }
 
         let lag = Duration::from_micros(activity.lag_us);
-        let age = Duration::from_micros((txn.start_ts().physical_ms() * 1000).saturating_sub(activity.measured_us));
+        let now_us = client.pd().clock_history().unix_ms(txn.start_ts()) * 1000;
+        let age = Duration::from_micros(now_us.saturating_sub(activity.measured_us));
         let is_stale = age > STALE_AFTER || activity.pid == 0;
         Some(if is_stale { lag + age } else { lag })
     }
@@ -267,7 +268,7 @@ pub(crate) async fn add_subscription_rows(
             ("tables", int8(overview.tables.len() as i64)),
             ("tables_copying", int8(overview.tables_copying() as i64)),
             ("applied_lsn", lsn_datum(overview.report.activity.position.max(overview.progress.remote_lsn))),
-            ("lag_ms", overview.lag(&txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
+            ("lag_ms", overview.lag(client, &txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
             ("missing_rows", int8(overview.report.missing_rows.cast_signed())),
         ]);
 
@@ -298,7 +299,7 @@ pub(crate) async fn subscription_states(
         database: catalog.own_database().name,
         enabled: overview.is_enabled,
         tables_copying: overview.tables_copying() as u32,
-        lag: overview.lag(&txn),
+        lag: overview.lag(client, &txn),
         error: overview.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
             "" => failure.message.clone(),
             detail => format!("{}: {detail}", failure.message),

@@ -601,7 +601,7 @@ impl Statistics {
         };
 
         let (summary, sample) = sampler.finish(table)?;
-        let analysed_us = self.clock.wall_us();
+        let analysed_us = self.client.pd().cluster_time_us(self.clock.wall_us());
         let target = Some(options.target);
         let summary = Summary { analysed_us, automatic: options.automatic, objects, target, ..summary };
         let narrow = narrow_columns(table, &summary);

@@ -1,5 +1,6 @@
 //! Faults of real processes: kills, failed disks, damaged files, lost majorities and invalid input.
 
+mod clocks;
 mod copies;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]

@@ -10,16 +10,22 @@ use std::{
 };
 
 use catalog::types::values::to_epoch;
+use gateway::config::GatewayConfig;
 
-/// The wall clock for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
+/// Cluster time for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
 pub(crate) struct StatementClock {
     wall_clock: Arc<dyn kv::Clock>,
+    pd: Arc<dyn kv::Pd>,
     statement_start: AtomicI64,
 }
 
 impl StatementClock {
-    pub(crate) fn new(wall: Arc<dyn kv::Clock>) -> Self {
-        StatementClock { wall_clock: wall, statement_start: AtomicI64::new(i64::MIN) }
+    pub(crate) fn new(config: &GatewayConfig) -> Self {
+        StatementClock {
+            wall_clock: Arc::clone(&config.clock),
+            pd: Arc::clone(&config.pd),
+            statement_start: AtomicI64::new(i64::MIN),
+        }
     }
 }
 
@@ -32,7 +38,7 @@ impl fmt::Debug for StatementClock {
 impl pg::session_snapshot::SessionClock for StatementClock {
     fn now(&self) -> i64 {
         super::nested_reads::invalidate_shared_snapshot();
-        to_epoch(self.wall_clock.wall_us() as i64)
+        to_epoch(self.pd.cluster_time_us(self.wall_clock.wall_us()) as i64)
     }
 
     fn statement_start(&self) -> i64 {

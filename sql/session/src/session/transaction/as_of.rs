@@ -16,8 +16,8 @@ use catalog::{
     table_locks::Mode,
 };
 use futures::future::BoxFuture;
-use proto::Timestamp;
-use syntax::{AsOfTime, NEARBY};
+use proto::{Timestamp, clock_history::ClockHistory};
+use syntax::{AsOfTime, NEARBY, PastTime};
 use table::write::Isolation;
 
 use super::{Transaction, TransactionState};
@@ -124,7 +124,12 @@ impl TransactionAccess<'_> {
         let catalog = self.snapshot();
         let database = self.backend.database.id;
         let begin = async {
-            let read_ts = as_of_time.resolve(client.timestamp().await?, &settings)?;
+            let time = as_of_time.parse(&settings)?;
+            let history = match time {
+                PastTime::UnixMs(_) => client.pd().cluster_time().await?.1,
+                PastTime::Timestamp(_) | PastTime::Ago(_) => ClockHistory::default(),
+            };
+            let read_ts = as_of_time.resolve(time, client.timestamp().await?, &history)?;
             let txn = client.begin_near(read_ts);
 
             let is_unchanged = tables.is_some_and(|tables| catalog.same_since(tables, read_ts));

@@ -38,7 +38,7 @@ use ddl::PendingDdl;
 use executor::{LocatorKeys, plan_cache::CachedQuery};
 use futures::{
     FutureExt,
-    future::{BoxFuture, select},
+    future::{BoxFuture, Either, select},
 };
 use gateway::{Gateway, backend::Backend, notify, prepared::PreparedTransactions, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
@@ -591,7 +591,9 @@ impl Session {
                 self.reset_after_transaction(true);
                 let is_published = match (version, pending) {
                     (Some(version), Some(pending)) => {
-                        Box::pin(publish_schema_change(&self.gateway, &mut self.outbox, version, pending)).await
+                        let publishing = publish_schema_change(Arc::clone(&self.gateway), version, pending).boxed();
+                        let deadline = self.statement_deadline;
+                        Box::pin(wait_for_publication(&self.gateway, &mut self.outbox, publishing, deadline)).await
                     }
                     (None, Some(pending)) => {
                         // No catalog change was stored. Delete the tables and indexes that were created and discarded
@@ -618,6 +620,13 @@ impl Session {
                 self.clean_up_after_abort(pending.filter(|_| !may_have_committed), queues);
                 Err(error)
             }
+        }
+    }
+
+    /// Sets what `now()` returns in the open transaction, in microseconds since 1970 UTC.
+    pub fn set_transaction_time(&mut self, now_us: i64) {
+        if let TransactionState::Open(open) = &mut self.transaction.state {
+            open.now_us = now_us;
         }
     }
 
@@ -829,22 +838,42 @@ pub(crate) fn in_implicit_block(backend: &Backend) -> bool {
     split(&backend.current_query()).len() > 1
 }
 
-/// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
-/// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
-async fn publish_schema_change(
-    gateway: &Arc<Gateway>,
+/// The least time that a commit waits for the publication of its schema change, whatever `statement_timeout` says. All
+/// nodes that work confirm within it, so a short timeout does not hide a change from the client's next statement.
+const MIN_PUBLICATION_WAIT: Duration = Duration::from_secs(2);
+
+/// Waits for `publishing` until `deadline`, after which it goes on in the background. Returns `false`, and warns the
+/// client, if some gateway has not acknowledged the new catalog.
+async fn wait_for_publication(
+    gateway: &Gateway,
     outbox: &mut Outbox,
-    version: Version,
-    pending: PendingDdl,
+    publishing: BoxFuture<'static, SqlResult<()>>,
+    deadline: Option<kv::Instant>,
 ) -> bool {
-    if let Err(error) = gateway.publish(version).await {
-        // A gateway may still use the old catalog, so the dropped data must stay for now.
-        let message = "the schema change is committed, but not every node has confirmed it yet";
-        outbox.add_notice(
-            SqlError::notice(Severity::Warning, SqlState::WARNING, message).with_detail(error.message.clone()),
-        );
-        return false;
-    }
+    let clock = &gateway.config().clock;
+    let timeout = match deadline {
+        Some(deadline) => clock.sleep(deadline.since(clock.now()).max(MIN_PUBLICATION_WAIT)),
+        None => std::future::pending::<()>().boxed(),
+    };
+
+    let reason = match select(publishing, timeout).await {
+        Either::Left((Ok(()), _)) => return true,
+        Either::Left((Err(error), _)) => error.message.clone(),
+        Either::Right(((), publishing)) => {
+            gateway.config().spawn.spawn(publishing.map(drop).boxed());
+            "The wait has ended at statement_timeout.".to_owned()
+        }
+    };
+
+    let message = "the schema change is committed, but not every node has confirmed it yet";
+    outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message).with_detail(reason));
+    false
+}
+
+/// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
+async fn publish_schema_change(gateway: Arc<Gateway>, version: Version, pending: PendingDdl) -> SqlResult<()> {
+    // After an error a gateway may still use the old catalog, so the dropped data must stay for now.
+    gateway.publish(version).await?;
 
     // Older snapshots may still read the storage that a rewrite has copied from.
     let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
@@ -854,5 +883,5 @@ async fn publish_schema_change(
 
     // The new tables and indexes are in the catalog now, so they are no longer potential garbage.
     gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
-    true
+    Ok(())
 }

@@ -88,7 +88,7 @@ impl Session {
 }
 
 fn with_constant_eval_env<T>(gateway: &Gateway, format: &FormatSettings, with: impl FnOnce(&Env<'_>) -> T) -> T {
-    let now_us = gateway.config().clock.wall_us() as i64;
+    let now_us = gateway.now_us() as i64;
     with(&Env { row: &[], params: &[], now_us, settings: format })
 }
 

@@ -133,7 +133,7 @@ impl WalSender {
 
     /// Returns the time for [`StreamMessage::encode`], in microseconds since 1970.
     pub fn now_us(&self) -> u64 {
-        self.clock.wall_us()
+        self.gateway.now_us()
     }
 
     /// Ends the stream: writes the last position that the client has flushed to the slot, and frees the slot. On a
