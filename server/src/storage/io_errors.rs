@@ -6,9 +6,13 @@
 //! ```
 //!
 //! Each attempt is a new process, because RocksDB and raft-engine do not recover from every error while they are open.
-//! The count of attempts travels in the environment.
+//! The counts of attempts travel in the environment.
+//!
+//! The engines' errors do not tell a failed device from a missing permission or a full disk. So a start that keeps
+//! failing while all files can be read ends the process with its error.
 
 use std::{
+    fs::File,
     path::Path,
     process::Command,
     sync::{
@@ -51,6 +55,10 @@ use crate::{config::NodeSettings, http, process::node_tls};
 /// The environment variable in which a process tells its restarted self of an I/O error: the number of earlier failed
 /// attempts, a space, and the reason.
 pub(super) const IO_ERROR: &str = "FLAREDB_IO_ERROR";
+/// The environment variable with the number of starts in a row that have failed although the files could be read.
+pub(super) const UNEXPLAINED_FAILURES: &str = "FLAREDB_UNEXPLAINED_FAILURES";
+/// How often such a start is repeated, in case its error has just passed.
+const UNEXPLAINED_FAILURES_MAX: u32 = 4;
 /// How long a store must run before its failed attempts are forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// How long another node may take to report the cluster's status.
@@ -70,9 +78,9 @@ impl std::fmt::Display for OpenFailure {
 }
 
 impl Restart {
-    /// Returns the restart that a failed start calls for; `None` if the error is neither an I/O error nor damage.
+    /// Returns the restart that a failed start calls for; `None` if no restart can help.
     pub fn after_failed_start(error: &anyhow::Error, data_dir: &Path) -> Option<Restart> {
-        if is_io_error(error) {
+        if error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>()).any(is_device_error) {
             return Some(Restart::AfterIoError(format!("{error:#}")));
         }
 
@@ -83,6 +91,11 @@ impl Restart {
             return Some(Restart::AfterIoError(file.to_string()));
         }
 
+        if is_engine_io_error(error) {
+            let earlier_failures = std::env::var(UNEXPLAINED_FAILURES).ok().and_then(|count| count.parse().ok());
+            return after_unexplained_failure(error, data_dir, earlier_failures.unwrap_or(0));
+        }
+
         match Restart::after(error)? {
             Restart::WithEmptyStore(reason) if error.is::<OpenFailure>() => Some(Restart::WithStandIn(reason)),
             restart => Some(restart),
@@ -90,22 +103,32 @@ impl Restart {
     }
 }
 
-fn is_io_error(error: &anyhow::Error) -> bool {
-    let is_of_engine = matches!(
+/// Repeats a start whose I/O error the ends of the files do not show. After a few times, only a bad sector does that.
+fn after_unexplained_failure(error: &anyhow::Error, data_dir: &Path, earlier_failures: u32) -> Option<Restart> {
+    if earlier_failures < UNEXPLAINED_FAILURES_MAX {
+        return Some(Restart::AfterUnexplainedFailure { reason: format!("{error:#}"), failures: earlier_failures + 1 });
+    }
+    unreadable::find(data_dir, Extent::Whole).map(|file| Restart::AfterIoError(file.to_string()))
+}
+
+fn is_engine_io_error(error: &anyhow::Error) -> bool {
+    matches!(
         error.downcast_ref::<StartError>(),
         Some(
             StartError::Boot(BootError::Engine(EngineError::Io(_)) | BootError::Log(LogError::Io(_)))
                 | StartError::Founding(FoundingError::Engine(EngineError::Io(_)))
         )
-    );
-    is_of_engine || error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>()).any(is_device_error)
+    )
 }
 
 /// Returns whether a failed read may be what has stopped the store's threads.
 pub(super) fn explains_failure(engine: &RocksEngine, ledger: &SyncLedger, data_dir: &Path) -> bool {
+    // A flush also fails at a sync, which must not be repeated: the kernel may have dropped the data.
+    let can_sync = || File::open(data_dir).and_then(|directory| directory.sync_all()).is_ok();
+
     engine.damage().read_errors().recent().is_some()
         || ledger.has_failed_read()
-        || engine.has_background_errors()
+        || (engine.has_background_errors() && can_sync())
         || unreadable::find(data_dir, Extent::Ends).is_some()
 }
 
@@ -220,9 +243,13 @@ mod tests {
         let of_engine = |error: EngineError| anyhow::Error::from(StartError::Boot(error.into()));
         let of_file = |code: rustix::io::Errno| anyhow::Error::from(std::io::Error::from(code)).context("VERSION");
 
-        assert!(is_retried(of_engine(EngineError::Io("pread".into()))));
         assert!(is_retried(of_file(rustix::io::Errno::STALE)));
         assert!(!is_retried(of_engine(EngineError::Corrupt("checksum".into()))));
         assert!(!is_retried(of_file(rustix::io::Errno::ACCESS)));
+
+        let denied = of_engine(EngineError::Io("Permission denied".into()));
+        let first = Restart::after_failed_start(&denied, directory.path());
+        assert!(matches!(first, Some(Restart::AfterUnexplainedFailure { failures: 1, .. })));
+        assert!(after_unexplained_failure(&denied, directory.path(), UNEXPLAINED_FAILURES_MAX).is_none());
     }
 }

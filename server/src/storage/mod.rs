@@ -87,6 +87,13 @@ pub enum Restart {
     WithPredecessor(u64),
     /// An I/O error has stopped the store or its start.
     AfterIoError(String),
+    /// An engine could not be opened, although no read of its files fails now.
+    AfterUnexplainedFailure {
+        /// The engine's error.
+        reason: String,
+        /// How many starts in a row have failed in this way.
+        failures: u32,
+    },
 }
 
 impl Storage {
@@ -262,7 +269,7 @@ impl Restart {
         let binary = std::env::current_exe().ok().filter(|path| path.exists());
         let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
         command.arg0(arguments.next().unwrap_or_default()).args(arguments).env_remove(KNOWN_DAMAGE);
-        command.env_remove(io_errors::IO_ERROR);
+        command.env_remove(io_errors::IO_ERROR).env_remove(io_errors::UNEXPLAINED_FAILURES);
 
         match self {
             Restart::WithoutCompactions(reason) => {
@@ -281,6 +288,11 @@ impl Restart {
             Restart::AfterIoError(reason) => {
                 tracing::warn!(reason, "the process restarts after an I/O error");
                 io_errors::hand_on(&mut command, &reason);
+            }
+            Restart::AfterUnexplainedFailure { reason, failures } => {
+                tracing::warn!(reason, failures, "the start has failed, and is tried again");
+                io_errors::hand_on(&mut command, &reason);
+                command.env(io_errors::UNEXPLAINED_FAILURES, failures.to_string());
             }
         }
         exit_on_disk_failure(&format!("the process cannot restart: {}", command.exec()))

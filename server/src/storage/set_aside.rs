@@ -51,10 +51,12 @@ pub async fn sound_predecessor(server: &Server) -> Restart {
     let options = rocks_options(server);
 
     let mut pause = FIRST_CHECK_PAUSE;
-    while let Some(store) = server.storage.data_dir.store_to_check_again().filter(|_| is_unregistered()) {
+    while !matches!(server.node.identity(), Ok(Some(_))) {
         SystemClock.sleep(pause).await;
         pause = (pause * 2).min(MAX_CHECK_PAUSE);
 
+        // A failed read may hide the store for a while, so its absence does not end the loop.
+        let Some(store) = server.storage.data_dir.store_to_check_again() else { continue };
         let id = store.id;
         match on_thread(move || check_soundness(&store, options)).await {
             Ok(()) if is_unregistered() => return Restart::WithPredecessor(id),

@@ -62,6 +62,19 @@ fn a_directory_that_cannot_be_written() {
     assert!(message.contains("in-the-way"), "{message}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_file_that_cannot_be_opened() {
+    let mut cluster = Cluster::start_ready(1).await;
+    cluster.kill(0);
+    let node = &cluster.nodes()[0];
+
+    // Unlike a missing permission, a folder in the file's place also stops root.
+    let path = node.data_dir().join("state/CURRENT");
+    std::fs::remove_file(&path).and_then(|()| std::fs::create_dir(&path)).expect("our own file");
+    let message = refused(node.data_dir(), &node.address(), &node.address(), &[]);
+    assert!(message.contains("Is a directory") && !node.data_dir().join("damaged").exists(), "{message}");
+}
+
 #[test]
 fn a_port_in_use() {
     let dir = tempfile::tempdir().expect("a folder");
