@@ -4,7 +4,8 @@
 
 Each combination gets a new cluster with a TTL table, a cron job and a backup schedule. No live row may be lost, and
 work must go on within 15 s. Times from before, during and after the fault are read AS OF SYSTEM TIME, and restored into
-new clusters. Each result must be exact. Only after a jump of all clocks may a time be refused instead.
+new clusters. Each result must be exact. Only after a jump of all clocks may a time be refused instead, and the refusal
+must name the timestamps that the time may mean. Any other error is a miss.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import datetime
 import itertools
 import json
 import pathlib
+import re
 import subprocess
 import tempfile
 import time
@@ -36,6 +38,8 @@ SETTLE_SECONDS = 4
 # Each lifetime is a little shorter than one of the shifts.
 LIFETIME_SECONDS = [58, 3500, 30 * 86400]
 ROWS_PER_LIFETIME = 100
+# The list of candidates in the refusal of an ambiguous time.
+CANDIDATES = re.compile(r"may mean any of these timestamps: (\d+\.\d+(?:, \d+\.\d+)*)")
 
 # The first tables of a cluster lie in different regions, so a pair needs a commit with locks.
 SCHEMA = [
@@ -242,13 +246,16 @@ class Run:
 
         wait_for("the change log catches up", READY_SECONDS, has_caught_up, every=0.5)
 
-    def judge(self, name, sample, counter, refusal):
-        """`refusal` is the error message, if there is no `counter`."""
-        if refusal:
-            self.holds(f"{name} of the time {sample.name} is refused", self.are_all_wrong, refusal.strip()[:300])
+    def judge_result(self, name, sample, counter):
+        detail = f"{counter}, and it was {sample.counter}"
+        self.holds(f"{name} of the time {sample.name} is exact", counter == sample.counter, detail)
+
+    def judge_error(self, name, sample, message):
+        candidates = CANDIDATES.search(message)
+        if candidates and self.are_all_wrong:
+            self.holds(f"{name} of the time {sample.name} is refused with candidates", True, candidates[1])
         else:
-            detail = f"{counter}, and it was {sample.counter}"
-            self.holds(f"{name} of the time {sample.name} is exact", counter == sample.counter, detail)
+            self.holds(f"{name} of the time {sample.name} succeeds", False, message.strip()[:300])
 
     def read_past(self, sample):
         try:
@@ -256,20 +263,18 @@ class Run:
                 session.execute(f"BEGIN AS OF SYSTEM TIME '{sample.time}'")
                 [counter] = session.execute("SELECT max(n) FROM counter").fetchone()
         except psycopg.Error as error:
-            # 72000 is snapshot_too_old. Every sample is younger than the retention.
-            self.holds("garbage collection has kept the versions", error.sqlstate != "72000")
-            self.judge("a read", sample, None, str(error))
+            self.judge_error("a read", sample, str(error))
         else:
-            self.judge("a read", sample, counter, "")
+            self.judge_result("a read", sample, counter)
 
     def restore(self, sample, backups):
         with FlareDB(backups.with_name(f"restored-{sample.name}"), pinned=False, count=1) as target:
             command = target.command(0, "restore", "--from", backups, "--to-time", sample.time)
             outcome = subprocess.run(command, capture_output=True, text=True)
             if outcome.returncode == 0:
-                self.judge("a restore", sample, execute(target, 0, "SELECT max(n) FROM counter"), "")
+                self.judge_result("a restore", sample, execute(target, 0, "SELECT max(n) FROM counter"))
             else:
-                self.judge("a restore", sample, None, outcome.stderr or f"exit code {outcome.returncode}")
+                self.judge_error("a restore", sample, outcome.stderr or f"exit code {outcome.returncode}")
 
 
 def try_fault(folder, title, nodes, shift_seconds, checks):
@@ -294,7 +299,7 @@ def main():
             folder = pathlib.Path(name)
             try:
                 try_fault(folder, title, nodes, SHIFT_SECONDS[shift] * DIRECTIONS[direction], checks)
-            except (SystemExit, subprocess.CalledProcessError) as error:
+            except (SystemExit, subprocess.CalledProcessError, psycopg.Error) as error:
                 checks.holds(title, False, error)
                 for log in sorted(folder.glob("source/*.log")):
                     checks.say(f"{log.name}: {log.read_text()[-1000:]}")

@@ -726,7 +726,11 @@ impl CommitDriver {
 
     async fn roll_back_in_batches(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
         for part in self.split_into_batches(run, deadline).await? {
-            self.roll_back_range(&part, deadline).await?;
+            match self.roll_back_range(&part, deadline).await {
+                // Full disks refuse the rollback of keys that have no locks. Other parts may have some.
+                Ok(_) | Err(Error::DiskFull(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }
