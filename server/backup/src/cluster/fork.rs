@@ -9,8 +9,8 @@
 
 use catalog::{
     error::SqlResult,
-    role,
-    store::{self, CATALOG_VERSION, DETACHED_FORK, REPLICATION_SLOTS, ROLES, set_counter},
+    role::{self, Roles},
+    store::{self, CATALOG_VERSION, DETACHED_FORK, REPLICATION_SLOTS, set_counter},
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
@@ -18,7 +18,7 @@ use kv::{CommitOptions, CommitTsFloor, ScanOptions, Txn};
 use pg::extensions::pg_cron;
 use proto::ClusterId;
 
-use super::{catalog_rows, live_keys::system_table, restore::restored_record, schedule};
+use super::{catalog_rows, restore::restored_record, schedule};
 
 /// Removes the backup schedule and the replication slots, disables subscriptions, and pauses cron jobs and row-level
 /// TTL, unless the fork `cluster` has done so before. Returns once this gateway's catalog shows that. After an error,
@@ -49,7 +49,8 @@ async fn detached_version(txn: &Txn, cluster: ClusterId) -> SqlResult<Option<u64
 async fn detach(gateway: &Gateway, txn: &Txn, cluster: ClusterId) -> SqlResult<u64> {
     schedule::discard(gateway, txn).await?;
     delete_slots(txn).await?;
-    pause_jobs(txn).await?;
+    pause_cron(txn).await?;
+    pause_subscriptions_and_ttl(txn).await?;
 
     let version = store::version(txn).await? + 1;
     set_counter(txn, CATALOG_VERSION, version)?;
@@ -77,21 +78,26 @@ async fn delete_slots(txn: &Txn) -> SqlResult<()> {
     Ok(())
 }
 
-/// Changes the catalog as a restore does, and turns `cron.launch_active_jobs` off if `pg_cron` is installed.
-async fn pause_jobs(txn: &Txn) -> SqlResult<()> {
-    let has_cron = store::load(txn).await?.extension(pg_cron::NAME).is_some();
+/// Disables subscriptions and pauses row-level TTL, as a restore does.
+async fn pause_subscriptions_and_ttl(txn: &Txn) -> SqlResult<()> {
     for (key, value) in catalog_rows(txn).await? {
-        let new_value = if has_cron && system_table(&key) == Some(ROLES) {
-            let mut roles = role::decode(&value)?;
-            roles.system_settings.insert(pg_cron::LAUNCH_ACTIVE_JOBS.name.to_owned(), "off".to_owned());
-            role::encode(&roles)
-        } else {
-            restored_record(&key, &value)?
-        };
-
+        let new_value = restored_record(&key, &value)?;
         if new_value != value {
             txn.put(key, new_value)?;
         }
     }
     Ok(())
+}
+
+/// Turns `cron.launch_active_jobs` off if a database has `pg_cron`.
+async fn pause_cron(txn: &Txn) -> SqlResult<()> {
+    let catalog = store::load(txn).await?;
+    if catalog.extension(pg_cron::NAME).is_none() {
+        return Ok(());
+    }
+
+    // The roles come from the catalog, because their row is missing until they first change.
+    let mut roles = Roles::clone(catalog.roles());
+    roles.system_settings.insert(pg_cron::LAUNCH_ACTIVE_JOBS.name.to_owned(), "off".to_owned());
+    Ok(txn.put(store::roles_key(), role::encode(&roles))?)
 }

@@ -71,8 +71,7 @@ const SEQUENCE_VALUES: u32 = 6;
 pub(crate) const DROPPED_INDEXES: u32 = 7;
 /// The id of the internal table that stores the descriptors of other objects, such as views and functions.
 pub const OBJECTS: u32 = 11;
-/// The id of the internal table that stores the roles and the settings of ALTER SYSTEM.
-pub const ROLES: u32 = 12;
+pub(crate) const ROLES: u32 = 12;
 pub(crate) const PROTECTIONS: u32 = 13;
 /// The id of the internal table that registers running backups.
 pub const BACKUP_HOLDS: u32 = 14;
@@ -258,6 +257,11 @@ pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
 /// The catalog's version.
 pub async fn version(txn: &Txn) -> SqlResult<u64> {
     decode_version(txn.get(&version_key()).await?)
+}
+
+/// Returns the key of the row that holds the roles and the settings of ALTER SYSTEM.
+pub fn roles_key() -> Bytes {
+    id_key(ROLES, ALL_ROLES)
 }
 
 pub(crate) fn version_key() -> Bytes {
