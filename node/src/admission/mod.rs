@@ -3,7 +3,8 @@
 //! ```text
 //!   new process ── probe ──► each peer ── probe ──► the address of the process that the peer has admitted
 //!                                           it answers or still sends ─► duplicate: the new process exits
-//!                                           it has ended ─► the new directory is older ─► outdated: lost writes
+//!                                           it has ended ─► an older directory at that address ─► lost writes
+//!                                                        ├► an older directory elsewhere ─► duplicate
 //!                                                        └► admitted
 //! ```
 //!
@@ -225,7 +226,8 @@ impl Admission {
             let is_in_place = new_address == Some(address.as_str());
             let verdict = self.registry.lock().judge_successor(now, store, occupant, is_in_place);
 
-            if verdict == AdmissionVerdict::Duplicate {
+            // The registry hears nothing of this node's own store, and a probe of it may time out.
+            if verdict == AdmissionVerdict::Duplicate || self.membership.store() == Some(store) {
                 tracing::warn!(store = store.0, address = new_address, "the successor of a live store is refused");
                 let refusal = advise_on_duplicate(&duplicate_reason(store, &address));
                 return Some(PdResponse { refusal, ..PdResponse::default() });

@@ -190,7 +190,8 @@ impl Registry {
 
         let is_quiet_for = |limit| heard_at.is_none_or(|time| now.since(time) >= limit);
         let has_ended = match occupant {
-            Occupant::Process(_) => !incumbent_answers,
+            // A third process there may be the incumbent's restart, which goes first.
+            Occupant::Process(id) => id == candidate.id(),
             Occupant::Nobody => is_quiet_for(QUIET_TIME),
             // A single check may have timed out because this process was paused.
             Occupant::Unknown => {
@@ -211,9 +212,15 @@ impl Registry {
     pub(super) fn verdict(&self, store: StoreId, incarnation: u64) -> Verdict {
         let entry = self.stores.get(&store);
         let kind = entry.map_or(AdmissionVerdict::Pending, |entry| entry.verdict(incarnation, self.planted));
+        let candidate = entry.and_then(|entry| entry.candidate(incarnation));
+        let has_incumbent_ended = candidate.is_some_and(|candidate| candidate.state == CandidateState::Approved);
+
         let reason = match (kind, self.incumbent(store)) {
             (AdmissionVerdict::Pending, Some(incumbent)) => {
                 format!("store {} may still be running at {}", store.0, incumbent.address)
+            }
+            (AdmissionVerdict::Duplicate, Some(incumbent)) if has_incumbent_ended => {
+                format!("store {} has a newer data directory at {}", store.0, incumbent.address)
             }
             (AdmissionVerdict::Duplicate, Some(incumbent)) => duplicate_reason(store, &incumbent.address),
             (AdmissionVerdict::Outdated, Some(incumbent)) => format!(
@@ -287,11 +294,14 @@ impl StoreEntry {
 
         let is_current = is_planted(planted, Planted::CutLogVotes)
             || self.incumbent.as_ref().is_none_or(|incumbent| descends_from(&candidate.process, stamp_of(incumbent)));
+        let is_in_place = self.incumbent.as_ref().is_some_and(|process| process.address == candidate.process.address);
         match candidate.state {
             CandidateState::Waiting => AdmissionVerdict::Pending,
             CandidateState::Refused => AdmissionVerdict::Duplicate,
             CandidateState::Approved if is_current => AdmissionVerdict::Admitted,
-            CandidateState::Approved => AdmissionVerdict::Outdated,
+            CandidateState::Approved if is_in_place => AdmissionVerdict::Outdated,
+            // The newer directory may still be at its address, so the copy must not have the store replaced.
+            CandidateState::Approved => AdmissionVerdict::Duplicate,
         }
     }
 }
@@ -381,9 +391,23 @@ mod tests {
 
     #[test]
     fn an_older_directory_is_never_heard() {
-        let mut registry = with_candidate(4);
+        let mut registry = Registry::new(at(0), vec![process(stamp(1, 5), &[])], Planted::Nothing);
+        let in_place = Incarnation { address: "host1:1".into(), ..process(stamp(2, 0), &[stamp(1, 4)]) };
+        assert!(registry.introduce(at(0), &in_place));
         assert_eq!(check(&mut registry, 1, Occupant::Process(2)), Outdated);
         assert!(!registry.on_message(at(2), STORE, stamp(2, 99)) && !registry.may_fence(STORE, 2));
+    }
+
+    #[test]
+    fn an_older_copy_elsewhere_is_refused_while_its_original_is_down() {
+        let mut registry = with_candidate(4);
+        assert_eq!(check(&mut registry, 500, Occupant::Nobody), Duplicate);
+        assert_eq!(registry.verdict(STORE, 2).reason, "store 3 has a newer data directory at host1:1");
+    }
+
+    #[test]
+    fn a_current_copy_waits_while_its_original_starts() {
+        assert_eq!(check(&mut with_candidate(5), 60_000, Occupant::Process(3)), Pending);
     }
 
     #[test]

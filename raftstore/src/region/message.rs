@@ -219,7 +219,15 @@ pub(crate) fn check_append_keeps_commits(
         Some(local_term) => term != local_term,
         None => term_at(committed).is_some_and(|committed_term| term > committed_term),
     };
-    if is_contradiction { Err(DIVERGED_LOG_DROP_REASON) } else { Ok(()) }
+    if !is_contradiction {
+        return Ok(());
+    }
+
+    // A merge or a pre-vote can tell of a commit without its term, so a deposed leader may still look current.
+    if message.commit < index {
+        return Err(DropReason("the leader's uncommitted entries contradict what is committed"));
+    }
+    Err(DIVERGED_LOG_DROP_REASON)
 }
 
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
@@ -273,12 +281,16 @@ mod tests {
     fn a_current_leader_must_have_the_committed_entries() {
         // The local entries from the index `first` on all have term 6. The leader's entry 8 has term 7.
         let check = |own_term, first, committed| {
-            check_append_keeps_commits(&append(), own_term, committed, |index| (index >= first).then_some(6))
+            let message = Message { commit: 9, ..append() };
+            check_append_keeps_commits(&message, own_term, committed, |index| (index >= first).then_some(6))
         };
         assert_eq!(check(7, 1, 7), Ok(()));
         assert_eq!(check(7, 1, 8), Err(DIVERGED_LOG_DROP_REASON));
         assert_eq!(check(6, 20, 30), Err(DIVERGED_LOG_DROP_REASON), "the local entry is truncated");
         assert_eq!(check(8, 1, 8), Ok(()), "a deposed leader");
+
+        let uncommitted = check_append_keeps_commits(&Message { commit: 7, ..append() }, 7, 8, |_| Some(6));
+        assert!(uncommitted.is_err_and(|reason| reason != DIVERGED_LOG_DROP_REASON));
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Twin {
         Twin { process, log_path, _ports: ports }
     }
 
-    async fn expect_refusal(mut self) {
+    async fn expect_refusal(mut self, reason: &str) {
         let status = wait::until("the copy ends", LIMIT, || {
             let status = self.process.try_wait().expect("our own child is asked");
             std::future::ready(status.context("it runs"))
@@ -49,7 +49,7 @@ impl Twin {
         .await;
 
         let log = fs::read_to_string(&self.log_path).expect("its log");
-        assert!(!status.success() && log.contains("is already running") && log.contains("flaredb fork"), "{log}");
+        assert!(!status.success() && log.contains(reason) && log.contains("flaredb fork"), "{log}");
         assert!(!log.contains("the node runs"), "{log}");
     }
 }
@@ -76,6 +76,10 @@ async fn start_with_20_rows() -> Cluster {
     rows(&session, "CREATE TABLE t (id int PRIMARY KEY)").await;
     rows(&session, "INSERT INTO t SELECT generate_series(1, 20)").await;
     cluster
+}
+
+async fn wait_for_rejoin(node: &Node) {
+    wait::until("the node serves SQL again", LIMIT, || node.connect()).await;
 }
 
 async fn insert_100_rows(node: &Node) {
@@ -105,17 +109,26 @@ async fn copies_are_refused_while_the_originals_run() {
     let originals = Vec::from_iter(cluster.nodes().iter().map(Node::address));
 
     // A cloned machine.
-    Twin::start(&copies[2], &ports[2], &originals).expect_refusal().await;
+    Twin::start(&copies[2], &ports[2], &originals).expect_refusal("is already running").await;
 
     // A staging system that names only itself.
     let staging = Vec::from_iter(ports.iter().map(Port::address));
     for twin in [0, 1, 2].map(|index| Twin::start(&copies[index], &ports[index], &staging)) {
-        twin.expect_refusal().await;
+        twin.expect_refusal("is already running").await;
     }
+
+    // A clone that starts while its original is down, and has run since the copy.
+    cluster.kill(2);
+    cluster.start(2);
+    wait_for_rejoin(&cluster.nodes()[2]).await;
+    cluster.kill(2);
+    Twin::start(&copies[2], &ports[2], &originals).expect_refusal("has a newer data directory").await;
+    cluster.start(2);
+    wait_for_rejoin(&cluster.nodes()[2]).await;
 
     // A clone that finds its files damaged, and wants to replace its store.
     fs::remove_file(copies[2].join("SYNCED")).expect("our own file");
-    Twin::start(&copies[2], &ports[2], &originals).expect_refusal().await;
+    Twin::start(&copies[2], &ports[2], &originals).expect_refusal("is already running").await;
 
     assert!((0..3).all(|index| cluster.ended(index).is_none()));
     expect_120_rows_everywhere(&cluster).await;
@@ -131,8 +144,7 @@ async fn an_older_directory_forms_no_quorum_with_a_peer_that_knows_better() {
     for _ in 0..2 {
         cluster.kill(2);
         cluster.start(2);
-        let node = &cluster.nodes()[2];
-        wait::until("the node is back", LIMIT, || async { node.ctl(&["cluster", "wait-ready"]) }).await;
+        wait_for_rejoin(&cluster.nodes()[2]).await;
     }
 
     assert!(cluster.terminate(1).success());
