@@ -4,13 +4,18 @@
 //! part plus an offset, which PD changes when a majority of the wall clocks has jumped. Each offset has its *period*.
 //! In a cluster whose clocks never jumped there is no period, and the offset is 0.
 //!
-//! *Confirmed time* uses the least offset since the last confirmation. Only it may expire data: a jump forward may be
-//! wrong, and rows that were written after a jump back carry early times.
+//! *Confirmed time* leaves out the jumps forward that are not confirmed yet. Only it may expire data: a jump may be
+//! wrong, and rows that were written after a jump back carry early times. Each jump waits on its own, so the lag of a
+//! machine that is switched off every night stays bounded. Such *downtime* waits like any jump, but alarms nobody.
 
 use crate::{Timestamp, wire};
 
-/// The most periods that a history keeps.
+/// The most periods that a history keeps, and the most unconfirmed jumps.
 const MAX_PERIODS: usize = 64;
+/// A jump forward confirms itself once it has lasted for its own size, and at least for this many ms.
+pub const MIN_CONFIRMATION_MS: u64 = 24 * 3_600_000;
+/// The longest jump that passes for downtime, in ms: a long weekend.
+const MAX_DOWNTIME_MS: u64 = 4 * 24 * 3_600_000;
 /// How long before and after a change of the offset a clock may have shown the time of the other period, in ms.
 const JUMP_MARGIN_MS: u64 = 5_000;
 
@@ -58,7 +63,7 @@ impl ClockHistory {
         self.0.periods.last().map_or(0, |period| period.offset_ms)
     }
 
-    /// The least offset since the last confirmation, in ms.
+    /// The present offset without the unconfirmed jumps, in ms.
     pub fn confirmed_offset_ms(&self) -> i64 {
         self.0.confirmed_offset_ms
     }
@@ -71,6 +76,11 @@ impl ClockHistory {
     /// How far cluster time is ahead of confirmed time, in ms.
     pub fn unconfirmed_jump_ms(&self) -> u64 {
         self.offset_ms().abs_diff(self.0.confirmed_offset_ms)
+    }
+
+    /// The part of [`ClockHistory::unconfirmed_jump_ms`] that downtime does not explain. It needs an operator's look.
+    pub fn suspect_jump_ms(&self) -> u64 {
+        self.0.unconfirmed_jumps.iter().filter(|jump| !jump.is_downtime).map(|jump| jump.size_ms).sum()
     }
 
     /// Returns the cluster time at which `ts` was issued, in ms since 1970.
@@ -140,7 +150,23 @@ impl ClockHistory {
 
     /// Returns the history in which the offset is `offset_ms` from the physical time `start_ms` on.
     pub fn with_jump(&self, start_ms: u64, offset_ms: i64) -> ClockHistory {
+        self.with_period(start_ms, offset_ms, false)
+    }
+
+    /// Like [`ClockHistory::with_jump`], if the machines may have been switched off or suspended until `start_ms`.
+    pub fn with_downtime(&self, start_ms: u64, offset_ms: i64) -> ClockHistory {
+        self.with_period(start_ms, offset_ms, offset_ms.abs_diff(self.offset_ms()) <= MAX_DOWNTIME_MS)
+    }
+
+    fn with_period(&self, start_ms: u64, offset_ms: i64, is_downtime: bool) -> ClockHistory {
         let mut next = self.0.clone();
+        let size_ms = offset_ms.abs_diff(self.offset_ms());
+        if offset_ms > self.offset_ms() {
+            next.add_unconfirmed(wire::UnconfirmedJump { start_ms, size_ms, is_downtime });
+        } else {
+            next.undo_unconfirmed(size_ms);
+        }
+
         if next.periods.is_empty() {
             next.periods.push(wire::ClockPeriod::default());
         }
@@ -158,8 +184,49 @@ impl ClockHistory {
 
     /// Returns the history in which the present offset is confirmed.
     pub fn with_confirmation(&self) -> ClockHistory {
-        let revision = self.0.revision + 1;
-        ClockHistory(wire::ClockHistory { confirmed_offset_ms: self.offset_ms(), revision, ..self.0.clone() })
+        let mut next = self.0.clone();
+        next.confirmed_offset_ms = self.offset_ms();
+        next.unconfirmed_jumps.clear();
+        next.revision += 1;
+        ClockHistory(next)
+    }
+
+    /// Returns the history in which the oldest jump is confirmed that has lasted long enough at the physical time
+    /// `physical_ms`; `None` if there is no such jump.
+    pub fn with_lasting_jump_confirmed(&self, physical_ms: u64) -> Option<ClockHistory> {
+        let has_lasted = |jump: &wire::UnconfirmedJump| {
+            physical_ms.saturating_sub(jump.start_ms) >= jump.size_ms.max(MIN_CONFIRMATION_MS)
+        };
+        let index = self.0.unconfirmed_jumps.iter().position(has_lasted)?;
+
+        let mut next = self.0.clone();
+        let jump = next.unconfirmed_jumps.remove(index);
+        next.confirmed_offset_ms = next.confirmed_offset_ms.saturating_add_unsigned(jump.size_ms);
+        next.revision += 1;
+        Some(ClockHistory(next))
+    }
+}
+
+impl wire::ClockHistory {
+    /// If the list is full, the newest jump joins `jump`, and so waits longer.
+    fn add_unconfirmed(&mut self, mut jump: wire::UnconfirmedJump) {
+        if self.unconfirmed_jumps.len() >= MAX_PERIODS
+            && let Some(newest) = self.unconfirmed_jumps.pop()
+        {
+            jump.size_ms = jump.size_ms.saturating_add(newest.size_ms);
+            jump.is_downtime &= newest.is_downtime;
+        }
+        self.unconfirmed_jumps.push(jump);
+    }
+
+    /// Takes a jump back off the unconfirmed jumps, the newest first.
+    fn undo_unconfirmed(&mut self, mut back_ms: u64) {
+        for jump in self.unconfirmed_jumps.iter_mut().rev() {
+            let undone_ms = jump.size_ms.min(back_ms);
+            jump.size_ms -= undone_ms;
+            back_ms -= undone_ms;
+        }
+        self.unconfirmed_jumps.retain(|jump| jump.size_ms > 0);
     }
 }
 
@@ -213,6 +280,35 @@ mod tests {
         assert_eq!(back_and_right.unconfirmed_jump_ms(), HOUR);
     }
 
+    #[test]
+    fn a_machine_that_is_off_at_night_and_on_weekends_has_a_bounded_lag_and_no_alarm() {
+        let mut history = ClockHistory::default();
+        for workday in 1..500 {
+            let physical_ms = workday * 8 * HOUR;
+            while let Some(next) = history.with_lasting_jump_confirmed(physical_ms) {
+                history = next;
+            }
+
+            let downtime_ms = if workday % 5 == 0 { 64 * HOUR } else { 16 * HOUR };
+            history = history.with_downtime(physical_ms, history.offset_ms() + downtime_ms as i64);
+            assert!((downtime_ms..8 * 24 * HOUR).contains(&history.unconfirmed_jump_ms()));
+            assert_eq!(history.suspect_jump_ms(), 0);
+        }
+    }
+
+    #[test]
+    fn a_large_jump_is_no_downtime_and_waits_for_its_own_size() {
+        let size_ms = 40 * 24 * HOUR;
+        let ahead = ClockHistory::default().with_downtime(HOUR, size_ms as i64);
+        assert_eq!(ahead.suspect_jump_ms(), size_ms);
+        assert_eq!(ahead.with_lasting_jump_confirmed(size_ms), None);
+        assert_eq!(ahead.with_lasting_jump_confirmed(HOUR + size_ms), Some(ahead.with_confirmation()));
+
+        let right_again = ahead.with_jump(2 * HOUR, 0);
+        assert_eq!(right_again.suspect_jump_ms(), 0);
+        assert_eq!(right_again.with_lasting_jump_confirmed(u64::MAX), None);
+    }
+
     proptest! {
         /// The time of a timestamp leads back to it or is refused, also after its period has been dropped.
         #[test]
@@ -224,6 +320,7 @@ mod tests {
             let mut times = vec![(at(start_ms - 1), start_ms - 1)];
             for (length_ms, offset_ms) in jumps {
                 history = history.with_jump(start_ms, offset_ms);
+                prop_assert_eq!(history.suspect_jump_ms(), history.unconfirmed_jump_ms());
                 let ts = at(start_ms + length_ms / 2);
                 times.push((ts, history.unix_ms(ts)));
                 start_ms += length_ms;

@@ -135,7 +135,7 @@ fn clock_notes(pd: &impl Pd) -> String {
         notes.push(format!("this node's clock is {seconds} s {direction} the cluster's time\n"));
     }
 
-    let seconds = pd.clock_history().unconfirmed_jump_ms().div_ceil(1000);
+    let seconds = pd.clock_history().suspect_jump_ms().div_ceil(1000);
     if seconds > 0 {
         notes.push(format!("a jump of the clocks by {seconds} s awaits `flaredb ctl cluster confirm-time`\n"));
     }

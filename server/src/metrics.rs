@@ -187,8 +187,8 @@ fn add_clock_metrics(scrape: &ScrapeRegistry, pd: &impl kv::Pd) {
     let skew = Some(pd.clock_skew_ms() as f64 / 1000.0);
     scrape.seconds_gauges("clock_skew_seconds", help, &[], std::iter::once((Vec::new(), skew)));
 
-    let help = "How far cluster time is ahead of the time by which rows expire.";
-    scrape.gauge("clock_unconfirmed_jump_seconds", help, pd.clock_history().unconfirmed_jump_ms().div_ceil(1000));
+    let help = "How far cluster time is ahead of the time by which rows expire, apart from downtime.";
+    scrape.gauge("clock_unconfirmed_jump_seconds", help, pd.clock_history().suspect_jump_ms().div_ceil(1000));
 }
 
 fn add_damage_metrics(scrape: &ScrapeRegistry, server: &Server) {

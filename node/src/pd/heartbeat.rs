@@ -275,7 +275,7 @@ pub struct Heartbeat {
     /// Set to an error message when PD's response means that this node must stop, for example because its store was
     /// removed.
     pub end: watch::Sender<Option<String>>,
-    /// Set when PD has answered a heartbeat of this process.
+    /// Set when PD has answered a heartbeat of this process, and knew the time.
     pub has_reported: watch::Sender<bool>,
 }
 
@@ -348,7 +348,10 @@ impl Heartbeat {
                     reporter.last_report_at = None;
                 }
                 self.handle_response(answer, due.full).await;
-                self.has_reported.send_replace(true);
+                // SQL waits for this. Without the cluster's time, `now()` would trust a wrong wall clock.
+                if has_time {
+                    self.has_reported.send_replace(true);
+                }
                 if needs_full_report {
                     continue;
                 }
@@ -387,9 +390,12 @@ impl Heartbeat {
 
     /// Takes the time from PD's response. Returns `false` if PD does not know it yet.
     fn learn_time(&self, requested_at: Instant, answer: &mut HeartbeatResponse) -> bool {
-        let Some(sample) = answer.time.take() else { return false };
+        let Some(sample) = answer.time.take() else { return true };
         if !answer.refusal.is_empty() {
             return true;
+        }
+        if sample.physical_ms == 0 {
+            return false;
         }
 
         self.pd.time().learn_time(requested_at, sample);

@@ -123,14 +123,16 @@ impl ClusterClock {
 
         let jump_ms = history.offset_ms().saturating_sub(state.history.offset_ms());
         let unconfirmed_jump_ms = history.unconfirmed_jump_ms();
-        if unconfirmed_jump_ms > 0 {
+        if history.suspect_jump_ms() > 0 {
             tracing::warn!(
                 unconfirmed_jump_ms,
-                "the cluster's clocks have jumped forward, or all machines were off: rows expire that much later. \
+                "the cluster's clocks have jumped forward: rows expire that much later. \
                  If the time is right, run `flaredb ctl cluster confirm-time`"
             );
         } else if jump_ms != 0 && !is_first {
             tracing::warn!(jump_ms, "the cluster's clocks have jumped");
+        } else if unconfirmed_jump_ms > 0 {
+            tracing::info!(unconfirmed_jump_ms, "the machines were off or suspended: rows expire that much later");
         } else if state.history.unconfirmed_jump_ms() > 0 {
             tracing::info!("the jump of the cluster's clocks is confirmed");
         }

@@ -53,7 +53,7 @@ impl Service {
             may_replace: is_admitted && replacement::is_given_up(&state.cluster, store),
             safe_point,
             version: Some(state.version),
-            time: self.time_sample(now),
+            time: Some(self.time_sample(now)),
         })
     }
 

@@ -62,11 +62,11 @@ impl Service {
         self.oracle.lock().timekeeper.history().clone()
     }
 
-    /// Returns the time for a heartbeat's response; `None` until this PD knows it.
-    pub(super) fn time_sample(&self, now: ClockReading) -> Option<wire::TimeSample> {
+    /// Returns the time for a heartbeat's response. It is 0 until this PD knows it.
+    pub(super) fn time_sample(&self, now: ClockReading) -> wire::TimeSample {
         let oracle = self.oracle.lock();
-        let physical_ms = oracle.timekeeper.physical_ms(now)?;
-        Some(wire::TimeSample { physical_ms, history: Some(oracle.timekeeper.history().to_wire()) })
+        let physical_ms = oracle.timekeeper.physical_ms(now).unwrap_or(0);
+        wire::TimeSample { physical_ms, history: Some(oracle.timekeeper.history().to_wire()) }
     }
 
     pub(super) async fn cluster_time(&self, now: ClockReading) -> Result<wire::ClusterTime, RequestError> {

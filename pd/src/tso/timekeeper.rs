@@ -31,8 +31,6 @@ const MAX_REPORT_DELAY_MS: u64 = 750;
 const REPORT_LIFETIME_MS: u64 = 3_000;
 /// How long a new PD without an estimate waits for a majority of clocks that agree, in ms.
 const START_PATIENCE_MS: u64 = 3_000;
-/// A jump forward confirms itself once it has lasted for its own size, and at least for this many ms.
-const MIN_CONFIRMATION_MS: u64 = 24 * 3_600_000;
 
 /// Another clock, as its difference in ms from PD's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,7 +151,8 @@ impl Timekeeper {
         let physical = self.physical.or_else(|| self.starting_time(now))?;
         let physical_ms = physical.read(now);
 
-        let history = self.history_after_jump(now, physical_ms).or_else(|| self.history_after_waiting(physical_ms));
+        let after_jump = self.history_after_jump(now, physical_ms);
+        let history = after_jump.or_else(|| self.history.with_lasting_jump_confirmed(physical_ms));
         (history.is_some() || self.physical.is_none()).then_some(Adjustment { physical, history })
     }
 
@@ -216,13 +215,13 @@ impl Timekeeper {
         // Clocks that are set right again must not leave the error of the measurement as an unconfirmed jump.
         let earlier_offsets = [self.history.confirmed_offset_ms(), 0];
         let earlier_offset = earlier_offsets.into_iter().find(|earlier| earlier.abs_diff(offset_ms) <= MAX_SKEW_MS);
-        Some(self.history.with_jump(physical_ms, earlier_offset.unwrap_or(offset_ms)))
-    }
+        let offset_ms = earlier_offset.unwrap_or(offset_ms);
 
-    fn history_after_waiting(&self, physical_ms: u64) -> Option<ClockHistory> {
-        let jump_ms = self.history.unconfirmed_jump_ms();
-        let age_ms = physical_ms.saturating_sub(self.history.last_jump_ms());
-        (jump_ms > 0 && age_ms >= jump_ms.max(MIN_CONFIRMATION_MS)).then(|| self.history.with_confirmation())
+        // A single node may be in a virtual machine, whose monotonic clock stands still while its host is suspended.
+        if self.physical.is_none() || self.members.len() == 1 {
+            return Some(self.history.with_downtime(physical_ms, offset_ms));
+        }
+        Some(self.history.with_jump(physical_ms, offset_ms))
     }
 
     /// Returns the recently reported wall clocks, from the slowest to the fastest.

@@ -170,7 +170,7 @@ pub struct Snapshot {
     pub pd_store: u64,
     /// The Raft term of PD's region.
     pub pd_term: u64,
-    /// How far cluster time is ahead of the time by which data expires, in milliseconds.
+    /// How far cluster time is ahead of the time by which data expires, apart from downtime, in milliseconds.
     pub unconfirmed_jump_ms: u64,
     /// All stores that have not been removed.
     pub stores: Vec<StoreView>,
@@ -219,7 +219,7 @@ impl Snapshot {
 
         let pd_store = status.pd_leader.map_or(0, |leader| leader.store_id);
         let history = ClockHistory::from(status.clock_history.clone().unwrap_or_default());
-        let unconfirmed_jump_ms = history.unconfirmed_jump_ms();
+        let unconfirmed_jump_ms = history.suspect_jump_ms();
         Snapshot { at_ms, pd_store, pd_term: status.pd_term, unconfirmed_jump_ms, stores, labels, regions }
     }
 

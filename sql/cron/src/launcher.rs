@@ -111,7 +111,7 @@ impl CronLauncher {
         let calendar = Calendar {
             zone: &settings.zone,
             offset: history.offset_ms().div_euclid(1000),
-            confirmed_offset: history.confirmed_offset_ms().div_euclid(1000),
+            confirmed_offset: history.offset_ms().saturating_sub_unsigned(history.suspect_jump_ms()).div_euclid(1000),
         };
         let plan = plan::plan(&jobs, now, &calendar, settings.max_running);
 

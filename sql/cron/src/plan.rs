@@ -20,7 +20,7 @@ pub(crate) struct Calendar<'a> {
     pub zone: &'a Zone,
     /// Cluster time minus the time of timestamps, in seconds.
     pub offset: i64,
-    /// Confirmed time minus the time of timestamps, in seconds.
+    /// Like `offset`, without the unconfirmed jumps that downtime does not explain.
     pub confirmed_offset: i64,
 }
 

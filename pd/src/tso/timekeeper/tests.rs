@@ -1,6 +1,7 @@
 //! Runs the timekeeper on three stores whose wall clocks are wrong in various ways.
 
 use proptest::prelude::*;
+use proto::clock_history::MIN_CONFIRMATION_MS;
 
 use super::*;
 
@@ -111,6 +112,7 @@ fn the_gap_after_a_reboot_of_all_machines_is_an_unconfirmed_jump() {
     let stores = Stores::boot(bound_ms, [0; 3]);
     assert_eq!(stores.physical_ms(), bound_ms);
     assert_eq!(stores.keeper.history().unconfirmed_jump_ms(), stores.true_ms() - bound_ms);
+    assert_eq!(stores.keeper.history().suspect_jump_ms(), 0);
 }
 
 #[test]
