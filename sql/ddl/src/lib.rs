@@ -257,12 +257,11 @@ impl PendingDdl {
     }
     /// Drops a catalog object other than a table or a sequence, such as a view, a type or a function.
     pub fn drop_object(&mut self, id: u32) {
-        if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
-            return;
-        }
+        let Some(old) = Arc::make_mut(&mut self.catalog).remove_object(id) else { return };
 
         self.changes.put_objects.retain(|object| object.id != id);
         if !self.created_objects.contains(&id) {
+            self.changes.expected.entry(id).or_insert(old.version);
             self.changes.dropped_objects.push(id);
         }
     }

@@ -217,8 +217,10 @@ fn drop(pending: &mut PendingDdl, all: &CatalogSnapshot, database: u32) {
         changes.ended_values.push(sequence.value_id);
         changes.dropped_sequences.push(sequence.id);
     }
-    let objects = database_catalog.objects().filter(|object| object.kind != ObjectKind::Database);
-    changes.dropped_objects.extend(objects.map(|object| object.id));
+    for object in database_catalog.objects().filter(|object| object.kind != ObjectKind::Database) {
+        changes.expected.insert(object.id, object.version);
+        changes.dropped_objects.push(object.id);
+    }
 
     pending.drop_object(database);
     limit_connections(pending, database, Some(-1));

@@ -16,8 +16,8 @@ use syntax::{Command, parse_one};
 use super::execute_arguments::Arguments;
 use super::explain::force_executor_plan;
 use crate::session::{
-    Session, StatementPreparer, TransactionAccess,
-    protocol::portal::{Portal, RunningStatement},
+    Session, TransactionAccess,
+    protocol::portal::{Portal, PreparedStatement, RunningStatement},
     utility::command::SchemaStatement,
 };
 
@@ -140,10 +140,8 @@ impl Session {
         types: &[PgType],
         is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
-        let mut table = CreateTable {
-            columns: result_column_definitions(&mut self.preparer(), create, types)?,
-            ..create.table.clone()
-        };
+        let query = Box::pin(self.analyze_and_lock_query(create, types)).await?;
+        let mut table = CreateTable { columns: result_column_definitions(create, &query)?, ..create.table.clone() };
         let (mut name, exists) = self.view().resolve_new_relation_name(&table)?;
         let final_name = &create.table.name.name;
 
@@ -164,6 +162,30 @@ impl Session {
             Box::pin(self.transaction().pause_publishing_new_table(&name)).await?;
         }
         Ok(is_created.then_some(name))
+    }
+
+    /// Analyses the query of a CREATE TABLE AS and locks the relations that it names, so that its result columns stay
+    /// the same until the table is filled. `types` are the query's parameter types.
+    async fn analyze_and_lock_query(
+        &mut self,
+        create: &CreateTableAs,
+        types: &[PgType],
+    ) -> SqlResult<PreparedStatement> {
+        let offset = create.query_at as u32;
+        let command = parse_one(&create.query).map_err(|error| error.shifted(offset))?;
+        loop {
+            let catalog = self.snapshot();
+            let sql = create.query.clone();
+            let query = self.preparer().analyze_and_plan_command(sql, force_executor_plan(&command), types.to_vec());
+            let query = query.map_err(|error| error.shifted(offset))?;
+
+            let locks = Vec::from_iter(query.plan.queries().iter().flat_map(|part| part.locks.iter().copied()));
+            self.transaction().take_snapshot_with_catalog(&catalog).await?;
+            if self.transaction().try_lock_tables(&locks, &catalog, &create.query).await? {
+                self.preparer().queue_analysis_notices(&query, offset);
+                return Ok(query);
+            }
+        }
     }
 
     /// Gives the filled table its final name, and makes it a materialized view if `is_view`.
@@ -254,18 +276,8 @@ pub(crate) fn set_table_access_control(
     Ok(())
 }
 
-/// Derives the new table's column definitions from the query's result. `types` are the query's parameter types.
-fn result_column_definitions(
-    preparer: &mut StatementPreparer<'_>,
-    create: &CreateTableAs,
-    types: &[PgType],
-) -> SqlResult<Vec<ColumnDefinition>> {
-    let query = parse_one(&create.query).and_then(|query| {
-        preparer.analyze_and_plan_command(create.query.clone(), force_executor_plan(&query), types.to_vec())
-    });
-    let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
-    preparer.queue_analysis_notices(&query, create.query_at as u32);
-
+/// Derives the new table's column definitions from the query's result.
+fn result_column_definitions(create: &CreateTableAs, query: &PreparedStatement) -> SqlResult<Vec<ColumnDefinition>> {
     let collations = match query.plan.queries() {
         [only] => ddl::table::collation::of_result(only.catalog(), only.statement())?,
         _ => Vec::new(),

@@ -252,8 +252,8 @@ impl TransactionAccess<'_> {
             old.is_none_or(|old| !Arc::ptr_eq(old, new))
         });
 
-        // `expected` has the old version of each altered object. The other objects are new, and of those only functions
-        // and operators need a lock, on their name.
+        // `expected` has the old version of each altered or dropped object. The other objects are new, and of those
+        // only functions and operators need a lock, on their name.
         let database = self.backend.database.id;
         let expected = &pending.changes.expected;
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
@@ -286,9 +286,10 @@ impl TransactionAccess<'_> {
         let newest_of_database = self.catalog.of(database);
         let is_expected_namesake =
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
+        let has_expected_version = |id: u32| newest.object(id).map(|old| &old.version) == expected.get(&id);
         Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
-            && altered.iter().all(|new| newest.object(new.id).map(|old| &old.version) == expected.get(&new.id))
-            && dropped.iter().all(|id| newest.has(*id))
+            && altered.iter().all(|new| has_expected_version(new.id))
+            && dropped.iter().all(|id| has_expected_version(*id))
             && overloads.iter().all(|new| newest_of_database.namesakes(new).all(is_expected_namesake)))
     }
 
@@ -447,11 +448,18 @@ impl TransactionAccess<'_> {
         tables.retain(|(id, _)| named_oids.contains(&pg::oids::oid_of(*id)));
 
         let mut catalog = self.snapshot();
-        if self.take_snapshot_before_lock_wait().await?.is_some() {
-            self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
-        }
+        self.take_snapshot_with_catalog(&catalog).await?;
         while !self.try_lock_tables(&tables, &catalog, &prepared.sql).await? {
             catalog = self.snapshot();
+        }
+        Ok(())
+    }
+
+    /// Under REPEATABLE READ or SERIALIZABLE, takes the transaction's snapshot unless it has one, and records `catalog`
+    /// as the catalog of that moment.
+    pub(crate) async fn take_snapshot_with_catalog(&mut self, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        if self.take_snapshot_before_lock_wait().await?.is_some() {
+            self.transaction.snapshot_catalog = Some(Arc::clone(catalog));
         }
         Ok(())
     }

@@ -131,6 +131,10 @@ impl Session {
         concurrently: bool,
         with_data: bool,
     ) -> SqlResult<u64> {
+        // Lock the view before reading its definition, because its name may pass to another view during the wait.
+        let open = Change::Open { name, anew: !concurrently };
+        Box::pin(self.transaction().begin_schema_change(SchemaStatement::Materialized(&open))).await?;
+
         let snapshot = self.snapshot();
         let table = materialized::resolve(&snapshot, name).map_err(|error| match error.sqlstate {
             SqlState::WRONG_OBJECT_TYPE => SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, error.message.as_str()),
@@ -164,8 +168,7 @@ impl Session {
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
 
         // A materialized view refuses writes, so open it for the fill. Without CONCURRENTLY it also starts out empty.
-        let change = Change::Open { name, anew: !concurrently };
-        self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
+        self.run_schema_change(SchemaStatement::Materialized(&open), false).await?;
         let original_protection = grant_owner_write_privileges(&mut self.transaction(), &shown)?;
 
         // The query runs as the view's owner, whoever asks for the refresh.
