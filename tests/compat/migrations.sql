@@ -127,8 +127,10 @@ DROP SCHEMA :schema CASCADE;
 
 -- write insert
 INSERT INTO t (id, a, k, s, at, n, m, d) VALUES (6, 6, 6, 's6', '2021-01-01', 6, 'ok', 6);
--- write insert_violating
-INSERT INTO t (id, a, d) VALUES (7, NULL, 0), (8, -1, 1), (9, -1, 1);
+-- write insert_null
+INSERT INTO t (id, a, d) VALUES (7, NULL, 0);
+-- write insert_duplicates
+INSERT INTO t (id, a, d) VALUES (8, -1, 1), (9, -1, 1);
 -- write update
 UPDATE t SET a = 9, k = 9, s = 'new' WHERE id = 1;
 -- write delete

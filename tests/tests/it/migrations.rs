@@ -8,7 +8,7 @@ const CELLS: [&str; 8] = [
     "drop_column/create_function",
     "create_policy/rename_column",
     "create_index/drop_function",
-    "insert_violating/set_not_null",
+    "insert_null/set_not_null",
     "old_reader/type_relabelled",
     "old_writer/type_timestamptz",
 ];
