@@ -55,9 +55,29 @@ struct StoreHeartbeat {
     was_overloaded: bool,
     stopping: bool,
     disk_space: DiskRoom,
-    damaged: bool,
+    damage: StoreDamage,
     snapshots: Option<wire::SnapshotCounts>,
     relayed_stores: Vec<u64>,
+}
+
+/// What a store says of its files.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum StoreDamage {
+    None,
+    UnderRepair,
+    NeedsReplacement,
+}
+
+impl StoreDamage {
+    fn from_status(status: &StoreStatus) -> StoreDamage {
+        if status.damaged {
+            StoreDamage::NeedsReplacement
+        } else if status.repairing {
+            StoreDamage::UnderRepair
+        } else {
+            StoreDamage::None
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -250,7 +270,7 @@ impl Cluster {
                 || (was_overloaded && status.cpu_percent >= OVERLOAD_ENDS_BELOW),
             stopping: status.stopping,
             disk_space: status.room(),
-            damaged: status.damaged,
+            damage: StoreDamage::from_status(status),
             snapshots: status.snapshots,
             relayed_stores: status.relayed_stores.clone(),
         });
@@ -416,12 +436,20 @@ impl Cluster {
             _ => match self.ms_since_heartbeat(now, view) {
                 silent_ms if silent_ms > self.down_after_ms => StoreState::Down,
                 silent_ms if silent_ms > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
-                _ if view.report.as_ref().is_some_and(|r| r.damaged) => StoreState::Damaged,
+                _ if view.report.as_ref().is_some_and(|r| r.damage == StoreDamage::NeedsReplacement) => {
+                    StoreState::Damaged
+                }
                 _ if view.report.as_ref().is_some_and(|r| r.disk_space != DiskRoom::Enough) => StoreState::Full,
                 // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
                 _ => StoreState::Up,
             },
         }
+    }
+
+    /// Returns whether the store has reported damage of any kind, so that some of its replicas may be unreadable.
+    pub(crate) fn has_damage(&self, store: StoreId) -> bool {
+        let report = self.stores.get(&store).and_then(|view| view.report.as_ref());
+        report.is_some_and(|report| report.damage != StoreDamage::None)
     }
 
     /// Returns the status of all stores, for `ctl store list` and for request routing.
@@ -446,7 +474,8 @@ impl Cluster {
                 snapshots: report.and_then(|r| r.snapshots),
                 room: report.map_or(0, |r| r.disk_space as i32),
                 relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
-                damaged: report.is_some_and(|r| r.damaged),
+                damaged: report.is_some_and(|r| r.damage == StoreDamage::NeedsReplacement),
+                repairing: report.is_some_and(|r| r.damage == StoreDamage::UnderRepair),
                 load: leaderships.map(|leaderships| (&leaderships.load).into()),
             }
         };

@@ -10,7 +10,7 @@ use crate::{ClockReading, Cluster, cluster::RegionView};
 /// Returns whether `store` is damaged, and each of its regions can do without it. A region can if another store leads
 /// it, and the other voters that are alive and caught up form a quorum, with at least one on a store without damage.
 pub fn may_replace(cluster: &Cluster, now: ClockReading, store: StoreId) -> bool {
-    let is_damaged = |store| cluster.store_state(now, store) == Some(StoreState::Damaged);
+    let is_damaged = cluster.store_state(now, store) == Some(StoreState::Damaged);
     let can_spare = |view: &RegionView| {
         let leaves = |peer: &Peer| peer.store == store || is_given_up(cluster, peer.store);
         let stays = |peer: &&Peer| !leaves(peer) && cluster.is_live(now, peer.store) && view.is_caught_up(peer);
@@ -18,9 +18,9 @@ pub fn may_replace(cluster: &Cluster, now: ClockReading, store: StoreId) -> bool
         view.leader.is_some_and(|leader| leader.store != store)
             && !view.is_joint()
             && remaining.len() * 2 > view.voters().count()
-            && remaining.iter().any(|peer| !is_damaged(peer.store))
+            && remaining.iter().any(|peer| !cluster.has_damage(peer.store))
     };
-    is_damaged(store) && cluster.is_complete() && cluster.views().filter(|view| view.is_on(store)).all(can_spare)
+    is_damaged && cluster.is_complete() && cluster.views().filter(|view| view.is_on(store)).all(can_spare)
 }
 
 /// Returns whether `store` has the permission to be replaced, or was replaced already.
@@ -38,7 +38,8 @@ mod tests {
     use super::*;
 
     /// Returns the stores that may be replaced, in a cluster with one region that its last store leads. Each letter of
-    /// `stores` is a store: `g` is good, `d` damaged, `s` silent, `l` lags, and `p` has the permission already.
+    /// `stores` is a store: `g` is good, `d` damaged, `r` under repair, `s` silent, `l` lags, and `p` has the
+    /// permission already.
     fn replaceable(stores: &str) -> Vec<u64> {
         let now = ClockReading { monotonic_ms: 0, wall_ms: 0 };
         let stores = Vec::from_iter((1..).zip(stores.chars()));
@@ -48,7 +49,12 @@ mod tests {
         };
         let mut cluster = Cluster::new(now, stores.iter().map(|(id, _)| record(*id)).collect(), vec![]);
         for (id, health) in stores.iter().filter(|(_, health)| *health != 's') {
-            let status = StoreStatus { store: Some(record(*id)), damaged: *health == 'd', ..StoreStatus::default() };
+            let status = StoreStatus {
+                store: Some(record(*id)),
+                damaged: *health == 'd',
+                repairing: *health == 'r',
+                ..StoreStatus::default()
+            };
             cluster.observe_store(now, &status);
         }
 
@@ -77,9 +83,10 @@ mod tests {
     #[test]
     fn a_damaged_store_stays_while_a_region_needs_it() {
         assert_eq!(replaceable("dgg"), [1]);
+        assert_eq!(replaceable("drg"), [1]);
         assert_eq!(replaceable("ddg"), [1, 2], "whichever asks first");
         assert_eq!(replaceable("dpdgg"), [1, 3]);
-        for stores in ["ggg", "d", "dsg", "dlg", "ddd", "ggd", "dpg", "pdg", "ppdgg"] {
+        for stores in ["ggg", "rgg", "drr", "d", "dsg", "dlg", "ddd", "ggd", "dpg", "pdg", "ppdgg"] {
             assert!(replaceable(stores).is_empty(), "{stores}");
         }
     }

@@ -81,6 +81,11 @@ impl DamageSlot {
         self.worst.lock().as_ref().map(|damage| damage.severity)
     }
 
+    /// Returns whether the worst known damage is a table file whose repair is not complete.
+    pub fn is_under_repair(&self) -> bool {
+        self.severity() == Some(Severity::BadTable)
+    }
+
     /// Returns whether the store has damage that no repair mends.
     pub fn needs_replacement(&self) -> bool {
         self.severity() >= Some(Severity::BadChecksum)

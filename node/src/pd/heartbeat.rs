@@ -435,6 +435,7 @@ impl Heartbeat {
             clock_skew_ms: self.pd.time().skew_ms(),
             relayed_stores: links.filter(|link| link.relay.is_some()).map(|link| link.peer.0).collect(),
             damaged: self.store.damage().needs_replacement(),
+            repairing: self.store.damage().is_under_repair(),
             ..StoreStatus::default()
         };
         HeartbeatRequest {

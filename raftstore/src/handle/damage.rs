@@ -8,7 +8,7 @@ use proto::{KeyRange, PeerRole, Region, RegionId};
 use super::StoreHandle;
 use crate::{
     config::Planted,
-    damage::{DamageSlot, Severity},
+    damage::DamageSlot,
     effect::Event,
     engine::{Cf, EngineError, WriteBatch, WriteOp},
     region::Role,
@@ -37,7 +37,7 @@ impl StoreHandle {
     /// Does the next step in the repair of a damaged table file, if there is one. Call it a few times a second, from
     /// one thread that may block. After an error the next call tries again.
     pub fn repair_table(&self) -> Result<(), EngineError> {
-        if self.damage().severity() != Some(Severity::BadTable) {
+        if !self.damage().is_under_repair() {
             return Ok(());
         }
 

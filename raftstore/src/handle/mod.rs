@@ -390,7 +390,7 @@ impl StoreHandle {
         }
 
         let replicas = self.statuses();
-        let may_repair = self.damage().severity() == Some(Severity::BadTable);
+        let may_repair = self.damage().is_under_repair();
         if let Err(reason) = receive::precheck_snapshot(&meta, self.shared.config.store, &replicas, may_repair) {
             if receive::is_snapshot_already_applied(&meta, &replicas) {
                 // The replica already has the snapshot's state, but the leader does not know that. Pass the message on,

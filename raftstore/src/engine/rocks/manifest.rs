@@ -66,6 +66,7 @@ pub(super) fn drop_repaired_tables(
     }
     drop(db);
 
+    // The sync ledger stays true, because it covers only a prefix of the manifest.
     append_to_manifest(directory, &edits).map_err(|e| file_error(directory, &e))?;
     for marker in markers {
         fs::remove_file(&marker).map_err(|e| file_error(&marker, &e))?;

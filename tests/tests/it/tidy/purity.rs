@@ -13,6 +13,7 @@ const PURE: &[&str] = &[
     "raftstore/src/region/",
     "raftstore/src/store/",
     "raftstore/src/keys.rs",
+    "raftstore/src/repair.rs",
     "raftstore/src/verify/tree.rs",
     "kv/src/blocks/",
     "kv/src/feed/",
