@@ -155,7 +155,8 @@ mod tests {
     #[test]
     fn no_fragment_crosses_the_end_of_a_block() {
         // The room in the block, and then the offset, length and kind of each fragment, counted from the block's end.
-        let cases: [(usize, &[(isize, u8, u8)]); 4] = [
+        type Fragment = (isize, u8, u8);
+        let cases: [(usize, &[Fragment]); 4] = [
             (12, &[(-12, 5, FULL_FRAGMENT)]),
             (9, &[(-9, 2, FIRST_FRAGMENT), (0, 3, LAST_FRAGMENT)]),
             (7, &[(-7, 0, FIRST_FRAGMENT), (0, 5, LAST_FRAGMENT)]),
