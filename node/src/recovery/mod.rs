@@ -140,9 +140,47 @@ impl StoppedStore {
         Ok(done)
     }
 
-    /// Returns the present physical part of timestamps. It rests on the wall clock only if the machine has rebooted.
-    pub fn physical_ms(&self, clock: Arc<dyn kv::Clock>) -> Result<u64, RecoveryError> {
-        Ok(ClusterClock::open(self.engine.clone(), clock)?.physical_ms())
+    /// Returns the present physical part of timestamps, or 0 if this store's part of `plan` needs none.
+    ///
+    /// After a reboot the store cannot tell how long the lost PD went on. Its wall clock must not decide that: a leap
+    /// of timestamps expires rows, old versions and backups. So it takes `operator_unix_ms`, the cluster time that a
+    /// person has stated.
+    ///
+    /// # Errors
+    /// Refuses if that time is needed, and is missing or lies before this store's last timestamp.
+    pub fn physical_ms(
+        &self,
+        plan: &RecoveryPlan,
+        clock: Arc<dyn kv::Clock>,
+        operator_unix_ms: Option<u64>,
+    ) -> Result<u64, RecoveryError> {
+        if !plan.rescues.iter().any(|rescue| rescue.store_id == self.store.0 && region_of(rescue) == PD_REGION) {
+            return Ok(0);
+        }
+
+        let time = ClusterClock::open(self.engine.clone(), clock)?;
+        if time.estimate().is_some() {
+            return Ok(time.physical_ms());
+        }
+        let Some(unix_ms) = operator_unix_ms else {
+            return refused(
+                "the store has not run since this machine booted, so it cannot tell how much time has passed: \
+                 read the time from a clock that you trust, and give it with --now",
+            );
+        };
+
+        let physical_ms = unix_ms.saturating_add_signed(time.history().offset_ms().saturating_neg());
+        let bound = self.engine.snapshot().get(Cf::Data, &pd::keys::window())?;
+        let bound_ms = bound.and_then(|value| pd::keys::decode_u64(&value)).unwrap_or(0);
+        let missing_ms = bound_ms.saturating_sub(pd::tso::WINDOW_MS).saturating_sub(physical_ms);
+        if missing_ms > 0 {
+            return refused(format!(
+                "the time of --now is {} s before this store's last timestamp. \
+                 If the cluster's clocks were ahead, give the time that they would show now",
+                missing_ms.div_ceil(1000)
+            ));
+        }
+        Ok(physical_ms)
     }
 
     /// Applies the plan to this store, and returns the regions recovered here. `physical_ms` comes from

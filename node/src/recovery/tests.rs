@@ -182,6 +182,26 @@ fn a_plan_is_carried_out_once_and_only_where_it_was_made_for() {
 }
 
 #[test]
+fn after_a_reboot_timestamps_follow_the_operator_and_never_the_wall_clock() {
+    let (engine, log) = founder(1);
+    let store = StoppedStore::look(engine, log).unwrap();
+    let options = RecoveryOptions { lost: &[StoreId(2), StoreId(3)], leave: &[], plan_id: 5 };
+    let plan = plan::make(&[store.survey().unwrap()], &options).unwrap();
+
+    // The store has no anchor of this boot, and the wall clock is decades ahead of the stated times.
+    let clock: Arc<dyn kv::Clock> = Arc::new(kv::local::LocalClock::default());
+    let physical_ms = |operator_unix_ms| store.physical_ms(&plan, clock.clone(), operator_unix_ms);
+    assert!(physical_ms(None).unwrap_err().to_string().contains("give it with --now"));
+    assert_eq!(physical_ms(Some(9_000)), Ok(9_000));
+
+    store.apply(&plan, 9_000).unwrap();
+    assert!(physical_ms(Some(4_000)).unwrap_err().to_string().contains("5 s before"));
+
+    let without_pd = RecoveryPlan { rescues: Vec::new(), ..plan.clone() };
+    assert_eq!(store.physical_ms(&without_pd, clock.clone(), None), Ok(0));
+}
+
+#[test]
 fn an_empty_directory_is_no_store() {
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
     let looked = StoppedStore::look(engine.clone(), Arc::new(MemoryLog::default()));

@@ -6,6 +6,7 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     sync::Arc,
+    time::UNIX_EPOCH,
 };
 
 use anyhow::{Context, bail, ensure};
@@ -35,6 +36,8 @@ const SURVEY_HEAD: &[u8] = b"flaredb survey\n";
 const PLAN_HEAD: &[u8] = b"flaredb recovery plan\n";
 /// A human-readable record of each recovery, written into the data directory.
 const NOTE_FILE: &str = "UNSAFE-RECOVERY.txt";
+/// A `--now` that differs from this machine's clock by more than this many ms gets a warning, as it may be mistyped.
+const MAX_CLOCK_DIFFERENCE_MS: u64 = 600_000;
 
 const WARNING: &str = "\
 WARNING: unsafe recovery gives up what only the lost stores had.
@@ -78,6 +81,10 @@ pub(super) enum UnsafeRecoverCommand {
         /// The file with the recovery plan.
         #[arg(long, value_name = "FILE")]
         plan: PathBuf,
+        /// The present time in UTC, such as 2027-01-31T12:00:00Z. Only the store that recovers region 1 needs it, and
+        /// only after a reboot. A time in the future expires rows, old versions and backups early.
+        #[arg(long, value_name = "TIME", value_parser = parse_unix_ms)]
+        now: Option<u64>,
         /// Confirms that data held only by the lost stores is given up.
         #[arg(long)]
         yes: bool,
@@ -88,8 +95,13 @@ pub(super) fn run(verb: &UnsafeRecoverCommand, output: Output) -> anyhow::Result
     match verb {
         UnsafeRecoverCommand::Survey { data_dir, out } => write_survey(data_dir, out, output),
         UnsafeRecoverCommand::Plan { lost, leave, out, surveys } => make_plan(lost, leave, out, surveys, output),
-        UnsafeRecoverCommand::Apply { data_dir, plan, yes } => apply(data_dir, plan, *yes, output),
+        UnsafeRecoverCommand::Apply { data_dir, plan, now, yes } => apply(data_dir, plan, *now, *yes, output),
     }
+}
+
+fn parse_unix_ms(text: &str) -> anyhow::Result<u64> {
+    let since_epoch = humantime::parse_rfc3339_weak(text)?.duration_since(UNIX_EPOCH)?;
+    Ok(u64::try_from(since_epoch.as_millis())?)
 }
 
 /// The store of a stopped node, and the lock on its data directory.
@@ -135,7 +147,7 @@ fn make_plan(lost: &[u64], leave: &[u64], out: &Path, surveys: &[PathBuf], outpu
     Ok(render_plan(&plan, |_| true, output))
 }
 
-fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Result<String> {
+fn apply(data_dir: &Path, plan: &Path, now_ms: Option<u64>, yes: bool, output: Output) -> anyhow::Result<String> {
     let plan: RecoveryPlan = read(plan, PLAN_HEAD)?;
     let opened = open(data_dir)?;
     let store = opened.store.survey()?.store_id;
@@ -146,16 +158,21 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
         return Ok(render_plan(&plan, here, output));
     }
 
+    let physical_ms = opened.store.physical_ms(&plan, Arc::new(SystemClock), now_ms)?;
+    let wall_ms = SystemClock.wall_ms();
+    let difference_ms = now_ms.map_or(0, |now_ms| now_ms.abs_diff(wall_ms));
+    if difference_ms > MAX_CLOCK_DIFFERENCE_MS {
+        eprintln!("WARNING: --now differs from this machine's clock by {} minutes.", difference_ms / 60_000);
+    }
+
     print_warnings(&plan);
     if !yes {
         eprintln!("Nothing was changed on store {store}. With --yes these regions go on with its replicas alone:");
         return Ok(render_plan(&plan, here, output));
     }
 
-    let wall_ms = SystemClock.wall_ms();
     // The plan accepts the loss of synced writes, so the next start must not take that loss for damage.
     opened.data_dir.reset_sync_ledger()?;
-    let physical_ms = opened.store.physical_ms(Arc::new(SystemClock))?;
     let regions = opened.store.apply(&plan, physical_ms)?;
     let regions: Vec<_> = regions.iter().map(Region::from).collect();
     append_recovery_note(data_dir, &plan, &regions, wall_ms)?;
