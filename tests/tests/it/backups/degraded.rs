@@ -10,7 +10,7 @@ use tests::{
 };
 
 use super::point_in_time::{next_restorable_time, set_schedule, verify};
-use crate::console::client::Client;
+use crate::{cluster::placement::store_of, console::client::Client};
 
 const TOTALS: &str = "SELECT count(*), sum(id) FROM t";
 
@@ -66,6 +66,19 @@ async fn tools_work_while_a_store_is_down_wiped_or_draining() {
     set_schedule(node, &scheduled, &[]);
     verify(&scheduled, &next_restorable_time(node).await).unwrap();
     node.ctl(&["store", "drain", &former["id"].to_string()]).unwrap();
+
+    // A live store may drain only if a fourth one takes its replicas.
+    let fourth = cluster.join();
+    wait::until("the fourth node serves", READY_LIMIT, || cluster.nodes()[fourth].connect()).await;
+    let node = &cluster.nodes()[0];
+    let live_store = store_of(node, &cluster.nodes()[1]).expect("it is listed").to_string();
+    let begin_drain = || async { node.ctl(&["store", "drain", &live_store, "--no-wait"]) };
+    let store = wait::until("the drain begins", READY_LIMIT, begin_drain).await;
+    assert_eq!(store["state"], "draining");
+
+    use_tools(node, &cluster.dir().join("draining"), "draining").await;
+    verify(&scheduled, &next_restorable_time(node).await).unwrap();
+    node.ctl(&["store", "drain", &live_store]).unwrap();
 
     cluster.kill(2);
     cluster.wait_ready().await;

@@ -132,19 +132,22 @@ async fn restored_rows(node: &Node, place: &Path, time: &str, name: &str) -> Res
     Ok(rows(&client, "SELECT count(*) FROM t").await)
 }
 
-/// Kills a node while it writes to two regions. Checks that `survivor` then writes these rows, runs DDL and runs jobs.
-async fn check_progress_after_kill(cluster: &mut Cluster, victim: usize, survivor: &Client) {
-    let writer = cluster.nodes()[victim].connect().await.unwrap();
-    let last_n = rows(survivor, "SELECT max(n) FROM pairs").await;
+/// Kills nodes while the first of them writes to two regions. `observer` is a session on another node.
+async fn kill_during_writes(cluster: &mut Cluster, victims: &[usize], observer: &Client) {
+    let writer = cluster.nodes()[victims[0]].connect().await.unwrap();
+    let last_n = rows(observer, "SELECT max(n) FROM pairs").await;
     let write = async { while writer.batch_execute("UPDATE pairs SET n = n + 1").await.is_ok() {} };
     let kill = async {
-        wait_for(survivor, &format!("SELECT max(n) > {last_n} + 5 FROM pairs")).await;
-        cluster.kill(victim);
+        wait_for(observer, &format!("SELECT max(n) > {last_n} + 5 FROM pairs")).await;
+        cluster.kill_all(victims);
     };
     tokio::join!(write, kill);
+}
 
+/// Checks that `survivor` creates `new_table`, writes the rows of the killed writer, and runs jobs.
+async fn check_progress(survivor: &Client, new_table: &str) {
     // The statement ends at its timeout at the latest, although the dead node does not confirm the new catalog.
-    let sql = "SET statement_timeout = '1s'; CREATE TABLE IF NOT EXISTS after_kill (id int)";
+    let sql = &format!("SET statement_timeout = '1s'; CREATE TABLE IF NOT EXISTS {new_table} (id int)");
     wait::until("DDL goes on", RECOVERY_LIMIT, || async { Ok(survivor.batch_execute(sql).await?) }).await;
     rows(survivor, "RESET statement_timeout").await;
 
@@ -192,7 +195,8 @@ async fn time_goes_on_when_the_clock_of_pd_goes_back() {
     assert_eq!(restored_rows(node, &place, &time, "before").await.unwrap(), "100");
 
     // The two nodes that are left disagree about the time.
-    check_progress_after_kill(&mut cluster, (pd + 2) % 3, &client).await;
+    kill_during_writes(&mut cluster, &[(pd + 2) % 3], &client).await;
+    check_progress(&client, "after_kill").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -225,5 +229,20 @@ async fn after_jumps_of_all_clocks_time_goes_on_and_an_ambiguous_time_is_refused
     let first_candidate = candidates.split(',').next().unwrap();
     assert_eq!(restored_rows(node, &place, first_candidate, "before").await.unwrap(), "100");
 
-    check_progress_after_kill(&mut cluster, 1, &client).await;
+    kill_during_writes(&mut cluster, &[1], &client).await;
+    check_progress(&client, "after_kill").await;
+
+    // With the clocks right again, a restart of all nodes must not bring back the time that was 30 days ahead.
+    shift_all_clocks(&cluster, 0);
+    let is_time_right = format!("now() - '{time}' BETWEEN '0' AND '30 minutes'");
+    wait_for(&client, &is_time_right).await;
+    kill_during_writes(&mut cluster, &[2, 0], &client).await;
+    for index in 0..3 {
+        cluster.start(index);
+    }
+    cluster.wait_ready().await;
+
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    assert_eq!(rows(&client, &format!("SELECT {is_time_right}")).await, "t");
+    check_progress(&client, "after_restart").await;
 }

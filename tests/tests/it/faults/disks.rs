@@ -149,11 +149,11 @@ async fn while_a_disk_is_slow_others_lead() {
 }
 
 /// A resizable tmpfs for one node's data.
-struct SmallDisk(PathBuf);
+pub(super) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Mounts a tmpfs over `folder`, keeping its contents. Returns `None` if this user may not mount.
-    fn under(folder: &Path) -> Option<SmallDisk> {
+    pub(super) fn under(folder: &Path) -> Option<SmallDisk> {
         let aside = folder.with_extension("aside");
         fs::rename(folder, &aside).and_then(|()| fs::create_dir(folder)).expect("our own folder");
         let disk = SmallDisk(folder.into());
@@ -163,12 +163,12 @@ impl SmallDisk {
         mounted.then_some(disk)
     }
 
-    fn resize(&self, mib: u32) {
+    pub(super) fn resize(&self, mib: u32) {
         assert!(self.mount(&["-o", &format!("remount,size={mib}m")]), "our own disk is resized");
     }
 
     /// Resizes the disk, so that `mib` are free.
-    fn leave_free(&self, mib: u32) {
+    pub(super) fn leave_free(&self, mib: u32) {
         let usage = output(Command::new("df").args(["--output=used", "-m"]).arg(&self.0)).expect("df runs");
         let used_mib: u32 = usage.lines().last().and_then(|line| line.trim().parse().ok()).expect("a number");
         self.resize(used_mib + mib);

@@ -9,6 +9,7 @@ use tests::{
     wait,
 };
 
+use super::disks::SmallDisk;
 use crate::metrics::scrape;
 
 /// The time limit for a restart or the repair of a small store, on a busy machine.
@@ -41,6 +42,25 @@ fn flip_row(node: &Node, table: &str) {
         }
     }
     panic!("no table file has the rows of {table}");
+}
+
+/// Waits until all nodes have met their bad blocks, and checks that the first, which lacks room, keeps its store.
+async fn check_full_node_keeps_its_store(cluster: &Cluster) {
+    let full_node = &cluster.nodes()[0];
+    wait::until("all nodes have found their damage", LIMIT, || async {
+        // The comparison only serves to read the replicas. It fails as long as one is damaged.
+        drop(full_node.ctl(&["region", "verify", "--all"]));
+        ensure!(full_node.log().contains("THE DISK IS FULL"));
+        ensure!(scrape(full_node).await?["flaredb_store_damaged"] > 0.0);
+        for node in &cluster.nodes()[1..] {
+            ensure!(node.log().contains("a replica cannot be read whole"));
+        }
+        Ok(())
+    })
+    .await;
+
+    assert!(!full_node.data_dir().join("damaged").exists());
+    assert!(!full_node.log().contains("a damaged file is dropped"));
 }
 
 #[tokio::test]
@@ -79,10 +99,22 @@ async fn bad_blocks_on_all_nodes_are_repaired_from_the_only_good_copy() {
         cluster.wait_ready().await;
     }
 
+    // The only good copy of `b` will be on a disk with little room.
     cluster.kill_all(&[0, 1, 2]);
+    let small_disk = SmallDisk::under(cluster.nodes()[0].data_dir());
+    match &small_disk {
+        Some(disk) => disk.leave_free(450),
+        None => eprintln!("not tested with little room: only root may mount a small disk"),
+    }
+
     for (node, table) in ["a", "b", "b"].into_iter().enumerate() {
         flip_row(&cluster.nodes()[node], table);
         cluster.start(node);
+    }
+
+    if let Some(disk) = &small_disk {
+        check_full_node_keeps_its_store(&cluster).await;
+        disk.resize(8192);
     }
 
     wait::until("all nodes are repaired", LIMIT, || async {
