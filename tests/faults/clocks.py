@@ -279,7 +279,7 @@ class Run:
 
 def try_fault(folder, title, nodes, shift_seconds, checks):
     backups = folder / "backups"
-    with ShiftedCluster(folder / "source", ["--user-regions", "3"], pinned=False) as cluster:
+    with ShiftedCluster(folder / "source", pinned=False) as cluster:
         run = Run(cluster, title, nodes, checks)
         run.prepare(backups)
         run.suffer(shift_seconds)
