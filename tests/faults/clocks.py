@@ -51,7 +51,7 @@ SCHEMA = [
         WITH (ttl_expiration_expression = 'expires', ttl_job_interval = '1s')""",
     "CREATE TABLE ticks (at timestamptz)",
     "CREATE EXTENSION pg_cron",
-    "SELECT cron.schedule('1 second', 'INSERT INTO ticks VALUES (now())')",
+    "SELECT cron.schedule('1 second', 'DELETE FROM events WHERE expires < now(); INSERT INTO ticks VALUES (now())')",
 ]
 
 

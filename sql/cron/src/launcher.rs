@@ -108,11 +108,7 @@ impl CronLauncher {
         }
 
         let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
-        let calendar = Calendar {
-            zone: &settings.zone,
-            offset: history.offset_ms().div_euclid(1000),
-            confirmed_offset: history.offset_ms().saturating_sub_unsigned(history.suspect_jump_ms()).div_euclid(1000),
-        };
+        let calendar = Calendar { zone: &settings.zone, offset: history.offset_ms().div_euclid(1000) };
         let plan = plan::plan(&jobs, now, &calendar, settings.max_running);
 
         self.actions.retain_mut(|action| action.take_state() == JobState::Running);

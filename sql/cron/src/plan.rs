@@ -11,25 +11,14 @@ pub(crate) const LEASE_SECONDS: i64 = 20;
 /// after an outage. A firing that waits for the job's previous run may be later.
 const MAX_DELAY_SECONDS: i64 = 300;
 
-/// The largest unconfirmed jump ahead under which jobs start, in seconds. A job may delete rows by their age, so a
-/// wrong date must not reach it. A smaller jump is more likely the time for which all machines were switched off.
-const MAX_UNCONFIRMED_JUMP_SECONDS: i64 = 86_400;
-
 /// Turns the seconds of timestamps into dates and times of day.
 pub(crate) struct Calendar<'a> {
     pub zone: &'a Zone,
     /// Cluster time minus the time of timestamps, in seconds.
     pub offset: i64,
-    /// Like `offset`, without the unconfirmed jumps that downtime does not explain.
-    pub confirmed_offset: i64,
 }
 
 impl Calendar<'_> {
-    /// Whether cluster time is so far ahead that no job may start. Clocks that come back from the past are not ahead.
-    fn is_in_doubt(&self) -> bool {
-        self.offset - self.confirmed_offset.max(0) > MAX_UNCONFIRMED_JUMP_SECONDS
-    }
-
     fn is_due(&self, schedule: &Schedule, fired_at: i64, since: i64, now: i64) -> bool {
         let offset = self.offset;
         schedule.is_due(fired_at + offset, since + offset, now + offset, |time| self.zone.offset_at(time))
@@ -81,7 +70,7 @@ fn next_action(job: &Job, now: i64, calendar: &Calendar<'_>) -> Option<Action> {
             let since = if state.alive_at >= oldest { state.fired_at } else { oldest };
             // A direct INSERT can store an invalid schedule, which never fires.
             let is_due = calendar.is_due(&Schedule::parse(schedule).ok()?, state.fired_at, since, now);
-            (is_due && !calendar.is_in_doubt()).then_some(Action::Fire { fired_at: state.fired_at })
+            is_due.then_some(Action::Fire { fired_at: state.fired_at })
         }
         (Some(schedule), _) => Some(Action::Track { schedule: schedule.clone() }),
         (None, Some(_)) => Some(Action::Forget),
@@ -120,31 +109,21 @@ mod tests {
     }
 
     fn action(job: &Job, now: i64) -> Option<Action> {
-        action_after_jump(job, now, 0, 0)
+        action_after_jump(job, now, 0)
     }
 
-    fn action_after_jump(job: &Job, now: i64, offset: i64, confirmed_offset: i64) -> Option<Action> {
-        next_action(job, now, &Calendar { zone: &Zone::utc(), offset, confirmed_offset })
+    fn action_after_jump(job: &Job, now: i64, offset: i64) -> Option<Action> {
+        next_action(job, now, &Calendar { zone: &Zone::utc(), offset })
     }
 
     #[test]
     fn a_jump_moves_the_calendar_and_no_lease() {
         let idle = job(1, 0, None, 5);
         let fire = Some(Action::Fire { fired_at: 0 });
-        assert_eq!(action_after_jump(&idle, 3600, 600, 0), None);
-        assert_eq!(action_after_jump(&idle, 3000, 600, 0), fire);
-        assert_eq!(action_after_jump(&idle, 3600, -7200, -7200), fire);
-        assert_eq!(action_after_jump(&job(1, 0, Some(7), 5), 6, 7200, 0), None);
-    }
-
-    #[test]
-    fn no_job_starts_after_a_large_jump_ahead_until_it_is_confirmed() {
-        let idle = job(1, 0, None, 5);
-        let fire = Some(Action::Fire { fired_at: 0 });
-        let month = 30 * 86_400;
-        assert_eq!(action_after_jump(&idle, 3600, month, 0), None);
-        assert_eq!(action_after_jump(&idle, 3600, month, month), fire);
-        assert_eq!(action_after_jump(&idle, 3600, 0, -month), fire);
+        assert_eq!(action_after_jump(&idle, 3600, 600), None);
+        assert_eq!(action_after_jump(&idle, 3000, 600), fire);
+        assert_eq!(action_after_jump(&idle, 3600, -7200), fire);
+        assert_eq!(action_after_jump(&job(1, 0, Some(7), 5), 6, 7200), None);
     }
 
     #[test]
@@ -173,7 +152,7 @@ mod tests {
     fn the_job_that_has_waited_longest_gets_the_last_place() {
         let jobs = [job(1, 20, None, 20), job(2, 10, None, 10), job(3, 0, Some(7), 3600)];
         let zone = Zone::utc();
-        let calendar = Calendar { zone: &zone, offset: 0, confirmed_offset: 0 };
+        let calendar = Calendar { zone: &zone, offset: 0 };
         assert_eq!(plan(&jobs, 3600, &calendar, 2), [(2, Action::Fire { fired_at: 10 })]);
     }
 }

@@ -145,7 +145,7 @@ async fn run_transaction(session: &mut Session, policy: &TtlPolicy, keys: Vec<Ro
     lock_result?;
 
     let gateway = Arc::clone(session.gateway());
-    session.set_transaction_time(expiry_time_us(&gateway).await?);
+    session.set_clock(expiry_time_us(&gateway).await?);
 
     let (has_key, types) = key_condition(&catalog, &policy.table, keys.len());
     session.parse("", &format!("DELETE FROM ONLY {name} WHERE ({has_key}) AND {}", policy.condition), &types).await?;

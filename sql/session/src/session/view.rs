@@ -214,7 +214,7 @@ impl SessionView<'_> {
     pub(crate) fn transaction_start_us(&self) -> i64 {
         match &self.transaction.state {
             TransactionState::Open(open) => open.now_us,
-            _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
+            _ => self.transaction.message_us.unwrap_or_else(|| super::host::clock::now_us(&self.settings.format)),
         }
     }
 

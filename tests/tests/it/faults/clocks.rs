@@ -94,6 +94,9 @@ async fn rows_expire_only_by_a_time_that_has_passed_or_is_confirmed() {
         );
         rows(&client, &create).await;
     }
+    let job = "DELETE FROM e1 WHERE id < 1000 AND created + '30 days' < now(); INSERT INTO ticks VALUES (now())";
+    rows(&client, "CREATE TABLE ticks (at timestamptz); CREATE EXTENSION pg_cron").await;
+    rows(&client, &format!("SELECT cron.schedule('1 second', $${job}$$)")).await;
     let start_time = now(&client).await;
 
     // Rows that a node writes just after its clock went back must not be born expired.
@@ -113,6 +116,8 @@ async fn rows_expire_only_by_a_time_that_has_passed_or_is_confirmed() {
     shift_all_clocks(&cluster, 40 * DAY_MS);
     wait_for_note(wrong_node, "confirm-time").await;
     wait_for(&client, &format!("now() - '{start_time}' > '39 days'")).await;
+    let ticks = rows(&client, "SELECT count(*) FROM ticks").await;
+    wait_for(&client, &format!("SELECT count(*) > {ticks} + 1 FROM ticks")).await;
     wait_for_ttl_jobs(&client).await;
     assert_eq!(ttl_rows(&client).await, "400");
 

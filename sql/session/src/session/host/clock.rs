@@ -9,13 +9,16 @@ use std::{
     },
 };
 
-use catalog::types::values::to_epoch;
+use catalog::types::{FormatSettings, values::to_epoch};
 use gateway::config::GatewayConfig;
+use pg::session_snapshot::SessionClock;
 
 /// Cluster time for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
 pub(crate) struct StatementClock {
     wall_clock: Arc<dyn kv::Clock>,
     pd: Arc<dyn kv::Pd>,
+    /// The time that the clock was set to, in microseconds since 1970, and when. It then ignores cluster time.
+    origin: Option<(i64, kv::Instant)>,
     statement_start: AtomicI64,
 }
 
@@ -24,9 +27,25 @@ impl StatementClock {
         StatementClock {
             wall_clock: Arc::clone(&config.clock),
             pd: Arc::clone(&config.pd),
+            origin: None,
             statement_start: AtomicI64::new(i64::MIN),
         }
     }
+
+    /// Returns a clock that counts elapsed time from `now_us`, in microseconds since 1970.
+    pub(crate) fn starting_at(config: &GatewayConfig, now_us: i64) -> Self {
+        StatementClock { origin: Some((now_us, config.clock.now())), ..StatementClock::new(config) }
+    }
+}
+
+/// Returns the time of the session that has these settings, in microseconds since 1970.
+pub(crate) fn now_us(format: &FormatSettings) -> i64 {
+    format.clock.as_ref().map_or(format.now_us, |clock| to_unix_us(clock.now()))
+}
+
+/// Converts a time of a [`SessionClock`] to microseconds since 1970.
+pub(crate) fn to_unix_us(time: i64) -> i64 {
+    time - to_epoch(0)
 }
 
 impl fmt::Debug for StatementClock {
@@ -35,10 +54,13 @@ impl fmt::Debug for StatementClock {
     }
 }
 
-impl pg::session_snapshot::SessionClock for StatementClock {
+impl SessionClock for StatementClock {
     fn now(&self) -> i64 {
         super::nested_reads::invalidate_shared_snapshot();
-        to_epoch(self.pd.cluster_time_us(self.wall_clock.wall_us()) as i64)
+        to_epoch(match self.origin {
+            Some((origin_us, set_at)) => origin_us + self.wall_clock.now().since(set_at).as_micros() as i64,
+            None => self.pd.cluster_time_us(self.wall_clock.wall_us()) as i64,
+        })
     }
 
     fn statement_start(&self) -> i64 {

@@ -27,6 +27,7 @@ use crate::{
     plan::{ConstraintChecks, PlanKind, StatementPlan},
     session::{
         Session, Step, TransactionAccess,
+        host::clock::to_unix_us,
         protocol::{
             portal::{CommandTag, Portal, PortalState, RowSource, RunningStatement},
             step::{RowBatch, RowShape},
@@ -63,12 +64,12 @@ impl Session {
     pub fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
         if let Some(clock) = &self.settings.format.clock {
             clock.start_statement();
+            self.transaction.message_us = Some(to_unix_us(clock.statement_start()));
         }
         self.settings_editor().reload_system_settings();
 
-        // Note the time for `now()`, and show the statement in `pg_stat_activity`.
-        let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
-        self.backend.runs(sql, now_us, self.settings.parsed.log.lock_waits_after);
+        // Show the statement in `pg_stat_activity`.
+        self.backend.runs(sql, self.gateway.now_us(), self.settings.parsed.log.lock_waits_after);
 
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();

@@ -59,6 +59,7 @@ use table::{
 use super::{
     Session, TransactionAccess, TransactionStatus,
     functions::{cumulative_statistics::CumulativeStatistics, origins::record_origin_progress_in_txn},
+    host::clock::{self, StatementClock},
     protocol::outbox::Outbox,
     settings::{Settings, Values},
 };
@@ -219,7 +220,7 @@ pub(super) struct Transaction {
     pub tables: Arc<TableLocks>,
     /// When the current message arrived, in microseconds since 1970. A transaction that begins in this message uses it
     /// as its start time, so that `now()` equals a literal `'now'` that was parsed earlier.
-    pub message_us: Option<u64>,
+    pub message_us: Option<i64>,
     /// What functions and event triggers keep in the session.
     pub routines: FunctionAndTriggerState,
     /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
@@ -335,7 +336,7 @@ impl Transaction {
                 explicit,
                 txn: None,
                 first_snapshot: FirstSnapshot::AtBegin,
-                now_us: self.message_us.take().unwrap_or_else(|| gateway.now_us()) as i64,
+                now_us: self.message_us.take().unwrap_or_else(|| clock::now_us(&settings.format)),
                 pending: None,
                 read_only: settings.parsed.default_read_only,
                 deferrable: settings.parsed.default_deferrable,
@@ -623,8 +624,10 @@ impl Session {
         }
     }
 
-    /// Sets what `now()` returns in the open transaction, in microseconds since 1970 UTC.
-    pub fn set_transaction_time(&mut self, now_us: i64) {
+    /// Sets the session's time, also that of its open transaction, in microseconds since 1970 UTC. From then on it
+    /// counts elapsed time, so no jump of the clocks reaches `now()`.
+    pub fn set_clock(&mut self, now_us: i64) {
+        self.settings.format.clock = Some(Arc::new(StatementClock::starting_at(self.gateway.config(), now_us)));
         if let TransactionState::Open(open) = &mut self.transaction.state {
             open.now_us = now_us;
         }
