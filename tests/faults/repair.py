@@ -48,18 +48,18 @@ def connect(cluster, n):
     return psycopg.connect(host="127.0.0.1", port=cluster.sql[n], user="postgres", autocommit=True)
 
 
-def metric(cluster, n, name):
-    """A node's metric, or None while the node does not answer."""
+def metric(cluster, n, name, label=""):
+    """A node's metric with that label, or None while the node does not have it."""
     with (
         contextlib.suppress(OSError),
         urllib.request.urlopen(f"http://127.0.0.1:{cluster.http[n]}/metrics", timeout=10) as page,
     ):
-        line = re.search(rf"^flaredb_{re.escape(name)} (\S+)$", page.read().decode(), re.MULTILINE)
-        return float(line[1]) if line else 0.0
+        line = re.search(rf"^flaredb_{name}(?=[{{ ])\S*{label}\S* (\S+)$", page.read().decode(), re.MULTILINE)
+        return float(line[1]) if line else None
 
 
 def sent_bytes(cluster):
-    return sum(metric(cluster, n, 'store_snapshot_bytes_total{direction="sent"}') for n in range(3) if n != VICTIM)
+    return sum(metric(cluster, n, "store_snapshot_bytes_total", '"sent"') for n in range(3) if n != VICTIM)
 
 
 def has_equal_replicas(cluster):
