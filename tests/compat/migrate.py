@@ -25,6 +25,12 @@ PATIENCE_SECONDS = 900
 # For how long the load goes on after the cluster has begun to follow.
 FOLLOW_SECONDS = 5
 
+
+def without_maintain(acl):
+    """An SQL expression for `acl` without the privilege MAINTAIN, which a source before PostgreSQL 17 lacks."""
+    return f"replace({acl}::text, 'm/', '/')"
+
+
 OBJECTS = """
 CREATE ROLE objects_owner LOGIN; CREATE ROLE objects_reader; GRANT objects_reader TO objects_owner;
 ALTER ROLE objects_owner SET search_path = "My Schema", public;
@@ -68,7 +74,7 @@ OBJECT_QUERIES = [
     "SELECT conrelid::regclass::text, convalidated, obj_description(oid) FROM pg_constraint WHERE conname = 'positive' ORDER BY 1",
     "SELECT datdba::regrole, current_setting('DateStyle'), total() FROM pg_database WHERE datname = current_database()",
     "SELECT rolconfig, rolcanlogin, pg_has_role(oid, 'objects_reader', 'MEMBER') FROM pg_roles WHERE rolname = 'objects_owner'",
-    "SELECT relacl FROM pg_class WHERE relname = 'keyless'",
+    f"SELECT {without_maintain('relacl')} FROM pg_class WHERE relname = 'keyless'",
     "INSERT INTO events VALUES (3) RETURNING id",
     "SELECT max(id), count(*) FROM log",
 ]
@@ -371,7 +377,10 @@ def failures(migration, options):
     migration.run("the migration completes after the kills", ["--cut-over"], True, "is complete")
     migration.check_same(
         "--restart grants nothing",
-        ["SELECT relacl FROM pg_class WHERE relname = 'trail'", "SELECT defaclacl FROM pg_default_acl"],
+        [
+            "SELECT relacl FROM pg_class WHERE relname = 'trail'",
+            f"SELECT {without_maintain('defaclacl')} FROM pg_default_acl",
+        ],
     )
     migration.check_result()
 

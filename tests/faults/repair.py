@@ -24,12 +24,6 @@ ROW_BYTES = 1024
 ROWS_A_STATEMENT = 8192
 LIMIT_SECONDS = 1800
 MAX_SHARE = 0.2
-# Rows of random bytes, so that the table files are as large as the table.
-FILL = f"""
-    INSERT INTO t
-    SELECT g, (SELECT string_agg(sha512(int8send(g * 100 + part)), '') FROM generate_series(1, {ROW_BYTES // 64}) part)
-    FROM generate_series(%s::bigint, %s::bigint) g
-"""
 VICTIM = 2
 
 
@@ -67,6 +61,14 @@ def has_equal_replicas(cluster):
     return regions and all(len(region["stores"]) == 3 for region in regions)
 
 
+def fill(session, ids, rng):
+    """Adds rows of random bytes, so that the table files are as large as the table."""
+    with session.cursor().copy("COPY t FROM STDIN (FORMAT binary)") as copy:
+        copy.set_types(["int8", "bytea"])
+        for row_id in ids:
+            copy.write_row([row_id, rng.randbytes(ROW_BYTES)])
+
+
 def flip_bit(state, rng):
     """Flips a random bit of the table files' records. Returns the size of all these files."""
     sizes = {path: path.stat().st_size for path in sorted(state.glob("*.sst"))}
@@ -81,6 +83,7 @@ def flip_bit(state, rng):
 
 def measure(folder, binary, options, checks):
     """Returns the bytes that were copied for the damage, and the size of the damaged store."""
+    rng = random.Random(options.seed)
     rows = (options.mib << 20) // ROW_BYTES
     split_kib = max(1024, (options.mib << 10) // options.regions)
     flags = ["--split-size", f"{split_kib}KiB", "--scrub-rate", "256MiB", "--verify-every", "0"]
@@ -88,14 +91,14 @@ def measure(folder, binary, options, checks):
         with connect(cluster, 0) as session:
             session.execute("CREATE TABLE t (id bigint PRIMARY KEY, pad bytea)")
             for first in range(1, rows + 1, ROWS_A_STATEMENT):
-                session.execute(FILL, [first, min(rows, first + ROWS_A_STATEMENT - 1)])
+                fill(session, range(first, min(rows + 1, first + ROWS_A_STATEMENT)), rng)
         is_split = lambda: len(cluster.ctl("region", "list")) >= min(options.regions, options.mib)
         wait_for("the table is split", LIMIT_SECONDS, is_split, every=1)
         wait_for("three equal replicas", LIMIT_SECONDS, lambda: has_equal_replicas(cluster), every=1)
 
         cluster.processes[VICTIM].terminate()
         cluster.processes[VICTIM].wait()
-        store_bytes = flip_bit(folder / f"node{VICTIM + 1}" / "state", random.Random(options.seed))
+        store_bytes = flip_bit(folder / f"node{VICTIM + 1}" / "state", rng)
         bytes_before = sent_bytes(cluster)
         cluster.restart(VICTIM)
 
