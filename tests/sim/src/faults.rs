@@ -51,6 +51,8 @@ pub enum Fault {
     Crash,
     /// All nodes die at once and come back.
     CrashAll,
+    /// All machines reboot, and their wall clocks are then an hour behind. So no node knows how much time has passed.
+    RebootAll,
     /// Two nodes crash at once. Writes that only these two acknowledged survive only if they were synced to disk.
     CrashMajority,
     /// One node is cut off from all others, both ways.
@@ -270,6 +272,7 @@ impl Nemesis {
                 let all: Vec<_> = (0..self.target.nodes()).collect();
                 self.crash(&all, duration / 4).await;
             }
+            Fault::RebootAll => self.reboot_all(duration / 4).await,
             Fault::CrashMajority => {
                 let majority: Vec<_> = (0..self.target.nodes()).filter(|n| *n != node).collect();
                 self.crash(&majority, duration / 4).await;
@@ -328,6 +331,14 @@ impl Nemesis {
         for node in nodes {
             self.target.jump_clock(node, by_ms);
         }
+    }
+
+    async fn reboot_all(&mut self, down: Duration) {
+        self.world.count("reboots", 1);
+        let nodes = 0..self.target.nodes();
+        self.world.reboot_machines();
+        self.jump_clocks(nodes.clone(), -CLOCK_ERRORS_MS[1]);
+        self.crash(&Vec::from_iter(nodes), down).await;
     }
 
     async fn hold_clocks(&mut self, duration: Duration) {

@@ -25,12 +25,13 @@ pub struct NodeClock {
     drift_ppm: i64,
     /// The wall clock's offset from true time, in milliseconds.
     wall_offset_ms: Arc<AtomicI64>,
+    machine_boot_id: u64,
 }
 
 impl NodeClock {
     /// Creates the clock that a node uses from one boot until its next crash.
     pub fn new(world: World, owner: Owner, drift_ppm: i64, wall_offset_ms: Arc<AtomicI64>) -> NodeClock {
-        NodeClock { world, owner, drift_ppm, wall_offset_ms }
+        NodeClock { machine_boot_id: world.reboot_count(), world, owner, drift_ppm, wall_offset_ms }
     }
 }
 
@@ -64,8 +65,7 @@ impl kv::Clock for NodeClock {
         now.saturating_add_signed(self.wall_offset_ms.load(Ordering::Relaxed))
     }
     fn machine_boot_id(&self) -> Option<String> {
-        // The monotonic clock runs on through a crash.
-        Some("simulated".into())
+        Some(self.machine_boot_id.to_string())
     }
 }
 

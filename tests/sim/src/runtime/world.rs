@@ -55,6 +55,8 @@ struct State {
     trace: Trace,
     coverage: Coverage,
     failure: Option<String>,
+    /// How often all machines have rebooted.
+    reboot_count: u64,
 }
 
 struct Inner {
@@ -81,6 +83,7 @@ impl World {
             trace: Trace::default(),
             coverage: Coverage::default(),
             failure: None,
+            reboot_count: 0,
         };
         World(Arc::new(Inner { seed, state: Mutex::new(state), executor: Executor::default() }))
     }
@@ -180,6 +183,16 @@ impl World {
     /// Counts something for the coverage report.
     pub fn count(&self, description: &'static str, by: u64) {
         self.0.state.lock().coverage.add(description, by);
+    }
+
+    /// Gives all machines a new boot id, which the processes that start from now on see.
+    pub fn reboot_machines(&self) {
+        self.0.state.lock().reboot_count += 1;
+    }
+
+    /// Returns how often all machines have rebooted.
+    pub fn reboot_count(&self) -> u64 {
+        self.0.state.lock().reboot_count
     }
 
     /// Adds an event to the trace, whose hash shows whether two runs of a seed were identical.

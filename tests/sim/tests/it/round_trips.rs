@@ -19,7 +19,7 @@ const ROWS: i64 = 1000;
 const PAUSE: Duration = Duration::from_millis(450);
 /// The runs of a section through each node. The fastest counts, because the others may fill caches, wake regions or
 /// queue behind background work.
-const RUNS: usize = 3;
+const RUNS: usize = 4;
 
 fn statements(script: &str) -> impl Iterator<Item = &str> {
     script.lines().filter_map(|line| line.strip_suffix(';'))
