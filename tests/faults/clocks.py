@@ -51,7 +51,7 @@ SCHEMA = [
         WITH (ttl_expiration_expression = 'expires', ttl_job_interval = '1s')""",
     "CREATE TABLE ticks (at timestamptz)",
     "CREATE EXTENSION pg_cron",
-    "SELECT cron.schedule('1 second', 'INSERT INTO ticks VALUES (now())')",
+    "SELECT cron.schedule('1 second', 'DELETE FROM events WHERE expires < now(); INSERT INTO ticks VALUES (now())')",
 ]
 
 
@@ -279,7 +279,7 @@ class Run:
 
 def try_fault(folder, title, nodes, shift_seconds, checks):
     backups = folder / "backups"
-    with ShiftedCluster(folder / "source", ["--user-regions", "3"], pinned=False) as cluster:
+    with ShiftedCluster(folder / "source", pinned=False) as cluster:
         run = Run(cluster, title, nodes, checks)
         run.prepare(backups)
         run.suffer(shift_seconds)
