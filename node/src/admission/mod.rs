@@ -36,7 +36,7 @@ use proto::{
 use raftstore::{Planted, engine::EngineError};
 use tokio::sync::{Notify, oneshot};
 
-use self::registry::{Occupant, Registry, duplicate_reason, stamp_of};
+use self::registry::{Occupant, Registry, SuccessorLocation, duplicate_reason, stamp_of};
 use crate::{AddressBook, CallError, Drivers, Membership, NodeConfig, identity};
 
 /// The timeout of a probe.
@@ -221,10 +221,11 @@ impl Admission {
             let incumbent_address = self.registry.lock().incumbent(store).map(|process| process.address.clone());
             let Some(address) = incumbent_address.or_else(|| self.book.address(store)) else { continue };
 
-            let occupant = self.find_occupant(store, &address).await;
+            let answer = self.probe(&address, None).await;
+            let occupant = self.occupant_in(store, &answer);
+            let location = locate_successor(request, &address, &answer);
             let now = self.drivers.clock.now();
-            let is_in_place = new_address == Some(address.as_str());
-            let verdict = self.registry.lock().judge_successor(now, store, occupant, is_in_place);
+            let verdict = self.registry.lock().judge_successor(now, store, occupant, location);
 
             // The registry hears nothing of this node's own store, and a probe of it may time out.
             if verdict == AdmissionVerdict::Duplicate || self.membership.store() == Some(store) {
@@ -307,6 +308,22 @@ impl Admission {
         let peers = self.registry.lock().incumbents();
         identity::write_admission(&*self.drivers.engine, &AdmissionRecord { peers, ..record.clone() })
     }
+}
+
+/// Tells where the new store of `request` runs, from the `answer` to a probe of its predecessor's `address`.
+fn locate_successor(
+    request: &RegisterStoreRequest,
+    address: &str,
+    answer: &Result<ProbeResponse, CallError>,
+) -> SuccessorLocation {
+    let Some(successor) = request.store.as_ref().filter(|store| store.address == address) else {
+        return SuccessorLocation::Elsewhere;
+    };
+
+    if answer.as_ref().is_ok_and(|answer| answer.uuid == successor.uuid) {
+        return SuccessorLocation::InPlace;
+    }
+    SuccessorLocation::Unverified
 }
 
 /// Returns the message with which a second process of a store ends.

@@ -37,6 +37,17 @@ pub(super) enum Occupant {
     Unknown,
 }
 
+/// Where a new store runs, as seen from the address of the store that it wants to replace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SuccessorLocation {
+    /// It advertises that address, and answers there.
+    InPlace,
+    /// It advertises that address, but does not answer there. So it is with a cloned machine.
+    Unverified,
+    /// It advertises another address.
+    Elsewhere,
+}
+
 /// A node's decision on a process of another store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Verdict {
@@ -245,24 +256,25 @@ impl Registry {
             || entry.candidates.iter().any(is_approved)
     }
 
-    /// Decides whether a new store may replace `store`, at whose address a probe has found `occupant`. `is_in_place`
-    /// tells whether the new store has that address.
+    /// Decides whether a new store may replace `store`, at whose address a probe has found `occupant`.
     pub(super) fn judge_successor(
         &self,
         now: Instant,
         store: StoreId,
         occupant: Occupant,
-        is_in_place: bool,
+        location: SuccessorLocation,
     ) -> AdmissionVerdict {
         let heard_at = self.stores.get(&store).and_then(|entry| entry.heard_at);
-        let has_ended = match occupant {
+        let may_replace = match (occupant, location) {
             _ if is_planted(self.planted, Planted::AdmitTwin) => true,
-            Occupant::Process(_) => return AdmissionVerdict::Duplicate,
-            Occupant::Nobody if is_in_place => heard_at.is_none_or(|time| now.since(time) >= QUIET_TIME),
+            (Occupant::Process(_), _) => return AdmissionVerdict::Duplicate,
+            (_, SuccessorLocation::InPlace) => heard_at.is_none_or(|time| now.since(time) >= QUIET_TIME),
+            // No replica could reach this successor, so no length of silence lets it in.
+            (_, SuccessorLocation::Unverified) => false,
             // A successor on another machine comes from a copy, whose original may just be restarting.
-            Occupant::Nobody | Occupant::Unknown => now.since(heard_at.unwrap_or(self.opened_at)) >= SILENCE_LIMIT,
+            (_, SuccessorLocation::Elsewhere) => now.since(heard_at.unwrap_or(self.opened_at)) >= SILENCE_LIMIT,
         };
-        if has_ended { AdmissionVerdict::Admitted } else { AdmissionVerdict::Pending }
+        if may_replace { AdmissionVerdict::Admitted } else { AdmissionVerdict::Pending }
     }
 }
 
@@ -309,6 +321,7 @@ impl StoreEntry {
 #[cfg(test)]
 mod tests {
     use AdmissionVerdict::{Admitted, Duplicate, Outdated, Pending};
+    use SuccessorLocation::{Elsewhere, InPlace, Unverified};
 
     use super::*;
 
@@ -424,12 +437,13 @@ mod tests {
     #[test]
     fn a_successor_waits_for_the_end_of_its_predecessor() {
         let registry = with_candidate(5);
-        let judge = |ms, occupant, is_in_place| registry.judge_successor(at(ms), STORE, occupant, is_in_place);
-        assert_eq!(judge(60_000, Occupant::Process(1), true), Duplicate);
-        assert_eq!(judge(100, Occupant::Nobody, true), Pending);
-        assert_eq!(judge(500, Occupant::Nobody, true), Admitted);
-        assert_eq!(judge(9_000, Occupant::Nobody, false), Pending);
-        assert_eq!(judge(9_000, Occupant::Unknown, true), Pending);
-        assert_eq!(judge(10_000, Occupant::Unknown, false), Admitted);
+        let judge = |ms, occupant, location| registry.judge_successor(at(ms), STORE, occupant, location);
+        assert_eq!(judge(60_000, Occupant::Process(1), Unverified), Duplicate);
+        assert_eq!(judge(100, Occupant::Nobody, InPlace), Pending);
+        assert_eq!(judge(500, Occupant::Nobody, InPlace), Admitted);
+        assert_eq!(judge(9_000, Occupant::Nobody, Elsewhere), Pending);
+        assert_eq!(judge(10_000, Occupant::Unknown, Elsewhere), Admitted);
+        assert_eq!(judge(60_000, Occupant::Nobody, Unverified), Pending, "the original restarts");
+        assert_eq!(judge(60_000, Occupant::Unknown, Unverified), Pending, "the original is paused");
     }
 }

@@ -26,6 +26,10 @@ struct Twin {
 
 impl Twin {
     fn start(directory: &Path, listen: &Port, join: &[String]) -> Twin {
+        Twin::start_as(&listen.address(), directory, listen, join)
+    }
+
+    fn start_as(advertised_address: &str, directory: &Path, listen: &Port, join: &[String]) -> Twin {
         let log_path = directory.with_extension("log");
         let log = File::create(&log_path).expect("a log file");
         let ports = [Port::reserve(), Port::reserve()];
@@ -33,6 +37,7 @@ impl Twin {
             .args(["start", "--insecure", "--data-dir"])
             .arg(directory)
             .args(["--listen", &listen.address(), "--join", &join.join(",")])
+            .args(["--advertise", advertised_address])
             .args(["--sql-listen", &ports[0].address(), "--http-listen", &ports[1].address()])
             .stdout(log.try_clone().expect("a log file"))
             .stderr(log)
@@ -82,6 +87,16 @@ async fn wait_for_rejoin(node: &Node) {
     wait::until("the node serves SQL again", LIMIT, || node.connect()).await;
 }
 
+async fn wait_until_a_store_is_missed(node: &Node) {
+    wait::until("PD misses a store", LIMIT, || async {
+        let query = "SELECT count(*) FROM flaredb.stores WHERE state <> 'up'";
+        let count: i64 = node.connect().await?.query_one(query, &[]).await?.get(0);
+        ensure!(count > 0);
+        Ok(())
+    })
+    .await;
+}
+
 async fn insert_100_rows(node: &Node) {
     wait::until("the rows are inserted", LIMIT, || async {
         let insert = "INSERT INTO t SELECT generate_series(21, 120) ON CONFLICT DO NOTHING";
@@ -129,6 +144,13 @@ async fn copies_are_refused_while_the_originals_run() {
     // A clone that finds its files damaged, and wants to replace its store.
     fs::remove_file(copies[2].join("SYNCED")).expect("our own file");
     Twin::start(&copies[2], &ports[2], &originals).expect_refusal("is already running").await;
+
+    // That clone under the name of its original, which is restarting.
+    cluster.kill(2);
+    let namesake = Twin::start_as(&originals[2], &copies[2], &ports[2], &originals);
+    wait_until_a_store_is_missed(&cluster.nodes()[0]).await;
+    cluster.start(2);
+    namesake.expect_refusal("is already running").await;
 
     assert!((0..3).all(|index| cluster.ended(index).is_none()));
     expect_120_rows_everywhere(&cluster).await;
