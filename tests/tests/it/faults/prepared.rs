@@ -69,7 +69,8 @@ async fn prepared_transactions_outlive_all_nodes() {
     rows(&other, "INSERT INTO guarded VALUES (1); TRUNCATE child").await;
 }
 
-/// JDBC reports class 08 as `XAER_RMFAIL`, on which a transaction manager repeats the commit.
+/// JDBC reports class 08 as `XAER_RMFAIL`, on which a transaction manager repeats the commit. The session must end,
+/// since JDBC would report a 42704 in it as `XAER_RMERR`, which means a rollback.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_without_a_majority_asks_to_be_repeated() {
     let cluster = Cluster::start_ready(3).await;
@@ -83,7 +84,14 @@ async fn a_commit_without_a_majority_asks_to_be_repeated() {
 
     cluster.resume(1);
     cluster.resume(2);
+    wait::until("the session ends", READY_LIMIT, || async {
+        ensure!(client.is_closed(), "it is open");
+        Ok(())
+    })
+    .await;
+
     wait::until("the commit is repeated", READY_LIMIT, || async {
+        let client = cluster.nodes()[0].connect().await?;
         let Err(error) = client.batch_execute("COMMIT PREPARED 'order'").await else { return Ok(()) };
         let code = error.code().map(|code| code.code());
         assert!(matches!(code, Some("08007" | "42704")), "{error:?}");
@@ -91,5 +99,7 @@ async fn a_commit_without_a_majority_asks_to_be_repeated() {
         Ok(())
     })
     .await;
+
+    let client = cluster.nodes()[0].connect().await.expect("a session");
     assert_eq!(rows(&client, "TABLE payment").await, "1");
 }

@@ -28,6 +28,9 @@ const MAX_GID_BYTES: usize = 199;
 
 /// Turns an error of COMMIT PREPARED or ROLLBACK PREPARED into 08007, unless it refuses the statement for good. XA
 /// drivers ask for a repetition only after class 08, and report any other error as a branch that is rolled back.
+///
+/// The error ends the session. JDBC takes a later 42704 on the connection that prepared the branch for a rollback too,
+/// although the first attempt may have committed it.
 fn finish_error(error: SqlError) -> SqlError {
     let refusals = [SqlState::UNDEFINED_OBJECT, SqlState::INSUFFICIENT_PRIVILEGE, SqlState::FEATURE_NOT_SUPPORTED];
     if refusals.contains(&error.sqlstate) {
@@ -40,7 +43,8 @@ fn finish_error(error: SqlError) -> SqlError {
     }
     SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, "the prepared transaction may not be finished yet")
         .with_detail(cause)
-        .with_hint("Repeat the statement, through any node.")
+        .with_hint("Repeat the statement in a new session, through any node.")
+        .fatal()
 }
 
 /// Returns whether the changes create or alter a temporary object, or drop a temporary table.
@@ -188,7 +192,7 @@ impl Session {
     }
 
     /// Runs COMMIT PREPARED or ROLLBACK PREPARED, and returns its command tag. Fails with 42501 unless the user has
-    /// prepared the transaction or is a superuser, with 0A000 in another database, and with 08007 if it must be
+    /// prepared the transaction or is a superuser, with 0A000 in another database, and with a fatal 08007 if it must be
     /// repeated.
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
