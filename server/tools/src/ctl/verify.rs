@@ -23,28 +23,53 @@ pub(super) async fn run(
     patience: WaitOptions,
     output: Output,
 ) -> anyhow::Result<String> {
-    let ids: Vec<u64> = match id {
-        Some(id) => vec![id],
-        None => {
-            region::scan(client, KeyRange::default()).await?.into_iter().filter_map(|r| Some(r.region?.id)).collect()
-        }
+    let regions = match id {
+        Some(id) => vec![Region { id, ..Region::default() }],
+        None => list_regions(client, KeyRange::default()).await?,
     };
 
     let mut table = Table::new(&["region", "outcome", "epoch", "index", "records", "stores", "silent", "differences"]);
     let mut unequal_regions = 0;
-    for id in crate::progress::bar("comparing replicas", ids.len(), "regions").wrap_iter(ids.iter()) {
-        let answer = await_verification(client, *id, patience).await?;
+    for region in crate::progress::bar("comparing replicas", regions.len(), "regions").wrap_iter(regions.iter()) {
+        let (id, answer) = verify_across_merges(client, region, patience).await?;
         unequal_regions += usize::from(answer.outcome() != VerifyOutcome::Equal);
-        table.row(result_row(*id, &answer));
+        table.row(result_row(id, &answer));
     }
 
     let text = table.render(output);
     // Print the report first, then fail so that the exit status is non-zero.
     if unequal_regions > 0 {
         print!("{text}");
-        bail!("{unequal_regions} of {} regions are not known to be equal on all their stores", ids.len());
+        bail!("{unequal_regions} of {} regions are not known to be equal on all their stores", regions.len());
     }
     Ok(text)
+}
+
+async fn list_regions(client: &mut Client, range: KeyRange) -> anyhow::Result<Vec<Region>> {
+    Ok(region::scan(client, range).await?.into_iter().filter_map(|status| status.region).collect())
+}
+
+/// Compares the replicas of `region`. If it has a range, and was merged away since it was listed, compares those of the
+/// region that has its keys now. Returns the id of the compared region, and the outcome.
+async fn verify_across_merges(
+    client: &mut Client,
+    region: &Region,
+    patience: WaitOptions,
+) -> anyhow::Result<(u64, VerifyRegionResponse)> {
+    let mut id = region.id;
+    loop {
+        let error = match await_verification(client, id, patience).await {
+            Ok(answer) => return Ok((id, answer)),
+            Err(error) => error,
+        };
+
+        let Some(range) = region.range.clone() else { return Err(error) };
+        let owners = list_regions(client, range).await?;
+        if owners.is_empty() || owners.iter().any(|owner| owner.id == id) {
+            return Err(error);
+        }
+        id = owners[0].id;
+    }
 }
 
 async fn await_verification(

@@ -1,6 +1,6 @@
 //! `ctl region verify` and the background replica check, on real processes with a corrupted record.
 
-use std::time::Duration;
+use std::{process::Stdio, time::Duration};
 
 use anyhow::ensure;
 use proto::{Cf, keyspace};
@@ -104,4 +104,32 @@ async fn ctl_check_fails_for_a_row_without_its_parent() {
     let failed = node.command("ctl").arg("check").output().expect("ctl runs");
     let printed = String::from_utf8_lossy(&failed.stdout);
     assert!(!failed.status.success() && printed.contains("c.c_p_fkey") && printed.contains("(p)=(7)"), "{printed}");
+}
+
+#[tokio::test]
+async fn a_comparison_of_all_regions_goes_on_after_a_merge() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let keys: Vec<String> = (1..=40).map(|n| format!("00000001000001{n:02x}")).collect();
+    let mut split = vec!["region", "split"];
+    for key in &keys {
+        split.extend(["--key", key.as_str()]);
+    }
+    node.ctl(&split).expect("the region splits");
+
+    let region_at = |key: &str| node.ctl(&["region", "show", "--key", key]).expect("it is led")["id"].to_string();
+    let source = region_at(&keys[38]);
+    let target = region_at(&keys[37]);
+
+    // The comparison lists the regions at once, and reaches the source long after the merge.
+    let mut command = node.command("ctl");
+    command.args(["region", "verify", "--all"]).stdout(Stdio::null()).stderr(Stdio::piped());
+    let comparison = command.spawn().expect("ctl runs");
+    let merge = node.ctl(&["region", "merge", &source, &target]);
+    let output = comparison.wait_with_output().expect("ctl ends");
+    merge.expect("the regions merge");
+
+    // A replica that is merged away in the middle of its own comparison gives no hash.
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() || message.contains("not known to be equal"), "{message}");
 }
