@@ -3,8 +3,9 @@
 import asyncio
 import contextlib
 import os
-import pathlib
 import random
+import socket
+import struct
 import threading
 
 from tests.harness.servers import FlareDB, free_ports
@@ -15,6 +16,25 @@ SLOW_SECONDS = 0.05
 # A lossy link drops this part of its packets.
 # TCP sends each again after its shortest timeout, and holds back what follows.
 LOSS, RETRANSMISSION_SECONDS = 0.1, 0.2
+
+
+def socket_inode(local_port, remote_port):
+    """The inode of the TCP socket with these ports on 127.0.0.1, or None. See sock_diag(7).
+
+    /proc/net/tcp is too slow for this while clients reconnect in a loop: it then lists thousands of closed sockets.
+    """
+    netlink_sock_diag, sock_diag_by_family, nlm_f_request, all_bits = 4, 20, 1, 0xFFFFFFFF
+    address = socket.inet_aton("127.0.0.1")
+    request = struct.pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, all_bits)
+    request += struct.pack(">HH16s16sIII", local_port, remote_port, address, address, 0, all_bits, all_bits)
+    header = struct.pack("=IHHII", 16 + len(request), sock_diag_by_family, nlm_f_request, 0, 0)
+
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, netlink_sock_diag) as kernel:
+        kernel.send(header + request)
+        answer = kernel.recv(4096)
+
+    (kind,) = struct.unpack_from("=H", answer, 4)
+    return struct.unpack_from("=I", answer, len(header) + 68)[0] if kind == sock_diag_by_family else None
 
 
 class ProxiedCluster(FlareDB):
@@ -126,11 +146,7 @@ class ProxiedCluster(FlareDB):
 
     def owner(self, *ports):
         """The number of the node that owns the socket with this local and remote port, or None."""
-        inode = None
-        for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]:
-            fields = line.split()
-            if tuple(int(address.rsplit(":", 1)[1], 16) for address in fields[1:3]) == ports:
-                inode = fields[9]
+        inode = socket_inode(*ports)
         for n, process in enumerate(self.processes):
             # A process may exit, or close a descriptor, at any time.
             with contextlib.suppress(OSError):

@@ -17,6 +17,7 @@ mod lineage;
 mod registry;
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -39,8 +40,10 @@ use tokio::sync::{Notify, oneshot};
 use self::registry::{Occupant, Registry, SuccessorLocation, duplicate_reason, stamp_of};
 use crate::{AddressBook, CallError, Drivers, Membership, NodeConfig, identity};
 
-/// The timeout of a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The bounds of a probe's timeout, which is twice the duration of the last probe of that address. A probe opens a
+/// connection, so it takes several round trips.
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// The pause between two checks of an incumbent's address. A live store sends at least one beat in it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the directory's generation advances. A copy that is younger than this may pass as current.
@@ -75,6 +78,8 @@ pub(crate) struct Admission {
     /// The record to write next, without the peers. It is locked during the write.
     record: Mutex<AdmissionRecord>,
     registry: Mutex<Registry>,
+    /// The timeout of the next probe, for each address whose last probe was slow.
+    probe_timeouts: Mutex<BTreeMap<String, Duration>>,
     /// Notified when a store has a new incumbent, which must soon be on disk.
     incumbent_changed: Notify,
 }
@@ -105,6 +110,7 @@ impl Admission {
             own_process: OnceLock::new(),
             record: Mutex::new(record),
             registry: Mutex::new(registry),
+            probe_timeouts: Mutex::default(),
             incumbent_changed: Notify::new(),
         }))
     }
@@ -264,10 +270,20 @@ impl Admission {
     /// Probes `address`. With `incarnation`, it asks the node there to admit that process.
     async fn probe(&self, address: &str, incarnation: Option<Incarnation>) -> Result<ProbeResponse, CallError> {
         let request = ProbeRequest { incarnation, ..self.membership.question() };
-        match select(self.drivers.rpc.probe(address, request), self.drivers.clock.sleep(PROBE_TIMEOUT)).await {
+        let timeout = self.probe_timeouts.lock().get(address).copied().unwrap_or(PROBE_TIMEOUT_MIN);
+        let sent_at = self.drivers.clock.now();
+        let answer = match select(self.drivers.rpc.probe(address, request), self.drivers.clock.sleep(timeout)).await {
             Either::Left((answer, _)) => answer,
-            Either::Right(_) => Err(CallError::Lost(format!("{address}: nothing within {PROBE_TIMEOUT:?}"))),
+            Either::Right(_) => Err(CallError::Lost(format!("{address}: nothing within {timeout:?}"))),
+        };
+
+        let next_timeout = (self.drivers.clock.now().since(sent_at) * 2).min(PROBE_TIMEOUT_MAX);
+        if next_timeout > PROBE_TIMEOUT_MIN {
+            self.probe_timeouts.lock().insert(address.to_owned(), next_timeout);
+        } else {
+            self.probe_timeouts.lock().remove(address);
         }
+        answer
     }
 
     /// Advances the directory's generation and persists those of the peers, until the node stops.
