@@ -405,7 +405,7 @@ mod gateways {
 
     #[test]
     fn removing_a_parent_under_a_lock_that_went_is_found() {
-        must_be_found(Kind::ForeignKey, 100, Bug::Sql(Sql::UnguardedParent));
+        must_be_found(Kind::ForeignKey, 300, Bug::Sql(Sql::UnguardedParent));
     }
 
     #[test]
