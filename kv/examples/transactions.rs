@@ -12,7 +12,7 @@ const KEYS: u64 = 100_000;
 const ROUNDS: u64 = 100_000;
 
 fn key(n: u64) -> Bytes {
-    Bytes::from([b"\0\0\0\x01\0\0\0\x64\0\0\0\0", &n.to_be_bytes()[..]].concat())
+    Bytes::from([b"\0\x01\0\0\0\0\0\x64\0\0\0\0", &n.to_be_bytes()[..]].concat())
 }
 
 async fn measure<F: Future<Output = ()>>(local: &LocalKv, description: &str, mut operation: impl FnMut(u64) -> F) {

@@ -241,7 +241,7 @@ pub trait StoreScan: Send + Sync + 'static {
 
 /// Receives one batch of a pushed-down scan's visible rows, in key order, and builds a `ScanChunk` from them.
 pub trait ScanSink: Send {
-    /// Adds one row.
+    /// Adds one row, or declines it with the reason. The scan's caller then gets the batch as keys and values.
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String>;
     /// Returns the columnar result built from the rows passed to `push`.
     fn finish(self: Box<Self>) -> Result<ScanChunk, String>;

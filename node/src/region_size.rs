@@ -392,13 +392,13 @@ mod tests {
 
     use super::*;
 
-    fn key(table: u32, row: u32) -> Vec<u8> {
+    fn key(table: u64, row: u32) -> Vec<u8> {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
 
     /// Creates the tables given as (table id, number of 1 KiB rows), and returns the keys that split them into `parts`
     /// parts. Also returns the number of calls of `advance` that left work to do.
-    fn cuts(tables: &[(u32, u32)], parts: usize) -> (Vec<Bytes>, usize) {
+    fn cuts(tables: &[(u64, u32)], parts: usize) -> (Vec<Bytes>, usize) {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
         // Use random values, so that compression does not shrink the SST file.

@@ -237,7 +237,7 @@ mod tests {
         assert!(by_load(&KeyRange::default(), &commits(|first| first + 1)).is_some());
         assert_eq!(by_load(&KeyRange::default(), &commits(|_| 200)), None);
     }
-    fn key(table: u32, row: u32) -> Vec<u8> {
+    fn key(table: u64, row: u32) -> Vec<u8> {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
     fn cuts(rows: &[(u32, u32)], parts: usize) -> Vec<Bytes> {

@@ -1,7 +1,7 @@
 //! Where PD's durable state lives in region 1.
 //!
 //! ```text
-//! key  := 00000000 (PD's keyspace) ‖ kind u32 BE ‖ id u64 BE
+//! key  := 0000 (PD's keyspace) ‖ kind u48 BE ‖ id u64 BE
 //!
 //! kind 1  id 0         the timestamp window: u64 BE, milliseconds; every timestamp handed out is below it
 //! kind 2  id 0         next id for callers of AllocIds: u64 BE
@@ -38,8 +38,7 @@ const KIND_CLUSTER_ID: u32 = 11;
 
 fn key(kind: u32, id: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(LEN);
-    key.put_u32(keyspace::PD_KEYSPACE);
-    key.put_u32(kind);
+    key.put_u64(keyspace::table_word(keyspace::PD_KEYSPACE, kind.into()));
     key.put_u64(id);
     key.freeze()
 }

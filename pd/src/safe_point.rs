@@ -112,7 +112,7 @@ impl SafePoint {
         }
 
         let silent = |since: u64| now_ms > since.saturating_add(self.rules.silent_ms);
-        let mut next = subtract_ms(at, self.rules.retention_ms);
+        let mut next = at;
         for store in stores {
             match self.last_reports.get(store) {
                 Some(heartbeat) if silent(heartbeat.at_ms) => {}
@@ -127,6 +127,7 @@ impl SafePoint {
 
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
+        let next = next.min(subtract_ms(at, self.rules.retention_ms));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
         debug_assert!(next <= at, "the safe point never passes PD's time");
         (next > self.grant.refuse_below).then_some(next)
@@ -193,6 +194,14 @@ mod tests {
     /// PD's timestamp in these tests: its monotonic clock plus 1,000,000 ms.
     fn of(now_ms: u64) -> Timestamp {
         ts(1_000_000 + now_ms)
+    }
+
+    #[test]
+    fn the_retention_may_exceed_the_limit_for_open_transactions() {
+        let rules = GcRules { retention_ms: 700_000, ..RULES };
+        let mut pd = SafePoint::restore(rules, Timestamp::ZERO, 0);
+        pd.report(A, 10, of(10), report(0, 0));
+        assert_eq!(pd.next(20, of(20), &[A]), Some(ts(300_020)));
     }
 
     #[test]

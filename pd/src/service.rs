@@ -171,7 +171,10 @@ impl Service {
         let cluster_ids = load_u64(&durable, keys::next_id(Sequence::Cluster))?;
         let published = load_u64(&durable, keys::catalog_version())?.unwrap_or(0);
         let stores = stores::load_or_bootstrap(&*meta, &durable, settings.cluster, &settings.founders).await?;
+        let store_ids = load_u64(&durable, keys::next_id(Sequence::Stores))?;
+        let largest_store = stores.iter().map(|store| store.id).max().unwrap_or(0);
         let ids = NextIds::restore(callers, cluster_ids, largest_bootstrap_id(&settings));
+        let ids = ids.with_stores(store_ids, largest_store);
 
         let mut rules = settings.rules.clone();
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);

@@ -35,7 +35,9 @@ pub fn writes(
 
     let callers = keys::next_id(Sequence::Callers);
     let cluster = keys::next_id(Sequence::Cluster);
-    let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
+    let stores = keys::next_id(Sequence::Stores);
+    let next_store = number(&stores)?.max(largest_id).saturating_add(IDS_SKIPPED);
+    let next_caller = number(&callers)?.max(FIRST_USER_TABLE).saturating_add(IDS_SKIPPED);
     let next_cluster = number(&cluster)?.max(largest_id).saturating_add(IDS_SKIPPED);
     // Move the timestamp bound past anything that the lost PD issued, which is at most `WINDOW_MS` ahead of its
     // clock.
@@ -44,6 +46,7 @@ pub fn writes(
     let mut writes = vec![
         (callers, Some(keys::encode_u64(next_caller))),
         (cluster, Some(keys::encode_u64(next_cluster))),
+        (stores, Some(keys::encode_u64(next_store))),
         (keys::window(), Some(keys::encode_u64(bound))),
     ];
 
@@ -80,10 +83,11 @@ mod tests {
         let number = |key| keys::decode_u64(writes[&key].as_ref().unwrap()).unwrap();
         assert_eq!(number(keys::next_id(Sequence::Callers)), 500 + IDS_SKIPPED);
         assert_eq!(number(keys::next_id(Sequence::Cluster)), 77 + IDS_SKIPPED);
+        assert_eq!(number(keys::next_id(Sequence::Stores)), 77 + IDS_SKIPPED);
         assert_eq!(number(keys::window()), 9_000 + WINDOW_MS);
         let removed = wire::Store::decode(writes[&keys::store(StoreId(2))].clone().unwrap()).unwrap();
         assert_eq!((removed.state(), removed.address.as_str()), (StoreState::Removed, "n2:1"));
-        assert_eq!(writes.len(), 4, "store 1 stays, store 9 was never there");
+        assert_eq!(writes.len(), 5, "store 1 stays, store 9 was never there");
 
         durable.insert(keys::window(), Bytes::from_static(b"xx"));
         assert!(super::writes(&durable, &[], 0, 0).is_err());

@@ -53,3 +53,13 @@ id!(
 
 /// The region that stores the placement driver's (PD's) state. Its leader acts as PD.
 pub const PD_REGION: RegionId = RegionId(1);
+
+impl StoreId {
+    /// The number of different values of [`Self::pid_prefix`].
+    pub const PID_PREFIXES: u64 = 1024;
+
+    /// Returns the upper 10 bits of the process ids of the store's SQL sessions.
+    pub fn pid_prefix(self) -> u32 {
+        (self.0 % Self::PID_PREFIXES) as u32
+    }
+}

@@ -146,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn row(table: u32, n: u8) -> Bytes {
+    fn row(table: u64, n: u8) -> Bytes {
         [&index_prefix(1, table, 0)[..], &[n]].concat().into()
     }
 
@@ -194,8 +194,8 @@ mod tests {
     #[test]
     fn joined_zones_keep_their_bounds() {
         let mut zones = bounded_at(1);
-        let tables = 1..=MAX_ZONES as u32;
-        let version = |table: u32| codec::versioned(&row(table, 0), Timestamp(u64::from(table)));
+        let tables = 1..=MAX_ZONES as u64;
+        let version = |table: u64| codec::versioned(&row(table, 0), Timestamp(table));
         for table in tables.clone() {
             zones.record_unlogged_version(&version(table));
         }

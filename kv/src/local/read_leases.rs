@@ -13,10 +13,10 @@ use crate::{
     CacheLimits, CommitOptions, ReadLeaseLimits, SortedRunBuilder, planted::PlantedSlot, service::READ_LEASE_DURATION,
 };
 
-const TABLE_ID: u32 = FIRST_USER_TABLE;
+const TABLE_ID: u64 = FIRST_USER_TABLE;
 const WRITE_FREE_TIME_BEFORE_LEASE: Duration = Duration::from_millis(200);
 
-fn key(table: u32) -> Bytes {
+fn key(table: u64) -> Bytes {
     index_prefix(SQL_KEYSPACE, table, 0)
 }
 
@@ -27,19 +27,19 @@ async fn call_store(local: &LocalKv, body: Body) -> KvResponse {
 }
 
 /// Asks for a lease with a key that no test writes.
-async fn gets_lease(local: &LocalKv, table: u32) -> bool {
+async fn gets_lease(local: &LocalKv, table: u64) -> bool {
     let keys = vec![index_prefix(SQL_KEYSPACE, table, 1)];
     let response = call_store(local, Body::Get(GetRequest { keys, wants_lease: true, ..Default::default() })).await;
     matches!(response.body, Some(kv_response::Body::Get(get)) if get.lease_index.is_some())
 }
 
-async fn gets_lease_after_quiet_period(local: &LocalKv, table: u32) -> bool {
+async fn gets_lease_after_quiet_period(local: &LocalKv, table: u64) -> bool {
     assert!(!gets_lease(local, table).await);
     local.clock.sleep(WRITE_FREE_TIME_BEFORE_LEASE).await;
     gets_lease(local, table).await
 }
 
-async fn write(local: &LocalKv, table: u32) -> Timestamp {
+async fn write(local: &LocalKv, table: u64) -> Timestamp {
     let txn = local.client.begin().await.unwrap();
     txn.put(key(table), "value").unwrap();
     txn.commit(CommitOptions::default()).await.unwrap()

@@ -244,7 +244,7 @@ impl RequestContext<'_> {
     }
 
     /// Scans one page of `range`, and passes its rows through the work that the gateway has pushed down to the store.
-    /// The result is the reply's chunk.
+    /// The result is the reply's chunk. If that work declines a row, the reply has the page's rows as they are.
     fn scan_pushdown_page(
         &self,
         snapshot: &RegionSnapshot,
@@ -258,7 +258,10 @@ impl RequestContext<'_> {
 
         let mut sink = scan.start(&request.pushdown).map_err(MvccError::Pushdown)?;
         let push = |key: &[u8], value: &[u8]| sink.push(key, value).map_err(MvccError::Pushdown);
-        let (end, rows) = scan_page(snapshot.engine.as_ref(), range, scan_spec_of(request), bypass, push)?;
+        let (end, rows) = match scan_page(snapshot.engine.as_ref(), range, scan_spec_of(request), bypass, push) {
+            Err(MvccError::Pushdown(_)) => return scan_key_value_page(snapshot, range, request, bypass),
+            outcome => outcome?,
+        };
 
         let chunk: ScanChunk = sink.finish().map_err(MvccError::Pushdown)?;
         let mut page = page_reply(end, rows, Vec::new());

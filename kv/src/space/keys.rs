@@ -2,12 +2,12 @@
 //! I/O.
 //!
 //! ```text
-//! keyspace 2 ‖ 0 ‖ 0 ‖ bytes(name)          1u8 ‖ mode u8 ‖ keyspace u32      the namespace of this name
-//! keyspace N ‖ 0 ‖ 0 ‖ bytes(key)           strong:    1u8 ‖ value
+//! keyspace 2 ‖ 0 ‖ 0 ‖ bytes(name)          1u8 ‖ mode u8 ‖ id u64            the namespace of this name
+//! keyspace 3 ‖ id ‖ 0 ‖ bytes(key)          strong:    1u8 ‖ value
 //!                                           eventual:  see `lww`
 //!
 //! bytes(b)   b with each 00 escaped as 00 FF, followed by 00 01: prefix-free, and sorts like b
-//! token      1u8 ‖ keyspace u32 ‖ read_ts u64 ‖ reverse u8 ‖ border          a scan's resume point, opaque to clients
+//! token      1u8 ‖ id u64 ‖ read_ts u64 ‖ reverse u8 ‖ border                a scan's resume point, opaque to clients
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -38,8 +38,8 @@ pub struct Namespace {
     pub name: String,
     /// The consistency mode, which never changes.
     pub mode: Mode,
-    /// The keyspace id that prefixes the namespace's keys.
-    pub keyspace: u32,
+    /// The id in the prefix of the namespace's keys.
+    pub id: u64,
 }
 
 /// Validates a namespace's name. The error says what is wrong.
@@ -85,50 +85,55 @@ fn unescape(mut bytes: &[u8]) -> Option<Bytes> {
 }
 
 /// Encodes a client's key as it is stored in regions.
-pub fn encode(keyspace: u32, key: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(keyspace::PREFIX_LEN + key.len() + 2);
-    out.put_slice(&keyspace::index_prefix(keyspace, 0, 0));
+pub fn encode(namespace_id: u64, key: &[u8]) -> Bytes {
+    escape_after(&keyspace::index_prefix(keyspace::NAMESPACE_DATA_KEYSPACE, namespace_id, 0), key)
+}
+
+fn escape_after(prefix: &[u8], key: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(prefix.len() + key.len() + 2);
+    out.put_slice(prefix);
     escape(key, &mut out);
     out.freeze()
 }
 
 /// Decodes a stored key into the client's key. Returns `None` if it is not a namespace's key.
 pub fn decode(key: &[u8]) -> Option<Bytes> {
-    let (_, 0, 0, rest) = keyspace::split_prefix(key)? else { return None };
+    let (_, _, 0, rest) = keyspace::split_prefix(key)? else { return None };
     unescape(rest)
 }
 
 /// Returns the stored range of the keys `start..end`. An empty `end` means the end of the namespace.
-pub fn range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
-    let end = if end.is_empty() { keyspace::index_range(keyspace, 0, 0).end } else { encode(keyspace, end) };
-    KeyRange::new(encode(keyspace, start), end)
+pub fn range(namespace_id: u64, start: &[u8], end: &[u8]) -> KeyRange {
+    let all_keys = keyspace::index_range(keyspace::NAMESPACE_DATA_KEYSPACE, namespace_id, 0);
+    let end = if end.is_empty() { all_keys.end } else { encode(namespace_id, end) };
+    KeyRange::new(encode(namespace_id, start), end)
 }
 
 /// Returns the key of the record that defines the namespace `name`.
 pub fn registry_key(name: &str) -> Bytes {
-    encode(keyspace::NAMESPACES_KEYSPACE, name.as_bytes())
+    escape_after(&registry().start, name.as_bytes())
 }
 
 /// Returns the range of all namespace records.
 pub fn registry() -> KeyRange {
-    range(keyspace::NAMESPACES_KEYSPACE, b"", b"")
+    keyspace::index_range(keyspace::NAMESPACES_KEYSPACE, 0, 0)
 }
 
-/// Encodes the record that defines a namespace: its mode and its keyspace id.
-pub fn encode_namespace(mode: Mode, keyspace: u32) -> Bytes {
-    let mut out = BytesMut::with_capacity(6);
+/// Encodes the record that defines a namespace: its mode and its id.
+pub fn encode_namespace(mode: Mode, namespace_id: u64) -> Bytes {
+    let mut out = BytesMut::with_capacity(10);
     out.put_u8(VERSION);
     out.put_u8(match mode {
         Mode::Strong => 1,
         Mode::Eventual => 2,
     });
-    out.put_u32(keyspace);
+    out.put_u64(namespace_id);
     out.freeze()
 }
 
 /// Decodes a record from [`encode_namespace`]. Returns `None` if it is malformed or has another format version.
-pub fn decode_namespace(mut record: &[u8]) -> Option<(Mode, u32)> {
-    if record.len() != 6 || record.get_u8() != VERSION {
+pub fn decode_namespace(mut record: &[u8]) -> Option<(Mode, u64)> {
+    if record.len() != 10 || record.get_u8() != VERSION {
         return None;
     }
     let mode = match record.get_u8() {
@@ -136,7 +141,7 @@ pub fn decode_namespace(mut record: &[u8]) -> Option<(Mode, u32)> {
         2 => Mode::Eventual,
         _ => return None,
     };
-    Some((mode, record.get_u32()))
+    Some((mode, record.get_u64()))
 }
 
 /// Encodes a value for storage in a strongly consistent namespace, by prefixing the format version.
@@ -155,8 +160,8 @@ pub fn decode_value(record: Bytes) -> Option<Bytes> {
 /// The resume point of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The keyspace id of the namespace.
-    pub keyspace: u32,
+    /// The id of the namespace.
+    pub namespace_id: u64,
     /// The scan's snapshot.
     pub read_ts: Timestamp,
     /// Whether the scan runs in reverse.
@@ -168,9 +173,9 @@ pub struct Token {
 impl Token {
     /// Encodes the token for the client.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(14 + self.border.len());
+        let mut out = BytesMut::with_capacity(18 + self.border.len());
         out.put_u8(VERSION);
-        out.put_u32(self.keyspace);
+        out.put_u64(self.namespace_id);
         out.put_u64(self.read_ts.0);
         out.put_u8(u8::from(self.reverse));
         out.put_slice(&self.border);
@@ -179,19 +184,19 @@ impl Token {
 
     /// Decodes a client's token. Returns `None` if it is malformed.
     pub fn decode(mut token: Bytes) -> Option<Token> {
-        // The fixed part has 14 bytes: version, keyspace, timestamp and direction.
-        if token.len() < 14 || token.get_u8() != VERSION {
+        // The fixed part has 18 bytes: version, namespace id, timestamp and direction.
+        if token.len() < 18 || token.get_u8() != VERSION {
             return None;
         }
 
-        let keyspace = token.get_u32();
+        let namespace_id = token.get_u64();
         let read_ts = Timestamp(token.get_u64());
         let reverse = match token.get_u8() {
             0 => false,
             1 => true,
             _ => return None,
         };
-        Some(Token { keyspace, read_ts, reverse, border: token })
+        Some(Token { namespace_id, read_ts, reverse, border: token })
     }
 }
 
@@ -225,9 +230,9 @@ mod tests {
 
         #[test]
         fn tokens_survive_and_random_bytes_are_refused_or_read(
-            border: Vec<u8>, read_ts: u64, keyspace: u32, reverse: bool, junk: Vec<u8>,
+            border: Vec<u8>, read_ts: u64, namespace_id: u64, reverse: bool, junk: Vec<u8>,
         ) {
-            let token = Token { keyspace, read_ts: Timestamp(read_ts), reverse, border: border.into() };
+            let token = Token { namespace_id, read_ts: Timestamp(read_ts), reverse, border: border.into() };
             prop_assert_eq!(Token::decode(token.encode()), Some(token));
             let _ = (Token::decode(junk.clone().into()), decode(&junk), decode_namespace(&junk), decode_value(junk.into()));
         }

@@ -13,7 +13,7 @@
 //! For `eventual` namespaces this module has only the access to regions ([`Namespaces::merge`],
 //! [`Namespaces::stored`]). [`lww`] has their conflict rule, and the queue of accepted writes is in `node`.
 //!
-//! [`keys`] describes the record formats. Namespaces are never dropped, and have their own keyspaces, separate from
+//! [`keys`] describes the record formats. Namespaces are never dropped, and have their own keyspace, separate from
 //! SQL's.
 
 pub mod keys;
@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use proto::{Timestamp, keyspace::NAMESPACES_KEYSPACE};
+use proto::{Timestamp, keyspace::LAST_TABLE};
 
 use crate::{Client, CommitOptions, CommitTsFloor, Error, ScanOptions, Txn, planted::Planted};
 
@@ -181,22 +181,22 @@ impl Namespaces {
         let txn = self.client.begin().await?;
         let key = keys::registry_key(name);
         if let Some(record) = txn.get(&key).await? {
-            let (existing_mode, keyspace) =
+            let (existing_mode, id) =
                 keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
-            let namespace = self.cache_namespace(Namespace { name: name.into(), mode: existing_mode, keyspace });
+            let namespace = self.cache_namespace(Namespace { name: name.into(), mode: existing_mode, id });
             return if existing_mode == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
         }
 
-        // The namespace gets a keyspace (key prefix) of its own, above the reserved ones.
         let id = self.client.pd().alloc_ids(1).await.map_err(Error::from)?;
-        let keyspace = u32::try_from(id).ok().filter(|id| *id > NAMESPACES_KEYSPACE);
-        let keyspace = keyspace.ok_or_else(|| Error::TooLarge("the ids of namespaces are used up".into()))?;
+        if id > LAST_TABLE {
+            return Err(Error::TooLarge("the ids of namespaces are used up".into()).into());
+        }
 
-        txn.insert(key, keys::encode_namespace(mode, keyspace))?;
+        txn.insert(key, keys::encode_namespace(mode, id))?;
         // Another client may have just created this namespace. Make that error retryable: the next attempt finds it.
         let make_retryable = |error| if matches!(error, Error::AlreadyExists { .. }) { Error::Aborted } else { error };
         txn.commit(NAMESPACE_COMMIT_OPTIONS).await.map_err(make_retryable)?;
-        Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
+        Ok(self.cache_namespace(Namespace { name: name.into(), mode, id }))
     }
 
     fn cache_namespace(&self, namespace: Namespace) -> Namespace {
@@ -213,8 +213,8 @@ impl Namespaces {
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let record = self.client.get_latest(&keys::registry_key(name)).await?;
         let record = record.ok_or_else(|| SpaceError::NoNamespace(name.into()))?;
-        let (mode, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
-        Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
+        let (mode, id) = keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
+        Ok(self.cache_namespace(Namespace { name: name.into(), mode, id }))
     }
 
     /// All namespaces, by name.
@@ -226,8 +226,8 @@ impl Namespaces {
             for (key, record) in page.rows {
                 let name = keys::decode(&key).and_then(|name| String::from_utf8(name.to_vec()).ok());
                 let namespace = name.zip(keys::decode_namespace(&record));
-                let (name, (mode, keyspace)) = namespace.ok_or_else(|| corruption_error("a namespace"))?;
-                namespaces.push(Namespace { name, mode, keyspace });
+                let (name, (mode, id)) = namespace.ok_or_else(|| corruption_error("a namespace"))?;
+                namespaces.push(Namespace { name, mode, id });
             }
         }
         Ok(namespaces)
@@ -242,7 +242,7 @@ impl Namespaces {
 
     /// Like `get`, but returns the stored records without decoding them, so that it works for both namespace modes.
     pub async fn stored(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        let stored_keys: Vec<_> = requested_keys.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
+        let stored_keys: Vec<_> = requested_keys.iter().map(|key| keys::encode(namespace.id, key)).collect();
         match &stored_keys[..] {
             // One key needs no snapshot, which saves the timestamp from PD.
             [key] => Ok(vec![self.client.get_latest(key).await?]),
@@ -265,7 +265,7 @@ impl Namespaces {
     async fn try_commit_changes(&self, namespace: &Namespace, changes: &[Change]) -> std::result::Result<(), Error> {
         let txn = self.client.begin().await?;
         for (key, value) in changes {
-            put_or_delete(&txn, keys::encode(namespace.keyspace, key), value.as_deref())?;
+            put_or_delete(&txn, keys::encode(namespace.id, key), value.as_deref())?;
         }
         txn.commit(NAMESPACE_COMMIT_OPTIONS).await.map(drop)
     }
@@ -280,7 +280,7 @@ impl Namespaces {
         value: Option<&Bytes>,
     ) -> Result<std::result::Result<(), Option<Bytes>>> {
         check_changes(&[(key.clone(), value.cloned())])?;
-        let key = keys::encode(namespace.keyspace, key);
+        let key = keys::encode(namespace.id, key);
         let mut retry = self.client.new_retry_state();
         loop {
             match self.compare_and_swap_once(&key, expected, value).await {
@@ -354,7 +354,7 @@ impl Namespaces {
 
             if page.rows.len() >= limit || bytes >= PAGE_BYTES_ABOUT {
                 let border = if query.reverse { range.end } else { range.start };
-                let token = Token { keyspace: namespace.keyspace, read_ts, reverse: query.reverse, border };
+                let token = Token { namespace_id: namespace.id, read_ts, reverse: query.reverse, border };
                 page.token = token.encode();
                 return Ok(page);
             }
@@ -374,7 +374,7 @@ impl Namespaces {
             }
         }
 
-        let mut range = keys::range(namespace.keyspace, &query.start, &query.end);
+        let mut range = keys::range(namespace.id, &query.start, &query.end);
         if query.token.is_empty() {
             return Ok((range, self.client.timestamp().await?));
         }
@@ -383,7 +383,7 @@ impl Namespaces {
         let token = Token::decode(query.token.clone());
         let is_own_token = |token: &Token| {
             let is_inside = token.border >= range.start && token.border <= range.end;
-            token.keyspace == namespace.keyspace && token.reverse == query.reverse && is_inside
+            token.namespace_id == namespace.id && token.reverse == query.reverse && is_inside
         };
         let Some(token) = token.filter(is_own_token) else {
             return Err(SpaceError::Bad("the token is not from a page of this scan".into()));
@@ -399,10 +399,10 @@ impl Namespaces {
 
     /// Merges timestamped writes into an eventually consistent namespace. A write older than the stored one has no
     /// effect.
-    pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
+    pub async fn merge(&self, namespace_id: u64, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let mut retry = self.client.new_retry_state();
         loop {
-            match self.try_store_writes_if_newer(keyspace, writes).await {
+            match self.try_store_writes_if_newer(namespace_id, writes).await {
                 Err(SpaceError::Kv(error)) if error.is_retryable() => retry.back_off(error).await?,
                 other => return other,
             }
@@ -410,8 +410,8 @@ impl Namespaces {
     }
 
     /// Makes one attempt of [`Namespaces::merge`]: stores each write that is newer than its key's stored one.
-    async fn try_store_writes_if_newer(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
-        let stored_keys: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
+    async fn try_store_writes_if_newer(&self, namespace_id: u64, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
+        let stored_keys: Vec<_> = writes.iter().map(|(key, _)| keys::encode(namespace_id, key)).collect();
         let txn = self.client.begin().await?;
         let records = txn.get_many(&stored_keys).await?;
 

@@ -19,7 +19,7 @@ fn b(text: &str) -> Bytes {
 
 async fn strong(spaces: &Namespaces) -> Namespace {
     let namespace = spaces.create("things", Mode::Strong).await.unwrap();
-    assert_eq!(namespace.keyspace, 1000, "the borders of the tests' regions are inside");
+    assert_eq!(namespace.id, 1000, "the borders of the tests' regions are inside");
     namespace
 }
 
@@ -132,8 +132,8 @@ async fn late_writes_of_an_eventual_namespace_have_no_effect() {
     let space = spaces.create("events", Mode::Eventual).await.unwrap();
     let stamp = |wall_ms| lww::Stamp { wall_ms, count: 0, store: proto::StoreId(1) };
     let write = |wall_ms, value: Option<&str>| StampedWrite { stamp: stamp(wall_ms), value: value.map(b) };
-    spaces.merge(space.keyspace, &[(b("a"), write(5, Some("new"))), (b("b"), write(5, None))]).await.unwrap();
-    spaces.merge(space.keyspace, &[(b("a"), write(4, Some("old"))), (b("b"), write(4, Some("old")))]).await.unwrap();
+    spaces.merge(space.id, &[(b("a"), write(5, Some("new"))), (b("b"), write(5, None))]).await.unwrap();
+    spaces.merge(space.id, &[(b("a"), write(4, Some("old"))), (b("b"), write(4, Some("old")))]).await.unwrap();
     let stored = spaces.stored(&space, &[b("a"), b("b")]).await.unwrap();
     let values: Vec<_> = stored.into_iter().map(|r| StampedWrite::decode(r.unwrap()).unwrap().value).collect();
     assert_eq!(values, [Some(b("new")), None]);
@@ -161,7 +161,7 @@ async fn bad_requests_are_refused() {
     let scan = async |query: ScanQuery| bad(spaces.scan(&space, &query).await.unwrap_err());
     assert!(scan(ScanQuery { token: b("junk"), ..ScanQuery::default() }).await.contains("token"));
     assert!(scan(ScanQuery { start: Bytes::from(vec![1; 3000]), ..ScanQuery::default() }).await.contains("border"));
-    let other = Token { keyspace: 7, read_ts: Timestamp(1), reverse: false, border: keys::encode(7, b"a") };
+    let other = Token { namespace_id: 7, read_ts: Timestamp(1), reverse: false, border: keys::encode(7, b"a") };
     assert!(scan(ScanQuery { token: other.encode(), ..ScanQuery::default() }).await.contains("token"));
 
     // The longest key of zero bytes, which doubles in length when escaped, is accepted.

@@ -96,7 +96,7 @@ impl EventualWriter {
         // Sync while holding the lock, so that readers see only durable writes, and records are written in timestamp
         // order.
         let mut queue = self.queue.lock();
-        let stamped = queue.stamp(namespace.keyspace, changes, self.time.physical_ms(), self.store.store());
+        let stamped = queue.stamp(namespace.id, changes, self.time.physical_ms(), self.store.store());
         let full =
             |QueueFull| Error::Unavailable("the queue of eventual writes is full: its regions can't be reached".into());
         let stamped = stamped.map_err(full)?;
@@ -120,8 +120,8 @@ impl EventualWriter {
         for key in requested_keys {
             // Read the write queue before the region. A write that leaves the queue between the two reads is then found
             // in the region.
-            let queued_write = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();
-            let stored = match self.read_local(&keys::encode(namespace.keyspace, key))? {
+            let queued_write = self.queue.lock().get(&(namespace.id, key.clone())).cloned();
+            let stored = match self.read_local(&keys::encode(namespace.id, key))? {
                 Some(stored) => stored,
                 None => self.spaces.stored(namespace, std::slice::from_ref(key)).await?.pop().flatten(),
             };
@@ -180,7 +180,7 @@ impl EventualWriter {
             };
 
             // The writes leave the queue only after their regions have them, so a crash in between loses none.
-            match self.spaces.merge(batch.keyspace, &batch.writes).await {
+            match self.spaces.merge(batch.namespace_id, &batch.writes).await {
                 Ok(()) => {
                     failing = false;
                     if let Err(error) = self.remove_flushed(batch) {

@@ -2,7 +2,7 @@
 //! module does no I/O.
 //!
 //! ```text
-//! 'N' 'q' ‖ number u64   1u8 ‖ keyspace u32 ‖ length of key u32 ‖ key ‖ timestamped write (see `kv::space::lww`)
+//! 'N' 'q' ‖ number u64   1u8 ‖ namespace id u64 ‖ length of key u32 ‖ key ‖ timestamped write (see `kv::space::lww`)
 //! 'N' 't'                the last write timestamp, encoded as a deletion, so that timestamps grow across restarts
 //! ```
 
@@ -25,8 +25,8 @@ const CARRIED_KEYS: usize = 256;
 /// Maximum bytes of queued writes that are written to the regions in one transaction.
 const CARRIED_BYTES: usize = 4 << 20;
 
-/// A namespace's keyspace id, and a key in it.
-pub type NamespacedKey = (u32, Bytes);
+/// A namespace's id, and a key in it.
+pub type NamespacedKey = (u64, Bytes);
 
 /// Returns the engine key under which the queued write with this serial number is persisted.
 pub fn record_key(number: u64) -> Bytes {
@@ -49,7 +49,7 @@ pub fn stamp_key() -> Bytes {
 fn encode(place: &NamespacedKey, write: &StampedWrite) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(VERSION);
-    out.put_u32(place.0);
+    out.put_u64(place.0);
     // The cast is safe: key lengths were validated, and are far below 4 GiB.
     out.put_u32(place.1.len() as u32);
     out.put_slice(&place.1);
@@ -58,17 +58,17 @@ fn encode(place: &NamespacedKey, write: &StampedWrite) -> Bytes {
 }
 
 fn decode(mut record: Bytes) -> Option<(NamespacedKey, StampedWrite)> {
-    if record.len() < 9 || record.get_u8() != VERSION {
+    if record.len() < 13 || record.get_u8() != VERSION {
         return None;
     }
 
-    let keyspace = record.get_u32();
+    let namespace_id = record.get_u64();
     let length = record.get_u32() as usize;
     if record.len() < length {
         return None;
     }
     let key = record.split_to(length);
-    Some(((keyspace, key), StampedWrite::decode(record)?))
+    Some(((namespace_id, key), StampedWrite::decode(record)?))
 }
 
 /// A queued write, with the serial number under which it is persisted in the local engine.
@@ -93,8 +93,8 @@ pub struct Queue {
 /// A batch of queued writes that is being written to the replicated regions.
 #[derive(Debug, Default)]
 pub struct FlushBatch {
-    /// The keyspace id of the writes' namespace.
-    pub keyspace: u32,
+    /// The id of the writes' namespace.
+    pub namespace_id: u64,
     /// The batch's keys, each with its queued write.
     pub writes: Vec<(Bytes, StampedWrite)>,
     numbers: Vec<u64>,
@@ -145,7 +145,7 @@ impl Queue {
     /// them to [`Queue::accept`].
     pub fn stamp(
         &mut self,
-        keyspace: u32,
+        namespace_id: u64,
         changes: &[(Bytes, Option<Bytes>)],
         wall_ms: u64,
         store: StoreId,
@@ -161,7 +161,7 @@ impl Queue {
             self.next_serial += 1;
 
             let write = StampedWrite { stamp: self.last_stamp, value: value.clone() };
-            let place = (keyspace, key.clone());
+            let place = (namespace_id, key.clone());
             accepted_writes.push(AcceptedWrite {
                 record: (record_key(number), encode(&place, &write)),
                 key: place,
@@ -194,11 +194,11 @@ impl Queue {
 
     /// Returns the next batch of queued writes, all of one namespace.
     pub fn next_batch(&self) -> Option<FlushBatch> {
-        let keyspace = self.waiting.keys().next()?.0;
-        let mut batch = FlushBatch { keyspace, ..FlushBatch::default() };
+        let namespace_id = self.waiting.keys().next()?.0;
+        let mut batch = FlushBatch { namespace_id, ..FlushBatch::default() };
 
         let mut bytes = 0;
-        let namespace_writes = self.waiting.iter().take_while(|(place, _)| place.0 == keyspace).take(CARRIED_KEYS);
+        let namespace_writes = self.waiting.iter().take_while(|(place, _)| place.0 == namespace_id).take(CARRIED_KEYS);
         for (place, waiting) in namespace_writes {
             bytes += entry_size(place, &waiting.write);
             if bytes > CARRIED_BYTES && !batch.writes.is_empty() {
@@ -216,7 +216,7 @@ impl Queue {
     /// persist that timestamp and then delete the records.
     pub fn remove_batch(&mut self, batch: FlushBatch) -> (Vec<Bytes>, Bytes) {
         for (key, write) in batch.writes {
-            let place = (batch.keyspace, key);
+            let place = (batch.namespace_id, key);
             // Retain a newer write that has replaced this one meanwhile.
             if self.waiting.get(&place).is_some_and(|w| w.write.stamp == write.stamp) {
                 self.waiting.remove(&place);

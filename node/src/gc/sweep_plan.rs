@@ -124,7 +124,7 @@ mod tests {
 
     const LARGE_ROWS: u32 = 50_000;
 
-    fn write(engine: &MemoryEngine, table: u32, rows: impl Iterator<Item = u32>, ts: u64) {
+    fn write(engine: &MemoryEngine, table: u64, rows: impl Iterator<Item = u32>, ts: u64) {
         let put = |row: u32| {
             let key =
                 kv::codec::versioned(&[&index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat(), Timestamp(ts));
@@ -139,7 +139,7 @@ mod tests {
         while !plan.is_finished() {
             plan.advance(engine).unwrap();
         }
-        let is_swept = |table: &u32| plan.ranges.iter().any(|range| range.contains(&index_range(1, *table, 0).start));
+        let is_swept = |table: &u64| plan.ranges.iter().any(|range| range.contains(&index_range(1, *table, 0).start));
         let tables = Vec::from_iter((1..=4).filter(is_swept));
         assert_eq!(plan.is_partial, tables.len() < 4);
         tables

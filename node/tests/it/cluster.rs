@@ -9,7 +9,7 @@ use proto::{KeyRange, Timestamp, keyspace, wire::StoreState};
 use crate::harness::{Host, Net, ready, three, wait_for};
 
 /// A row of a user table: tables 100, 101, 102 lie in regions 2, 3, 4.
-fn key(table: u32, row: u32) -> Bytes {
+fn key(table: u64, row: u32) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, 0).to_vec();
     key.extend(row.to_be_bytes());
     key.into()

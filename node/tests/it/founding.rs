@@ -48,7 +48,7 @@ async fn a_wiped_founder_and_a_newcomer_join_as_new_stores() {
     let timestamp = kv::Pd::timestamp(&newcomer.node.pd_client()).await;
     assert!(timestamp.is_ok(), "its gateway works: {timestamp:?}");
     let txn = newcomer.node.client().begin().await.expect("PD answers");
-    assert_eq!(txn.get(b"\0\0\0\x01\0\0\0\x64\0\0\0\0x").await, Ok(None));
+    assert_eq!(txn.get(b"\0\x01\0\0\0\0\0\x64\0\0\0\0x").await, Ok(None));
 
     // The newcomer keeps its store id across a restart.
     let again = Host::start(&net, "d", "a,b,c", newcomer.kill()).await.expect("starts");

@@ -13,7 +13,7 @@ use proto::{
 
 use crate::harness::{Host, Net, ready, three, wait_for};
 
-fn key(table: u32, row: u32) -> Bytes {
+fn key(table: u64, row: u32) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, 0).to_vec();
     key.extend(row.to_be_bytes());
     key.into()
@@ -66,7 +66,7 @@ async fn write(host: &Host, rows: std::ops::Range<u32>) {
     txn.commit(CommitOptions::default()).await.expect("commits");
 }
 
-async fn count(host: &Host, table: u32) -> usize {
+async fn count(host: &Host, table: u64) -> usize {
     let txn = host.node.client().begin().await.expect("PD answers");
     let mut count = 0;
     for row in 0..100 {

@@ -1,10 +1,10 @@
-//! Merges two adjacent regions that are small and idle, and have the same placement policy. It never merges across a
-//! table boundary, because the region would probably be split there again.
+//! Merges two adjacent regions that are small and idle, and have the same placement policy. Borders between tables
+//! are no exception, so the regions of dropped tables go.
 //!
 //! The parts of a split by size merge sooner and up to a larger size, so that they average over a third of the split
 //! size. They shrink when a load's locks become versions, when it is rolled back, and after a large delete.
 
-use proto::{KeyRange, PD_REGION, StoreId, keyspace};
+use proto::{PD_REGION, StoreId};
 
 use super::split_region::split_ahead_bytes;
 use crate::{
@@ -29,7 +29,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     }
 
     let right = scheduling_view.cluster.right_of(view)?;
-    if !may_merge(view, right) || is_table_border(&right.region.range) {
+    if !may_merge(view, right) {
         return None;
     }
 
@@ -73,8 +73,8 @@ pub fn may_merge(a: &RegionView, b: &RegionView) -> bool {
     same && a.id() != PD_REGION && b.id() != PD_REGION
 }
 
-fn keyspace_of(start: &[u8]) -> Option<u32> {
-    start.first_chunk::<4>().map(|word| u32::from_be_bytes(*word))
+fn keyspace_of(start: &[u8]) -> Option<u16> {
+    start.first_chunk().map(|number| u16::from_be_bytes(*number))
 }
 
 /// Returns the steps of a merge. The source's replicas first move to the target's stores.
@@ -94,9 +94,4 @@ pub fn steps(scheduling_view: &SchedulingView<'_>, source: &RegionView, target: 
     };
     steps.push(Step::Merge { into: target.id() });
     Some(steps)
-}
-
-/// Returns whether the range starts exactly at a table boundary.
-fn is_table_border(range: &KeyRange) -> bool {
-    range.start.len() <= keyspace::PREFIX_LEN - 4
 }

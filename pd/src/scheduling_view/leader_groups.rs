@@ -99,6 +99,6 @@ fn regions_in_use<'a>(
 }
 
 /// Returns the keyspace and the id of the table that a region's border cuts; `None` for a border between tables.
-fn table_cut_at(border: &[u8]) -> Option<(u32, u32)> {
+fn table_cut_at(border: &[u8]) -> Option<(u16, u64)> {
     keyspace::split_prefix(border).map(|(space, table, ..)| (space, table))
 }

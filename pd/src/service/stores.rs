@@ -12,8 +12,7 @@ use proto::{
 use super::{RequestError, Service};
 use crate::{ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
 
-/// The maximum number of stores that can register. It is far above any real cluster, and only stops a faulty client
-/// from registering stores without end.
+/// The maximum number of stores in a cluster, not counting removed ones. It is below [`StoreId::PID_PREFIXES`].
 const MAX_STORES: usize = 1_000;
 /// Length of a data directory's UUID.
 const UUID_LEN: usize = 16;
@@ -101,7 +100,11 @@ impl Service {
         predecessors: &[u64],
     ) -> Result<u64, RequestError> {
         let evicted = self.stores_to_evict(now, &requested_store.address, predecessors)?;
-        let allocated = self.state.lock().ids.take(Sequence::Cluster, 1);
+        let allocated = {
+            let mut state = self.state.lock();
+            let live_stores = state.cluster.member_ids();
+            state.ids.take_store(&live_stores)
+        };
         let (id, next) = allocated.ok_or(RequestError::Refused("the ids are used up".into()))?;
         let record = wire::Store { id, state: wire::StoreState::Up as i32, ..requested_store };
         tracing::info!(store = id, address = record.address, "a new store joins");
@@ -109,7 +112,7 @@ impl Service {
         // One write holds the records and the id counter, so that a new PD cannot issue the store's id again.
         let records: Vec<_> = evicted.into_iter().chain([record]).collect();
         let mut writes: Vec<_> = records.iter().map(record_write).collect();
-        writes.push((keys::next_id(Sequence::Cluster), Some(keys::encode_u64(next))));
+        writes.push((keys::next_id(Sequence::Stores), Some(keys::encode_u64(next))));
         self.write(writes).await?;
 
         let mut state = self.state.lock();
@@ -130,7 +133,7 @@ impl Service {
         predecessors: &[u64],
     ) -> Result<Vec<wire::Store>, RequestError> {
         let state = self.state.lock();
-        if state.cluster.store_count() >= MAX_STORES {
+        if state.cluster.member_ids().len() >= MAX_STORES {
             return Err(RequestError::Refused(format!("the cluster has {MAX_STORES} stores already")));
         }
 

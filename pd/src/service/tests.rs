@@ -404,7 +404,7 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
         Body::Plan(wire::PlanRequest { kind: Some(wire::plan_request::Kind::Split(request)), epoch: None })
     };
 
-    admin(&pd, now(1), split(b"\0\0\0\x01m")).await.expect("planned");
+    admin(&pd, now(1), split(b"\0\x01m")).await.expect("planned");
     let steps = report(&pd, now(2), 1, vec![]).await;
     let Some(wire::region_step::Kind::Split(step)) = &steps[0].kind else { panic!("{steps:?}") };
     let used = step.ids[0].peer_ids.iter().chain([&step.ids[0].region_id]).max().copied();
@@ -414,7 +414,7 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
     let new = lead(&region, 6, now(0)).await;
     report_all(&new, now(0)).await;
     report(&new, now(0), 1, vec![led_by(1, &[1, 2, 3])]).await;
-    admin(&new, now(1), split(b"\0\0\0\x01m")).await.expect("planned anew");
+    admin(&new, now(1), split(b"\0\x01m")).await.expect("planned anew");
     let steps = report(&new, now(2), 1, vec![]).await;
     let Some(wire::region_step::Kind::Split(step)) = &steps[0].kind else { panic!("{steps:?}") };
     assert!(Some(step.ids[0].region_id) > used);

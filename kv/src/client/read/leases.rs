@@ -37,7 +37,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE_DURATION.as_
 const MAX_TRACKED_READ_LEASES: usize = 4096;
 
 /// The keys that a lease covers: a region, its epoch, and a table.
-type LeasedRegionAndTable = (RegionId, Epoch, u32);
+type LeasedRegionAndTable = (RegionId, Epoch, u64);
 
 #[derive(Default)]
 struct ReadLeaseState {

@@ -36,7 +36,7 @@ pub struct ScanOptions {
     /// the store's columnar cache.
     pub keys_only: bool,
     /// The encoded part of the query that the store runs on the scanned rows. If set, each page of results has a
-    /// columnar `chunk` instead of `rows`.
+    /// columnar `chunk` instead of `rows`, unless the store has declined one of its rows ([`crate::ScanSink::push`]).
     pub pushdown: Option<Bytes>,
     /// With `pushdown`: the intervals of column values that the caller filters by. The store may omit rows with a value
     /// outside of them.
@@ -51,7 +51,7 @@ pub struct ScanOptions {
 /// One batch of a scan's results. An empty page does not mean that the scan has ended.
 #[derive(Clone, Default)]
 pub struct Page {
-    /// The keys and their values, in the scan's order. Empty for a pushed-down scan.
+    /// The keys and their values, in the scan's order. Empty if there is a `chunk`.
     pub rows: Vec<(Bytes, Bytes)>,
     /// For a pushed-down scan: the columnar result that the store has computed.
     pub chunk: Option<ScanChunk>,
@@ -245,7 +245,7 @@ impl Scan {
 
     /// Builds a page of results from the store's rows and the transaction's buffered writes in `covered`.
     fn build_page(&self, covered: KeyRange, response: ScanResponse, chunk: Option<ScanChunk>) -> Page {
-        if self.options.pushdown.is_some() {
+        if self.options.pushdown.is_some() && (chunk.is_some() || self.options.keys_only) {
             return Page { rows: Vec::new(), chunk, row_count: response.rows };
         }
 

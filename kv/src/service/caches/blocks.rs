@@ -141,7 +141,11 @@ impl RequestContext<'_> {
         let delta_read = if self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
             DeltaRead::Layer(Arc::clone(&cached_delta))
         } else {
-            cached_delta.refresh(&read, (&part, &block.spec), outdated_keys, &bypassed_locks)?
+            match cached_delta.refresh(&read, (&part, &block.spec), outdated_keys, &bypassed_locks) {
+                // The block cannot take a newer row. Without it, a scan of other columns can build one that does.
+                Err(MvccError::Pushdown(_)) => DeltaRead::TooLarge,
+                outcome => outcome?,
+            }
         };
         let delta = match delta_read {
             DeltaRead::Layer(delta) => delta,

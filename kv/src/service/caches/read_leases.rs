@@ -99,12 +99,12 @@ pub(in crate::service) struct ReadLeaseRegistry {
     pub(in crate::service) grant_conditions: Mutex<ReadLeaseLimits>,
     /// Whether `watched_tables` has an entry. Changed only under its mutex.
     has_write_watched_tables: AtomicBool,
-    watched_tables: Mutex<BTreeMap<u32, WatchedTable>>,
+    watched_tables: Mutex<BTreeMap<u64, WatchedTable>>,
 }
 
 impl ReadLeaseRegistry {
     /// Returns the watched tables that have one of `keys`.
-    fn watched_tables_of_keys(&self, keys: &[Bytes]) -> Vec<u32> {
+    fn watched_tables_of_keys(&self, keys: &[Bytes]) -> Vec<u64> {
         if !self.has_write_watched_tables.load(Ordering::SeqCst) {
             return Vec::new();
         }
@@ -122,8 +122,8 @@ impl ReadLeaseRegistry {
     }
 
     /// Returns the watched tables that overlap `range`.
-    fn watched_tables_in_range(&self, range: &KeyRange) -> Vec<u32> {
-        let overlaps = |table: &u32| table_range(SQL_KEYSPACE, *table).intersect(range).is_some();
+    fn watched_tables_in_range(&self, range: &KeyRange) -> Vec<u64> {
+        let overlaps = |table: &u64| table_range(SQL_KEYSPACE, *table).intersect(range).is_some();
         self.watched_tables.lock().keys().copied().filter(overlaps).collect()
     }
 
@@ -172,7 +172,7 @@ impl Service {
 impl SharedServiceState {
     /// Ends the quiet periods of `tables`, and drops the watches whose leases are over. Returns the remaining time of
     /// the other leases. A write must repeat the call until that is zero.
-    fn stop_read_leases(&self, tables: &[u32]) -> Duration {
+    fn stop_read_leases(&self, tables: &[u64]) -> Duration {
         if tables.is_empty() {
             return Duration::ZERO;
         }
@@ -288,7 +288,7 @@ impl RequestContext<'_> {
     }
 
     /// Stops new read leases on `tables`, and waits until the granted ones have ended.
-    async fn wait_for_table_leases(&self, tables: Vec<u32>) -> Result<(), RegionError> {
+    async fn wait_for_table_leases(&self, tables: Vec<u64>) -> Result<(), RegionError> {
         loop {
             let remaining = self.inner.stop_read_leases(&tables);
             if remaining.is_zero() {

@@ -354,7 +354,7 @@ fn now_ns(world: &World) -> u64 {
 fn key(list: u64) -> Bytes {
     let place = list % LISTS as u64;
     let generation = list / LISTS as u64;
-    let table = keyspace::FIRST_USER_TABLE + (place % TABLES) as u32;
+    let table = keyspace::FIRST_USER_TABLE + place % TABLES;
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, 1).to_vec();
     key.extend(place.to_be_bytes());
     key.extend(generation.to_be_bytes());

@@ -359,7 +359,7 @@ pub(super) fn decode_balance(value: Option<Bytes>) -> u64 {
 }
 
 fn key(table: u64, index: u32, id: u64) -> Bytes {
-    let table = keyspace::FIRST_USER_TABLE + (table % TABLES) as u32;
+    let table = keyspace::FIRST_USER_TABLE + table % TABLES;
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, index).to_vec();
     key.extend(id.to_be_bytes());
     key.into()
@@ -410,7 +410,7 @@ pub(super) async fn read_counter(txn: &kv::Txn, counter: u64) -> Result<Option<u
 
 /// Returns the key range of the index with the id `index`, in the table that holds account or counter number `of`.
 pub(super) fn index_range(of: u64, index: u32) -> KeyRange {
-    keyspace::index_range(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + (of % TABLES) as u32, index)
+    keyspace::index_range(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + of % TABLES, index)
 }
 
 /// Returns the number at the end of a key, such as the id of a transfer record.

@@ -88,7 +88,7 @@ enum Side {
 
 /// Returns the key of a pair's row in `table`. Table 0 holds the guard rows that withdrawals lock, and the other two
 /// tables hold one account each. So the three rows of a pair are initially in different regions.
-fn key(table: u32, pair: u64) -> Bytes {
+fn key(table: u64, pair: u64) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + table, 1).to_vec();
     key.extend(pair.to_be_bytes());
     key.into()
