@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use catalog::store::ids::InitialCounters;
 use clap::Args;
 use platform::{DEFAULT_LISTEN, tls::TlsFiles};
 use proto::wire::Build;
@@ -111,6 +112,9 @@ pub struct PlacementOptions {
     /// The number of regions for user tables that a new cluster starts with, cut at the first object ids [default: 1]
     #[arg(long, value_name = "N")]
     pub user_regions: Option<u32>,
+    /// For tests: a new cluster starts with its counters of oids and storage ids just below 2^32.
+    #[arg(long, value_name = "BOOL", hide = true)]
+    pub old_counters: Option<bool>,
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
     pub labels: Option<Vec<String>>,
@@ -186,6 +190,7 @@ impl PlacementOptions {
     fn or_defaults(self, base: PlacementOptions) -> PlacementOptions {
         PlacementOptions {
             user_regions: self.user_regions.or(base.user_regions),
+            old_counters: self.old_counters.or(base.old_counters),
             labels: self.labels.or(base.labels),
             down_after: self.down_after.or(base.down_after),
             split_size: self.split_size.or(base.split_size),
@@ -341,6 +346,8 @@ impl NodeSettings {
 /// A node's placement settings: its own location, and the rules that it applies while it is PD.
 #[derive(Clone, Debug)]
 pub struct Placement {
+    /// The values at which the counters of a new cluster start.
+    pub initial_counters: InitialCounters,
     /// This node's location labels.
     pub labels: BTreeMap<String, String>,
     /// The time without a heartbeat after which a store counts as down.
@@ -373,6 +380,7 @@ impl Placement {
         let gc_retention = duration_flag("--gc-retention", gc_retention, SECOND..=GC_RETENTION_MAX)?;
 
         Ok(Placement {
+            initial_counters: if options.old_counters == Some(true) { InitialCounters::OLD } else { InitialCounters::NEW },
             labels: by_name,
             down_after: down_after.unwrap_or(Duration::from_millis(defaults.down_after_ms)),
             split_bytes: split_bytes.unwrap_or(defaults.split_bytes),

@@ -246,6 +246,7 @@ impl Server {
             columnar: Some(Arc::new(self.query_engines.0.clone())),
             spill: self.query_engines.1.clone(),
             background: background::runtime(pg::stack::THREAD_STACK_BYTES).ok(),
+            initial_counters: self.settings.placement.initial_counters,
         });
 
         let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));

@@ -51,6 +51,7 @@ impl Port {
             columnar: Some(Arc::new(Engine::new(Limits::default()))),
             spill: Default::default(),
             background: None,
+            initial_counters: catalog::store::ids::InitialCounters::OLD,
         };
         let port = Self::open_on(node, config).await;
         local.service.serve_gateway(port.sql_listener.gateway().expect("it has started").clone());

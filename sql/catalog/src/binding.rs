@@ -253,7 +253,7 @@ impl CatalogSnapshot {
             extended.put(Arc::new(table.clone()));
             extended.shared()
         };
-        let relation = catalog.relation(pg::oids::oid_of(table.id));
+        let relation = catalog.relation(table.id);
         Ok((catalog, relation.ok_or_else(|| pg::Error::internal(format!("table {} has no row", table.name)))?))
     }
 
@@ -370,7 +370,7 @@ impl CatalogSnapshot {
         if oids.contains(&pg::oids::PUBLIC) {
             ids.insert(INITIAL_SCHEMA_ID);
         }
-        ids.extend(oids.into_iter().filter_map(|oid| pg::oids::object_of(oid).or(pg::oids::table_of(oid))));
+        ids.extend(oids.into_iter().filter_map(|oid| self.id_for_reference(oid)));
         ids.remove(&table.id);
         Ok(ids)
     }

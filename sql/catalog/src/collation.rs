@@ -6,7 +6,7 @@
 use pg::{
     ObjectKind,
     collation::{Collation, DatabaseLocale, KEY_VERSION, names_locale},
-    oids::object_of,
+    oids::is_user_defined,
 };
 
 use crate::{
@@ -72,7 +72,7 @@ impl TableDescriptor {
 
     /// Returns the ids of the user-defined collations of the columns.
     pub fn collation_ids(&self) -> impl Iterator<Item = u32> {
-        self.columns.iter().filter_map(|column| object_of(self.declared_collation(column)?))
+        self.columns.iter().filter_map(|column| self.declared_collation(column)).filter(|oid| is_user_defined(*oid))
     }
 
     /// Returns true if a unique key may have a nondeterministic collation. A stored key then lacks its texts, so a

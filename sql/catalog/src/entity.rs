@@ -3,13 +3,14 @@
 //!
 //! COMMENT, [dependencies](crate::dependency), DROP and their messages work only with addresses.
 
+use std::collections::BTreeSet;
+
 use pg::{
     ObjectKind,
     catalog::{
         PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EVENT_TRIGGER, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PUBLICATION,
-        PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_SUBSCRIPTION, PG_TYPE,
+        PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_SUBSCRIPTION, PG_TYPE, Part,
     },
-    oids::{id_of, object_of, table_of},
 };
 
 use crate::{
@@ -65,7 +66,7 @@ impl<'a> Entity<'a> {
 impl TableDescriptor {
     /// The table's address.
     pub fn address(&self) -> Address {
-        Address::relation(oids::of(self.id))
+        Address::relation(self.id)
     }
 
     /// The address of the column at a position.
@@ -92,7 +93,7 @@ impl ObjectDescriptor {
             ObjectKind::Subscription => PG_SUBSCRIPTION,
             _ => return None,
         };
-        Some(Address::new(class, oids::view(self.id)))
+        Some(Address::new(class, self.id))
     }
 }
 
@@ -100,7 +101,7 @@ impl CatalogSnapshot {
     /// Resolves an address. Returns `None` for an unknown address, and for built-in objects except the initial schema.
     pub fn entity(&self, address: Address) -> Option<Entity<'_>> {
         let Address { class, oid, column } = address;
-        if let Some(object) = object_of(oid).or(table_of(oid)).and_then(|id| self.object(id)) {
+        if let Some(object) = self.object_with(oid) {
             return Some(if class == PG_NAMESPACE { Entity::Schema(&object.name) } else { Entity::Object(object) });
         }
 
@@ -112,21 +113,20 @@ impl CatalogSnapshot {
                 let (table, id) = oids::column_of_default(self, oid)?;
                 Some(Entity::Default(table, position(table, id)?))
             }
-            (PG_POLICY, _) => self
-                .policies()
-                .find(|(_, policy)| Some(policy.id) == id_of(oid))
-                .map(|(table, policy)| Entity::Policy(table, policy)),
-            (PG_TYPE, Some(table)) => Some(Entity::RowType(table)),
+            (PG_POLICY, Some(table)) => {
+                Some(Entity::Policy(table, self.policies_of(table.id).iter().find(|policy| policy.id == oid)?))
+            }
+            (PG_TYPE, Some(table)) if table.has_row_type(oid) => Some(Entity::RowType(table)),
             (PG_CONSTRAINT, Some(_)) if let Some(constraint) = self.partition_constraint_with(oid) => {
                 Some(Entity::Constraint(constraint.child, constraint.name))
             }
             (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(has_oid)?.1)),
             (PG_CLASS, Some(table)) if column != 0 => {
-                Some(Entity::Column(table, position(table, column).filter(|_| oid == oids::of(table.id))?))
+                Some(Entity::Column(table, position(table, column).filter(|_| oid == table.id)?))
             }
             (PG_CLASS, Some(table)) if address == table.address() => Some(Entity::Table(table)),
             (PG_CLASS, Some(table)) => Some(Entity::Index(table, oids::indexes(table).find(has_oid)?.1)),
-            (PG_CLASS, None) => self.sequence(id_of(oid)?).map(Entity::Sequence),
+            (PG_CLASS, None) => self.sequence(oid).map(Entity::Sequence),
             _ => None,
         }
     }
@@ -150,19 +150,16 @@ impl CatalogSnapshot {
 
     /// The ids of the tables, sequences and objects in a schema.
     pub fn members_of(&self, schema: &str) -> Vec<u32> {
-        let is_member = |object: &&Object| {
-            object.schema == schema
-                && Securable::object(object).is_some_and(|securable| securable.class != Class::Schema)
+        let is_member = |id: &u32| {
+            let Some(object) = self.object(*id) else {
+                return self.by_id(*id).is_some_and(|table| table.schema == schema)
+                    || self.sequence(*id).is_some_and(|sequence| sequence.schema == schema);
+            };
+            let has_owner = Securable::object(object).is_some_and(|securable| securable.class != Class::Schema);
+            object.schema == schema && (has_owner || object.kind == ObjectKind::PublishedSchema)
         };
-        (self.tables().filter(|table| table.schema == schema).map(|table| table.id))
-            .chain(self.sequences().filter(|sequence| sequence.schema == schema).map(|sequence| sequence.id))
-            .chain(self.objects().filter(is_member).map(|object| object.id))
-            .chain(
-                self.of_kind(ObjectKind::PublishedSchema)
-                    .filter(|candidate| candidate.schema == schema)
-                    .map(|member| member.id),
-            )
-            .collect()
+        let ids = std::collections::BTreeSet::from_iter(self.ids_in_schema(schema).filter(is_member));
+        ids.into_iter().collect()
     }
 
     /// Returns the object addresses (class and oid, as in `pg_depend`) of the table, sequence or object with this id.
@@ -172,26 +169,26 @@ impl CatalogSnapshot {
         }
 
         Ok(match self.object(id).map(|object| object.kind) {
-            None => vec![Address::relation(oids::of(id))],
-            Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
+            None => vec![Address::relation(id)],
+            Some(ObjectKind::View) => vec![Address::relation(id)],
             Some(ObjectKind::Schema) if self.initial_schema_record().is_some_and(|record| record.id == id) => {
                 vec![Address::new(PG_NAMESPACE, oids::PUBLIC_NAMESPACE)]
             }
-            Some(ObjectKind::Schema) => vec![Address::new(PG_NAMESPACE, oids::view(id))],
-            Some(ObjectKind::Extension) => vec![Address::new(PG_EXTENSION, oids::view(id))],
+            Some(ObjectKind::Schema) => vec![Address::new(PG_NAMESPACE, id)],
+            Some(ObjectKind::Extension) => vec![Address::new(PG_EXTENSION, id)],
             Some(kind) => main_addresses(kind, &*self.definition_or_outline(id)?),
         })
     }
 
     /// Returns the addresses (class and oid, as in `pg_depend`) of a user-defined object that has an owner.
     pub fn addresses_of(&self, object: &Securable) -> SqlResult<Vec<Address>> {
-        match (object.class, self.table_with(object.oid), object_of(object.oid)) {
+        match (object.class, self.table_with(object.oid), self.object_with(object.oid)) {
             (Class::Schema, ..) => Ok(vec![Address::new(PG_NAMESPACE, object.oid)]),
             (Class::Index, Some(table), _) => {
                 let indexes = oids::indexes(table).filter(|(_, name)| **name == object.name);
                 Ok(indexes.map(|(oid, _)| Address::relation(oid)).collect())
             }
-            (.., Some(id)) => self.addresses(id),
+            (.., Some(owner)) => self.addresses(owner.id),
             _ => Ok(vec![Address::relation(object.oid)]),
         }
     }
@@ -247,7 +244,7 @@ impl CatalogSnapshot {
             Some(Entity::Schema(name)) => format!("schema {name}"),
             Some(Entity::Table(table)) => whole(table),
             Some(Entity::RowType(table)) => {
-                let is_array = address.oid != pg::oids::row_type(oids::of(table.id));
+                let is_array = address.oid != table.row_type();
                 format!("type {}{}", relation(table), if is_array { "[]" } else { "" })
             }
             Some(Entity::Column(table, at)) => column(table, at),
@@ -266,17 +263,17 @@ impl CatalogSnapshot {
         let view = || format!("view {}", self.shown_relation(&object.schema, &object.name));
         match (object.kind, object.rule_of) {
             (ObjectKind::Query, Some(table)) => {
-                format!("rule _RETURN on {}", self.described(Address::relation(oids::of(table))))
+                format!("rule _RETURN on {}", self.described(Address::relation(table)))
             }
-            (ObjectKind::View, _) if address.oid == oids::rule(object.id) => format!("rule _RETURN on {}", view()),
-            (ObjectKind::View, _) if address == Address::relation(oids::view(object.id)) => view(),
+            (ObjectKind::View, _) if address.oid == object.part_oid(&Part::Rule) => format!("rule _RETURN on {}", view()),
+            (ObjectKind::View, _) if address == Address::relation(object.id) => view(),
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
             (ObjectKind::Database, _) => format!("database {}", object.name),
             (ObjectKind::EventTrigger, _) => format!("event trigger {}", object.name),
             (ObjectKind::Subscription, _) => format!("subscription {}", object.name),
             (ObjectKind::Publication, _) => format!("publication {}", object.name),
             (ObjectKind::PublishedTable | ObjectKind::PublishedSchema, _) => {
-                let table = object.tables.first().map(|id| self.described(Address::relation(oids::of(*id))));
+                let table = object.tables.first().map(|id| self.described(Address::relation(*id)));
                 let publication =
                     object.objects.first().and_then(|id| self.object(*id)).map_or("", |object| &object.name);
                 let member = table.unwrap_or_else(|| format!("schema {}", object.schema));

@@ -15,6 +15,8 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`descriptor`], [`sequence`], [`object`], [`role`] | the records of tables, sequences, other objects, and roles |
+//! | [`database`], [`summary`] | the records of databases, and what is known of one without loading it |
+//! | [`store::ids`], [`descriptor::parts`] | the oid counter, and the oids of a table's parts |
 //! | [`entity`] | one type for every object or part of one, identified by an [`Address`] |
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
 //! | [`access`] | owners and privileges |
@@ -49,12 +51,14 @@ pub mod oids;
 mod partition;
 pub mod planted;
 pub mod publication;
+mod relation_id;
 pub mod role;
 pub mod sequence;
 pub mod shared_map;
 pub mod snapshot;
 pub mod store;
 pub mod subscription;
+pub mod summary;
 pub mod system_table;
 pub mod table_locks;
 pub mod toast;
@@ -72,6 +76,7 @@ pub use lease::LeasedCatalog;
 pub use lookup::relation::cluster_views;
 pub use object::{Object, ObjectDescriptor};
 pub use pg::Address;
+pub use relation_id::RelationId;
 pub use role::{Role, Roles};
 pub use sequence::{Sequence, SequenceDescriptor};
 pub use snapshot::CatalogSnapshot;

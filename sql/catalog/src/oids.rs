@@ -1,4 +1,4 @@
-//! The oids of built-in objects, which equal PostgreSQL's, and the derivation of oids from descriptor ids.
+//! The oids of built-in objects, which equal PostgreSQL's, and the oids of tables' parts.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use pg::ObjectKind;
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
-    descriptor::{ExpressionIndex, IndexDescriptor, PRIMARY_INDEX, TEMPORARY},
+    descriptor::{PRIMARY_INDEX, TEMPORARY, parts::TablePart},
     error::{SqlError, SqlResult, SqlState},
     name::PUBLIC_SCHEMA,
     types::PgType,
@@ -38,131 +38,66 @@ pub const DATABASE: u32 = 5;
 pub const TABLESPACE: u32 = 1663;
 /// pg_global, PostgreSQL's tablespace for shared catalogs.
 pub const GLOBAL_TABLESPACE: u32 = 1664;
-/// Returns `pg_database.oid` for a database id. The built-in databases have PostgreSQL's oids.
-pub fn database(id: u32) -> u32 {
-    match id {
-        0 => DATABASE,
-        1 => 1,
-        2 => 4,
-        id => view(id),
-    }
-}
-
-/// The oid of the table, index, sequence or constraint with this id.
-pub fn of(id: u32) -> u32 {
-    pg::oids::oid_of(id)
-}
-
-/// The oid of a view.
-pub fn view(id: u32) -> u32 {
-    pg::oids::oid_of_relation(id)
-}
 
 /// Returns the oid of a table's primary key index.
 pub fn primary_index(table: &TableDescriptor) -> u32 {
-    pg::oids::oid_beside(table.id, 0)
+    table.part_oid(TablePart::PrimaryIndex)
 }
 
 /// Returns the oid of a table's primary key constraint.
 pub fn primary_constraint(table: &TableDescriptor) -> u32 {
-    pg::oids::oid_beside(table.id, 1)
+    table.part_oid(TablePart::PrimaryConstraint)
 }
 
 /// Returns the oid of a table's index with this id, which may be [`PRIMARY_INDEX`].
 pub fn index(table: &TableDescriptor, id: u32) -> u32 {
-    if id == PRIMARY_INDEX { primary_index(table) } else { of(id) }
+    if id == PRIMARY_INDEX { primary_index(table) } else { id }
 }
 
-/// Returns the oid of the PRIMARY KEY or UNIQUE constraint that a table's index with this id belongs to.
+/// Returns the oid of the PRIMARY KEY, UNIQUE or exclusion constraint that a table's index with this id belongs to.
 pub fn key_constraint(table: &TableDescriptor, id: u32) -> u32 {
-    if id == PRIMARY_INDEX { primary_constraint(table) } else { of(id) + 1 }
+    if id == PRIMARY_INDEX { primary_constraint(table) } else { table.part_oid(TablePart::KeyConstraint(id)) }
 }
 
-/// Returns the oid of the UNIQUE constraint that an index belongs to.
-pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
-    pg::oids::oid_of(index.id) + 1
-}
-
-/// Returns the oid of the exclusion constraint that an index belongs to.
-pub fn exclusion_constraint(index: &ExpressionIndex) -> u32 {
-    pg::oids::oid_of(index.id) + 1
-}
-
-/// Returns the oid of the NOT NULL constraint of the column at position `at`. For the first column ids it lies among
-/// the table's own oids. The others share the oid of the column's default, which is in another system table.
+/// Returns the oid of the NOT NULL constraint of the column at position `at`.
 pub fn not_null(table: &TableDescriptor, at: usize) -> u32 {
-    /// The offset of the column id 0 from the table's oid, and the greatest column id that has room there.
-    const OFFSET: u32 = 4;
-    const LAST_NEAR_COLUMN: u32 = 50;
-    match table.columns[at].id {
-        id @ ..=LAST_NEAR_COLUMN => of(table.id) + OFFSET + id,
-        id => default(table, id),
-    }
+    table.part_oid(TablePart::NotNull(table.columns[at].id))
 }
 
 /// The oids and names of a table's indexes.
 pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
     (table.primary_key.iter().map(|name| (primary_index(table), name)))
-        .chain(table.indexes.iter().map(|index| (of(index.id), &index.name)))
-        .chain(table.expression_indexes.iter().map(|index| (of(index.id), &index.name)))
+        .chain(table.indexes.iter().map(|index| (index.id, &index.name)))
+        .chain(table.expression_indexes.iter().map(|index| (index.id, &index.name)))
 }
 
 /// The oids and names of a table's constraints.
 pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
     (table.primary_key.iter().map(|name| (primary_constraint(table), name)))
         .chain(
-            table.indexes.iter().filter(|index| index.constraint).map(|index| (unique_constraint(index), &index.name)),
+            table.indexes.iter().filter(|index| index.constraint).map(|index| (key_constraint(table, index.id), &index.name)),
         )
-        .chain(table.exclusions().map(|(index, _)| (exclusion_constraint(index), &index.name)))
-        .chain(table.checks.iter().map(|check| (of(check.id), &check.name)))
-        .chain(table.foreign_keys.iter().map(|key| (of(key.id), &key.name)))
+        .chain(table.exclusions().map(|(index, _)| (key_constraint(table, index.id), &index.name)))
+        .chain(table.checks.iter().map(|check| (check.id, &check.name)))
+        .chain(table.foreign_keys.iter().map(|key| (key.id, &key.name)))
         .chain(table.not_nulls().map(|constraint| (not_null(table, constraint.at), constraint.name)))
 }
 
-/// Returns the oid of a view's `_RETURN` rule.
-pub fn rule(view: u32) -> u32 {
-    pg::oids::oid_beside(view, 2)
-}
-
-/// The first oid for column defaults, above all other oid ranges. Each table gets [`COLUMN_ROOM`] of them.
-const FIRST_DEFAULT: u32 = 3_300_000_000;
-/// The number of oids reserved for the column defaults of one table. It exceeds the limit of 1,600 columns.
-const COLUMN_ROOM: u32 = 2048;
-/// The oid of a column default is computed from the table id modulo this number. Beyond this many ids, the defaults of
-/// two tables can have the same oid.
-const DEFAULT_TABLES: u32 = 400_000;
-
-/// Returns the oid of a view column's default. It uses the same formula as for tables, because a view never has the
-/// same id as a table.
-pub fn default_of_view(view: u32, number: i16) -> u32 {
-    FIRST_DEFAULT + view % DEFAULT_TABLES * COLUMN_ROOM + u32::from(number.unsigned_abs())
-}
-
-/// Returns the oid of a column's default.
+/// Returns the oid of a column's default, or 0 if it has none.
 pub fn default(table: &TableDescriptor, column_id: u32) -> u32 {
-    FIRST_DEFAULT + table.id % DEFAULT_TABLES * COLUMN_ROOM + column_id
+    table.part_oid(TablePart::Default(column_id))
 }
 
 /// Returns the table and the column id for the oid of a column default.
 pub fn column_of_default(snapshot: &CatalogSnapshot, oid: u32) -> Option<(&Table, u32)> {
-    let place = oid.checked_sub(FIRST_DEFAULT)?;
-    let mut ids = (place / COLUMN_ROOM..=snapshot.highest_id()).step_by(DEFAULT_TABLES as usize);
-    Some((ids.find_map(|id| snapshot.by_id(id))?, place % COLUMN_ROOM))
-}
-
-impl CatalogSnapshot {
-    /// Returns the table that has this oid, or whose index, constraint or column default has it.
-    pub fn table_with(&self, oid: u32) -> Option<&Table> {
-        match pg::oids::table_of(oid) {
-            Some(id) => self.table_with_id(id),
-            None => column_of_default(self, oid).map(|(table, _)| table),
-        }
-    }
+    let table = snapshot.table_with(oid)?;
+    let TablePart::Default(column_id) = table.part_with(oid)? else { return None };
+    Some((table, column_id))
 }
 
 /// Returns the oid of the unique index that a foreign key references.
 pub fn index_of_key(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> u32 {
-    if key.index == PRIMARY_INDEX { primary_index(parent) } else { of(key.index) }
+    if key.index == PRIMARY_INDEX { primary_index(parent) } else { key.index }
 }
 
 /// The collation that columns of a type have.
@@ -199,7 +134,7 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
         return PUBLIC_NAMESPACE;
     }
     if let Some(schema) = snapshot.schema(name) {
-        return view(schema.id);
+        return schema.id;
     }
 
     // A table that is made only to analyse an expression says `public`, whether there is such a schema or not.
@@ -251,13 +186,13 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
         return Ok(relation.oid);
     }
     if let Ok(table) = snapshot.resolve(schema, name) {
-        return Ok(of(table.id));
+        return Ok(table.id);
     }
     if let Ok(sequence) = snapshot.resolve_sequence(schema, name) {
-        return Ok(of(sequence.id));
+        return Ok(sequence.id);
     }
 
-    let view = |schema: &str| snapshot.named(ObjectKind::View, schema, name).map(|object| self::view(object.id));
+    let view = |schema: &str| snapshot.named(ObjectKind::View, schema, name).map(|object| object.id);
     let view_oid = match schema {
         Some(schema) => view(schema),
         None => snapshot.searched().schemas().find_map(view),

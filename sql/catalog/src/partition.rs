@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use pg::{
     Runtime, SessionSnapshot,
     binding::{BOUND_PREFIX, parse_partition_bound, parse_partition_key},
-    oids::{id_of, oid_of},
     partition::{PartitionBound, PartitionBounds, PartitionKey},
 };
 
@@ -44,7 +43,7 @@ struct Partitioning {
 
 impl Partitioning {
     fn bound_of(&self, partition: u32) -> pg::Result<&PartitionBound> {
-        let at = self.order.partitions.iter().position(|oid| *oid == oid_of(partition));
+        let at = self.order.partitions.iter().position(|oid| *oid == partition);
         at.map(|at| &self.bounds[at]).ok_or_else(|| pg::Error::internal("a table is no partition of its parent"))
     }
 }
@@ -76,7 +75,7 @@ impl CatalogSnapshot {
         let mut bounds = Vec::new();
         for child in table.family.children.iter().filter(|id| Some(**id) != omitted).filter_map(|id| self.by_id(*id)) {
             if let Some(partition) = &child.family.partition {
-                bounds.push((oid_of(child.id), read_bound(&runtime, &key, &partition.bound)?));
+                bounds.push((child.id, read_bound(&runtime, &key, &partition.bound)?));
             }
         }
 
@@ -103,7 +102,7 @@ impl CatalogSnapshot {
     /// Returns the key of the table with this oid, and the bounds of the partitions that statements reach; `None` if the
     /// table is not partitioned.
     pub fn bounds_of(&self, oid: u32) -> pg::Result<Option<Arc<PartitionBounds>>> {
-        let table = id_of(oid).and_then(|id| self.by_id(id)).filter(|table| table.family.partitioned_by.is_some());
+        let table = self.by_id(oid).filter(|table| table.family.partitioned_by.is_some());
         let Some(table) = table else { return Ok(None) };
         Ok(Some(match table.family.detach_pending.filter(|id| self.omits_partition(*id)) {
             Some(omitted) => self.read_partitioning(table, Some(omitted))?.order,
@@ -114,14 +113,14 @@ impl CatalogSnapshot {
     /// Returns the oids of the tables in which a statement finds the rows of the table with this oid: its leaf partitions,
     /// or the table and its descendants, level by level. The temporary tables of other sessions are left out.
     pub fn family_of(&self, oid: u32) -> Vec<u32> {
-        let Some(root) = id_of(oid).and_then(|id| self.by_id(id)) else { return vec![oid] };
+        let Some(root) = self.by_id(oid) else { return vec![oid] };
 
         let mut queue = VecDeque::from([root]);
         let mut seen = std::collections::BTreeSet::new();
         let mut oids = Vec::new();
         while let Some(table) = queue.pop_front() {
             if table.family.partitioned_by.is_none() {
-                oids.push(oid_of(table.id));
+                oids.push(table.id);
             }
             let children = table.family.children.iter().filter(|id| seen.insert(**id) && !self.omits_partition(**id));
             queue.extend(children.filter_map(|id| self.by_id(*id)).filter(|child| !self.is_other_temporary(child)));
@@ -174,7 +173,7 @@ impl CatalogSnapshot {
         let catalog = self.shared();
         let session = under_path(schemas);
         let deparser = Deparser::display(&catalog, &session, pretty);
-        Ok(Some(Analyzer::new(&catalog, &session).partition_key_text(&key, oid_of(table.id), &deparser)?))
+        Ok(Some(Analyzer::new(&catalog, &session).partition_key_text(&key, table.id, &deparser)?))
     }
 
     /// Returns the constraint of a partition as `pg_get_partition_constraintdef` shows it under the search path
@@ -197,7 +196,7 @@ impl CatalogSnapshot {
 
         while let Some(parent) = self.partitioned(child) {
             let level = self.partitioning(parent)?;
-            let table = oid_of(parent.id);
+            let table = parent.id;
             let builder =
                 ConstraintBuilder { catalog: &*catalog, table, key: &level.key, order: &level.order, is_stored };
             for condition in builder.conditions(level.bound_of(child)?, &level.bounds)?.iter().rev() {

@@ -43,15 +43,15 @@ impl TableDescriptor {
     pub fn replica_identity_index(&self) -> Option<(u32, Vec<usize>)> {
         let primary = self.primary_key.as_ref().map(|_| (oids::primary_index(self), self.key.clone()));
         let temporal = self.temporal_primary_key().filter(|index| !index.is_deferrable());
-        let primary = primary.or_else(|| temporal.map(|index| (oids::of(index.id), self.key_columns(index))));
+        let primary = primary.or_else(|| temporal.map(|index| (index.id, self.key_columns(index))));
         let chosen: u32 = match self.annotation(AnnotationKind::ReplicaIdentity, WHOLE) {
             None | Some("d") => return primary,
             Some(oid) => oid.parse().ok()?,
         };
 
         let plain =
-            self.indexes.iter().map(|index| (oids::of(index.id), index.columns.iter().map(|key| key.at).collect()));
-        let others = (self.expression_indexes.iter()).map(|index| (oids::of(index.id), self.key_columns(index)));
+            self.indexes.iter().map(|index| (index.id, index.columns.iter().map(|key| key.at).collect()));
+        let others = (self.expression_indexes.iter()).map(|index| (index.id, self.key_columns(index)));
         primary.into_iter().chain(plain).chain(others).find(|(oid, _)| *oid == chosen)
     }
 }

@@ -31,7 +31,7 @@ impl CatalogSnapshot {
 
 /// Returns the name of the replication origin that tracks the subscription with this id.
 pub fn origin_name(subscription: u32) -> String {
-    format!("pg_{}", oids::view(subscription))
+    format!("pg_{}", subscription)
 }
 
 /// Returns an object as a restore brings it back. A subscription is disabled and loses its slot, which the original may

@@ -5,7 +5,7 @@
 
 use crate::{
     CatalogSnapshot, ColumnDescriptor, TableDescriptor,
-    descriptor::annotation::AnnotationKind,
+    descriptor::{annotation::AnnotationKind, parts::TablePart},
     oids,
     types::{ColumnType, PgType},
 };
@@ -27,6 +27,8 @@ const CHARACTER_BYTES: usize = 4;
 pub struct ToastTable<'a> {
     /// The oid of the TOAST table (`reltoastrelid`).
     pub oid: u32,
+    /// The oid of its index.
+    index: u32,
     /// The oid of the table that it belongs to.
     pub owner: u32,
     /// The schema of that table, if it is temporary.
@@ -37,13 +39,14 @@ impl<'a> ToastTable<'a> {
     /// Returns the TOAST table of `table`, if PostgreSQL would create one for its columns.
     pub fn of(table: &'a TableDescriptor) -> Option<Self> {
         let temporary_schema = table.is_temporary().then_some(table.schema.as_str());
-        let toast = ToastTable { oid: pg::oids::oid_beside(table.id, 6), owner: oids::of(table.id), temporary_schema };
+        let [oid, index] = [TablePart::Toast, TablePart::ToastIndex].map(|part| table.part_oid(part));
+        let toast = ToastTable { oid, index, owner: table.id, temporary_schema };
         (table.family.partitioned_by.is_none() && may_have_long_rows(table)).then_some(toast)
     }
 
     /// Returns the TOAST tables of the system tables.
     pub fn of_system_tables() -> impl Iterator<Item = Self> {
-        pg::relations::TOAST_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, owner, temporary_schema: None })
+        pg::relations::TOAST_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, index: oid + 1, owner, temporary_schema: None })
     }
 
     /// Returns the TOAST tables of a database.
@@ -55,7 +58,7 @@ impl<'a> ToastTable<'a> {
     pub fn with_oid(catalog: &'a CatalogSnapshot, oid: u32) -> Option<Self> {
         let is_it = |toast: &Self| oid == toast.oid || oid == toast.index();
         match catalog.table_with(oid) {
-            Some(table) if oid < pg::oids::oid_beside(table.id, 6) => None,
+            Some(table) if !matches!(table.part_with(oid), Some(TablePart::Toast | TablePart::ToastIndex)) => None,
             Some(table) => Self::of(table).filter(is_it),
             None => Self::of_system_tables().find(is_it),
         }
@@ -63,7 +66,7 @@ impl<'a> ToastTable<'a> {
 
     /// Returns the oid of the index.
     pub fn index(self) -> u32 {
-        self.oid + 1
+        self.index
     }
 
     /// Returns the oids and names of the table and of its index.

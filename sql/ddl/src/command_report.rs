@@ -97,7 +97,7 @@ impl ExecutedCommand {
         }
 
         let sequences = Vec::from_iter(self.written.iter().filter_map(|id| self.after.sequence(*id)));
-        let step = |tag: &'static str, id: u32| (tag, Address::relation(oids::of(id)));
+        let step = |tag: &'static str, id: u32| (tag, Address::relation(id));
         let new = || sequences.iter().filter(|sequence| !self.before.has(sequence.id));
         let altered =
             sequences.iter().filter(|now| self.before.sequence(now.id).is_some_and(|old| old.options != now.options));
@@ -139,7 +139,7 @@ impl ExecutedCommand {
     }
 
     fn new_index_row(&self, table: &ObjectReference) -> Option<CommandRow> {
-        let id = pg::oids::id_of(resolve(&self.after, table).ok()?.oid)?;
+        let id = resolve(&self.after, table).ok()?.oid;
         let (old, now) = self.before.by_id(id).zip(self.after.by_id(id))?;
         let new = oids::indexes(now)
             .map(|(oid, _)| oid)
@@ -190,7 +190,7 @@ impl ExecutedCommand {
         let members = partition_members(&self.after, table);
         let is_own = |oid: &u32| members.iter().all(|member| member.own.oid != *oid);
         let indexes = oids::indexes(table).map(|(oid, _)| oid).filter(is_own);
-        let has_keys = table.foreign_keys.iter().any(|key| is_own(&oids::of(key.id)));
+        let has_keys = table.foreign_keys.iter().any(|key| is_own(&key.id));
         std::iter::once((self.command.tag, table.address()))
             .chain(indexes.map(|oid| ("CREATE INDEX", Address::relation(oid))))
             .chain(has_keys.then(|| ("ALTER TABLE", table.address())))

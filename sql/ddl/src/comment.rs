@@ -40,8 +40,10 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
     }
 
-    let id = pg::oids::id_of(holder.oid).ok_or_else(|| SqlError::unsupported("a comment on a system table"))?;
-    let subject = catalog.by_id(id).map_or(Ok(Address::relation(holder.oid)), |table| subject_in(table, commented))?;
+    if holder.is_builtin() {
+        return Err(SqlError::unsupported("a comment on a system table"));
+    }
+    let subject = catalog.by_id(holder.oid).map_or(Ok(Address::relation(holder.oid)), |table| subject_in(table, commented))?;
     Ok(Some((subject, holder)))
 }
 
@@ -49,7 +51,7 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
 /// 42501 unless the user owns `holder`, the relation or schema that `subject` belongs to.
 pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let relation = pg::oids::id_of(holder.oid);
+    let relation = Some(holder.oid).filter(|id| catalog.by_id(*id).is_some() || catalog.sequence(*id).is_some());
     catalog.check_owner(&holder)?;
 
     let is_older = |note: &&Object| read_note(note).is_some_and(|stored_comment| stored_comment.subject == subject);
@@ -72,6 +74,7 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
         others: numbers.into_iter().chain([text]).collect(),
         rule_of: None,
         properties: None,
+        parts: Default::default(),
         extension: None,
     }));
     Ok(())
@@ -82,7 +85,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
     let mut dropped = Vec::new();
     for table in pending.tables_since(before) {
         let is_gone = |Description { subject, .. }| match subject.column {
-            0 if subject.oid == oids::of(table.id) => false,
+            0 if subject.oid == table.id => false,
             0 => oids::indexes(table).chain(oids::constraints(table)).all(|(oid, _)| oid != subject.oid),
             id => table.columns.iter().all(|column| column.id != id),
         };

@@ -20,7 +20,6 @@ use pg::{
     ObjectKind, TableName,
     ast::{Node, ObjectType},
     catalog::{Catalog, PG_CONSTRAINT, PG_OPERATOR},
-    oids::object_of,
 };
 use system::object_address;
 
@@ -229,7 +228,7 @@ pub async fn run(
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
     let whole = BTreeSet::from_iter(
-        closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| object_of(address.oid)),
+        closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| Some(before.object_with(address.oid)?.id)),
     );
 
     let mut steps = Vec::new();
@@ -282,7 +281,7 @@ pub async fn run(
     }
     operator_class::check_partition_keys(&pending.catalog, changed)?;
 
-    let reshaped = parts.iter().filter(|address| address.column != 0).filter_map(|address| object_of(address.oid));
+    let reshaped = parts.iter().filter(|address| address.column != 0).filter_map(|address| Some(before.object_with(address.oid)?.id));
     if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
         let column = pending.catalog.described(table.column_address(at));
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
@@ -368,11 +367,11 @@ fn remove_table(pending: &mut PendingDdl, table: &Table) -> SqlResult<()> {
 
 /// Removes a CHECK or foreign key constraint. Other constraints are removed with their index.
 fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) {
-    match table.foreign_keys.iter().find(|key| oids::of(key.id) == address.oid) {
+    match table.foreign_keys.iter().find(|key| key.id == address.oid) {
         Some(key) => foreign_key::remove(pending, table.id, &[key.id]),
         None => {
             let mut new = foreign_key::next(table);
-            new.checks.retain(|check| oids::of(check.id) != address.oid);
+            new.checks.retain(|check| check.id != address.oid);
             pending.put(Arc::new(new));
         }
     }

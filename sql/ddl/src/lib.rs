@@ -32,6 +32,7 @@ pub mod index;
 pub mod integrity;
 pub mod locks;
 pub mod object;
+mod part_oids;
 pub mod partition;
 pub mod references;
 pub mod replication;
@@ -66,19 +67,19 @@ pub struct PendingDdl {
     /// The catalog changes that the commit writes.
     pub changes: CatalogChanges,
     /// The storage ids (key prefixes of tables) that this transaction has created and not yet committed.
-    pub unpublished: Vec<u32>,
+    pub unpublished: Vec<u64>,
     /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. Their rows must
     /// be deleted, but the catalog needs no change, because no other session ever saw them.
-    pub discarded: Vec<u32>,
+    pub discarded: Vec<u64>,
     /// The old storage ids (key prefixes) of rewritten tables. Older snapshots may still read the rows stored there.
-    pub copied: Vec<u32>,
+    pub copied: Vec<u64>,
     /// The indexes that this transaction has built with a backfill of their own, as (storage id, index id).
-    pub unpublished_indexes: Vec<(u32, u32)>,
+    pub unpublished_indexes: Vec<(u64, u32)>,
     /// The indexes that this transaction built and then dropped again, as (table's storage id, index id). Their entries
     /// must be deleted.
-    pub discarded_indexes: Vec<(u32, u32)>,
+    pub discarded_indexes: Vec<(u64, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
-    index_ready_ts: BTreeMap<(u32, u32), Timestamp>,
+    index_ready_ts: BTreeMap<(u64, u32), Timestamp>,
     /// The snapshot at which the tables in `unpublished` are read: a timestamp after their last bulk load. The first
     /// reader sets it. Whoever ends a load replaces it with an empty cell.
     pub loaded_ts: Arc<OnceLock<Timestamp>>,
@@ -87,6 +88,8 @@ pub struct PendingDdl {
     created_tables: Vec<u32>,
     created_sequences: Vec<u32>,
     created_objects: Vec<u32>,
+    /// The tables, sequences and objects that were dropped, and whose owners and ACLs are not removed yet.
+    dropped_ids: Vec<u32>,
 }
 
 impl PendingDdl {
@@ -110,6 +113,7 @@ impl PendingDdl {
             created_tables: Vec::new(),
             created_sequences: Vec::new(),
             created_objects: Vec::new(),
+            dropped_ids: Vec::new(),
         }
     }
     /// Reapplies the uncommitted changes on top of `base`, a newer committed catalog, so that the transaction sees the
@@ -133,7 +137,7 @@ impl PendingDdl {
         self.put(table);
     }
     /// Replaces a table's descriptor in the transaction's catalog, and records the change for the commit. Names the
-    /// NOT NULL constraints that have no name yet.
+    /// NOT NULL constraints that have no name yet, and gives new parts provisional oids.
     pub fn put(&mut self, mut table: Table) {
         if !table.unnamed_not_nulls().is_empty() {
             let schema = table.schema.clone();
@@ -141,6 +145,14 @@ impl PendingDdl {
             Arc::make_mut(&mut table).name_not_nulls(|name| self.catalog.has_not_null_named(&schema, name, id));
         }
 
+        let parts = self.parts_of(&table);
+        if parts != table.family.parts {
+            Arc::make_mut(&mut table).family.parts = parts;
+        }
+        self.stage_table(table);
+    }
+    /// Like [`Self::put`], for a descriptor that is complete.
+    fn stage_table(&mut self, table: Table) {
         self.record_base_descriptor(table.id);
         if self.catalog.by_id(table.id).is_none_or(|old| old.schema != table.schema) {
             self.require_schema(&table.schema);
@@ -163,7 +175,7 @@ impl PendingDdl {
 
     /// Replaces a table's descriptor with one that has a new storage id (key prefix). Marks the rows under the previous
     /// storage id `old` for deletion.
-    pub fn replace_storage(&mut self, old: u32, table: Table) {
+    pub fn replace_storage(&mut self, old: u64, table: Table) {
         self.discard_storage(old);
         self.unpublished.push(table.storage_id);
         self.put(table);
@@ -177,7 +189,7 @@ impl PendingDdl {
         Arc::make_mut(&mut self.catalog).index_from(id, at);
     }
     /// Schedules the entries of a dropped index for deletion. `index` is (the table's storage id, the index id).
-    pub fn discard_index(&mut self, index: (u32, u32)) {
+    pub fn discard_index(&mut self, index: (u64, u32)) {
         match self.unpublished_indexes.iter().position(|index_id| *index_id == index) {
             Some(at) => self.discarded_indexes.push(self.unpublished_indexes.remove(at)),
             None => self.changes.dropped_indexes.push(index),
@@ -187,6 +199,7 @@ impl PendingDdl {
     pub fn drop(&mut self, table: &Table) {
         self.record_base_descriptor(table.id);
         Arc::make_mut(&mut self.catalog).remove(table.id);
+        self.dropped_ids.push(table.id);
         self.changes.put.retain(|earlier| earlier.id != table.id);
         if !self.created_tables.contains(&table.id) {
             self.changes.dropped.push(Arc::clone(table));
@@ -227,6 +240,7 @@ impl PendingDdl {
     /// Drops a sequence.
     pub fn drop_sequence(&mut self, sequence: &Sequence) {
         Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
+        self.dropped_ids.push(sequence.id);
         self.changes.put_sequences.retain(|candidate| candidate.id != sequence.id);
         self.changes.ended_values.push(sequence.value_id);
         self.drop_attached_objects(sequence.id);
@@ -258,6 +272,7 @@ impl PendingDdl {
     /// Drops a catalog object other than a table or a sequence, such as a view, a type or a function.
     pub fn drop_object(&mut self, id: u32) {
         let Some(old) = Arc::make_mut(&mut self.catalog).remove_object(id) else { return };
+        self.dropped_ids.push(id);
 
         self.changes.put_objects.retain(|object| object.id != id);
         if !self.created_objects.contains(&id) {
@@ -295,8 +310,7 @@ impl PendingDdl {
     }
     /// Returns the sequences that are owned by the table's columns (serial, identity or OWNED BY).
     pub fn owned_sequences(&self, table: u32) -> Vec<Sequence> {
-        let owned = |sequence: &&Sequence| sequence.owner.is_some_and(|owner| owner.table == table);
-        self.catalog.sequences().filter(owned).cloned().collect()
+        self.catalog.owned_sequences(table).cloned().collect()
     }
     /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
     fn record_base_descriptor(&mut self, table: u32) {
@@ -308,7 +322,7 @@ impl PendingDdl {
             self.changes.base.tables.insert(table, Arc::clone(descriptor));
         }
     }
-    fn discard_storage(&mut self, storage_id: u32) {
+    fn discard_storage(&mut self, storage_id: u64) {
         if self.unpublished.contains(&storage_id) {
             self.unpublished.retain(|candidate| *candidate != storage_id);
             self.discarded.push(storage_id);

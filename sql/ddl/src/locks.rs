@@ -124,7 +124,7 @@ pub fn of_likes(create: &CreateTable, catalog: &CatalogSnapshot) -> Vec<(u32, Mo
 
 /// Returns the id of the user-defined relation with this oid.
 fn id_of_relation(oid: u32) -> Option<u32> {
-    pg::oids::object_of(oid).or(pg::oids::id_of(oid))
+    pg::oids::is_user_defined(oid).then_some(oid)
 }
 
 struct LockCollector<'a> {

@@ -21,12 +21,12 @@ impl PendingDdl {
         for id in ids {
             required_ids.insert(id);
             if self.catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type) {
-                required_ids.extend(self.catalog.parts_of_type(oids::view(id)));
+                required_ids.extend(self.catalog.parts_of_type(id));
             }
         }
 
         for id in required_ids {
-            let holder = self.catalog.table_with(oids::of(id)).map_or(id, |table| table.id);
+            let holder = self.catalog.table_with(id).map_or(id, |table| table.id);
             let is_own = self.changes.expected.contains_key(&holder)
                 || self.created_tables.contains(&holder)
                 || self.created_objects.contains(&id)
@@ -92,21 +92,22 @@ pub fn record(
 
 /// Stores and requires what a new or changed table names. `old` is its descriptor before the statement.
 fn record_table(pending: &mut PendingDdl, old: Option<&Table>, table: &Table) -> SqlResult<()> {
-    let old_ids = BTreeSet::from_iter(old.into_iter().flat_map(|old| old.referenced_ids()));
+    let catalog = Arc::clone(&pending.catalog);
+    let old_ids = BTreeSet::from_iter(old.into_iter().flat_map(|old| old.referenced_ids(&catalog)));
     let has_same_texts = old.is_some_and(|old| {
         old.expressions().eq(table.expressions())
             && old.expression_indexes == table.expression_indexes
             && old.named_ids().eq(table.named_ids())
     });
     if has_same_texts {
-        pending.require(table.referenced_ids().filter(|id| !old_ids.contains(id)));
+        pending.require(table.referenced_ids(&catalog).filter(|id| !old_ids.contains(id)));
         return Ok(());
     }
 
     let named_ids = pending.catalog.ids_named_by(table)?;
     let mut recorded = TableDescriptor::clone(table);
     recorded.set_named_ids(&named_ids);
-    pending.require(recorded.referenced_ids().filter(|id| named_ids.contains(id) || !old_ids.contains(id)));
+    pending.require(recorded.referenced_ids(&catalog).filter(|id| named_ids.contains(id) || !old_ids.contains(id)));
 
     if !table.named_ids().eq(named_ids) {
         pending.put(Arc::new(recorded));
@@ -122,7 +123,8 @@ fn changed_ids(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<u32> {
     let mut ids = Vec::new();
     for old in tables.filter_map(|table| before.by_id(table.id)) {
         ids.push(old.id);
-        ids.extend(oids::indexes(old).filter_map(|(oid, _)| pg::oids::id_of(oid)));
+        ids.extend(old.indexes.iter().map(|index| index.id));
+        ids.extend(old.expression_indexes.iter().map(|index| index.id));
     }
 
     let sequences = changes.put_sequences.iter().filter(|new| before.sequence(new.id).is_some_and(|old| old != *new));

@@ -28,8 +28,8 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
         return Ok(ColumnType { pg_type, type_mod });
     }
 
-    let is_type = |id| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
-    let pg_type = PgType::from_oid(oid).filter(|_| pg::oids::object_of(oid).is_none_or(is_type));
+    let is_type = catalog.object_with(oid).is_none_or(|object| object.kind == ObjectKind::Type);
+    let pg_type = PgType::from_oid(oid).filter(|_| is_type);
     let pg_type =
         pg_type.ok_or_else(|| SqlError::unsupported("a column with the row type of a view or a system table"))?;
     Ok(ColumnType { pg_type, type_mod })

@@ -5,9 +5,8 @@
 //!   session ── its activity ──► Backend ◄── this gateway's Backends ◄── requests from the gateways of all nodes
 //! ```
 //!
-//! A session's process id has the store id in its upper bits and a counter in its lower bits. It is unique in the
-//! cluster unless two store ids are equal modulo 1024. In that case the cancel secret distinguishes the sessions, and a
-//! signal without a secret reaches both.
+//! A session's process id has its store's prefix in the upper bits, and in the lower bits a counter that wraps and
+//! skips the ids in use. PD gives no two stores the same prefix ([`StoreId::pid_prefix`]), so it is unique in the cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +24,7 @@ use catalog::{
 };
 use parking_lot::Mutex;
 use proto::{
-    Timestamp,
+    StoreId, Timestamp,
     wire::{Progress, SenderStatus, SessionState, SessionStatus, SignalRequest},
 };
 use table::{
@@ -55,8 +54,6 @@ const MAX_NOTICES: usize = 1000;
 /// The number of low bits of a process id that hold a per-node counter. That allows two million concurrent sessions.
 /// The console's `sessions.js` finds a session's node by the bits above them.
 const NUMBER_BITS: u32 = 21;
-/// Mask for the store id in the upper bits of a process id. The sign bit stays clear.
-const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;
 
 /// The registry of the sessions on one gateway (the SQL layer of a node), by process id.
 #[derive(Debug, Default)]
@@ -227,7 +224,7 @@ impl Backends {
         let mut backends = self.by_pid.lock();
         let pid = loop {
             let number = self.next_pid.fetch_add(1, Ordering::Relaxed) & ((1 << NUMBER_BITS) - 1);
-            let pid = ((store & STORE_MASK) as u32) << NUMBER_BITS | number;
+            let pid = StoreId(store).pid_prefix() << NUMBER_BITS | number;
             if pid != 0 && !backends.contains_key(&pid) {
                 break pid;
             }
@@ -504,7 +501,7 @@ impl Backend {
             PendingSessionTimes { since_us, ..PendingSessionTimes::default() },
         );
 
-        let database = catalog::oids::database(self.database.id);
+        let database = self.database.id;
         counters.add(Counter::SessionMicros, database, since_us - times.since_us);
         counters.add(Counter::ActiveMicros, database, times.active_us);
         counters.add(Counter::IdleInTransactionMicros, database, times.idle_in_transaction_us);

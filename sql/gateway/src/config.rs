@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use catalog::store::ids::InitialCounters;
 use planner::plan::ColumnarEngine;
 use table::spill::SpillSpace;
 
@@ -22,6 +23,8 @@ pub struct GatewayConfig {
     pub spill: SpillSpace,
     /// The runtime with low-priority threads on which automatic ANALYZE runs.
     pub background: Option<tokio::runtime::Handle>,
+    /// The values at which the counters start, if this gateway is the first of its cluster.
+    pub initial_counters: InitialCounters,
 }
 
 impl GatewayConfig {

@@ -52,7 +52,7 @@ use catalog::{
     journal::Version,
     planted::PlantedSlot,
     role::MONITOR,
-    store::{self, ids::IdAllocator},
+    store::{self, storage_ids::StorageIdAllocator, ids::OidAllocator},
     table_locks::{Modes, SessionId, record::Holder},
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -63,7 +63,7 @@ use proto::{
     },
 };
 use table::{
-    counters::{Counter, Counters},
+    counters::{Counter, Counters, NodeCounters},
     spill::SpillSpace,
     statistics::Statistics,
     write::RowIds,
@@ -98,12 +98,11 @@ pub struct Gateway {
     config: GatewayConfig,
     catalog: OnceLock<Arc<LeasedCatalog>>,
     seen_catalogs: SeenCatalogs,
-    /// Preallocated ids for catalog objects, and for the hidden row ids of tables without a primary key.
-    id_allocators: (IdAllocator, RowIds),
+    id_allocators: IdAllocators,
     garbage: parking_lot::Mutex<GarbageQueue>,
     sequence_pools: Arc<Pools>,
     statistics: Arc<Statistics>,
-    counters: (Arc<Counters>, Statements),
+    counters: (Arc<NodeCounters>, Statements),
     backends: Arc<Backends>,
     notify_channels: Arc<Channels>,
     id: OnceLock<u64>,
@@ -156,6 +155,14 @@ const _: () = {
     unsafe impl Sync for Gateway {}
 };
 
+/// The ids that this gateway has reserved in advance.
+struct IdAllocators {
+    oids: OidAllocator,
+    storage_ids: StorageIdAllocator,
+    /// The hidden row ids of tables without a primary key.
+    row_ids: RowIds,
+}
+
 impl Gateway {
     /// Creates a gateway. It accepts no sessions until `start` has been called.
     pub fn new(config: GatewayConfig) -> Arc<Self> {
@@ -168,7 +175,7 @@ impl Gateway {
         let pools = Arc::new(Pools::new(config.client.clone()));
         let channels = Channels::new(config.clone());
         let started_us = config.now_us();
-        let counters = Arc::<Counters>::default();
+        let counters = Arc::<NodeCounters>::default();
 
         Arc::new(Gateway {
             statistics: Arc::new(Statistics::new(
@@ -181,7 +188,7 @@ impl Gateway {
             config,
             catalog: OnceLock::new(),
             seen_catalogs: SeenCatalogs::default(),
-            id_allocators: (IdAllocator::default(), row_ids),
+            id_allocators: IdAllocators { oids: OidAllocator::default(), storage_ids: StorageIdAllocator::default(), row_ids },
             garbage: Default::default(),
             sequence_pools: pools,
             backends: Arc::default(),
@@ -198,7 +205,7 @@ impl Gateway {
     pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let id = self.config.pd.alloc_ids(1).await?;
-            store::bootstrap(&self.config.client).await?;
+            store::bootstrap(&self.config.client, self.config.initial_counters).await?;
 
             let GatewayConfig { client, pd, clock, .. } = self.config.clone();
             let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.injected_bug).await?);
@@ -352,7 +359,7 @@ impl Gateway {
     /// [`Self::unregister`] when the session ends.
     pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
-        let sequences = Arc::new(Sequences::new(Arc::clone(&self.sequence_pools)));
+        let sequences = Arc::new(Sequences::new(Arc::clone(&self.sequence_pools), startup.2.id));
         let namespace = startup.2.id;
         let advisory = |pid| {
             SessionAdvisoryLocks::new(
@@ -442,12 +449,17 @@ impl Gateway {
     }
 
     /// Returns the node's cumulative activity counters, which the `pg_stat_*` views show.
-    pub fn counters(&self) -> &Arc<Counters> {
+    pub fn node_counters(&self) -> &NodeCounters {
         &self.counters.0
+    }
+
+    /// Returns the node's counters of the databases themselves, such as their commits.
+    pub fn counters(&self) -> &Arc<Counters> {
+        self.counters.0.shared()
     }
     /// Returns the node's working memory, with its temporary files counted for the database of `backend`.
     pub fn spill_space(&self, backend: &Backend) -> SpillSpace {
-        self.config.spill.counted_in(Arc::clone(self.counters()), catalog::oids::database(backend.database.id))
+        self.config.spill.counted_in(Arc::clone(self.counters()), backend.database.id)
     }
 
     /// Returns the execution statistics of the statements that ran on this node.
@@ -461,7 +473,7 @@ impl Gateway {
 
     /// Returns the allocator of hidden row ids, for tables without a primary key.
     pub fn row_ids(&self) -> &RowIds {
-        &self.id_allocators.1
+        &self.id_allocators.row_ids
     }
 
     /// The newest catalog of all databases that this gateway knows.
@@ -471,7 +483,7 @@ impl Gateway {
 
     /// Frees what this gateway keeps for dropped sequences.
     pub fn evict_dropped_sequences(&self) {
-        self.sequence_pools.evict_dropped(&self.known_catalog());
+        self.sequence_pools.evict_empty();
     }
 
     /// Returns the newest known catalog of one database.
@@ -479,9 +491,15 @@ impl Gateway {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
 
-    /// Allocates `count` consecutive ids for tables and other catalog objects, and returns the first.
-    pub async fn new_ids(&self, count: u32) -> SqlResult<u32> {
-        self.id_allocators.0.take(self.client(), count, self.known_catalog().highest_id()).await
+    /// Allocates `count` consecutive oids that are free in `catalog`, the caller's view of its database, and returns
+    /// the first.
+    pub async fn new_oids(&self, catalog: &CatalogSnapshot, count: u32) -> SqlResult<u32> {
+        self.id_allocators.oids.take(self.client(), catalog, count).await
+    }
+
+    /// Allocates `count` consecutive storage ids, which no one has had before, and returns the first.
+    pub async fn new_storage_ids(&self, count: u64) -> SqlResult<u64> {
+        self.id_allocators.storage_ids.take(self.client(), count).await
     }
 
     /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
@@ -490,7 +508,7 @@ impl Gateway {
         &self,
         txn: &kv::Txn,
         changes: &CatalogChanges,
-        locks: Option<(SessionId, Vec<u32>)>,
+        locks: Option<(SessionId, Vec<catalog::RelationId>)>,
     ) -> SqlResult<Version> {
         self.check_cluster_version(&changes.gated_features()).await?;
         store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
@@ -547,7 +565,7 @@ impl Gateway {
             Vec::new()
         } else {
             let wait = Duration::from_millis(call.wait_ms).min(CALL_BACK_WAIT);
-            catalog.called_back(call.table, holder, wait).await
+            catalog.called_back(call.table.into(), holder, wait).await
         };
         GatewayResponse { gateway_id, uses, ..GatewayResponse::default() }
     }
@@ -572,7 +590,7 @@ impl kv::GatewayService for Gateway {
                     let session = SessionId { gateway: back.gateway_id, pid: back.pid };
                     let holder =
                         Holder { session, change_seq: back.change_seq, modes: Modes::from_bits(back.modes as u8) };
-                    catalog.barriers().set(back.table, holder);
+                    catalog.barriers().set(back.table.into(), holder);
                 }
                 GatewayResponse::default()
             }
@@ -580,21 +598,22 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
             }
             Some(Body::Counters(request)) if request.analysed_oid != 0 => {
-                self.counters().clear(Counter::ModifiedRows, request.analysed_oid);
-                self.counters().clear(Counter::DeadRows, request.analysed_oid);
+                let counters = self.node_counters().of(request.database_id);
+                counters.clear(Counter::ModifiedRows, request.analysed_oid);
+                counters.clear(Counter::DeadRows, request.analysed_oid);
                 GatewayResponse::default()
             }
             Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
                 self.backends.flush_session_times(self.counters(), self.now_us());
                 let only = Some(request.reset_oid).filter(|oid| *oid != 0);
-                if let Some(catalog) = self.catalog.get() {
-                    self.counters().reset(&catalog.of(request.database_id), only, self.now_us());
-                }
+                let catalog = self.catalog.get().and_then(|catalog| catalog.loaded(request.database_id));
+                self.node_counters().reset(request.database_id, catalog.as_deref(), only, self.now_us());
                 GatewayResponse::default()
             }
-            Some(Body::Counters(_)) => {
+            Some(Body::Counters(request)) => {
                 self.backends.flush_session_times(self.counters(), self.now_us());
-                GatewayResponse { counters: self.counters().list(), ..GatewayResponse::default() }
+                let counters = self.node_counters().of(request.database_id).list();
+                GatewayResponse { counters, ..GatewayResponse::default() }
             }
             Some(Body::Statements(request)) => {
                 GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }

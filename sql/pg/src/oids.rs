@@ -1,11 +1,21 @@
-//! Oids: PostgreSQL's fixed oids, and those of user-defined tables and objects, which are computed from their ids.
+//! Oids: PostgreSQL's fixed oids, and the ranges that are never drawn for a user's object.
 //!
 //! ```text
-//!   1,000,000 + 64 × id       a table, index, sequence or constraint, with its row type and auxiliary objects
-//!   1,600,000,000 + 1000 × id a view, type, function …, with all its catalog entries
+//!   0 …               built in
+//!   16,384 …          drawn from the cluster's counter
+//!   900,000 …         the row types of system relations
+//!   1,000,000 …       drawn from the cluster's counter
+//!   2,980,000,000 …   stand-ins for user-defined objects: helpers of extension types, DO blocks, provisional oids
+//!   3,000,000,000 …   FlareDB's own functions, and made-up oids in analysed trees
+//!   3,300,000,000 …   drawn from the cluster's counter
 //! ```
+//!
+//! The counter wraps. So a drawn oid tells neither the kind of its row nor its age: ask the catalog.
 
-use std::ops::Range;
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 /// The oids of PostgreSQL's built-in objects are below this one.
 pub const FIRST_USER: u32 = 16_384;
@@ -35,58 +45,51 @@ pub const PLPGSQL: u32 = 13_708;
 /// `pg_rewrite.ev_type` of a view's ON SELECT rule.
 pub const VIEWS: u8 = b'1';
 
-/// The number added to a built-in function's oid to get the oid of FlareDB's own version of that function. It is
-/// greater than the oids of all user-defined objects.
+/// The oids above [`FIRST_USER`] that the counter skips, in ascending order.
+pub const RESERVED: [Range<u32>; 2] = [SYSTEM_TYPES, FIRST_HELPER..END_OF_OWN];
+/// The oids of the domains of `information_schema` and of the row types of system relations, unless PostgreSQL fixes
+/// them.
+pub const SYSTEM_TYPES: Range<u32> = 900_000..1_000_000;
+/// The end of the oids that begin with [`OWN_FUNCTIONS`].
+const END_OF_OWN: u32 = 3_300_000_000;
+/// The oid of the first function that lowering calls for the base types of extensions.
+pub(crate) const FIRST_HELPER: u32 = 2_980_000_000;
+/// The oid of the temporary function that holds the code of a DO block.
+pub const INLINE_CODE: u32 = 2_980_001_000;
+/// The first oid for the parts of a table that only serves to analyse an expression.
+pub const UNSTORED_TABLE_PARTS: u32 = INLINE_CODE + 100;
+/// The oids of parts that are not stored yet.
+pub const PROVISIONAL: Range<u32> = 2_981_000_000..OWN_FUNCTIONS;
+/// The number added to a built-in function's oid to get the oid of FlareDB's own version of that function.
 pub const OWN_FUNCTIONS: u32 = 3_000_000_000;
+/// The made-up types that stand for predefined collations: the first one plus the collation's oid.
+pub(crate) const COLLATION_TYPES: Range<u32> = 3_070_000_000..COLLATED_SORTS.start;
+/// The made-up sort functions that stand for collators: the first one plus the collator's id.
+pub(crate) const COLLATED_SORTS: Range<u32> = 3_080_000_000..3_090_000_000;
 
-/// The first oid of the table with id 0. Each table has a range of [`TABLE_OIDS`] oids.
-const FIRST_TABLE: u32 = 1_000_000;
-/// The number of oids per table: for the relation, its row type, that type's array, and the objects that the rupg
-/// library creates for columns (default expressions and a TOAST table).
-const TABLE_OIDS: u32 = 64;
-/// The number of table ids for which oids are reserved.
-const MAX_TABLES: u32 = 24_000_000;
-
-/// The oid of the table, index, sequence or constraint with this id.
-pub fn oid_of(id: u32) -> u32 {
-    FIRST_TABLE + id.min(MAX_TABLES) * TABLE_OIDS
+/// Returns true for the oid of a user's table or object, of a part of one, or of a stand-in for one.
+#[inline]
+pub fn is_user_defined(oid: u32) -> bool {
+    oid >= FIRST_USER && !SYSTEM_TYPES.contains(&oid) && !(OWN_FUNCTIONS..END_OF_OWN).contains(&oid)
 }
 
-/// Returns the oid of the row type (`pg_class.reltype`) of the user-defined table or view with this oid.
-pub fn row_type(relation: u32) -> u32 {
-    relation + 2
+/// Returns true for an oid in [`RESERVED`].
+pub fn is_reserved(oid: u32) -> bool {
+    RESERVED.iter().any(|range| range.contains(&oid))
 }
 
-/// The oid of the array type of a relation's row type.
-pub fn row_type_array(relation: u32) -> u32 {
-    relation + 1
+/// Returns an oid for a new part, which serves until its owner's descriptor is staged. The process repeats one only
+/// after 9 million others.
+pub fn provisional() -> u32 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    // The upper half of the range is for the parts of tables.
+    let count = u64::from(PROVISIONAL.end - PROVISIONAL.start) / 2;
+    PROVISIONAL.start + (NEXT.fetch_add(1, Ordering::Relaxed) % count) as u32
 }
 
-/// Returns the id of the table whose row type, or array of it, has this oid.
-pub fn table_of_type(oid: u32) -> Option<u32> {
-    table_of(oid).filter(|id| [row_type(oid_of(*id)), row_type_array(oid_of(*id))].contains(&oid))
-}
-
-/// Returns the id of the object or table that defines the type with this oid; `None` for a built-in type.
-pub fn definer_of_type(oid: u32) -> Option<u32> {
-    object_of(oid).or_else(|| table_of_type(oid))
-}
-
-/// Returns the oid of the `number`th auxiliary object of a table, such as its primary key's index. Such objects have no
-/// id of their own. `number` must be below 8.
-pub fn oid_beside(id: u32, number: u32) -> u32 {
-    oid_of(id) + TABLE_OIDS - 8 + number
-}
-
-/// Returns the id of the table, index, sequence or constraint with exactly this oid. This is the inverse of `oid_of`.
-pub fn id_of(oid: u32) -> Option<u32> {
-    table_of(oid).filter(|id| oid_of(*id) == oid)
-}
-
-/// Returns the id of the table whose reserved range of oids contains `oid`, or `None` if there is no such table.
-pub fn table_of(oid: u32) -> Option<u32> {
-    let id = oid.checked_sub(FIRST_TABLE)? / TABLE_OIDS;
-    (id < MAX_TABLES).then_some(id)
+/// Returns true for a result of [`provisional`].
+pub fn is_provisional(oid: u32) -> bool {
+    PROVISIONAL.contains(&oid)
 }
 
 /// The first oid for temporary schemas. Those of their TOAST schemas follow, and end where the oids of column defaults
@@ -105,34 +108,6 @@ pub fn temporary_schema(name: &str, is_toast: bool) -> u32 {
 /// Returns true for the oid of a session's schema for temporary relations.
 pub fn is_temporary_schema(oid: u32) -> bool {
     (FIRST_TEMPORARY..FIRST_TEMPORARY + TEMPORARY_ROOM).contains(&oid)
-}
-
-/// The start of the oids for views, types, functions and other non-table objects. Each object id gets a range of
-/// [`OBJECT_OIDS`] oids.
-const FIRST_OBJECT: u32 = 1_600_000_000;
-/// The number of oids per object: for the object itself, its array type, and the labels of an enum.
-const OBJECT_OIDS: u32 = 1000;
-/// The number of object ids for which oids are reserved.
-pub const MAX_OBJECTS: u32 = 1_300_000;
-/// The object id of the temporary function that holds the code of a DO block.
-pub const INLINE_CODE: u32 = MAX_OBJECTS - 1;
-
-/// Returns the main oid of the object with this id, such as a view's `pg_class.oid` or a schema's `pg_namespace.oid`.
-pub fn oid_of_relation(id: u32) -> u32 {
-    object_oid_range(id).start
-}
-
-/// Returns the range of oids reserved for the schema object (view, type, function …) with this id.
-pub fn object_oid_range(id: u32) -> Range<u32> {
-    let first = FIRST_OBJECT + id.min(MAX_OBJECTS) * OBJECT_OIDS;
-    first..first + OBJECT_OIDS
-}
-
-/// Returns the id of the user-defined object (view, type, function …) whose reserved range of oids contains `oid`.
-/// Returns `None` for the oids of tables and of built-in objects.
-pub fn object_of(oid: u32) -> Option<u32> {
-    let id = oid.checked_sub(FIRST_OBJECT)? / OBJECT_OIDS;
-    (id < MAX_OBJECTS).then_some(id)
 }
 
 /// Returns whether the oid of a relation is that of a system relation.

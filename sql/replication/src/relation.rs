@@ -159,7 +159,7 @@ impl PublishedRelation {
             announced.map(|announced_table| build_schema_messages(catalog, announced_table, &listed, settings));
         let announcements = announcements.collect::<SqlResult<_>>()?;
 
-        let oid = oids::of(target.id);
+        let oid = target.id;
         let codec = TableCodec::new(table);
         Ok(Some(PublishedRelation { oid, announcements, operations, codec, columns, identity, old_columns }))
     }
@@ -314,7 +314,7 @@ fn build_schema_messages(
     }
 
     messages.push(Message::Relation {
-        relation_id: oids::of(table.id),
+        relation_id: table.id,
         namespace: settings.check_name_encoding(&table.schema)?.into(),
         relation_name: settings.check_name_encoding(&table.name)?.into(),
         replica_identity: table.replica_identity_letter().as_bytes()[0],
@@ -330,7 +330,7 @@ fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSet
     let (base, _) = pg::types::below_domains(pg_type.oid(), -1);
     let row =
         pg::catalog::type_of(base).ok_or_else(|| SqlError::internal(format!("type {base} is not in the catalog")))?;
-    let schema = match pg::oids::definer_of_type(base) {
+    let schema = match catalog.owner_of(base) {
         Some(id) => catalog.object(id).map(|object| &*object.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
         None => oids::namespace_name(row.namespace),
     };

@@ -310,7 +310,7 @@ impl<'a> ApplyBatch<'a> {
 
     /// Returns the table that stores a row of the mapping's table. Fails with 23514 if no partition accepts it.
     fn route(&mut self, mapping: &RelationMapping, named_row: &[Datum]) -> SqlResult<Arc<Destination>> {
-        let mut oid = catalog::oids::of(mapping.table.id);
+        let mut oid = mapping.table.id;
         if let Some((names, router)) = &mapping.router {
             let values = visible_values(&mapping.table, named_row)?;
             oid = self.session.with_runtime(names, HostScope::default(), |_, runtime| {

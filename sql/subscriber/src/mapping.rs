@@ -160,7 +160,7 @@ impl RelationMapping {
         for member in members {
             let triggers = catalog.has_triggers(member.id).then_some(&shared);
             let destination = Destination::new(member, remote, table, &positions, triggers)?;
-            destinations.insert(oids::of(member.id), Arc::new(destination));
+            destinations.insert(member.id, Arc::new(destination));
         }
 
         let defaults = defaults(catalog, table, &positions)?;
@@ -282,7 +282,7 @@ impl RowLookup {
         let primary = table.primary_key.as_ref().map(|_| (oids::primary_index(table), table.key.clone()));
         let keys = Vec::from_iter(table.replica_identity_index().into_iter().chain(primary));
         if let Some((oid, columns)) = keys.iter().find(|(_, columns)| columns.iter().all(|at| sent.contains(at))) {
-            let index = table.indexes.iter().position(|index| oids::of(index.id) == *oid && index.public);
+            let index = table.indexes.iter().position(|index| index.id == *oid && index.public);
             let access = match index {
                 Some(index) => LookupMethod::Index(index),
                 None if table.primary_key.is_some() && *columns == table.key => LookupMethod::PrimaryKey,
@@ -313,7 +313,7 @@ impl RowTriggers {
 
         let mut all = Vec::new();
         for operation in [Operation::Insert, Operation::Update, Operation::Delete] {
-            let event = Event { relation: oids::of(table.id), operation, updated: updated.clone() };
+            let event = Event { relation: table.id, operation, updated: updated.clone() };
             for timing in [Timing::BeforeRow, Timing::AfterRow] {
                 let enabled = triggers(catalog, &event, timing)?.into_iter().filter(|trigger| trigger.is_enabled(true));
                 all.extend(enabled.map(|trigger| (operation, trigger)));

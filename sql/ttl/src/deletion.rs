@@ -88,7 +88,7 @@ fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize
         let base_type = declared_type.below_domains();
         let oid = declared_type.below_domains().oid();
         // The equality of an extension's type is in the extension's schema.
-        let definer = pg::oids::definer_of_type(oid).and_then(|id| catalog.object(id));
+        let definer = catalog.object_with(oid);
         let schema = definer.filter(|object| object.extension.is_some()).map_or(PG_CATALOG, |object| &object.schema);
         // A domain over an enum has no equality of its own.
         let cast = definer

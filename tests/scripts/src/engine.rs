@@ -130,7 +130,7 @@ impl EmbeddedCluster {
                 join: Some(ports.iter().map(|[grpc, ..]| grpc.address()).collect()),
                 insecure: Some(true),
                 memory: Some(Budget::default().shared_by(nodes)),
-                placement: PlacementOptions { user_regions: Some(USER_REGIONS), ..Default::default() },
+                placement: PlacementOptions { user_regions: Some(USER_REGIONS), old_counters: Some(true), ..Default::default() },
                 ..Default::default()
             };
             servers.push(runtime.block_on(Server::open(options.settle()?))?);
@@ -141,13 +141,13 @@ impl EmbeddedCluster {
         Ok(EmbeddedCluster { servers, runtime: Some(runtime), _ports: ports, _dir: dir })
     }
 
-    /// Splits regions at the next object ids, as those of a new cluster are split at its first ids.
+    /// Splits regions at the next storage ids, as those of a new cluster are split at its first ids.
     pub fn split_at_next_ids(&self) -> anyhow::Result<()> {
         let runtime = self.runtime.as_ref().context("the cluster has stopped")?;
         let gateway = self.servers[0].sql_listener.gateway().context("the node serves no SQL")?;
 
         runtime.block_on(async {
-            let next_id = gateway.new_ids(1).await? + 1;
+            let next_id = gateway.new_storage_ids(1).await? + 1;
             let keys = (1..USER_REGIONS).map(|offset| table_prefix(SQL_KEYSPACE, next_id + offset));
             gateway::split::split_at(gateway.config().clone(), keys.collect()).await?;
             Ok(())

@@ -17,7 +17,7 @@ use gateway::{Gateway, split};
 use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
     Timestamp,
-    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
+    keyspace::{NAMESPACES_KEYSPACE, keyspace_range},
 };
 
 use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
@@ -61,7 +61,7 @@ async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
             return Ok(false);
         }
     }
-    Ok(store::next_id(txn).await? == FIRST_USER_TABLE
+    Ok(store::ids::are_unused(txn).await?
         && store::load(txn).await?.roles().last_oid == LAST_SYSTEM_OID
         && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
 }

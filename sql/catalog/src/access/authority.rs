@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use pg::{
     authority::{Authority, Policy, RelationUse, RoleNames},
-    oids::id_of,
 };
 
 use super::{Class, Securable, denied};
@@ -30,7 +29,7 @@ impl CatalogSnapshot {
     /// Returns the materialized view whose query is stored in the hidden view `view`. Only the materialized view's
     /// owner may read the hidden view.
     fn materialized_view_of(&self, view: u32) -> Option<Securable> {
-        let query = self.object(pg::oids::object_of(view)?).filter(|object| object.kind == pg::ObjectKind::Query)?;
+        let query = self.object(view).filter(|object| object.kind == pg::ObjectKind::Query)?;
         Some(Securable::table(self.by_id(query.rule_of?)?))
     }
 
@@ -152,7 +151,7 @@ impl Authority for CatalogSnapshot {
     }
 
     fn policies(&self, table: u32, through: Option<u32>) -> pg::Result<Option<Vec<Policy>>> {
-        let Some(table) = id_of(table).and_then(|id| self.by_id(id)).filter(|table| table.family.row_security) else {
+        let Some(table) = self.by_id(table).filter(|table| table.family.row_security) else {
             return Ok(None);
         };
 

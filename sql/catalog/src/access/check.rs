@@ -56,7 +56,7 @@ impl CatalogSnapshot {
 
     /// Like [`crate::Roles::reached_through`], with the implicit membership of the database's owner.
     fn roles_through(&self, role: u32, test: impl Fn(&Membership) -> bool) -> Vec<u32> {
-        let database = self.protections().get(&(SHARED, oids::database(self.searched().database)));
+        let database = self.protections().get(&(SHARED, self.searched().database));
         let owner = database.map_or(POSTGRES_OID, |database| database.owner);
         let mut found = self.roles().reached_through(role, test);
         if found.contains(&owner) {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use pg::{
     ObjectKind, TableName,
-    oids::{id_of, object_of, table_of},
 };
 
 use super::Class;
@@ -99,23 +98,23 @@ impl Securable {
     /// Creates the securable for a table or a materialized view.
     pub fn table(table: &TableDescriptor) -> Self {
         let class = if table.family.materialized.is_some() { Class::MaterializedView } else { Class::Table };
-        Securable::new(class, oids::of(table.id), Some(&table.schema), &table.name)
+        Securable::new(class, table.id, Some(&table.schema), &table.name)
     }
 
     /// Describes an index for privilege checks. An index has no owner or privileges of its own, so it gets the oid of
     /// its table.
     pub fn index(table: &TableDescriptor, name: &str) -> Self {
-        Securable::new(Class::Index, oids::of(table.id), Some(&table.schema), name)
+        Securable::new(Class::Index, table.id, Some(&table.schema), name)
     }
 
     /// Creates the securable for a sequence.
     pub fn sequence(sequence: &SequenceDescriptor) -> Self {
-        Securable::new(Class::Sequence, oids::of(sequence.id), Some(&sequence.schema), &sequence.name)
+        Securable::new(Class::Sequence, sequence.id, Some(&sequence.schema), &sequence.name)
     }
 
     /// Creates the securable for a database.
     pub fn database(database: &Database) -> Self {
-        Securable::new(Class::Database, oids::database(database.id), None, &database.name)
+        Securable::new(Class::Database, database.id, None, &database.name)
     }
 
     /// Looks up a language by name. Fails with 42704 if it does not exist.
@@ -157,7 +156,7 @@ impl Securable {
         let schema = Some(object.schema.as_str()).filter(|_| {
             object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Database | Class::Extension)
         });
-        Some(Securable::new(class, oids::view(object.id), schema, &object.name))
+        Some(Securable::new(class, object.id, schema, &object.name))
     }
 
     fn from_system_relation(relation: &pg::relations::SystemRelation) -> Self {
@@ -167,7 +166,7 @@ impl Securable {
 
     /// Returns true for a built-in object, including the databases that every cluster has.
     pub fn is_builtin(&self) -> bool {
-        self.oid < oids::of(0)
+        self.oid < pg::oids::FIRST_USER
     }
 
     /// Returns the owner and ACL that apply while the object has no stored `Protection` record.
@@ -233,26 +232,23 @@ impl CatalogSnapshot {
     pub fn own_database(&self) -> Securable {
         let id = self.searched().database;
         let name = self.databases().find(|database| database.id == id).map(|database| database.name);
-        Securable::new(Class::Database, oids::database(id), None, &name.unwrap_or_default())
+        Securable::new(Class::Database, id, None, &name.unwrap_or_default())
     }
 
     /// Looks up the object with this oid, or the object that it is a part of. A built-in database is never found,
     /// because its oid may also be that of an object of another kind.
     pub fn securable(&self, oid: u32) -> Option<Securable> {
-        if let Some(id) = object_of(oid) {
-            return Securable::object(self.object(id)?);
+        if let Some(object) = self.object_with(oid) {
+            return Securable::object(object);
         }
-
-        if let Some(id) = table_of(oid) {
-            let index = |table: &Arc<TableDescriptor>| {
-                let plain = table.indexes.iter().map(|index| (index.id, &index.name));
-                let mut all = plain.chain(table.expression_indexes.iter().map(|index| (index.id, &index.name)));
-                all.find(|(candidate, _)| *candidate == id).map(|(_, name)| Securable::index(table, name))
-            };
-            let table = self.by_id(id).map(|table| Securable::table(table));
-            return table
-                .or_else(|| self.sequence(id).map(|sequence| Securable::sequence(sequence)))
-                .or_else(|| self.table_with(oid).and_then(index));
+        if let Some(sequence) = self.sequence(oid) {
+            return Some(Securable::sequence(sequence));
+        }
+        if let Some(table) = self.table_with(oid) {
+            if !table.member_ids().any(|id| id == oid) {
+                return Some(Securable::table(table));
+            }
+            return oids::indexes(table).find(|(index, _)| *index == oid).map(|(_, name)| Securable::index(table, name));
         }
 
         let builtin = |class, name: &str| Securable::new(class, oid, Some(PG_CATALOG), name);
@@ -319,10 +315,10 @@ impl CatalogSnapshot {
 
     /// Returns the `attnum` and the name of each visible column of a relation.
     pub fn columns_of(&self, relation: &Securable) -> Vec<(u32, String)> {
-        if let Some(table) = id_of(relation.oid).and_then(|id| self.by_id(id)) {
+        if let Some(table) = self.by_id(relation.oid) {
             return table.visible().map(|(_, column)| (column.id, column.name.clone())).collect();
         }
-        if object_of(relation.oid).is_some() {
+        if self.object(relation.oid).is_some() {
             let view = pg::catalog::Catalog::relation(self, relation.oid);
             let columns = view.iter().flat_map(|view| &view.columns);
             return columns.map(|column| (column.number as u32, column.name.clone())).collect();

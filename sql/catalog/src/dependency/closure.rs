@@ -2,15 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use pg::{
-    DependencyKind,
-    catalog::PG_CONSTRAINT,
-    oids::{object_of, table_of},
-};
+use pg::{DependencyKind, catalog::PG_CONSTRAINT};
 
 use super::Graph;
 use crate::{
-    Address, CatalogSnapshot, Entity,
+    Address, CatalogSnapshot,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 
@@ -28,6 +24,12 @@ struct DependencyFlags {
     with_partition: bool,
     /// True if the object has a normal dependency on another one that the DROP removes.
     is_normal: bool,
+}
+
+/// Returns how many oids after `base` the counter has yielded `oid`; negative if before. It orders oids by their age
+/// even where the counter has wrapped between them.
+fn drawn_after(base: u32, oid: u32) -> i32 {
+    oid.wrapping_sub(base).cast_signed()
 }
 
 /// The entities named in a DROP, and everything that depends on them.
@@ -112,10 +114,9 @@ impl<'a> DropClosure<'a> {
         let mut dependents = self.graph.dependents(address);
         // Visit the newest dependent first. A table's constraints count as newer than its defaults.
         let order = |dependent: Address| {
-            (
-                Reverse((self.creation_order(dependent), dependent.class == PG_CONSTRAINT, dependent.oid)),
-                dependent.column,
-            )
+            let id = self.graph.catalog.id_for_reference(dependent.oid).unwrap_or(dependent.oid);
+            let [descriptor, part] = [id, dependent.oid].map(|oid| drawn_after(address.oid, oid));
+            (Reverse((descriptor, dependent.class == PG_CONSTRAINT, part)), dependent.column)
         };
         dependents.sort_by_cached_key(|row| order(row.dependent));
         for row in dependents {
@@ -130,12 +131,6 @@ impl<'a> DropClosure<'a> {
 
         self.drop_order.push((address, cause));
         Ok(())
-    }
-
-    /// Returns the id of the entity's descriptor as a sort key: ids increase in creation order.
-    fn creation_order(&self, address: Address) -> Option<u32> {
-        let holder = || self.graph.catalog.entity(address).and_then(Entity::table).map(|table| table.id);
-        object_of(address.oid).or(table_of(address.oid)).or_else(holder)
     }
 
     fn required_by_owner_error(&self, part: Address, owner: Address) -> SqlError {

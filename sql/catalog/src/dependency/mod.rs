@@ -23,11 +23,10 @@ use pg::{
     Dependency, DependencyKind,
     catalog::{PG_EXTENSION, PG_NAMESPACE},
     extensions::pg_cron,
-    oids::object_of,
 };
 
 pub use crate::snapshot::usage::tables_using;
-use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
+use crate::{Address, CatalogSnapshot, Entity, Sequence, oids, snapshot::directory::DirectoryKey};
 
 /// Returns what the tables, sequences and objects with these ids depend on. Includes the dependencies of their parts,
 /// such as columns, indexes and constraints.
@@ -45,7 +44,7 @@ pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<
     if let Some(extension) = catalog.extension(pg_cron::NAME) {
         let members = catalog.cron_members().into_iter().filter(|(id, _)| ids.contains(id));
         for address in members.flat_map(|(id, _)| catalog.addresses(id).unwrap_or_default()) {
-            rows.add(address, DependencyKind::Extension, [Address::new(PG_EXTENSION, oids::view(extension.id))]);
+            rows.add(address, DependencyKind::Extension, [Address::new(PG_EXTENSION, extension.id)]);
         }
     }
     rows.0.into_iter().collect()
@@ -89,7 +88,7 @@ fn schema_address(catalog: &CatalogSnapshot, name: &str) -> Address {
 }
 
 fn collation_address(id: u32) -> Address {
-    Address::new(pg::catalog::PG_COLLATION, oids::view(id))
+    Address::new(pg::catalog::PG_COLLATION, id)
 }
 
 /// Returns false for a built-in object: it cannot be dropped, so dependencies on it are not recorded.
@@ -98,7 +97,7 @@ fn is_droppable(catalog: &CatalogSnapshot, address: Address) -> bool {
 }
 
 fn add_sequence(rows: &mut DependencySet, catalog: &CatalogSnapshot, sequence: &Sequence) {
-    let address = Address::relation(oids::of(sequence.id));
+    let address = Address::relation(sequence.id);
     rows.add(address, DependencyKind::Normal, [schema_address(catalog, &sequence.schema)]);
     let Some((owner, table)) = sequence.owner.and_then(|owner| Some((owner, catalog.by_id(owner.table)?))) else {
         return;
@@ -163,8 +162,8 @@ impl<'a> Graph<'a> {
             Some(part) => part.table().map(|table| self.possible_dependents(table.id)).unwrap_or_default(),
         };
         if address.class == PG_EXTENSION {
-            let members = catalog.objects().filter(|object| object.extension == object_of(address.oid));
-            ids.extend(members.chain(catalog.of_kind(pg::ObjectKind::Extension)).map(|member| member.id));
+            let members = catalog.directory.ids_for_key(DirectoryKey::OfExtension(address.oid));
+            ids.extend(members.chain(catalog.of_kind(pg::ObjectKind::Extension).map(|extension| extension.id)));
             ids.extend(catalog.cron_members().into_iter().map(|(id, _)| id));
         }
 
@@ -184,9 +183,8 @@ impl<'a> Graph<'a> {
         let catalog = self.catalog;
         let mut ids = Vec::from_iter(catalog.users_of(id).map(|user| user.id).chain([id]));
         if let Some(table) = catalog.by_id(id) {
-            let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == id));
             ids.extend(table.family.referrers.iter().chain(&table.family.children).copied());
-            ids.extend(owned.map(|sequence| sequence.id));
+            ids.extend(catalog.owned_sequences(id).map(|sequence| sequence.id));
         }
         ids.extend(tables_using(catalog, id).map(|table| table.id));
         ids

@@ -5,8 +5,7 @@ use pg::{
     Dependency,
     DependencyKind::{Auto, Extension, Internal, Normal},
     ObjectKind,
-    catalog::{PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_PUBLICATION, PG_REWRITE},
-    oids::object_of,
+    catalog::{PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_PUBLICATION, PG_REWRITE, Part},
 };
 
 use super::{DependencySet, is_droppable, schema_address};
@@ -24,7 +23,7 @@ pub(super) fn add_dependencies<'a>(
                 rows.add(super::collation_address(object.id), Normal, [schema_address(catalog, &object.schema)]);
             }
             ObjectKind::Extension => {
-                let address = |extension: &Object| Address::new(PG_EXTENSION, oids::view(extension.id));
+                let address = |extension: &Object| Address::new(PG_EXTENSION, extension.id);
                 let required =
                     pg::extensions::named(&object.name).and_then(|extension| catalog.extension(extension.requires?));
                 rows.add(address(object), Normal, required.map(address));
@@ -43,13 +42,13 @@ pub(super) fn add_dependencies<'a>(
 fn add_referenced(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object, address: Address) {
     let (class, kind) =
         if object.kind == ObjectKind::EventTrigger { (PG_PROC, Normal) } else { (PG_PUBLICATION, Auto) };
-    rows.add(address, kind, object.objects.iter().map(|id| Address::new(class, oids::view(*id))));
+    rows.add(address, kind, object.objects.iter().map(|id| Address::new(class, *id)));
     if object.kind == ObjectKind::PublishedSchema {
         rows.add(address, Auto, [schema_address(catalog, &object.schema)]);
     }
 
     if let Some((table, listed)) = object.tables.first().zip(object.published_table()) {
-        let table = Address::relation(oids::of(*table));
+        let table = Address::relation(*table);
         rows.add(address, Auto, [table]);
         rows.add(
             address,
@@ -63,22 +62,22 @@ fn add_referenced(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &
 /// that its descriptor records. So it goes with its own table, and DROP … CASCADE can still remove it.
 fn add_fallback_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object) {
     let address = catalog.addresses(object.id).ok().and_then(|mut addresses| addresses.pop());
-    let address = address.unwrap_or(Address::relation(oids::view(object.id)));
+    let address = address.unwrap_or(Address::relation(object.id));
     for table in &object.tables {
         let kind = if object.goes_with(*table) { Auto } else { Normal };
-        rows.add(address, kind, [Address::relation(oids::of(*table))]);
+        rows.add(address, kind, [Address::relation(*table)]);
     }
 
     let views = object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|it| it.kind == ObjectKind::View));
-    rows.add(address, Normal, views.map(|id| Address::relation(oids::view(*id))));
+    rows.add(address, Normal, views.map(|id| Address::relation(*id)));
     rows.add(address, Normal, [schema_address(catalog, &object.schema)]);
 }
 
 fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object, all: &[Dependency]) {
-    let rule = Address::new(PG_REWRITE, oids::rule(object.id));
+    let rule = Address::new(PG_REWRITE, object.part_oid(&Part::Rule));
     for &Dependency { dependent, referenced, kind } in all {
         let is_query = dependent.class == PG_REWRITE;
-        let is_inner = object_of(referenced.oid) == Some(object.id);
+        let is_inner = catalog.owner_of(referenced.oid) == Some(object.id);
         // A materialized view's query and a policy's condition are each stored as a hidden view. Report the
         // dependencies of such a view's query as those of the materialized view or policy, and omit the hidden view
         // itself.
@@ -88,7 +87,7 @@ fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
             ObjectKind::Query | ObjectKind::Condition if !is_query || is_inner => continue,
             ObjectKind::Query => rule,
             // A policy's table is not among the objects that its condition reads.
-            ObjectKind::Condition if object.rule_of.is_some_and(|id| referenced == Address::relation(oids::of(id))) => {
+            ObjectKind::Condition if object.rule_of.is_some_and(|id| referenced == Address::relation(id)) => {
                 continue;
             }
             ObjectKind::Condition => {
@@ -96,7 +95,7 @@ fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
                 let Some(policy) = policies.find(|candidate| candidate.conditions().any(|id| id == object.id)) else {
                     continue;
                 };
-                Address::new(PG_POLICY, oids::of(policy.id))
+                Address::new(PG_POLICY, policy.id)
             }
             _ => dependent,
         };
@@ -106,15 +105,15 @@ fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
     }
 
     let view = match object.kind {
-        ObjectKind::View => Some(oids::view(object.id)),
-        ObjectKind::Query => object.rule_of.map(oids::of),
+        ObjectKind::View => Some(object.id),
+        ObjectKind::Query => object.rule_of,
         _ => None,
     };
     // A view's rule is part of the view.
     rows.add(rule, Internal, view.map(Address::relation));
 
     if let Some(extension) = object.extension {
-        let extension = Address::new(PG_EXTENSION, oids::view(extension));
+        let extension = Address::new(PG_EXTENSION, extension);
         for address in catalog.addresses(object.id).into_iter().flatten() {
             rows.add(address, Extension, [extension]);
         }

@@ -4,7 +4,6 @@ use pg::{
     DependencyKind::{Auto, Internal, Normal, PartitionPri, PartitionSec},
     binding::TextKind,
     catalog::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPCLASS, PG_POLICY, PG_TYPE},
-    oids::{row_type, row_type_array},
 };
 
 use super::{DependencySet, is_droppable, schema_address};
@@ -44,12 +43,12 @@ impl DependencyCollector<'_> {
         let address = self.table.address();
         self.rows.add(address, Normal, [schema_address(self.catalog, &table.schema)]);
 
-        let [row, array] = [row_type(address.oid), row_type_array(address.oid)].map(|oid| Address::new(PG_TYPE, oid));
+        let [row, array] = [table.row_type(), table.row_type_array()].map(|oid| Address::new(PG_TYPE, oid));
         self.rows.add(row, Internal, [address]);
         self.rows.add(array, Internal, [row]);
         self.rows.add(address, Normal, table.family.of_type().map(|oid| Address::new(PG_TYPE, oid)));
 
-        let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
+        let parents = table.family.parents.iter().map(|id| Address::relation(*id));
         self.rows.add(address, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {
             let names = table.partition_columns();
@@ -59,7 +58,7 @@ impl DependencyCollector<'_> {
             self.depend_on_expression(address, TextKind::PartitionKey, key);
         }
         for policy in self.catalog.policies_of(table.id) {
-            self.rows.add(Address::new(PG_POLICY, oids::of(policy.id)), Auto, [address]);
+            self.rows.add(Address::new(PG_POLICY, policy.id), Auto, [address]);
         }
     }
 
@@ -72,7 +71,7 @@ impl DependencyCollector<'_> {
         self.rows.add(
             column_address,
             Normal,
-            table.declared_collation(column).and_then(pg::oids::object_of).map(super::collation_address),
+            table.declared_collation(column).filter(|oid| self.catalog.has(*oid)).map(super::collation_address),
         );
 
         let default = Address::new(PG_ATTRDEF, oids::default(table, column.id));
@@ -83,7 +82,7 @@ impl DependencyCollector<'_> {
         } else if let Some(text) = &column.default {
             self.rows.add(default, Auto, [column_address]);
             match column.sequence {
-                Some(sequence) => self.rows.add(default, Normal, [Address::relation(oids::of(sequence))]),
+                Some(sequence) => self.rows.add(default, Normal, [Address::relation(sequence)]),
                 None => self.depend_on_expression(default, column.assignment(), text),
             }
         }
@@ -103,8 +102,8 @@ impl DependencyCollector<'_> {
             self.rows.add(Address::relation(oids::primary_index(table)), Internal, [constraint]);
         }
         for index in &table.indexes {
-            let address = Address::relation(oids::of(index.id));
-            let constraint = index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::unique_constraint(index)));
+            let address = Address::relation(index.id);
+            let constraint = index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::key_constraint(table, index.id)));
             self.depend_on_columns(constraint.unwrap_or(address), index.positions());
             self.rows.add(address, Internal, constraint);
         }
@@ -112,13 +111,13 @@ impl DependencyCollector<'_> {
 
     fn add_expression_index(&mut self, index: &ExpressionIndex) {
         let table = self.table;
-        let address = Address::relation(oids::of(index.id));
+        let address = Address::relation(index.id);
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
         let included = clauses.included.iter().filter_map(|name| table.position(name));
 
         if index.exclusion.is_some() {
-            let constraint = Address::new(PG_CONSTRAINT, oids::exclusion_constraint(index));
+            let constraint = Address::new(PG_CONSTRAINT, oids::key_constraint(table, index.id));
             self.depend_on_columns(
                 constraint,
                 index.keys.iter().filter_map(|key| table.key_column(key)).chain(included),
@@ -154,19 +153,19 @@ impl DependencyCollector<'_> {
             self.depend_on_columns(Address::new(PG_CONSTRAINT, oids::not_null(table, constraint.at)), [constraint.at]);
         }
         for check in &table.checks {
-            let address = Address::new(PG_CONSTRAINT, oids::of(check.id));
+            let address = Address::new(PG_CONSTRAINT, check.id);
             self.depend_on_columns(address, table.read_by(&check.expr));
             self.rows.add(address, Normal, column_addresses(table, table.read_by(&check.expr)));
             self.depend_on_expression(address, TextKind::Expression, &check.expr);
         }
 
         for key in &table.foreign_keys {
-            let address = Address::new(PG_CONSTRAINT, oids::of(key.id));
+            let address = Address::new(PG_CONSTRAINT, key.id);
             self.depend_on_columns(address, key.columns.iter().copied());
 
             let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
             let constraint_for = |parent: &Table| {
-                parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
+                parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, id))
             };
             for parent in catalog.with_partitions(key.parent).into_iter().take(count) {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
@@ -221,14 +220,14 @@ pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> 
         }
     }
 
-    let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[candidate, _]| *candidate != oids::of(id));
+    let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[candidate, _]| *candidate != id);
     for above in &parent.foreign_keys {
         let alike = table
             .foreign_keys
             .iter()
             .filter(|foreign_key| foreign_key.is_like(table, parent, above) && is_free(&constraints, foreign_key.id));
         let partition_key = alike.min_by_key(|partition_key| partition_key.name != above.name);
-        constraints.extend(partition_key.map(|partition_key| [partition_key.id, above.id].map(oids::of)));
+        constraints.extend(partition_key.map(|partition_key| [partition_key.id, above.id]));
     }
 
     let indexes = indexes.into_iter().map(|pair| pair.map(Address::relation));

@@ -99,11 +99,11 @@ fn qualified_name(catalog: &CatalogSnapshot, id: u32) -> Option<(&str, &str)> {
         return Some((&sequence.schema, &sequence.name));
     }
 
-    let table = catalog.table_with_id(id)?;
+    let table = catalog.table_with(id)?;
     if table.id == id {
         return Some((&table.schema, &table.name));
     }
-    let (_, index) = oids::indexes(table).find(|(oid, _)| *oid == oids::of(id))?;
+    let (_, index) = oids::indexes(table).find(|(oid, _)| *oid == id)?;
     Some((&table.schema, index))
 }
 
@@ -115,7 +115,7 @@ fn version_of(catalog: &CatalogSnapshot, id: u32) -> Option<u64> {
     if let Some(sequence) = catalog.sequence(id) {
         return Some(sequence.version);
     }
-    catalog.table_with_id(id).map(|table| table.version)
+    catalog.table_with(id).map(|table| table.version)
 }
 
 /// Returns `id` and, for a type or a table, the ids of the types that are built from it.

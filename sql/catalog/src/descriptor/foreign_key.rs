@@ -19,7 +19,7 @@ use crate::{
 /// A FOREIGN KEY constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignKeyDescriptor {
-    /// The constraint's id, which determines its oid in `pg_constraint`.
+    /// The constraint's oid in `pg_constraint`.
     pub id: u32,
     /// The constraint's name.
     pub name: String,

@@ -6,6 +6,7 @@ pub mod expression;
 pub mod foreign_key;
 pub mod index_links;
 pub mod not_null;
+pub mod parts;
 pub mod record;
 pub mod relationships;
 pub(crate) mod table_history;
@@ -108,10 +109,10 @@ impl ColumnDescriptor {
 /// The definition of a table. It is immutable and shared through an `Arc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableDescriptor {
-    /// The table id, which determines its oid in `pg_class`. It never changes.
+    /// The table's oid in `pg_class`. It never changes.
     pub id: u32,
     /// The id that prefixes the table's keys. TRUNCATE and ADD PRIMARY KEY assign a new one.
-    pub storage_id: u32,
+    pub storage_id: u64,
     /// The name of the table's schema.
     pub schema: String,
     /// The table's name, without its schema.
@@ -145,7 +146,7 @@ pub struct TableDescriptor {
 /// A CHECK constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckDescriptor {
-    /// The constraint's id, which determines its oid in `pg_constraint`.
+    /// The constraint's oid in `pg_constraint`.
     pub id: u32,
     /// The constraint's name.
     pub name: String,
@@ -170,7 +171,7 @@ impl CheckDescriptor {
 /// A secondary index. Its entries are stored next to the table's rows, under the table's storage id and the index id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexDescriptor {
-    /// The index id, which appears in its keys and determines its oid in `pg_class`.
+    /// The index's oid in `pg_class`, which also appears in its keys.
     pub id: u32,
     /// The name of the index, and of its constraint if it has one.
     pub name: String,
@@ -261,7 +262,7 @@ pub enum IndexEntryKind {
 /// path for simple key lookups ignores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpressionIndex {
-    /// The index id, which appears in its keys and determines its oid in `pg_class`.
+    /// The index's oid in `pg_class`, which also appears in its keys.
     pub id: u32,
     /// The index's name.
     pub name: String,
@@ -404,7 +405,7 @@ impl TableDescriptor {
             expression_indexes: Vec::new(),
             checks: Vec::new(),
             foreign_keys: Vec::new(),
-            family: TableRelationships::default(),
+            family: TableRelationships { parts: parts::of_unstored_table(), ..TableRelationships::default() },
         }
     }
     /// Returns the SQL text of all expressions in the table's columns, constraints, indexes, partitioning and TTL.
@@ -454,13 +455,6 @@ impl TableDescriptor {
     /// Returns the key range of the table's rows.
     pub fn rows(&self) -> KeyRange {
         proto::keyspace::index_range(proto::keyspace::SQL_KEYSPACE, self.storage_id, PRIMARY_INDEX)
-    }
-    /// Returns the id of the table behind each column whose type is a table's row type, or an array of it.
-    pub fn row_types(&self) -> impl Iterator<Item = u32> {
-        self.columns.iter().filter_map(|column| match column.column_type.pg_type {
-            crate::types::PgType::Other(oid) => pg::oids::table_of_type(oid),
-            _ => None,
-        })
     }
     /// Returns the position of the column with this name.
     pub fn position(&self, name: &str) -> Option<usize> {

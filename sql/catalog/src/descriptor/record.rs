@@ -61,8 +61,8 @@ const BY_DEFAULT: u32 = 2;
 struct SequenceRecord {
     #[prost(uint32, tag = "1")]
     id: u32,
-    #[prost(uint32, tag = "2")]
-    value_id: u32,
+    #[prost(uint64, tag = "2")]
+    value_id: u64,
     #[prost(string, tag = "3")]
     schema: String,
     #[prost(string, tag = "4")]
@@ -104,8 +104,8 @@ struct SequenceAnnotationsRecord {
 struct TableRecord {
     #[prost(uint32, tag = "1")]
     id: u32,
-    #[prost(uint32, tag = "2")]
-    storage_id: u32,
+    #[prost(uint64, tag = "2")]
+    storage_id: u64,
     #[prost(string, tag = "3")]
     schema: String,
     #[prost(string, tag = "4")]
@@ -251,7 +251,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
         let exclusion = exclusion.transpose()?;
 
         let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
-            let pg_type = PgType::of_column(type_oid);
+            let pg_type = PgType::from_oid(type_oid);
             let pg_type = pg_type.ok_or_else(|| corruption_error(format!("index {name} has type oid {type_oid}")))?;
             Ok(IndexExpression { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
@@ -505,11 +505,11 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
 /// version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
-    let mut family = TableRelationships::from(record.family.unwrap_or_default());
+    let mut family = TableRelationships::try_from(record.family.unwrap_or_default())?;
     family.remove_annotations(AnnotationKind::CollatorVersion, |version| version == KEY_VERSION);
 
     let column = |column: ColumnRecord| {
-        let pg_type = PgType::of_column(column.type_oid)
+        let pg_type = PgType::from_oid(column.type_oid)
             .ok_or_else(|| corruption_error(format!("column {} has type oid {}", column.name, column.type_oid)))?;
         Ok(ColumnDescriptor {
             id: column.id,

@@ -15,7 +15,11 @@ use prost::Message;
 
 use crate::{
     TableDescriptor,
-    descriptor::callable::ReferencedRoutines,
+    descriptor::{
+        callable::ReferencedRoutines,
+        parts::{PartOids, TablePart},
+    },
+    envelope::corruption_error,
     error::{SqlError, SqlResult, SqlState},
 };
 
@@ -50,6 +54,8 @@ pub struct TableRelationships {
     /// Table properties that do not affect the stored rows, such as the replica identity or a column's statistics
     /// target.
     pub annotations: Annotations,
+    /// The oids of the table's parts.
+    pub parts: PartOids,
     /// The functions and operators that the table's expressions may call. The list is not stored, but computed when the
     /// table is added to a catalog snapshot.
     pub callable: ReferencedRoutines,
@@ -142,6 +148,8 @@ pub(crate) struct RelationshipsRecord {
     annotations: Annotations,
     #[prost(bool, tag = "13")]
     row_security: bool,
+    #[prost(btree_map = "uint64, uint32", tag = "14")]
+    parts: BTreeMap<u64, u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -166,6 +174,7 @@ impl From<&TableRelationships> for RelationshipsRecord {
             row_security,
             on_commit,
             annotations,
+            parts,
             callable: _,
         } = family.clone();
         let partition = partition.map(|Partition { bound, constraint }| PartitionRecord { bound, constraint });
@@ -180,13 +189,15 @@ impl From<&TableRelationships> for RelationshipsRecord {
             keys_disabled,
             row_security,
             on_commit: on_commit.into(),
+            parts: parts.into_iter().map(|(part, oid)| (part.encode(), oid)).collect(),
             annotations,
         }
     }
 }
 
-impl From<RelationshipsRecord> for TableRelationships {
-    fn from(record: RelationshipsRecord) -> Self {
+impl TryFrom<RelationshipsRecord> for TableRelationships {
+    type Error = SqlError;
+    fn try_from(record: RelationshipsRecord) -> SqlResult<Self> {
         let on_commit = record.on_commit();
         let RelationshipsRecord {
             parents,
@@ -199,11 +210,15 @@ impl From<RelationshipsRecord> for TableRelationships {
             keys_disabled,
             row_security,
             annotations,
+            parts,
             ..
         } = record;
         let partition = partition.map(|PartitionRecord { bound, constraint }| Partition { bound, constraint });
         let callable = ReferencedRoutines::default();
-        TableRelationships {
+        let parts: Option<PartOids> = parts.into_iter().map(|(key, oid)| Some((TablePart::decode(key)?, oid))).collect();
+        let parts = parts.ok_or_else(|| corruption_error("it has a part of no known kind"))?;
+
+        Ok(TableRelationships {
             referrers,
             parents,
             children,
@@ -215,7 +230,8 @@ impl From<RelationshipsRecord> for TableRelationships {
             row_security,
             on_commit,
             annotations,
+            parts,
             callable,
-        }
+        })
     }
 }

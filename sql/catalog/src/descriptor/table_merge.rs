@@ -38,6 +38,7 @@ pub(crate) fn merge(
         family: TableRelationships {
             referrers: merge_lists(sides.map(|side| &side.family.referrers[..]), |id| *id)?,
             annotations: merge_maps(annotations.each_ref())?,
+            parts: merge_maps(sides.map(|side| &side.family.parts))?,
             ..ours.family.clone()
         },
         ..rest
@@ -56,7 +57,7 @@ pub(crate) fn merge(
 
 /// Returns the parts of a descriptor that neither side of a merge may have changed.
 fn without_merged_parts(table: &TableDescriptor) -> TableDescriptor {
-    let (referrers, annotations, callable) = Default::default();
-    let family = TableRelationships { referrers, annotations, callable, ..table.family.clone() };
+    let (referrers, annotations, parts, callable) = Default::default();
+    let family = TableRelationships { referrers, annotations, parts, callable, ..table.family.clone() };
     TableDescriptor { version: 0, indexes: Vec::new(), expression_indexes: Vec::new(), family, ..table.clone() }
 }

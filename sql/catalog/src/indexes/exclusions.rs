@@ -12,7 +12,7 @@ use crate::{
 
 /// Returns the table's exclusion constraint with this oid, and its index.
 pub(crate) fn find_by_oid(table: &TableDescriptor, oid: u32) -> Option<(&ExpressionIndex, &Exclusion)> {
-    table.exclusions().find(|(index, _)| oids::exclusion_constraint(index) == oid)
+    table.exclusions().find(|(index, _)| oids::key_constraint(table, index.id) == oid)
 }
 
 /// Returns the constraint's definition, as `pg_get_constraintdef` shows it.
@@ -26,7 +26,7 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
     let operator = |(key, name): (&IndexExpression, &String)| {
         let base = Some(key.column_type.pg_type.below_domains().oid())
             .filter(|type_oid| pg::types::is_of_extension(*type_oid));
-        match base.and_then(pg::oids::object_of).and_then(|id| snapshot.object(id)) {
+        match base.and_then(|oid| snapshot.object_with(oid)) {
             Some(operator) if snapshot.searched().schemas().all(|schema| schema != operator.schema) => {
                 format!("OPERATOR({}.{name})", quoted(&operator.schema))
             }

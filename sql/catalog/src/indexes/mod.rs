@@ -22,6 +22,8 @@ use crate::{
 pub struct Index<'a> {
     /// The index's oid.
     pub oid: u32,
+    /// The index's id in its table: its oid, or [`PRIMARY_INDEX`](crate::descriptor::PRIMARY_INDEX).
+    pub id: u32,
     /// The index's name.
     pub name: &'a str,
     /// The oid of the index's access method in `pg_am`.
@@ -60,7 +62,7 @@ impl Index<'_> {
 
     /// Returns the `part` under which the index's table keeps annotations about it.
     pub fn part(&self) -> u32 {
-        pg::oids::id_of(self.oid).unwrap_or(crate::annotation::WHOLE)
+        self.id
     }
 
     /// Returns the `attname` of each column of this index of `table`: its name when the index was created.
@@ -128,7 +130,8 @@ pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
     let primary = table.primary_key.iter().map(|name| {
         let columns = table.key.iter().map(|at| column(table, *at, Some(KeyClauses::default())));
         let included = table.key_included().into_iter().map(|at| column(table, at, None));
-        primary_key_index(oids::primary_index(table), name, columns.chain(included).collect())
+        let index = primary_key_index(oids::primary_index(table), name, columns.chain(included).collect());
+        Index { id: crate::descriptor::PRIMARY_INDEX, ..index }
     });
     primary
         .chain(table.indexes.iter().map(|index| from_column_index(table, index)))
@@ -140,7 +143,7 @@ fn primary_key_index(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
     let unique = true;
     let nulls_distinct = true;
     let immediate = true;
-    Index { oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
+    Index { oid, id: oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
 }
 
 fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column {
@@ -163,7 +166,7 @@ fn from_column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) ->
         unique: index.unique,
         nulls_distinct: index.nulls_distinct,
         immediate: !index.is_deferrable(),
-        ..primary_key_index(oids::of(index.id), &index.name, columns)
+        ..primary_key_index(index.id, &index.name, columns)
     }
 }
 
@@ -201,7 +204,7 @@ fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex
         nulls_distinct: index.nulls_distinct,
         on_expressions: Some(index),
         immediate: !index.is_deferrable(),
-        ..primary_key_index(oids::of(index.id), &index.name, columns)
+        ..primary_key_index(index.id, &index.name, columns)
     }
 }
 

@@ -114,8 +114,7 @@ impl CatalogSnapshot {
         let mut created = self.of_kind(ObjectKind::OperatorClass).filter(|candidate| candidate.extension.is_some());
         let object =
             created.find(|candidate| candidate.name == class.name && candidate.access_method() == class.method)?;
-        // The first oid of the object is that of the family.
-        Some(pg::oids::oid_of_relation(object.id) + 1)
+        Some(object.id)
     }
 
     /// Returns the schema of a class, or `None` if its extension is not installed.

@@ -60,7 +60,7 @@ impl ShownIndex {
         let catalog = snapshot.shared();
         let session = snapshot.display_settings();
         let deparser = Deparser::display(&catalog, &session, pretty);
-        let rows = Rows::Table(oids::of(table.id));
+        let rows = Rows::Table(table.id);
         let analyze = |text: &str| {
             let tree = snapshot.analyze_stored(table, (TextKind::Expression, text))?.pop();
             tree.ok_or_else(|| SqlError::internal("a key of an index has no expression"))

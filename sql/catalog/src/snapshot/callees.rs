@@ -14,8 +14,8 @@ impl ReferencedRoutines {
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
         let referenced_ids = BTreeSet::from_iter(texts.flat_map(aliases::ids));
         let relation = |id: &u32| match catalog.object(*id).filter(|view| view.kind == ObjectKind::View) {
-            Some(view) => Some((oids::oid_of_relation(*id), view.schema.clone(), view.name.clone())),
-            None => catalog.by_id(*id).map(|table| (oids::oid_of(*id), table.schema.clone(), table.name.clone())),
+            Some(view) => Some((*id, view.schema.clone(), view.name.clone())),
+            None => catalog.by_id(*id).map(|table| (*id, table.schema.clone(), table.name.clone())),
         };
         ReferencedRoutines {
             database: catalog.searched().database,
@@ -41,9 +41,9 @@ impl ReferencedRoutines {
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
 
-        callable.relations.retain(|(oid, ..)| *oid != oids::oid_of(table.id));
+        callable.relations.retain(|(oid, ..)| *oid != table.id);
         if callable.direct_ids.contains(&table.id) {
-            callable.relations.push((oids::oid_of(table.id), table.schema.clone(), table.name.clone()));
+            callable.relations.push((table.id, table.schema.clone(), table.name.clone()));
         }
         callable
     }

@@ -3,7 +3,10 @@
 //!
 //! A name is indexed by its hash. So lookups return candidates, whose names the caller must compare.
 
-use std::hash::{Hash, Hasher};
+use std::{
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
 
 use pg::{ObjectKind, hash::FastHasher};
 
@@ -16,25 +19,31 @@ pub(crate) enum DirectoryKey {
     Name(u64),
     /// The hash of a whole name and its schema.
     Qualified(u64),
+    /// The hash of the name of a schema, for its members.
+    InSchema(u64),
+    /// Looks up the sequences that the table with this id owns.
+    OwnedBy(u32),
     Kind(u8),
     /// Looks up the types of extensions, which come with operators and casts.
     ExtensionTypes,
+    /// Looks up the objects that belong to the extension with this id.
+    OfExtension(u32),
     /// Looks up the members of the temporary schema with this oid.
     Temporary(u32),
-    /// Looks up the tables with a column whose type is defined by the table or object with this id.
+    /// Looks up the tables with a column of the user-defined type with this oid.
     ColumnOf(u32),
     /// Looks up the descriptors that depend on the table, sequence or object with this id.
     MadeOf(u32),
     /// Like `MadeOf`, without the tables, views and functions, of which there may be thousands.
     AttachedTo(u32),
-    /// Looks up the tables that [refer to](TableDescriptor::referenced_ids) the table, sequence or object with this id.
+    /// Looks up the tables that [refer to](TableDescriptor::referenced_oids) this oid.
     TablesUsing(u32),
     /// Looks up the [records of the initial schema](ObjectDescriptor::is_initial_schema), of which a database has at
     /// most one.
     InitialSchema,
     /// Looks up the tables whose expressions call user-defined functions or operators.
     Callers,
-    /// Looks up the table that owns the index or constraint with this id.
+    /// Looks up the table or object that has an index, a constraint, a policy or another part with this oid.
     Member(u32),
 }
 
@@ -57,30 +66,41 @@ impl DirectoryKey {
         schema.starts_with(TEMPORARY).then(|| DirectoryKey::Temporary(pg::oids::temporary_schema(schema, false)))
     }
 
+    /// Returns the lookup key for the members of a schema. `None` stands for an unknown schema.
+    pub(crate) fn schema(schema: Option<&str>) -> Self {
+        let mut hasher = FastHasher::default();
+        schema.hash(&mut hasher);
+        DirectoryKey::InSchema(hasher.finish())
+    }
+
     pub(crate) fn of_sequence(sequence: &SequenceDescriptor) -> impl Iterator<Item = Self> {
         let schema = &sequence.schema;
         let name = &sequence.name;
-        [Self::name(name), Self::qualified(Some(schema), name)].into_iter().chain(Self::temporary(schema))
+        [Self::name(name), Self::qualified(Some(schema), name), Self::schema(Some(schema))]
+            .into_iter()
+            .chain(sequence.owner.map(|owner| DirectoryKey::OwnedBy(owner.table)))
+            .chain(Self::temporary(schema))
     }
 
     pub(crate) fn kind(kind: ObjectKind) -> Self {
         DirectoryKey::Kind(kind as u8)
     }
 
-    /// Returns the keys under which a table is indexed for lookups. They include the names of its indexes, foreign
-    /// keys and NOT NULL constraints.
+    /// Returns the keys under which a table is indexed for lookups. They include the names of its indexes and
+    /// constraints.
     pub(crate) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
+        let names = names.chain(table.checks.iter().map(|check| &check.name));
         let names = names.chain(table.not_nulls().map(|constraint| constraint.name));
         let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
         let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
-        let types =
-            table.columns.iter().filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid()));
+        let parts = table.oids().filter(|oid| *oid != table.id);
 
-        (names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys))
+        (names.map(Self::name).chain(parts.map(DirectoryKey::Member)).chain(routine_keys))
             .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
-            .chain(types.map(DirectoryKey::ColumnOf))
-            .chain(table.referenced_ids().map(DirectoryKey::TablesUsing))
+            .chain([Self::schema(Some(&table.schema))])
+            .chain(table.user_defined_types().map(DirectoryKey::ColumnOf))
+            .chain(table.referenced_oids().map(DirectoryKey::TablesUsing))
             .chain((!table.family.callable.objects().is_empty()).then_some(DirectoryKey::Callers))
             .chain(Self::temporary(&table.schema))
     }
@@ -89,6 +109,7 @@ impl DirectoryKey {
         let others = object.others.iter().filter(|_| object.kind != ObjectKind::Note);
         let is_extension_type = object.kind == ObjectKind::Type && object.extension.is_some();
         let parts = object.tables.iter().chain(&object.objects).chain(&object.rule_of);
+        let has_multirange = object.kind == ObjectKind::Type && !object.others.is_empty() && !is_extension_type;
         let is_attached = !matches!(object.kind, ObjectKind::View | ObjectKind::Function);
 
         (others.clone().chain([&object.name]).map(|name| Self::name(name)))
@@ -96,35 +117,67 @@ impl DirectoryKey {
             .chain(parts.clone().map(|id| DirectoryKey::MadeOf(*id)))
             .chain(parts.filter(move |_| is_attached).map(|id| DirectoryKey::AttachedTo(*id)))
             .chain([Self::kind(object.kind), Self::qualified(Some(&object.schema), &object.name)])
+            .chain(object.oids().filter(|oid| *oid != object.id).map(DirectoryKey::Member))
+            .chain(object.extension.map(DirectoryKey::OfExtension))
+            .chain([Self::schema(Some(&object.schema))])
+            .chain(has_multirange.then(|| Self::schema(None)))
             .chain(object.is_initial_schema().then_some(DirectoryKey::InitialSchema))
             .chain(is_extension_type.then_some(DirectoryKey::ExtensionTypes))
             .chain(Self::temporary(&object.schema))
     }
 }
 
+/// The ids under one key. Most keys have one, and a map for each would take hundreds of bytes.
+#[derive(Clone, Debug)]
+enum Ids {
+    One(u32),
+    Many(Arc<SharedMap<u32, ()>>),
+}
+
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Directory(SharedMap<DirectoryKey, SharedMap<u32, ()>>);
+pub(crate) struct Directory(SharedMap<DirectoryKey, Ids>);
 
 impl Directory {
     pub(crate) fn add(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
         for heading in headings {
-            let mut ids = self.0.get(&heading).cloned().unwrap_or_default();
+            let mut ids = SharedMap::default();
+            match self.0.get(&heading) {
+                None => {
+                    self.0.insert(heading, Ids::One(id));
+                    continue;
+                }
+                Some(Ids::One(other)) if *other == id => continue,
+                Some(Ids::One(other)) => _ = ids.insert(*other, ()),
+                Some(Ids::Many(others)) => ids = SharedMap::clone(others),
+            }
             ids.insert(id, ());
-            self.0.insert(heading, ids);
+            self.0.insert(heading, Ids::Many(Arc::new(ids)));
         }
     }
 
     pub(crate) fn remove(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
         for heading in headings {
-            let mut ids = self.0.get(&heading).cloned().unwrap_or_default();
+            let mut ids = match self.0.get(&heading) {
+                Some(Ids::Many(ids)) => SharedMap::clone(ids),
+                Some(Ids::One(only)) if *only == id => SharedMap::default(),
+                _ => continue,
+            };
             ids.remove(&id);
-            let is_empty = ids.keys().next().is_none();
-            _ = if is_empty { self.0.remove(&heading) } else { self.0.insert(heading, ids) };
+            if ids.keys().next().is_none() {
+                self.0.remove(&heading);
+            } else {
+                self.0.insert(heading, Ids::Many(Arc::new(ids)));
+            }
         }
     }
 
     /// Returns the ids stored under a key, in ascending order.
     pub(crate) fn ids_for_key(&self, heading: DirectoryKey) -> impl Iterator<Item = u32> {
-        self.0.get(&heading).into_iter().flat_map(SharedMap::keys).copied()
+        let (one, many) = match self.0.get(&heading) {
+            None => (None, None),
+            Some(Ids::One(id)) => (Some(*id), None),
+            Some(Ids::Many(ids)) => (None, Some(ids.keys().copied())),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use pg::{
     ObjectKind,
-    oids::{id_of, object_of},
 };
 
 use crate::{CatalogSnapshot, snapshot::SearchPathAndRole};
@@ -16,11 +15,6 @@ impl SearchPathAndRole {
         (&self.path, &self.temporary, self.temporary_at, self.builtins_at)
             == (&other.path, &other.temporary, other.temporary_at, other.builtins_at)
     }
-}
-
-/// The id of the descriptor behind a relation's or a function's oid; `None` for a built-in one.
-fn descriptor_id(oid: u32) -> Option<u32> {
-    object_of(oid).or_else(|| id_of(oid))
 }
 
 impl CatalogSnapshot {
@@ -46,7 +40,7 @@ impl CatalogSnapshot {
     pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {
         used.retain(|oid| {
             let [before, now] = [earlier, self].map(|catalog| {
-                let id = descriptor_id(*oid)?;
+                let id = catalog.owner_of(*oid)?;
                 let shape = catalog.by_id(id).map(|table| {
                     let columns = Vec::from_iter(
                         table.columns.iter().map(|column| (&column.name, column.column_type, column.nullable)),
@@ -61,7 +55,7 @@ impl CatalogSnapshot {
     }
 
     fn has_changed(&self, earlier: &CatalogSnapshot, oid: u32) -> bool {
-        let Some(id) = descriptor_id(oid) else { return false };
+        let Some(id) = self.owner_of(oid).or_else(|| earlier.owner_of(oid)) else { return false };
         let [before, now] = [earlier, self].map(|catalog| {
             let parts = catalog
                 .attached_to(id)
@@ -86,7 +80,7 @@ impl CatalogSnapshot {
     /// `None` if there are no such objects.
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
-        for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {
+        for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(self.owner_of(*oid)?)) {
             for id in self.candidates(name).filter(|id| self.name_of_id(*id) != earlier.name_of_id(*id)) {
                 if self.searched().schemas().any(|schema| self.name_of_id(id) == Some((schema, name, is_function))) {
                     let catalog = without.get_or_insert_with(|| self.clone());

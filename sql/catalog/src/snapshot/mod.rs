@@ -6,6 +6,8 @@ pub mod directory;
 mod extension;
 mod invalidation;
 pub mod links;
+mod members;
+mod owners;
 pub mod partition_constraint;
 pub mod placement;
 pub mod schemas;
@@ -177,8 +179,6 @@ pub struct CatalogSnapshot {
     pub(crate) directory: Directory,
     /// The typed forms of the descriptors.
     pub(crate) definitions: DefinitionCache,
-    /// The highest descriptor id that this SQL node has seen since it last loaded the whole catalog.
-    highest_id: u32,
     roles: Arc<Roles>,
     role_names: RoleNames,
     protections: Protections,
@@ -225,11 +225,6 @@ impl CatalogSnapshot {
         };
     }
 
-    /// Returns an upper bound for the ids of all tables, sequences and objects.
-    pub fn highest_id(&self) -> u32 {
-        self.highest_id
-    }
-
     /// Returns true if a table, a sequence or an object has this id.
     pub fn has(&self, id: u32) -> bool {
         self.by_id(id).is_some() || self.sequence(id).is_some() || self.object(id).is_some()
@@ -270,11 +265,6 @@ impl CatalogSnapshot {
                 == (object.kind, &object.schema, &object.name, object.rule_of)
         };
         self.candidates(&object.name).filter(move |id| self.object(*id).is_some_and(is_same))
-    }
-
-    fn add_to_directory(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
-        self.highest_id = self.highest_id.max(id);
-        self.directory.add(id, headings);
     }
 
     /// Returns the version under which plans are cached: normally the catalog version. With uncommitted DDL it is
@@ -362,10 +352,6 @@ impl CatalogSnapshot {
     pub fn by_id(&self, id: u32) -> Option<&Table> {
         self.by_id.get(&id)
     }
-    /// Returns the table that has this id, or whose index or constraint has it.
-    pub(crate) fn table_with_id(&self, id: u32) -> Option<&Table> {
-        self.by_id(id).or_else(|| self.by_id(self.directory.ids_for_key(DirectoryKey::Member(id)).next()?))
-    }
 
     /// Returns all tables, ordered by schema and name.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
@@ -385,7 +371,7 @@ impl CatalogSnapshot {
         let old_keys = BTreeSet::from_iter(old.iter().flat_map(|old| DirectoryKey::of_table(old)));
         let new_keys = BTreeSet::from_iter(DirectoryKey::of_table(&table));
         self.directory.remove(table.id, old_keys.difference(&new_keys).copied());
-        self.add_to_directory(table.id, new_keys.difference(&old_keys).copied());
+        self.directory.add(table.id, new_keys.difference(&old_keys).copied());
 
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
@@ -415,6 +401,9 @@ impl CatalogSnapshot {
     }
     /// Adds, replaces or removes the record of an object's owner, ACLs and policies.
     pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {
+        if key.0 == self.database_id() {
+            self.list_policies(key.1, protection.as_deref());
+        }
         match protection {
             Some(protection) => self.protections.insert(key, protection),
             None => self.protections.remove(&key),
@@ -423,7 +412,7 @@ impl CatalogSnapshot {
     /// The policies of the table with this id.
     pub fn policies_of(&self, table: u32) -> &[Policy] {
         self.protections
-            .get(&(self.name_context.database, pg::oids::oid_of(table)))
+            .get(&(self.name_context.database, table))
             .map_or(&[], |protection| &protection.policies)
     }
     /// Returns the table that has an index with this name. Searches the search path if `schema` is `None`.
@@ -467,7 +456,7 @@ impl CatalogSnapshot {
     /// Adds or replaces a sequence.
     pub fn put_sequence(&mut self, sequence: Sequence) {
         self.remove_sequence(sequence.id);
-        self.add_to_directory(sequence.id, DirectoryKey::of_sequence(&sequence));
+        self.directory.add(sequence.id, DirectoryKey::of_sequence(&sequence));
         self.definitions.replace(sequence.id, false);
         self.sequences.insert(sequence.id, Arc::clone(&sequence));
         self.refresh_tables_naming(sequence.id);
@@ -501,7 +490,7 @@ impl CatalogSnapshot {
             }
         }
 
-        self.add_to_directory(object.id, DirectoryKey::of_object(&object));
+        self.directory.add(object.id, DirectoryKey::of_object(&object));
         self.definitions.replace(object.id, self.affects_types(&object));
         self.refresh_tables_calling(&object);
     }
@@ -516,7 +505,7 @@ impl CatalogSnapshot {
     }
     /// Returns true if a column or a type is made of the row type of the table or view with this id.
     fn is_part_of_type(&self, id: u32) -> bool {
-        self.directory.ids_for_key(DirectoryKey::ColumnOf(id)).next().is_some()
+        self.tables_with_column_of(id).next().is_some()
             || self.attached_to(id).any(|user| user.kind == ObjectKind::Type)
     }
 
@@ -597,11 +586,11 @@ impl CatalogSnapshot {
     /// Returns the ids of the type with this oid and of all user-defined types that it is built from. A row type has
     /// its table's id. Empty for a built-in type.
     pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
-        let mut next = Vec::from_iter(pg::oids::definer_of_type(oid));
+        let mut next = Vec::from_iter(self.owner_of(oid));
         let mut parts = BTreeSet::new();
         while let Some(id) = next.pop() {
             let columns = self.by_id(id).filter(|_| parts.insert(id)).into_iter().flat_map(|table| &table.columns);
-            next.extend(columns.filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid())));
+            next.extend(columns.filter_map(|column| self.owner_of(column.column_type.pg_type.oid())));
             let part = self.object(id).filter(|object| object.kind == ObjectKind::Type && parts.insert(id));
             next.extend(part.iter().flat_map(|part| part.objects.iter().chain(&part.tables)));
         }

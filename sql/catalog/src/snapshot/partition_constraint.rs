@@ -8,7 +8,7 @@ use crate::{CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, error
 /// The constraint of a foreign key for one referenced partition.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionConstraint<'a> {
-    /// The constraint's id, which determines its oid in `pg_constraint`.
+    /// The constraint's oid in `pg_constraint`.
     pub id: u32,
     /// The constraint's name.
     pub name: &'a str,
@@ -36,10 +36,9 @@ impl CatalogSnapshot {
 
     /// Returns the partition constraint with this oid.
     pub fn partition_constraint_with(&self, oid: u32) -> Option<PartitionConstraint<'_>> {
-        let id = pg::oids::id_of(oid)?;
         let partition =
-            self.table_with(oid).filter(|table| table.partition_constraints().any(|constraint| constraint.1 == id))?;
-        self.partition_constraints(partition).into_iter().find(|constraint| constraint.id == id)
+            self.table_with(oid).filter(|table| table.partition_constraints().any(|constraint| constraint.1 == oid))?;
+        self.partition_constraints(partition).into_iter().find(|constraint| constraint.id == oid)
     }
 
     /// Returns the partition constraints with this name, of any table.

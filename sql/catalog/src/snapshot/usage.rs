@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use pg::oids::{definer_of_type, object_of};
-
 use super::directory::DirectoryKey;
 use crate::{CatalogSnapshot, Table, TableDescriptor, annotation::AnnotationKind};
 
@@ -21,17 +19,27 @@ impl TableDescriptor {
         }
     }
 
-    /// Returns [`Self::named_ids`], and the ids of the types, collations and sequences of the table and its columns.
-    /// An id may be repeated.
-    pub fn referenced_ids(&self) -> impl Iterator<Item = u32> {
-        let types = self.columns.iter().filter_map(|column| definer_of_type(column.column_type.pg_type.oid()));
+    /// Returns the oids of the columns' user-defined types.
+    pub(crate) fn user_defined_types(&self) -> impl Iterator<Item = u32> {
+        self.columns.iter().map(|column| column.column_type.pg_type.oid()).filter(|oid| pg::oids::is_user_defined(*oid))
+    }
+
+    /// Returns [`Self::named_ids`], and the oids of the types, collations and sequences of the table and its columns.
+    /// An oid may be repeated.
+    pub(crate) fn referenced_oids(&self) -> impl Iterator<Item = u32> {
+        let types = self.user_defined_types().chain(self.family.of_type());
         let sequences = self.columns.iter().filter_map(|column| column.sequence);
-        let own_type = self.family.of_type().and_then(object_of);
-        self.named_ids().chain(types).chain(sequences).chain(self.collation_ids()).chain(own_type)
+        self.named_ids().chain(types).chain(sequences).chain(self.collation_ids())
+    }
+
+    /// Returns the ids of all that the table's definition names. A type counts as the table or object that defines it.
+    /// An id may be repeated.
+    pub fn referenced_ids(&self, catalog: &CatalogSnapshot) -> impl Iterator<Item = u32> {
+        self.referenced_oids().map(|oid| catalog.id_for_reference(oid).unwrap_or(oid))
     }
 }
 
 /// Returns the tables whose columns, expressions or indexes use the table, sequence or object `id`, ordered by id.
 pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = &Table> {
-    catalog.directory.ids_for_key(DirectoryKey::TablesUsing(id)).filter_map(|table| catalog.by_id(table))
+    catalog.tables_under(id, DirectoryKey::TablesUsing)
 }

@@ -4,10 +4,10 @@
 //!   table 1  descriptors    table id u32       → descriptor (record.rs)
 //!   table 2  names          only locked
 //!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
-//!   table 4  garbage        storage id u32     → gateway id              dropped rows, see `garbage`
+//!   table 4  garbage        storage id u64     → gateway id              dropped rows, see `garbage`
 //!   table 5  sequences      sequence id u32    → descriptor (record.rs)
-//!   table 6  values         value id u32       → called u8 ‖ last i64    see `sequence`
-//!   table 7  dropped        storage id u32 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
+//!   table 6  values         value id u64       → called u8 ‖ last i64    see `sequence`
+//!   table 7  dropped        storage id u64 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
 //!   table 8  advisory       lock name          → holders                 see `gateway::advisory`
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
 //!   table 10 table locks    table id u32       → holders                 see `gateway::table_locks`
@@ -15,7 +15,7 @@
 //!   table 12 roles          0                  → all roles (role.rs)
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
 //!   table 14 backup holds   id u64             → last renewal            see `gateway::backup_hold`
-//!   table 15 statistics     storage id u32     → counts, a sample        see `table::statistics`
+//!   table 15 statistics     storage id u64     → counts, a sample        see `table::statistics`
 //!   table 16 journal        slot u32           → a version's records     see `journal`
 //!   table 17 decoding notes                                              see `decoding_notes`
 //!   table 18 slots                                                       see `replication::slots`
@@ -37,12 +37,13 @@ pub mod past;
 pub mod prepared;
 pub mod sequence;
 pub(crate) mod session_ref;
+pub mod storage_ids;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};
 use proto::{
     KeyRange, Timestamp,
-    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
+    keyspace::{SQL_KEYSPACE, index_prefix},
 };
 
 use crate::{
@@ -61,48 +62,48 @@ use crate::{
 pub use crate::changes::duplicate_relation;
 
 /// The id of the internal table that stores table descriptors.
-pub const DESCRIPTORS: u32 = 1;
-const NAMES: u32 = 2;
-const COUNTERS: u32 = 3;
-pub(crate) const GARBAGE: u32 = 4;
+pub const DESCRIPTORS: u64 = 1;
+const NAMES: u64 = 2;
+const COUNTERS: u64 = 3;
+pub(crate) const GARBAGE: u64 = 4;
 /// The id of the internal table that stores sequence descriptors.
-pub const SEQUENCES: u32 = 5;
-const SEQUENCE_VALUES: u32 = 6;
-pub(crate) const DROPPED_INDEXES: u32 = 7;
+pub const SEQUENCES: u64 = 5;
+const SEQUENCE_VALUES: u64 = 6;
+pub(crate) const DROPPED_INDEXES: u64 = 7;
 /// The id of the internal table that stores the descriptors of other objects, such as views and functions.
-pub const OBJECTS: u32 = 11;
-pub(crate) const ROLES: u32 = 12;
-pub(crate) const PROTECTIONS: u32 = 13;
+pub const OBJECTS: u64 = 11;
+pub(crate) const ROLES: u64 = 12;
+pub(crate) const PROTECTIONS: u64 = 13;
 /// The id of the internal table that registers running backups.
-pub const BACKUP_HOLDS: u32 = 14;
+pub const BACKUP_HOLDS: u64 = 14;
 /// The id of the internal table that stores the planner statistics of user tables.
-pub const STATISTICS: u32 = 15;
-pub(crate) const JOURNAL: u32 = 16;
+pub const STATISTICS: u64 = 15;
+pub(crate) const JOURNAL: u64 = 16;
 /// The id of the internal table in which transactions leave notes for logical decoding.
-pub const DECODING_NOTES: u32 = 17;
+pub const DECODING_NOTES: u64 = 17;
 /// The id of the internal table that stores replication slots.
-pub const REPLICATION_SLOTS: u32 = 18;
+pub const REPLICATION_SLOTS: u64 = 18;
 /// The id of the internal table that stores replication origins and their progress.
-pub const REPLICATION_ORIGINS: u32 = 19;
+pub const REPLICATION_ORIGINS: u64 = 19;
 /// The id of the internal table that stores the state of subscriptions' workers and tables.
-pub const SUBSCRIPTION_STATE: u32 = 20;
+pub const SUBSCRIPTION_STATE: u64 = 20;
 /// The id of the internal table that stores the backup schedule's state.
-pub const BACKUP_SCHEDULE: u32 = 21;
+pub const BACKUP_SCHEDULE: u64 = 21;
 /// The id of the internal table that stores the records of prepared transactions.
-pub const PREPARED_TRANSACTIONS: u32 = 24;
+pub const PREPARED_TRANSACTIONS: u64 = 24;
 /// The id of the internal table in which a fork records that it has stopped its original's jobs.
-pub const DETACHED_FORK: u32 = 25;
+pub const DETACHED_FORK: u64 = 25;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
-pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
+pub const BACKED_UP: [u64; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
 /// The id of the stored counter that holds the catalog version.
 pub const CATALOG_VERSION: u32 = 0;
-/// The id of the stored counter that holds the first unallocated descriptor id.
+/// The id of the stored counter that the oids come from; see [`ids`].
 pub const NEXT_ID: u32 = 1;
 /// The id of the stored counter that holds the timestamp of the backup from which the cluster was restored.
 pub const RESTORED: u32 = 2;
-/// The id of the stored counter that holds the highest allocated role oid.
-const LAST_ROLE_OID: u32 = 3;
+/// The id of the stored counter that holds the first unallocated storage id.
+pub const NEXT_STORAGE_ID: u32 = 4;
 /// The sentinel value of the [`NEXT_ID`] counter while a backup is being restored.
 pub const RESTORING: u64 = u64::MAX;
 
@@ -113,10 +114,15 @@ const ALL_ROLES: u32 = 0;
 const COUNTER_ATTEMPTS: usize = 200;
 
 /// The key of a record in a system table.
-pub fn id_key(table: u32, id: u32) -> Bytes {
+pub fn id_key(table: u64, id: u32) -> Bytes {
     let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, table, 0)[..]);
     key.put_u32(id);
     key.freeze()
+}
+
+/// The key of a system table's record about a storage id.
+pub fn storage_key(table: u64, storage_id: u64) -> Bytes {
+    [&index_prefix(SQL_KEYSPACE, table, 0)[..], &storage_id.to_be_bytes()].concat().into()
 }
 
 /// The key of an object's owner, privileges and policies.
@@ -165,7 +171,7 @@ pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
 }
 
 /// Creates the counters of a new cluster. If several gateways race, one succeeds and the others find them present.
-pub async fn bootstrap(client: &Client) -> SqlResult<()> {
+pub async fn bootstrap(client: &Client, counters: ids::InitialCounters) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
         if counter(&txn, CATALOG_VERSION).await?.is_some() {
@@ -173,7 +179,8 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
         }
 
         txn.insert(id_key(COUNTERS, CATALOG_VERSION), 1u64.to_be_bytes().to_vec())?;
-        txn.insert(id_key(COUNTERS, NEXT_ID), u64::from(FIRST_USER_TABLE).to_be_bytes().to_vec())?;
+        txn.insert(id_key(COUNTERS, NEXT_ID), counters.oid.to_be_bytes().to_vec())?;
+        txn.insert(id_key(COUNTERS, NEXT_STORAGE_ID), counters.storage_id.to_be_bytes().to_vec())?;
         match commit(&txn).await {
             Ok(_) => return Ok(()),
             Err(e) if e.is_retryable() || matches!(e, kv::Error::AlreadyExists { .. }) => {}
@@ -185,52 +192,19 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
     Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
 }
 
-/// Allocates `count` consecutive table ids and returns the first. Callers should waste few ids, because a new cluster
-/// has pre-split regions only for the lowest table ids.
-pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
-    for _ in 0..COUNTER_ATTEMPTS {
-        let txn = client.begin().await?;
-        let first = next_id(&txn).await?;
-        set_counter(&txn, NEXT_ID, u64::from(first) + u64::from(count))?;
-        match commit(&txn).await {
-            Ok(_) => return Ok(first),
-            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
-}
-
-/// Allocates a unique oid above `last_oid` for a new role. Fails with 55000 while a backup is being restored.
-pub async fn allocate_role_oid(client: &Client, last_oid: u32) -> SqlResult<u32> {
-    for _ in 0..COUNTER_ATTEMPTS {
-        let txn = client.begin().await?;
-        next_id(&txn).await?;
-        let oid = counter(&txn, LAST_ROLE_OID).await?.unwrap_or(0).max(u64::from(last_oid)).saturating_add(1);
-        set_counter(&txn, LAST_ROLE_OID, oid)?;
-        match commit(&txn).await {
-            Ok(_) => return u32::try_from(oid).map_err(|_| corrupt("role oids are used up")),
-            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    Err(SqlError::serialization("Roles are being created by too many statements at once."))
-}
-
-/// Returns the id that the next new object will get. Fails with 55000 while a backup is being restored.
-pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
+/// Returns the value of the oid counter. Fails with 55000 while a backup is being restored.
+pub async fn next_id(txn: &Txn) -> SqlResult<u64> {
     match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
         RESTORING => Err(SqlError::new(
             SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
             "a restore into this cluster has not finished",
         )
         .with_hint("Wait for flaredb restore, or run it again.")),
-        next => u32::try_from(next).map_err(|_| corrupt("table ids are used up")),
+        next => Ok(next),
     }
 }
 
 /// Fails with 55000 while a backup is being restored, because the restore would overwrite the caller's catalog change.
-/// DDL that allocates an id need not call this: the allocation makes the same check.
 pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
     next_id(&client.begin().await?).await.map(drop)
 }
@@ -285,7 +259,7 @@ pub async fn write(
     owner: u64,
     known_catalog: &CatalogSnapshot,
     changes: &CatalogChanges,
-    locks: Option<(SessionId, Vec<u32>)>,
+    locks: Option<(SessionId, Vec<crate::RelationId>)>,
 ) -> SqlResult<Version> {
     let mut changes = changes.clone();
     let (session, tables) = locks.unwrap_or_default();
@@ -301,7 +275,7 @@ pub async fn write(
     let partitioned = changes.dropped.iter().filter(|table| table.family.partitioned_by.is_some());
     statistics.extend(partitioned.map(|table| statistics_key(PARTITIONED_ROWS, table.id)));
     others.extend(statistics.iter().cloned());
-    others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
+    others.extend(changes.ended_values.iter().map(|id| storage_key(SEQUENCE_VALUES, *id)));
 
     // The version's lock serializes catalog changes, so what is checked below stays true until the commit.
     let mut stored =
@@ -330,7 +304,7 @@ pub async fn write(
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
     let version = journal::write(txn, newest + 1, catalog_writes(&changes))?;
     for id in &changes.ended_values {
-        txn.delete(id_key(SEQUENCE_VALUES, *id))?;
+        txn.delete(storage_key(SEQUENCE_VALUES, *id))?;
     }
     for key in statistics {
         txn.delete(key)?;
@@ -369,7 +343,7 @@ async fn lock_and_read(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Byte
 }
 
 /// Returns the key range of all rows and index entries of the table with this storage id.
-pub fn rows_of(storage_id: u32) -> KeyRange {
+pub fn rows_of(storage_id: u64) -> KeyRange {
     proto::keyspace::table_range(SQL_KEYSPACE, storage_id)
 }
 
@@ -386,14 +360,14 @@ pub const COLUMN_STATISTICS: u32 = 3;
 
 /// Returns the key of a table's stored statistics. `index` is `SUMMARIES`, `SAMPLES` or `COLUMN_STATISTICS`,
 /// and `id` is the table's storage id. With `OBJECT_STATISTICS`, it is the id of a statistics object.
-pub fn statistics_key(index: u32, id: u32) -> Bytes {
+pub fn statistics_key(index: u32, id: u64) -> Bytes {
     [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &id.to_be_bytes()]
         .concat()
         .into()
 }
 
 /// Returns the holders of a table's lock and the catalog version, as `txn` sees them.
-pub async fn table_lock_holders(txn: &Txn, table: u32) -> SqlResult<(Vec<Holder>, u64)> {
+pub async fn table_lock_holders(txn: &Txn, table: crate::RelationId) -> SqlResult<(Vec<Holder>, u64)> {
     let mut stored = txn.get_many(&[holders_key(table), version_key()]).await?.into_iter();
     Ok((table_locks::decode_holders(stored.next().flatten())?, decode_version(stored.next().flatten())?))
 }

@@ -134,7 +134,7 @@ fn check_type_usage(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()>
 /// Fails with 42501 if the relation `oid` belongs to `pg_cron` and the user is no superuser. The extension's functions write
 /// its tables as a superuser, so the triggers that such a write fires, also through a foreign key, would run as one.
 fn check_cron_table(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<()> {
-    let is_member = || catalog.cron_members().iter().any(|(id, _)| pg::oids::oid_of(*id) == oid);
+    let is_member = || catalog.cron_members().iter().any(|(id, _)| *id == oid);
     if !catalog.is_superuser() && is_member() {
         return Err(denied("must be superuser to create a trigger on a table of pg_cron, or a foreign key to it"));
     }
@@ -144,7 +144,7 @@ fn check_cron_table(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<()> {
 fn check_references_privilege(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
     constraints.iter().filter_map(Constraint::foreign_key).try_for_each(|key| {
         let Ok(parent) = catalog.relation(&key.parent) else { return Ok(()) };
-        check_cron_table(catalog, pg::oids::oid_of(parent.id))?;
+        check_cron_table(catalog, parent.id)?;
         let positions: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
         catalog.check_columns(parent, if positions.is_empty() { &parent.key } else { &positions }, acl::REFERENCES)
     })
@@ -185,7 +185,7 @@ pub fn definition(catalog: &CatalogSnapshot, definition: &Definition, object: &p
     }
 
     // A multirange type, or the shell of an operator, may be in another schema than its object.
-    let old = catalog.definition(pg::oids::oid_of_relation(definition.id));
+    let old = catalog.definition(definition.id);
     let is_old = |namespace: u32| old.iter().flat_map(|old| &old.rows).any(|row| row.qualified_name().0 == namespace);
     for namespace in definition.rows.iter().map(|row| row.qualified_name().0).filter(|namespace| !is_old(*namespace)) {
         if let Some(schema) = Catalog::schema(catalog, namespace).filter(|schema| schema.name != object.schema) {
@@ -229,7 +229,7 @@ fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, 
         })?,
         ObjectKind::Cast => definition.all().try_for_each(|cast| catalog.holder_of_cast(cast).map(drop))?,
         ObjectKind::Statistics if catalog.object(id).is_none() => {
-            let mut table = object.tables.iter().take(1).filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
+            let mut table = object.tables.iter().take(1).filter_map(|id| catalog.securable(*id));
             table.try_for_each(|table| catalog.check_owner(&table))?;
         }
         ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
@@ -245,7 +245,7 @@ fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, 
         _ => return Err(denied(format!("must be superuser to create {}", object.name))),
     }
 
-    let tables = object.tables.iter().filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
+    let tables = object.tables.iter().filter_map(|id| catalog.securable(*id));
     for part in tables.chain(object.objects.iter().filter_map(|id| Securable::object(catalog.object(*id)?))) {
         catalog.check_schema_usage(&part)?;
         match (part.class, object.kind) {

@@ -13,7 +13,6 @@ use catalog::{
     name::quoted,
     role::{LAST_SYSTEM_OID, POSTGRES_OID, acl, protection::Protection},
 };
-use pg::oids::{id_of, object_of};
 
 use super::grant;
 use crate::PendingDdl;
@@ -64,39 +63,31 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         }
     }
 
-    // CREATE VIEW and CREATE FUNCTION drop nothing, and must not take longer with each object of the cluster.
-    let created = pending.created_objects.last().filter(|id| !before.has(**id)).and_then(|id| now.object(*id));
-    if !created.is_some_and(|object| matches!(object.kind, pg::ObjectKind::View | pg::ObjectKind::Function)) {
-        remove_dropped_acls(pending);
-    }
+    remove_dropped_acls(before, pending);
     Ok(())
 }
 
-/// Removes the owner and ACL records of dropped objects, dropped columns and the objects of dropped databases.
-fn remove_dropped_acls(pending: &mut PendingDdl) {
+/// Removes the owner and ACL records of the objects and columns that were dropped since `before`.
+fn remove_dropped_acls(before: &CatalogSnapshot, pending: &mut PendingDdl) {
     let now = Arc::clone(&pending.catalog);
-    let databases: Vec<_> = now.databases().collect();
-    let database = now.searched().database;
-    for (&(scope, oid), protection) in now.protections().iter() {
-        let is_there = match (id_of(oid), object_of(oid)) {
-            _ if scope != database => databases.iter().any(|database| {
-                database.id == scope || now.protection_key(&Securable::database(database)) == (scope, oid)
-            }),
-            (Some(id), _) => now.by_id(id).is_some() || now.sequence(id).is_some(),
-            (_, Some(id)) => now.object(id).is_some(),
-            (None, None) => true,
-        };
-
-        let has_parts = !protection.columns.is_empty();
-        if !is_there {
-            pending.stage_owner_and_acls((scope, oid), None);
-        } else if let Some(table) = id_of(oid).and_then(|id| now.by_id(id)).filter(|_| has_parts) {
-            let mut protection = Protection::clone(protection);
-            protection.columns.retain(|number, _| {
-                number.cast_signed() < 0 || table.visible().any(|(_, column)| column.id == *number)
-            });
-            pending.protect(&Securable::table(table), protection);
+    let database = now.database_id();
+    for id in std::mem::take(&mut pending.dropped_ids) {
+        if !now.has(id) {
+            pending.stage_owner_and_acls((database, id), None);
         }
+    }
+
+    for table in Vec::from_iter(pending.tables_since(before).cloned()) {
+        let Some(stored) = now.protections().get(&(database, table.id)) else { continue };
+        if stored.columns.is_empty() {
+            continue;
+        }
+
+        let mut protection = Protection::clone(stored);
+        protection
+            .columns
+            .retain(|number, _| number.cast_signed() < 0 || table.visible().any(|(_, column)| column.id == *number));
+        pending.protect(&Securable::table(&table), protection);
     }
 }
 
@@ -137,7 +128,7 @@ fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> Sql
 
 /// Returns the table whose column owns the sequence `object`; `None` if `object` is not such a sequence.
 pub fn table_of_sequence(catalog: &CatalogSnapshot, object: &Securable) -> Option<Securable> {
-    let linked = catalog.sequence(id_of(object.oid)?)?.owner?;
+    let linked = catalog.sequence(object.oid)?.owner?;
     catalog.by_id(linked.table).map(|table| Securable::table(table))
 }
 
@@ -188,7 +179,7 @@ fn transfer_ownership(pending: &mut PendingDdl, object: &Securable, to: u32) -> 
     check_create(&catalog, object, if is_of_new_owner { to } else { catalog.user() })?;
     check_superuser_owner(&catalog, object, to)?;
 
-    let sequences = id_of(object.oid).map(|table| pending.owned_sequences(table)).unwrap_or_default();
+    let sequences = pending.owned_sequences(object.oid);
     for object in sequences.iter().map(|sequence| Securable::sequence(sequence)).chain([object.clone()]) {
         let mut protection = Protection::clone(&catalog.protection(&object));
         let old = std::mem::replace(&mut protection.owner, to);
@@ -203,7 +194,7 @@ fn transfer_ownership(pending: &mut PendingDdl, object: &Securable, to: u32) -> 
 /// Fails with 42501 if only a superuser may own the object, and the role `to` is none. A superuser may give a
 /// publication to anybody.
 fn check_superuser_owner(catalog: &CatalogSnapshot, object: &Securable, to: u32) -> SqlResult<()> {
-    let Some(descriptor) = object_of(object.oid).and_then(|id| catalog.object(id)) else { return Ok(()) };
+    let Some(descriptor) = catalog.object(object.oid) else { return Ok(()) };
     let kind = match descriptor.publication() {
         _ if catalog.roles().is_superuser(to) => return Ok(()),
         None if object.class == Class::EventTrigger => "an event trigger",
@@ -282,7 +273,7 @@ fn describe_object(catalog: &CatalogSnapshot, object: &Securable) -> String {
 pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
     debug_assert_ne!(role, POSTGRES_OID, "objects of postgres have no records");
     let mut protected = catalog.protected();
-    protected.sort_by_key(|(object, _)| id_of(object.oid).or(object_of(object.oid)));
+    protected.sort_by_key(|(object, _)| object.oid);
 
     let mut lines = Vec::new();
     for (object, protection) in protected.iter().filter(|(_, protection)| protection.mentions(role)) {

@@ -37,7 +37,7 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
     })?;
 
     let table =
-        pg::oids::id_of(relation.oid).and_then(|id| catalog.by_id(id)).filter(|_| relation.class == Class::Table);
+        catalog.by_id(relation.oid).filter(|_| relation.class == Class::Table);
     table
         .cloned()
         .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", relation.name)))
@@ -99,7 +99,7 @@ pub async fn run(
         (PolicyAction::Create { .. }, Some(_)) => return duplicate_error(name),
         (PolicyAction::Rename(to), _) if place(to).is_some() => return duplicate_error(to),
         (PolicyAction::Create { command, permissive, .. }, None) => {
-            let id = gateway.new_ids(1).await?;
+            let id = gateway.new_oids(&pending.catalog, 1).await?;
             Policy {
                 id,
                 name: name.clone(),
@@ -180,7 +180,7 @@ async fn store_condition(
     text: &str,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
-    let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
+    let name = format!("{CONDITION}{}_", gateway.new_oids(&pending.catalog, 1).await?);
     let view = condition_view(&name, table, text);
 
     pending.catalog.analyze_clause(

@@ -315,7 +315,7 @@ pub async fn add(
     unchecked: bool,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let id = gateway.new_ids(1).await?;
+    let id = gateway.new_oids(&pending.catalog, 1).await?;
     let mut key = described(&pending.catalog, child, clause, id, &[])?;
     key.validated &= !unchecked;
     validate_and_store(gateway, pending, child, key, transaction).await
@@ -343,7 +343,7 @@ pub async fn inherit(
         key.name.clone()
     };
 
-    let copy = ForeignKeyDescriptor { id: gateway.new_ids(1).await?, name, columns, ..key.clone() };
+    let copy = ForeignKeyDescriptor { id: gateway.new_oids(&pending.catalog, 1).await?, name, columns, ..key.clone() };
     if copy.enforced && !copy.validated {
         validate::foreign_key(gateway, transaction, &pending.catalog, partition, &copy).await?;
     }

@@ -207,7 +207,7 @@ async fn add_check(
     not_valid: bool,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let id = gateway.new_ids(1).await?;
+    let id = gateway.new_oids(&pending.catalog, 1).await?;
     let taken_names: Vec<String> = constraint_names(table);
     let not_valid = not_valid || !clause.enforced;
     let descriptor = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };

@@ -27,6 +27,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use analyzer::ddl::{CreateIndex, IndexKey, KeyClause};
 use bytes::Bytes;
 use catalog::{
+    RelationId,
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     annotation::AnnotationKind,
     changes::{CatalogChanges, ChangeBase},
@@ -203,7 +204,7 @@ pub async fn add(
     unique: UniqueClause,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let id = gateway.new_ids(1).await?;
+    let id = gateway.new_oids(&pending.catalog, 1).await?;
     let mut new = (**table).clone();
     new.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
 
@@ -259,7 +260,7 @@ pub async fn create(
             }
             Some(name) => Err(store::duplicate_relation(&name)),
             None => {
-                let id = gateway.new_ids(1).await?;
+                let id = gateway.new_oids(&pending.catalog, 1).await?;
                 expression_index::create(gateway, pending, &table, create, id, transaction).await
             }
         };
@@ -276,7 +277,7 @@ pub async fn create(
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
 
-    index.id = gateway.new_ids(1).await?;
+    index.id = gateway.new_oids(&pending.catalog, 1).await?;
     let mut new = foreign_key::next(&table);
     new.indexes.push(index.clone());
     crate::table::hint::of_new_index(&mut new, create)?;
@@ -426,37 +427,36 @@ pub async fn build_concurrently(
         set_state(table, index, false, true);
     };
 
+    let relation = RelationId { database: transaction.backend.database.id, oid: table.id };
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
-    let (_, version) = update_definition(gateway, table.id, Some(table.version), references, add).await?;
+    let (_, version) = update_definition(gateway, relation, Some(table.version), references, add).await?;
 
     let lock_request = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let build = transaction.guard.run(async {
         // Delete-only comes first: every writer must remove a row's entries before any writer adds them, or entries
         // would outlive their rows.
         gateway.publish(version).await?;
-        gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
+        gateway.writers_ended(relation, transaction.txn.as_ref(), &lock_request).await?;
 
         // Write-only: once all writers maintain the index, the backfill cannot miss a concurrent write.
         let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
-        let (written, version) = update_descriptor(gateway, table.id, None, write).await?;
+        let (written, version) = update_descriptor(gateway, relation, None, write).await?;
         gateway.publish(version).await?;
-        gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
-        // `written` is the descriptor as stored: its schema name has a database prefix, and its functions are not
-        // resolved. Take both fields from the in-memory descriptor `table` instead.
-        let written =
-            TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
+        gateway.writers_ended(relation, transaction.txn.as_ref(), &lock_request).await?;
+        // The functions of `written` may not be resolved, so its family comes from the in-memory descriptor `table`.
+        let written = TableDescriptor { family: table.family.clone(), ..(*written).clone() };
         backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await
     });
 
     if let Err(error) = build.await {
-        abandon_build(gateway, table.id, index).await;
+        abandon_build(gateway, relation, index).await;
         return Err(error);
     }
 
     // Only a complete index may be read.
     let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
-    let (table, version) = update_descriptor(gateway, table.id, None, open).await?;
+    let (table, version) = update_descriptor(gateway, relation, None, open).await?;
     gateway.publish(version).await?;
 
     if !table.stored_indexes().any(|(id, _)| id == index) {
@@ -469,7 +469,7 @@ pub async fn build_concurrently(
 /// publish. Fails with 40001 if the table's version is no longer `expected`.
 pub(crate) async fn update_descriptor(
     gateway: &Gateway,
-    id: u32,
+    id: RelationId,
     expected: Option<u64>,
     change: impl Fn(&mut TableDescriptor),
 ) -> SqlResult<(Table, Version)> {
@@ -479,15 +479,15 @@ pub(crate) async fn update_descriptor(
 /// Like [`update_descriptor`], for a change that names other objects. Also fails with 40001 if those have changed.
 async fn update_definition(
     gateway: &Gateway,
-    id: u32,
+    id: RelationId,
     expected: Option<u64>,
     references: References,
     change: impl Fn(&mut TableDescriptor),
 ) -> SqlResult<(Table, Version)> {
     for _ in 0..CHANGE_ATTEMPTS {
         let txn = gateway.client().begin().await?;
-        let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?;
-        let table = catalog.by_id(id).filter(|table| expected.is_none_or(|version| version == table.version));
+        let catalog = store::catch_up(&txn, &*gateway.database_catalog(id.database).await?).await?;
+        let table = catalog.by_id(id.oid).filter(|table| expected.is_none_or(|version| version == table.version));
         let table =
             table.ok_or_else(|| SqlError::serialization("Another session changed the table at the same time."))?;
 
@@ -496,9 +496,10 @@ async fn update_definition(
         new.version += 1;
         let new = Arc::new(new);
 
-        let expected = BTreeMap::from([(id, table.version)]);
+        let expected = BTreeMap::from([(id.oid, table.version)]);
         let base = ChangeBase { references: references.clone(), ..ChangeBase::default() };
-        let changes = CatalogChanges { put: vec![Arc::clone(&new)], expected, base, ..Default::default() };
+        let put = vec![Arc::clone(&new)];
+        let changes = CatalogChanges { database: id.database, put, expected, base, ..Default::default() };
         let outcome = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
                 let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
@@ -520,14 +521,14 @@ async fn update_definition(
 }
 
 /// Returns an index whose concurrent build has failed to the delete-only state, in which it constrains no write.
-pub async fn abandon_build(gateway: &Gateway, table: u32, index: u32) {
+pub async fn abandon_build(gateway: &Gateway, table: RelationId, index: u32) {
     let delete_only = |table: &mut TableDescriptor| set_state(table, index, false, true);
     let outcome = match update_descriptor(gateway, table, None, delete_only).await {
         Ok((_, version)) => gateway.publish(version).await,
         Err(error) => Err(error),
     };
     if let Err(error) = outcome {
-        tracing::warn!(table, index, %error, "writers go on maintaining an index that could not be built");
+        tracing::warn!(?table, index, %error, "writers go on maintaining an index that could not be built");
     }
 }
 

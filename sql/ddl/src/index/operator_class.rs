@@ -37,7 +37,7 @@ pub(crate) fn check_partition_keys(catalog: &CatalogSnapshot, changed: impl Into
         if table.family.partitioned_by.as_deref().is_none_or(|key| pg::aliases::ids(key).is_disjoint(&affected)) {
             continue;
         }
-        catalog.bounds_of(oids::of(table.id)).map_err(|error| {
+        catalog.bounds_of(table.id).map_err(|error| {
             SqlError::unsupported(format!("removing a member of an operator family that table {} needs", table.name))
                 .with_detail(error.message())
         })?;

@@ -118,7 +118,7 @@ async fn add_bound_as_check(scope: DdlScope<'_>, pending: &mut PendingDdl, parti
 
     let members = catalog.descendants(partition.id);
     let taken_names = Vec::from_iter(members.iter().flat_map(|member| constraint::constraint_names(member)));
-    let first_id = scope.gateway.new_ids(members.len() as u32).await?;
+    let first_id = scope.gateway.new_oids(&catalog, members.len() as u32).await?;
     let mut name = None;
     for (id, member) in (first_id..).zip(members) {
         let clause = CheckClause {

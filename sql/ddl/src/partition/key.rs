@@ -24,13 +24,13 @@ pub(super) fn set(pending: &mut PendingDdl, table: &Table, by: &str, at: Positio
     new.family.partitioned_by = Some(pending.bind(table, clause, by)?);
 
     let key = pending.catalog.partition_key(&new)?.filter(|key| key.strategy == 'h');
-    for part in key.iter().flat_map(|key| &key.parts).filter(|part| pg::oids::object_of(part.class).is_none()) {
+    for part in key.iter().flat_map(|key| &key.parts).filter(|part| !pg::oids::is_user_defined(part.class)) {
         pending.catalog.check_no_user_default("hash", part.expr.ty)?;
     }
 
     let new = Arc::new(new);
     pending.put(Arc::clone(&new));
-    pending.catalog.bounds_of(pg::oids::oid_of(table.id))?;
+    pending.catalog.bounds_of(table.id)?;
     check_keys(pending, table.id)?;
     Ok(new)
 }

@@ -628,7 +628,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
         trigger.has(pg::catalog::Trigger::ROW) && (trigger.old_table.is_some() || trigger.new_table.is_some())
     };
     if let Some(trigger) =
-        pending.catalog.shared().triggers(pg::oids::oid_of(table.id)).into_iter().find(has_transition_rows)
+        pending.catalog.shared().triggers(table.id).into_iter().find(has_transition_rows)
     {
         let (one, many) = if parent.family.partitioned_by.is_some() {
             ("a partition", "on partitions")

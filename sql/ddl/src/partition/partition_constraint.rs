@@ -61,7 +61,7 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
             partitions.sort_by_cached_key(|id| order.iter().position(|candidate| candidate == id));
         }
 
-        let first_id = gateway.new_ids(partitions.len() as u32).await?;
+        let first_id = gateway.new_oids(&pending.catalog, partitions.len() as u32).await?;
         for (id, partition) in (first_id..).zip(partitions) {
             // A partition that joins a partitioned partition is named after the constraint that it finds there.
             let mut ancestors = std::iter::successors(catalog.partitioned(partition), |up| catalog.partitioned(up.id));
@@ -87,9 +87,9 @@ fn in_bound_order(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
     let mut order = Vec::new();
     while let Some(id) = next.pop() {
         order.push(id);
-        let bounds = catalog.bounds_of(oids::of(id)).ok().flatten();
+        let bounds = catalog.bounds_of(id).ok().flatten();
         let partitions = bounds.map(|bounds| bounds.partitions.clone()).unwrap_or_default();
-        next.extend(partitions.into_iter().rev().filter_map(pg::oids::id_of));
+        next.extend(partitions.into_iter().rev());
     }
     order
 }

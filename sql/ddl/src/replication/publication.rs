@@ -108,7 +108,7 @@ async fn create(
         PublicationParameters { publish: parameters.publish.or(Some([true; 4])), ..parameters },
     );
 
-    let id = gateway.new_ids(1).await?;
+    let id = gateway.new_oids(&pending.catalog, 1).await?;
     let properties = Some(Properties::Publication(properties));
     let object =
         Arc::new(ObjectDescriptor::with_properties(id, ObjectKind::Publication, statement.name.clone(), properties));
@@ -290,7 +290,7 @@ async fn put_members(
         ));
     }
 
-    let first = if new.is_empty() { 0 } else { gateway.new_ids(new.len() as u32).await? };
+    let first = if new.is_empty() { 0 } else { gateway.new_oids(&pending.catalog, new.len() as u32).await? };
     let numbered =
         |(member, id): (ObjectDescriptor, u32)| Arc::new(ObjectDescriptor { id, name: id.to_string(), ..member });
     pending.put_objects(new.into_iter().zip(first..).map(numbered));
@@ -393,7 +393,7 @@ fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
 fn check_row_filter(pending: &PendingDdl, table: &Table, filter: &RowFilter, sql: &str) -> SqlResult<String> {
     let catalog = pending.catalog.shared();
     analyzer::Analyzer::new(&catalog, &pending.session_snapshot)
-        .row_filter(pg::oids::oid_of(table.id), &filter.node)
+        .row_filter(table.id, &filter.node)
         .map_err(|error| SqlError::located(error, sql))?;
     pending.bind(table, Clause::new(analyzer::Place::IndexPredicate), &filter.text)
 }

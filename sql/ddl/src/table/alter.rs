@@ -324,7 +324,7 @@ impl AlterScope<'_> {
         let sequence = match draws {
             DefaultSequence::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
             DefaultSequence::New(options) => {
-                let id = self.gateway.new_ids(1).await?;
+                let id = self.gateway.new_oids(&pending.catalog, 1).await?;
                 let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, id, &[])?;
                 if table.columns[at].identity.is_none() {
                     table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));

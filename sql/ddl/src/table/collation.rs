@@ -17,7 +17,6 @@ use pg::{
     ObjectKind,
     catalog::Catalog,
     collation::{Collation, DEFAULT, predefined},
-    oids::object_of,
 };
 use table::expression::Expression;
 
@@ -53,7 +52,7 @@ pub fn set(
 ) -> SqlResult<()> {
     let id = table.columns[at].id;
     let column_type = table.columns[at].column_type;
-    let is_built_in = object_of(column_type.pg_type.oid()).is_none();
+    let is_built_in = catalog.object_with(column_type.pg_type.oid()).is_none();
     let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation_rules().collator.is_none();
     let resolved = if is_bytewise { None } else { resolve_collation(catalog, column_type, clause)? };
 
@@ -96,7 +95,7 @@ pub fn check_same(
 pub fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
     let collation_name =
         predefined().iter().find(|builtin| builtin.oid == oid).map_or("default", |builtin| &builtin.name);
-    match object_of(oid).and_then(|id| catalog.object(id)) {
+    match catalog.object(oid) {
         Some(object) => RelationName::qualified(&object.schema, &object.name),
         None => RelationName::qualified(PG_CATALOG, collation_name),
     }

@@ -89,7 +89,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     let references = design.foreign_keys.clone();
     let mut table = build_descriptor(gateway, pending, design, create).await?;
     super::ttl::set_expression(pending, &mut table, &create.parameters)?;
-    add_foreign_keys(&pending.catalog, &mut table, &references)?;
+    add_foreign_keys(gateway, &pending.catalog, &mut table, &references).await?;
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
     Ok(None)
@@ -111,18 +111,15 @@ pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> 
     Ok(())
 }
 
-/// Adds the foreign keys of a new table, numbering them after the highest id that the table and its parts use.
-fn add_foreign_keys(
+/// Adds the foreign keys of a new table.
+async fn add_foreign_keys(
+    gateway: &Gateway,
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
     references: &[ForeignKeyClause],
 ) -> SqlResult<()> {
-    let used = table.checks.iter().map(|check| check.id).chain(table.indexes.iter().map(|index| index.id));
-    let drawn = table.columns.iter().filter_map(|column| column.sequence);
-    let mut id = used.chain(drawn).chain([table.id]).max().unwrap_or(table.id);
-
     for clause in references {
-        id += 1;
+        let id = gateway.new_oids(catalog, 1).await?;
         let key = foreign_key::described(catalog, table, clause, id, &[])?;
         if key.parent == table.id {
             table.family.referrers = vec![table.id];
@@ -133,7 +130,7 @@ fn add_foreign_keys(
 }
 
 /// Assigns ids to a new table and its sequences, indexes and checks, and returns its descriptor. Adds the sequences to
-/// `pending`. Also reserves ids for the foreign keys, which the caller adds.
+/// `pending`.
 async fn build_descriptor(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -141,15 +138,17 @@ async fn build_descriptor(
     create: &CreateTable,
 ) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
-    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks, foreign_keys } = design;
+    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks, .. } = design;
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(duplicate_name) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
         return Err(store::duplicate_relation(duplicate_name));
     }
 
-    let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + foreign_keys.len()) as u32).await?;
-    table.id = id;
+    let member_count = (draws.len() + uniques.len() + checks.len()) as u32;
+    let first_oid = gateway.new_oids(catalog, TableDescriptor::OWN_OIDS + member_count).await?;
+    table.set_own_oids(first_oid);
+    let mut id = first_oid + TableDescriptor::OWN_OIDS - 1;
     table.storage_id = id;
 
     for (at, draws) in draws {

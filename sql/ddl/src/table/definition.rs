@@ -138,9 +138,9 @@ pub fn of_table(
     }
 
     if like.comments {
-        let oid = oids::of(table.id);
+        let oid = table.id;
         for comment in
-            user_objects::descriptions(catalog, Some(oid))?.iter().filter(|comment| comment.subject.oid == oid)
+            user_objects::descriptions(catalog, oid)?.iter().filter(|comment| comment.subject.oid == oid)
         {
             let Some((_, column)) = table.visible().find(|(_, column)| column.id == comment.subject.column) else {
                 continue;
@@ -206,7 +206,7 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
     let index = |name: &str| format!("INDEX {}", RelationName::qualified(&copy.schema, name));
     let checks = source.checks.iter().filter(|_| like.constraints);
     let mut subjects = Vec::from_iter(
-        checks.map(|check| (oids::of(check.id), format!("CONSTRAINT {} ON {new}", quoted(&check.name)))),
+        checks.map(|check| (check.id, format!("CONSTRAINT {} ON {new}", quoted(&check.name)))),
     );
     subjects.extend(source.not_nulls().map(|constraint| {
         (oids::not_null(source, constraint.at), format!("CONSTRAINT {} ON {new}", quoted(constraint.name)))
@@ -216,15 +216,15 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
         subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
         subjects.extend(source.indexes.iter().filter_map(|old| {
             let copied_index = copy.indexes.iter().find(|candidate| candidate.is_like(copy, source, old))?;
-            Some((oids::of(old.id), index(&copied_index.name)))
+            Some((old.id, index(&copied_index.name)))
         }));
         subjects.extend(source.expression_indexes.iter().filter_map(|old| {
             let copied_index = copy.expression_indexes.iter().find(|candidate| candidate.is_like(old))?;
-            Some((oids::of(old.id), index(&copied_index.name)))
+            Some((old.id, index(&copied_index.name)))
         }));
     }
 
-    let comments = user_objects::descriptions(catalog, Some(oids::of(source.id)))?;
+    let comments = user_objects::descriptions(catalog, source.id)?;
     let statement = |(oid, subject): (u32, String)| {
         let comment = comments.iter().find(|comment| comment.subject.oid == oid)?;
         Some(format!("COMMENT ON {subject} IS '{}'", comment.text.replace('\'', "''")))
@@ -263,10 +263,10 @@ fn copy_statistics_statements(
         let relation_name = RelationName { name: name.clone(), ..new.clone() };
         statements.push(format!("CREATE STATISTICS {relation_name} {definition} FROM {new}"));
 
-        let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;
+        let comments = user_objects::descriptions(catalog, object.id)?;
         for comment in comments
             .iter()
-            .filter(|candidate| has_comments && pg::oids::object_of(candidate.subject.oid) == Some(object.id))
+            .filter(|candidate| has_comments && candidate.subject.oid == object.id)
         {
             statements.push(format!("COMMENT ON STATISTICS {relation_name} IS '{}'", comment.text.replace('\'', "''")));
         }
@@ -378,7 +378,7 @@ pub(crate) fn key_constraint_clauses(table: &TableDescriptor) -> impl Iterator<I
         included: column_names(table, &index.included),
         nulls_not_distinct: !index.nulls_distinct,
         deferral: index.deferral,
-        parameters: parameters(oids::of(index.id)),
+        parameters: parameters(index.id),
         ..KeyClause::default()
     }))
 }

@@ -24,7 +24,7 @@ pub(crate) fn load(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Option<PgTy
         }
     }
 
-    if pg::oids::table_of_type(oid).and_then(|id| catalog.by_id(id)).is_none() {
+    if catalog.table_of_type(oid).is_none() {
         return Ok(None);
     }
     user_types::learn(catalog);

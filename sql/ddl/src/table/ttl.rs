@@ -84,7 +84,7 @@ pub(crate) fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlRe
     let types = Vec::from_iter(types.flat_map(|oid| catalog.parts_of_type(oid)));
     let is_foreign = |address: &pg::Address| {
         catalog.entity(*address).is_some()
-            && pg::oids::definer_of_type(address.oid).is_none_or(|id| !types.contains(&id))
+            && catalog.owner_of(address.oid).is_none_or(|id| !types.contains(&id))
     };
     let references = catalog.references(table, (TextKind::Expression, text))?;
     if references.iter().any(is_foreign) || !catalog.collations_in(text).is_empty() {

@@ -17,7 +17,6 @@ use catalog::{
 use pg::{
     ObjectKind,
     catalog::{Attribute, Relation},
-    oids::object_of,
 };
 
 use super::alter_table;
@@ -36,7 +35,7 @@ fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> Sql
     if catalog.shared().type_of(oid).is_none_or(|row| row.relation().is_none()) {
         return wrong_kind_error(format!("type {name} is not a composite type"));
     }
-    if object_of(oid).is_none() {
+    if catalog.object_with(oid).is_none() {
         return Err(SqlError::new(
             SqlState::WRONG_OBJECT_TYPE,
             format!("type {name} is the row type of another table"),
@@ -59,7 +58,7 @@ fn attributes_of(id: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<Attribute>
 
 /// Returns the name, type and type modifier of each attribute of the composite type with this oid.
 fn attributes(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<(String, u32, i32)>> {
-    let id = object_of(oid).ok_or_else(|| SqlError::internal("a typed table has a built-in type"))?;
+    let id = catalog.owner_of(oid).ok_or_else(|| SqlError::internal("a typed table has a built-in type"))?;
     Ok(attributes_of(id, catalog)?.into_iter().map(|one| (one.name, one.ty, one.typmod)).collect())
 }
 
@@ -160,7 +159,8 @@ pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
 
 /// Returns the tables of the composite type with this object id.
 pub(crate) fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
-    catalog.tables().filter(|table| table.family.of_type().and_then(object_of) == Some(type_id)).cloned().collect()
+    let is_typed = |table: &&Table| table.family.of_type().and_then(|oid| catalog.owner_of(oid)) == Some(type_id);
+    catalog::dependency::tables_using(catalog, type_id).filter(is_typed).cloned().collect()
 }
 
 /// Returns the locks that a change of the attributes of a type needs on its tables and their descendants.
@@ -258,8 +258,8 @@ pub fn check_types(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<
         return Ok(());
     }
 
-    for table in pending.catalog.tables() {
-        if let Some(oid) = table.family.of_type().filter(|oid| object_of(*oid).is_some_and(|id| changed.contains(&id)))
+    for table in &Vec::from_iter(changed.iter().flat_map(|id| tables_of(&pending.catalog, *id))) {
+        if let Some(oid) = table.family.of_type()
             && check_columns(table, &attributes(oid, &pending.catalog)?).is_err()
         {
             return Err(SqlError::unsupported("a change of the attributes of a typed table's type")

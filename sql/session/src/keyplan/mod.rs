@@ -86,7 +86,7 @@ impl KeyPlan {
 
     /// Returns the oid of the index that the plan reads: a secondary index, or else the primary key.
     pub fn scanned(&self) -> u32 {
-        self.index().map_or_else(|| oids::primary_index(&self.target().table), |index| oids::of(index.descriptor.id))
+        self.index().map_or_else(|| oids::primary_index(&self.target().table), |index| index.descriptor.id)
     }
 
     /// Returns the select list or the RETURNING list, if there is one.

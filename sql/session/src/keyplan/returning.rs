@@ -134,7 +134,7 @@ pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
     let column = &table.columns[at];
     Field {
         name,
-        table_oid: pg::oids::oid_of(table.id),
+        table_oid: table.id,
         column_id: i16::try_from(column.id).unwrap_or(0),
         column_type: column.column_type,
         format: catalog::types::Format::Text,

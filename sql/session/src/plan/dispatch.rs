@@ -207,7 +207,7 @@ fn has_key_plan_privileges(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
         }
     }
 
-    let relation = pg::oids::oid_of(table.id);
+    let relation = table.id;
     // In a set of column numbers, 0 stands for the whole row.
     let whole_row = BTreeSet::from([0]);
     let relation_use = RelationUse {

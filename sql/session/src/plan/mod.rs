@@ -250,7 +250,7 @@ impl StatementPlan {
     /// Returns the oids of the relations and functions that the statement refers to.
     pub fn dependencies(&self) -> BTreeSet<u32> {
         match &self.kind {
-            PlanKind::Key(plan) => BTreeSet::from([pg::oids::oid_of(plan.target().table.id)]),
+            PlanKind::Key(plan) => BTreeSet::from([plan.target().table.id]),
             _ => self.queries().iter().flat_map(|query| query.statement().named_objects()).collect(),
         }
     }

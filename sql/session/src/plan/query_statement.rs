@@ -186,14 +186,14 @@ fn result_fields_of(query: &CachedQuery) -> SqlResult<Arc<[Field]>> {
 fn describe_result_column(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
     // Report the row type of a view, or of a table if no column has that type, to the client as `record`. Likewise a
     // composite type that contains a view's row type.
-    let is_known = pg::oids::object_of(column.oid).is_none() || user_types::row(column.oid).is_some();
+    let is_known = catalog.object_with(column.oid).is_none() || user_types::row(column.oid).is_some();
     let record =
         || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });
     let pg_type = PgType::from_oid(column.oid).filter(|_| is_known).or_else(record).ok_or_else(not_a_query_error)?;
 
     let origin = column.origin.and_then(|(oid, at)| {
-        let table = catalog.by_id(pg::oids::id_of(oid)?)?;
-        Some((oids::of(table.id), i16::try_from(table.visible().nth(at)?.1.id).ok()?))
+        let table = catalog.by_id(oid)?;
+        Some((table.id, i16::try_from(table.visible().nth(at)?.1.id).ok()?))
     });
     let (table_oid, column_id) = origin.unwrap_or_default();
 

@@ -10,6 +10,7 @@ mod integrity;
 mod key_plan_grammar;
 mod liveness;
 mod loads;
+mod oids;
 mod paths;
 mod plan_cache;
 mod plans;

@@ -65,7 +65,7 @@ const KEPT_CHARACTERS: usize = 200;
 /// The key layout of a primary or secondary index: its prefix and columns, without the row key suffix.
 #[derive(Clone, Debug)]
 pub struct KeyForm {
-    storage_id: u32,
+    storage_id: u64,
     index: u32,
     columns: Vec<(usize, KeyColumn)>,
     shards: Shards,
@@ -645,6 +645,12 @@ impl IndexCodec {
         }
     }
 
+    /// Returns for each column of `table` whether it is one of [`IndexCodec::input_columns`].
+    pub fn input_flags(&self, table: &TableDescriptor) -> Vec<bool> {
+        let inputs = self.input_columns();
+        (0..table.columns.len()).map(|at| inputs.contains(&at)).collect()
+    }
+
     fn entry_of(&self, row: &[Datum], row_key: &[u8]) -> SqlResult<Entry> {
         let mut key = BytesMut::with_capacity(row_key.len() + 16 * self.form.columns.len());
         let suffix = self.encode_key(row, row_key, &mut key)?;
@@ -666,6 +672,9 @@ impl IndexCodec {
 
         let mut has_null = false;
         for (at, column) in &self.form.columns {
+            if matches!(row[*at], Datum::Toasted(_)) {
+                return Err(SqlError::internal("a long value was indexed before it was fetched"));
+            }
             has_null |= row[*at].is_null();
             key::encode(&row[*at], *column, key);
         }
@@ -773,7 +782,7 @@ fn label(text: &str, table: &TableDescriptor) -> String {
         let (catalog, exprs) = table.family.callable.catalog().analyze_clause(table, clause, text, &stored).ok()?;
         let expr = exprs.first()?;
 
-        let rows = Rows::Table(pg::oids::oid_of(table.id));
+        let rows = Rows::Table(table.id);
         let reader = SessionSnapshot::default();
         let deparser = Deparser::display(&catalog, &reader, true);
         if expr.as_var().is_some() { deparser.expression(expr, rows) } else { deparser.key(expr, rows) }.ok()

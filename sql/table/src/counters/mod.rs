@@ -5,16 +5,22 @@
 //!                                                          Counters of other gateways ─┴─► Totals ──► views
 //! ```
 //!
+//! Oids are unique only within a database, so each database has its own [`Counters`]. One more set has the counts of the
+//! databases themselves.
+//!
 //! Counters live in memory, so a node that restarts begins at zero. As in PostgreSQL, work that is rolled back counts too.
 
 mod session;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
-use catalog::{CatalogSnapshot, error::SqlResult, oids};
+use catalog::{CatalogSnapshot, RelationId, error::SqlResult};
 use dashmap::DashMap;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 
@@ -87,14 +93,83 @@ pub enum Counter {
     Vacuums = 28,
 }
 
+const FUNCTION_COUNTERS: [Counter; 3] = [Counter::Calls, Counter::CallMicros, Counter::OwnCallMicros];
+
+/// The scope of the counters of the databases themselves, in place of a database's oid.
+pub const SHARED_SCOPE: u32 = 0;
+
 /// The cumulative statistics counters of one SQL node.
 #[derive(Debug, Default)]
-pub struct Counters(DashMap<(u32, u32), AtomicU64>);
+pub struct NodeCounters {
+    shared: Arc<Counters>,
+    by_database: DashMap<u32, Arc<Counters>>,
+}
+
+impl NodeCounters {
+    /// Returns the counters of the databases themselves, by their oids.
+    pub fn shared(&self) -> &Arc<Counters> {
+        &self.shared
+    }
+
+    /// Returns the counters of a database's tables, indexes and functions, or those of [`SHARED_SCOPE`].
+    pub fn of(&self, database: u32) -> Arc<Counters> {
+        if database == SHARED_SCOPE {
+            return Arc::clone(&self.shared);
+        }
+        let existing = self.by_database.get(&database).map(|counters| Arc::clone(&counters));
+        existing.unwrap_or_else(|| Arc::clone(&self.by_database.entry(database).or_default()))
+    }
+
+    /// Resets the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
+    /// microseconds since 1970. `catalog` is the database's, if this node has loaded it.
+    pub fn reset(&self, database: u32, catalog: Option<&CatalogSnapshot>, only: Option<u32>, now_us: u64) {
+        let contents = catalog.zip(only).and_then(|(catalog, oid)| Some(catalog.by_id(oid)?.contents_id()));
+        let is_meant = |id: u64| only.is_none_or(|oid| id == u64::from(oid)) || contents == Some(id);
+        self.of(database).0.retain(|&(counter, id), value| {
+            if !is_meant(id) {
+                return true;
+            }
+
+            // The counters of a function stay, because they read as NULL only until its first call.
+            value.store(0, Ordering::Relaxed);
+            FUNCTION_COUNTERS.iter().any(|of_function| *of_function as u32 == counter)
+        });
+        if only.is_none() {
+            self.shared.0.retain(|&(_, id), _| id != u64::from(database));
+        }
+
+        let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
+            Some(view) if view.is_view => view.oid,
+            Some(table) if pg::relations::SHARED_TABLES.contains(&table.name) => 0,
+            _ => database,
+        };
+        self.shared.clear(Counter::ResetTime, scope);
+        self.shared.add(Counter::ResetTime, scope, now_us);
+    }
+
+    /// Removes the counters of the databases for whose oid `is_dropped` holds.
+    pub fn evict_databases(&self, is_dropped: &dyn Fn(u32) -> bool) {
+        let dropped = Vec::from_iter(self.by_database.iter().map(|entry| *entry.key()).filter(|oid| is_dropped(*oid)));
+        if dropped.is_empty() {
+            return;
+        }
+
+        for database in &dropped {
+            self.by_database.remove(database);
+        }
+        let dropped = BTreeSet::from_iter(dropped.into_iter().map(u64::from));
+        self.shared.0.retain(|(_, id), _| !dropped.contains(id));
+    }
+}
+
+/// The counters of one SQL node in one scope, each under the id of what it counts.
+#[derive(Debug, Default)]
+pub struct Counters(DashMap<(u32, u64), AtomicU64>);
 
 impl Counters {
     /// Adds to a counter.
-    pub fn add(&self, counter: Counter, oid: u32, count: u64) {
-        let key = (counter as u32, oid);
+    pub fn add(&self, counter: Counter, id: impl Into<u64>, count: u64) {
+        let key = (counter as u32, id.into());
         // Only the first count needs the map's write lock.
         if self.0.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
             self.0.entry(key).or_default().fetch_add(count, Ordering::Relaxed);
@@ -102,95 +177,60 @@ impl Counters {
     }
 
     /// A counter's value.
-    pub fn get(&self, counter: Counter, oid: u32) -> u64 {
-        self.0.get(&(counter as u32, oid)).map_or(0, |value| value.load(Ordering::Relaxed))
+    pub fn get(&self, counter: Counter, id: impl Into<u64>) -> u64 {
+        self.0.get(&(counter as u32, id.into())).map_or(0, |value| value.load(Ordering::Relaxed))
     }
 
     /// Sets a counter to zero.
-    pub fn clear(&self, counter: Counter, oid: u32) {
-        self.0.remove(&(counter as u32, oid));
+    pub fn clear(&self, counter: Counter, id: impl Into<u64>) {
+        self.0.remove(&(counter as u32, id.into()));
     }
 
     /// All counters, in a fixed order.
     pub fn list(&self) -> Vec<CounterStatus> {
         let all = BTreeMap::from_iter(self.0.iter().map(|entry| (*entry.key(), entry.load(Ordering::Relaxed))));
-        all.into_iter().map(|((counter, oid), value)| CounterStatus { counter, oid, value }).collect()
+        all.into_iter().map(|((counter, object_id), value)| CounterStatus { counter, object_id, value }).collect()
     }
 
-    /// Resets the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
-    /// microseconds since 1970.
-    pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
-        let database_oid = oids::database(database.searched().database);
-        let is_meant = |oid: u32| only.is_none_or(|only_oid| only_oid == oid);
-        let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
+    /// Returns the oids whose `counter` has reached `least`, in ascending order.
+    pub fn oids_from(&self, counter: Counter, least: u64) -> BTreeSet<u32> {
+        let reached =
+            self.0.iter().filter(|entry| entry.key().0 == counter as u32 && entry.load(Ordering::Relaxed) >= least);
+        reached.filter_map(|entry| u32::try_from(entry.key().1).ok()).collect()
+    }
+
+    /// Removes the counters of dropped objects, so that a later object with the same oid begins at zero. `catalogs`
+    /// have the existing objects. Those in `locked` may be new and not yet committed, so their counters are kept.
+    pub fn prune(&self, catalogs: &[Arc<CatalogSnapshot>], locked: &BTreeSet<u32>) {
+        let has_owner = |oid: u32| catalogs.iter().any(|catalog| catalog.owner_of(oid).is_some());
+        let mut objects = BTreeSet::from_iter(self.0.iter().filter_map(|entry| u32::try_from(entry.key().1).ok()));
+        objects.retain(|oid| locked.contains(oid) || has_owner(*oid));
+
+        let tables = objects.iter().filter_map(|oid| catalogs.iter().find_map(|catalog| catalog.by_id(*oid)));
         let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
-        self.0.retain(|&(counter, oid), value| {
-            if counter == Counter::LiveRows as u32 {
-                return !contents.contains(&oid);
-            }
-            if !is_meant(oid) {
-                return true;
-            }
-
-            // The counters of a function stay, because they read as NULL only until its first call.
-            if is_function(database, oid) {
-                value.store(0, Ordering::Relaxed);
-                return true;
-            }
-            oid != database_oid && database.table_with(oid).is_none()
-        });
-
-        let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
-            Some(view) if view.is_view => view.oid,
-            Some(table) if pg::relations::SHARED_TABLES.contains(&table.name) => 0,
-            _ => database_oid,
-        };
-        self.clear(Counter::ResetTime, scope);
-        self.add(Counter::ResetTime, scope, now_us);
-    }
-
-    /// Removes the counters of dropped objects. An object whose id is higher than any in `catalog` may be new and not
-    /// yet committed, so its counters are kept.
-    pub fn prune(&self, catalog: &CatalogSnapshot) {
-        let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
-        let is_database = |oid: u32| catalog.databases().any(|database| oids::database(database.id) == oid);
-        let contents = BTreeSet::from_iter(catalog.tables().map(|table| table.contents_id()));
-
-        self.0.retain(|&(counter, oid), _| {
-            if counter == Counter::LiveRows as u32 {
-                return contents.contains(&oid) || oid > catalog.highest_id();
-            }
-            let is_of_system = counter == Counter::ResetTime as u32 && oid < pg::oids::oid_of(0);
-            let is_of_table = catalog.table_with(oid).is_some() || is_new(oid);
-            is_of_system || is_of_table || is_function(catalog, oid) || is_database(oid)
-        });
+        self.0.retain(|(_, id), _| contents.contains(id) || u32::try_from(*id).is_ok_and(|oid| objects.contains(&oid)));
         self.0.shrink_to_fit();
     }
 }
 
-fn is_function(catalog: &CatalogSnapshot, oid: u32) -> bool {
-    pg::oids::object_of(oid)
-        .and_then(|id| catalog.object(id))
-        .is_some_and(|object| object.kind == pg::ObjectKind::Function)
-}
-
 /// Sets [`Counter::ModifiedRows`] and [`Counter::DeadRows`] of an analysed table to zero on all gateways that answer.
-pub async fn clear_modified_rows(client: &kv::Client, table: &catalog::TableDescriptor) -> SqlResult<()> {
-    let request = CountersRequest { analysed_oid: oids::of(table.id), ..CountersRequest::default() };
+pub async fn clear_modified_rows(client: &kv::Client, table: RelationId) -> SqlResult<()> {
+    let request = CountersRequest { database_id: table.database, analysed_oid: table.oid, ..Default::default() };
     Ok(client.ask_gateways(Body::Counters(request)).await.map(drop)?)
 }
 
 /// The counters summed over all gateways that answered.
 #[derive(Debug)]
-pub struct Totals(BTreeMap<(u32, u32), u64>);
+pub struct Totals(BTreeMap<(u32, u64), u64>);
 
 impl Totals {
-    /// Fetches the counters of all gateways and sums them.
-    pub async fn fetch(client: &kv::Client) -> SqlResult<Self> {
-        let answers = client.ask_gateways(Body::Counters(CountersRequest::default())).await?;
+    /// Fetches all gateways' counters of a database, or those of [`SHARED_SCOPE`], and sums them.
+    pub async fn fetch(client: &kv::Client, database: u32) -> SqlResult<Self> {
+        let request = CountersRequest { database_id: database, ..CountersRequest::default() };
+        let answers = client.ask_gateways(Body::Counters(request)).await?;
         let mut sums = BTreeMap::new();
         for status in answers.iter().flat_map(|answer| &answer.counters) {
-            let sum: &mut u64 = sums.entry((status.counter, status.oid)).or_default();
+            let sum: &mut u64 = sums.entry((status.counter, status.object_id)).or_default();
             let is_time = status.counter == Counter::ResetTime as u32;
             *sum = if is_time { status.value.max(*sum) } else { sum.wrapping_add(status.value) };
         }
@@ -198,7 +238,7 @@ impl Totals {
     }
 
     /// Returns the cluster-wide value of a counter, or `None` if no gateway has it.
-    pub fn get(&self, counter: Counter, oid: u32) -> Option<u64> {
-        self.0.get(&(counter as u32, oid)).copied()
+    pub fn get(&self, counter: Counter, id: impl Into<u64>) -> Option<u64> {
+        self.0.get(&(counter as u32, id.into())).copied()
     }
 }

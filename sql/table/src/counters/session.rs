@@ -8,11 +8,11 @@ use std::{
     },
 };
 
-use catalog::{TableDescriptor, oids};
+use catalog::TableDescriptor;
 use parking_lot::Mutex;
 use proto::wire::CounterStatus;
 
-use super::{Counter, Counters};
+use super::{Counter, Counters, NodeCounters};
 
 /// The counters of written rows.
 const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Deleted];
@@ -29,19 +29,19 @@ const TRANSACTIONAL: [Counter; 6] = [
 /// The counts of a transaction or a subtransaction, without those of its open subtransactions.
 #[derive(Debug, Default)]
 struct SubtransactionCounts {
-    counts: BTreeMap<(Counter, u32), u64>,
+    counts: BTreeMap<(Counter, u64), u64>,
     /// For each table that this level has truncated, by its oid: the counts of [`WRITES`] before the first TRUNCATE.
-    pre_truncate_counts: BTreeMap<u32, [u64; 3]>,
+    pre_truncate_counts: BTreeMap<u64, [u64; 3]>,
 }
 
 impl SubtransactionCounts {
-    fn add(&mut self, counter: Counter, oid: u32, count: u64) {
+    fn add(&mut self, counter: Counter, oid: u64, count: u64) {
         let count_entry = self.counts.entry((counter, oid)).or_default();
         *count_entry = count_entry.wrapping_add(count);
     }
 
     /// As in PostgreSQL, TRUNCATE discards the counts of the rows that the transaction has written before.
-    fn truncate(&mut self, oid: u32) {
+    fn truncate(&mut self, oid: u64) {
         let before = WRITES.map(|counter| self.counts.remove(&(counter, oid)).unwrap_or(0));
         self.counts.remove(&(Counter::ModifiedRows, oid));
         self.counts.remove(&(Counter::DeadRows, oid));
@@ -87,7 +87,10 @@ impl Drop for ScanCounter {
 /// Collects the counts of one session.
 #[derive(Debug)]
 pub struct SessionCounters {
+    /// The gateway's counters of the objects in the session's database.
     node: Arc<Counters>,
+    /// The gateway's counters of the databases themselves.
+    shared: Arc<Counters>,
     /// The oid of the session's database.
     database: u32,
     /// The transaction, and then the subtransaction that each of its savepoints has begun. Never empty.
@@ -98,10 +101,16 @@ pub struct SessionCounters {
 
 impl SessionCounters {
     /// Counts a new session in the database with this oid. `node` are the counters of its gateway.
-    pub fn new(node: Arc<Counters>, database: u32) -> Self {
-        node.add(Counter::Sessions, database, 1);
+    pub fn new(node: &NodeCounters, database: u32) -> Self {
+        let shared = Arc::clone(node.shared());
+        shared.add(Counter::Sessions, database, 1);
         let levels = Mutex::new(vec![SubtransactionCounts::default()]);
-        SessionCounters { node, database, levels, tracks_counts: AtomicBool::new(true) }
+        SessionCounters { node: node.of(database), shared, database, levels, tracks_counts: AtomicBool::new(true) }
+    }
+
+    /// Returns the gateway's counters of the objects in the session's database, for counts outside a transaction.
+    pub fn of_database(&self) -> &Counters {
+        &self.node
     }
 
     /// Turns the counting of scans and written rows on or off. The counters that the planner reads always count.
@@ -122,13 +131,13 @@ impl SessionCounters {
     /// Adds to a counter of the object `oid`.
     pub fn add(&self, counter: Counter, oid: u32, count: u64) {
         if let Some(level) = self.levels.lock().last_mut() {
-            level.add(counter, oid, count);
+            level.add(counter, oid.into(), count);
         }
     }
 
     /// Counts rows that were inserted, updated or deleted. The counters that the planner reads change at once.
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: u64) {
-        let oid = oids::of(table.id);
+        let oid = u64::from(table.id);
         let mut levels = self.levels.lock();
         let Some(level) = levels.last_mut() else { return };
 
@@ -152,18 +161,19 @@ impl SessionCounters {
     }
 
     /// Adds `change` to a table's [`Counter::NetRows`] on the gateway, and notes it in `level` for a rollback.
-    fn add_net_rows(&self, level: &mut SubtransactionCounts, oid: u32, change: u64) {
+    fn add_net_rows(&self, level: &mut SubtransactionCounts, oid: u64, change: u64) {
         level.add(Counter::NetRows, oid, change);
         self.node.add(Counter::NetRows, oid, change);
     }
 
     /// Counts an event of the session's database at once, whatever becomes of the transaction.
     pub fn count_event(&self, counter: Counter) {
-        self.node.add(counter, self.database, 1);
+        self.shared.add(counter, self.database, 1);
     }
 
     /// Notes the TRUNCATE of the table with this oid.
     pub fn truncated(&self, oid: u32) {
+        let oid = u64::from(oid);
         if let Some(level) = self.levels.lock().last_mut() {
             self.add_net_rows(level, oid, self.node.get(Counter::NetRows, oid).wrapping_neg());
             level.truncate(oid);
@@ -175,7 +185,7 @@ impl SessionCounters {
         self.levels
             .lock()
             .iter()
-            .filter_map(|level| level.counts.get(&(counter, oid)).copied())
+            .filter_map(|level| level.counts.get(&(counter, oid.into())).copied())
             .reduce(u64::wrapping_add)
     }
 
@@ -230,7 +240,7 @@ impl SessionCounters {
         let mut levels = self.levels.lock();
         self.merge(&mut levels, 0, true);
         let counts = levels.iter().flat_map(|level| &level.counts).filter(|(key, _)| TRANSACTIONAL.contains(&key.0));
-        counts.map(|(key, value)| CounterStatus { counter: key.0 as u32, oid: key.1, value: *value }).collect()
+        counts.map(|(key, value)| CounterStatus { counter: key.0 as u32, object_id: key.1, value: *value }).collect()
     }
 
     /// Discards the [`Self::transactional_counts`], once the record of the prepared transaction has them.
@@ -245,7 +255,7 @@ impl SessionCounters {
         let mut level = SubtransactionCounts::default();
         for status in counts {
             if let Some(counter) = TRANSACTIONAL.into_iter().find(|counter| *counter as u32 == status.counter) {
-                level.add(counter, status.oid, status.value);
+                level.add(counter, status.object_id, status.value);
             }
         }
         self.flush(level, committed);
@@ -264,7 +274,7 @@ impl SessionCounters {
         {
             self.node.add(counter, oid, count);
             if WRITES.contains(&counter) {
-                self.node.add(counter, self.database, count);
+                self.shared.add(counter, self.database, count);
             }
         }
     }
@@ -276,10 +286,11 @@ mod tests {
 
     #[test]
     fn counts_follow_savepoints_and_truncation() {
-        let node = Arc::new(Counters::default());
+        let all = NodeCounters::default();
+        let node = all.of(5);
         let table = TableDescriptor::new(100, "t", Vec::new(), Vec::new());
-        let session = SessionCounters::new(Arc::clone(&node), 5);
-        let oid = oids::of(100);
+        let session = SessionCounters::new(&all, 5);
+        let oid = table.id;
 
         session.wrote(Counter::Inserted, &table, 2);
         session.begin_subtransaction(1);
@@ -291,7 +302,8 @@ mod tests {
 
         session.end_transaction(true);
         assert_eq!((session.get(Counter::Inserted, oid), node.get(Counter::Inserted, oid)), (None, 5));
-        assert_eq!((node.get(Counter::NetRows, oid), node.get(Counter::Inserted, 5)), (2, 5));
-        assert_eq!((node.get(Counter::LiveRows, 100), node.get(Counter::ModifiedRows, oid)), (2, 2));
+        assert_eq!((node.get(Counter::NetRows, oid), all.shared().get(Counter::Inserted, 5u32)), (2, 5));
+        assert_eq!((node.get(Counter::LiveRows, oid), node.get(Counter::ModifiedRows, oid)), (2, 2));
+        assert_eq!(all.of(6).get(Counter::Inserted, oid), 0, "the same oid in another database");
     }
 }

@@ -152,7 +152,7 @@ impl Expression {
             _ => Volatility::Stable,
         };
         let is_of_user =
-            |function: u32| pg::oids::object_of(function).is_some() && !pg::extensions::is_native(function);
+            |function: u32| pg::oids::is_user_defined(function) && !pg::extensions::is_native(function);
         let calls_users = expr.find_local(&|part| called_function(part).is_some_and(is_of_user)).is_some();
         let checks_domain = expr.find_local(&|part| matches!(part.kind, ExprKind::CoerceToDomain(..))).is_some();
 
@@ -409,7 +409,7 @@ fn bind_column(
 
     match (&expr.kind, table) {
         (ExprKind::Var(var), Some(table)) if var.attnum == TABLE_OID => {
-            expr.kind = ExprKind::Const(Value::Oid(pg::oids::oid_of(table.id)))
+            expr.kind = ExprKind::Const(Value::Oid(table.id))
         }
         (ExprKind::Var(var), Some(table)) if var.attnum == 0 => {
             let fields = table.visible().map(|column| register(column, column.1.column_type.pg_type.oid())).collect();

@@ -39,7 +39,7 @@ use std::{
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, LeasedCatalog, Table,
+    CatalogSnapshot, ColumnDescriptor, LeasedCatalog, RelationId, Table,
     descriptor::record,
     error::{SqlError, SqlResult},
     store::{self, OBJECT_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
@@ -51,7 +51,6 @@ use kv::{Client, Clock, Instant, Job, JobKind, ScanOptions, SortedRun, SortedRun
 use lru::LruCache;
 use parking_lot::Mutex;
 use pg::Value;
-use proto::keyspace::{SQL_KEYSPACE, index_range};
 use tokio::{runtime::Handle, sync::Notify};
 
 use self::{
@@ -61,7 +60,7 @@ use self::{
 };
 use crate::{
     codec::{TableCodec, row::StoredValue},
-    counters::{Counter, Counters},
+    counters::{Counter, NodeCounters},
     expression::SharedEvaluator,
     read::scan_spec::ScanSpec,
 };
@@ -199,6 +198,7 @@ impl TableStatistics {
 pub type StatementStatistics = BTreeMap<u32, Arc<TableStatistics>>;
 
 struct CacheEntry {
+    table: RelationId,
     read_at: Instant,
     statistics: Option<Arc<TableStatistics>>,
     /// The value of [`Statistics::net_rows`] (inserts minus deletes on this node) when the row count was cached. The
@@ -232,53 +232,49 @@ pub struct Statistics {
     /// The low-priority tokio runtime on which automatic ANALYZE runs.
     background_runtime: Option<Handle>,
     cache: Mutex<Cache>,
-    counters: Arc<Counters>,
-    /// The ids of tables for which the planner found no statistics.
-    tables_without_stats: Mutex<BTreeSet<u32>>,
+    counters: Arc<NodeCounters>,
+    /// The tables for which the planner found no statistics.
+    tables_without_stats: Mutex<BTreeSet<RelationId>>,
     analyze_requested: Notify,
 }
 
-/// The stored statistics of a table, if it was ever analysed.
-pub async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableStatistics>> {
+/// Returns the stored statistics of a table, without those of its statistics objects; `None` if it was never analysed.
+pub async fn read(client: &Client, storage_id: u64) -> SqlResult<Option<TableStatistics>> {
     let values = client
         .begin()
         .await?
         .get_many(&[statistics_key(SUMMARIES, storage_id), statistics_key(SAMPLES, storage_id)])
         .await?;
     let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
-    let summary: Summary = record::record_of(summary)?;
-    let objects = cached_objects(client, &summary.objects).await?;
-    Ok(Some(TableStatistics::new(summary, SortedRun::parse(sample.clone()).map_err(store::corrupt)?, objects)))
+    let sample = SortedRun::parse(sample.clone()).map_err(store::corrupt)?;
+    Ok(Some(TableStatistics::new(record::record_of(summary)?, sample, Arc::default())))
 }
 
-/// Returns the stored data of each of the statistics objects with these ids, if it has any.
-pub async fn read_objects(client: &Client, ids: &[u32]) -> SqlResult<Vec<Option<ObjectRecord>>> {
-    if ids.is_empty() {
+/// Reads and decodes the record under each of `keys`, if there is one.
+async fn read_records<T: prost::Message + Default>(client: &Client, keys: &[Bytes]) -> SqlResult<Vec<Option<T>>> {
+    if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let keys = Vec::from_iter(ids.iter().map(|id| statistics_key(OBJECT_STATISTICS, *id)));
-    let values = client.begin().await?.get_many(&keys).await?;
+    let values = client.begin().await?.get_many(keys).await?;
     values.iter().map(|value| value.as_deref().map(record::record_of).transpose()).collect()
 }
 
-async fn cached_objects(client: &Client, ids: &[u32]) -> SqlResult<Arc<[CachedObject]>> {
-    let records = read_objects(client, ids).await?;
+/// Returns the stored data of each of a database's statistics objects with these oids, if it has any.
+pub async fn read_objects(client: &Client, database: u32, ids: &[u32]) -> SqlResult<Vec<Option<ObjectRecord>>> {
+    let key = |oid: &u32| statistics_key(OBJECT_STATISTICS, RelationId { database, oid: *oid }.into());
+    read_records(client, &Vec::from_iter(ids.iter().map(key))).await
+}
+
+async fn cached_objects(client: &Client, database: u32, ids: &[u32]) -> SqlResult<Arc<[CachedObject]>> {
+    let records = read_objects(client, database, ids).await?;
     Ok(ids.iter().zip(records).filter_map(|(id, record)| Some(CachedObject::new(*id, record?))).collect())
 }
 
-/// Returns the row counts, sizes and column estimates of all analysed tables, by storage id.
-pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
-    let txn = client.begin().await?;
-    let mut summaries = BTreeMap::new();
-    let mut scan =
-        txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, store::STATISTICS, SUMMARIES), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            let storage_id = key.last_chunk().ok_or_else(|| store::corrupt("the key of a table's statistics"))?;
-            summaries.insert(u32::from_be_bytes(*storage_id), record::record_of(&value)?);
-        }
-    }
-    Ok(summaries)
+/// Returns the row counts, sizes and column estimates of the analysed tables among these, by storage id.
+pub async fn summaries(client: &Client, storage_ids: &[u64]) -> SqlResult<BTreeMap<u64, Summary>> {
+    let keys = Vec::from_iter(storage_ids.iter().map(|id| statistics_key(SUMMARIES, *id)));
+    let records = read_records(client, &keys).await?;
+    Ok(storage_ids.iter().zip(records).filter_map(|(id, summary)| Some((*id, summary?))).collect())
 }
 
 /// Returns the positions of the columns that ANALYZE asks the stores to preload into their columnar cache: those with
@@ -343,7 +339,7 @@ async fn yield_once() {
 impl Statistics {
     /// Creates an empty cache. Automatic analyses run on the runtime `background`. If that is `None`, they run in the
     /// task of [`Statistics::keep_fresh`].
-    pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<Counters>) -> Self {
+    pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<NodeCounters>) -> Self {
         let cache = Mutex::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
         Statistics {
             client,
@@ -358,21 +354,21 @@ impl Statistics {
 
     /// Returns the number of rows that this SQL node has inserted into the table, less those that it has deleted,
     /// modulo 2⁶⁴.
-    fn net_rows(&self, table: &Table) -> u64 {
-        self.counters.get(Counter::NetRows, pg::oids::oid_of(table.id))
+    fn net_rows(&self, database: u32, table: &Table) -> u64 {
+        self.counters.of(database).get(Counter::NetRows, table.id)
     }
 
     /// Returns a table's statistics like [`Statistics::of_table`], but only from the cache. Returns `None` on a cache
     /// miss, and `Some(None)` if the table has no statistics.
-    pub fn cached(&self, table: &Table) -> Option<Option<Arc<TableStatistics>>> {
+    pub fn cached(&self, database: u32, table: &Table) -> Option<Option<Arc<TableStatistics>>> {
         let now = self.clock.now();
-        let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
+        let changes = self.counters.of(database).get(Counter::Unanalysed, table.id);
         let mut cache = self.cache.lock();
         let entry = cache.entries.get_mut(&table.storage_id).filter(|entry| now.since(entry.read_at) < CACHED_FOR)?;
 
         let rows = entry.statistics.as_ref().map_or(0, |statistics| statistics.summary.rows);
         if changes >= rows.max(LEAST_ROWS) {
-            let net_rows = self.net_rows(table);
+            let net_rows = self.net_rows(database, table);
             let added = u64::try_from(net_rows.wrapping_sub(entry.net_rows).cast_signed()).unwrap_or(0).min(changes);
             if added >= rows.max(LEAST_ROWS)
                 && let Some(grown) = TableStatistics::extrapolate(entry.statistics.as_deref(), rows + added)
@@ -389,21 +385,23 @@ impl Statistics {
 
     /// Returns a table's statistics for planning. A table that was never analysed has none, or only a row count. The
     /// same `Arc` is returned as long as the statistics are unchanged.
-    pub async fn of_table(&self, table: &Table) -> SqlResult<Option<Arc<TableStatistics>>> {
-        if let Some(cached) = self.cached(table) {
+    pub async fn of_table(&self, database: u32, table: &Table) -> SqlResult<Option<Arc<TableStatistics>>> {
+        if let Some(cached) = self.cached(database, table) {
             return Ok(cached);
         }
-        let stored = read(&self.client, table.storage_id).await?;
-        if stored.is_none() {
-            self.tables_without_stats.lock().insert(table.id);
+
+        let mut stored = read(&self.client, table.storage_id).await?;
+        match &mut stored {
+            Some(stored) => stored.objects = cached_objects(&self.client, database, &stored.summary.objects).await?,
+            None => _ = self.tables_without_stats.lock().insert(RelationId { database, oid: table.id }),
         }
-        self.cache_statistics(table, stored);
-        Ok(self.cached(table).flatten())
+        self.cache_statistics(database, table, stored);
+        Ok(self.cached(database, table).flatten())
     }
 
-    fn cache_statistics(&self, table: &Table, stored: Option<TableStatistics>) {
+    fn cache_statistics(&self, database: u32, table: &Table, stored: Option<TableStatistics>) {
         let read_at = self.clock.now();
-        let net_rows = stored.as_ref().map_or(0, |_| self.net_rows(table));
+        let net_rows = stored.as_ref().map_or(0, |_| self.net_rows(database, table));
         let analysed_us =
             |statistics: Option<&TableStatistics>| statistics.map_or(0, |statistics| statistics.summary.analysed_us);
 
@@ -415,7 +413,8 @@ impl Statistics {
             return;
         }
 
-        let entry = CacheEntry { read_at, statistics: stored.map(Arc::new), net_rows };
+        let relation = RelationId { database, oid: table.id };
+        let entry = CacheEntry { table: relation, read_at, statistics: stored.map(Arc::new), net_rows };
         cache.bytes += entry.bytes();
         cache.bytes -= cache.entries.put(table.storage_id, entry).map_or(0, |old| old.bytes());
         while cache.bytes > CACHED_BYTES
@@ -425,11 +424,16 @@ impl Statistics {
         }
     }
 
-    /// Evicts the statistics of the tables that are not in `catalog`, the catalog of all databases.
-    pub fn evict_dropped(&self, catalog: &CatalogSnapshot) {
-        let stored = BTreeSet::from_iter(catalog.tables().map(|table| table.storage_id));
+    /// Evicts the statistics of the tables that are in none of the loaded databases of `catalog`.
+    pub fn evict_dropped(&self, catalog: &LeasedCatalog) {
+        let is_live = |storage_id: u64, table: RelationId| {
+            let Some(database) = catalog.loaded(table.database) else { return false };
+            database.by_id(table.oid).is_some_and(|table| table.storage_id == storage_id)
+        };
+
         let cache = &mut *self.cache.lock();
-        for id in Vec::from_iter(cache.entries.iter().map(|(id, _)| *id).filter(|id| !stored.contains(id))) {
+        let dropped = cache.entries.iter().filter(|(id, entry)| !is_live(**id, entry.table));
+        for id in Vec::from_iter(dropped.map(|(id, _)| *id)) {
             cache.bytes -= cache.entries.pop(&id).map_or(0, |entry| entry.bytes());
         }
         catalog::aging_cache::shrink_to_fit(&mut cache.entries);
@@ -460,7 +464,7 @@ impl Statistics {
         let (narrow, warnings) = sampled?;
 
         let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
-        self.counters.add(counter, pg::oids::oid_of(table.id), 1);
+        self.counters.of(options.catalog.database_id()).add(counter, table.id, 1);
         if narrow.is_empty() {
             return Ok(warnings);
         }
@@ -532,11 +536,6 @@ impl Statistics {
         column::commit(&txn).await
     }
 
-    /// Draws a sample of a table's committed rows, in the form in which it is stored.
-    pub async fn draw_sample(&self, table: &Table) -> SqlResult<SortedRun> {
-        Ok(self.sample_tables(std::slice::from_ref(table), None, None).await?.finish(table)?.1)
-    }
-
     /// Draws one sample from the newest committed rows of all `tables`, with the writes of `txn`.
     async fn sample_tables(&self, tables: &[Table], txn: Option<&kv::Txn>, job: Option<&Job>) -> SqlResult<Sampler> {
         let reader = match txn.filter(|txn| tables.iter().any(|table| txn.may_have_written(&table.rows()))) {
@@ -585,8 +584,9 @@ impl Statistics {
         evaluator: Option<SharedEvaluator<'_>>,
         job: Option<&Job>,
     ) -> SqlResult<(Vec<usize>, Vec<SqlError>)> {
+        let database = options.catalog.database_id();
         // The counter is cleared before the scan, so that changes made during the scan count towards the next analysis.
-        self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
+        self.counters.of(database).clear(Counter::Unanalysed, table.id);
         let sampler = self.sample_tables(std::slice::from_ref(table), options.txn.as_ref(), job).await?;
         let mut columns = match evaluator {
             Some(evaluator) => compute_index_stats(table, &sampler, options, evaluator)?,
@@ -620,12 +620,12 @@ impl Statistics {
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
         for (id, data) in &records {
-            txn.put(statistics_key(OBJECT_STATISTICS, *id), record::versioned(data))?;
+            txn.put(statistics_key(OBJECT_STATISTICS, options.catalog.relation_id(*id).into()), record::versioned(data))?;
         }
         column::commit(&txn).await?;
 
-        let objects = cached_objects(&self.client, &summary.objects).await?;
-        self.cache_statistics(table, Some(TableStatistics::new(summary, sample, objects)));
+        let objects = cached_objects(&self.client, database, &summary.objects).await?;
+        self.cache_statistics(database, table, Some(TableStatistics::new(summary, sample, objects)));
         Ok((narrow, warnings))
     }
 
@@ -642,35 +642,38 @@ impl Statistics {
     pub async fn keep_fresh(self: Arc<Self>, catalog: Arc<LeasedCatalog>) {
         loop {
             futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.analyze_requested.notified())).await;
-            let current = catalog.current();
-            self.counters.prune(&current);
-
             let missing = std::mem::take(&mut *self.tables_without_stats.lock());
-            for table in Vec::from_iter(current.tables().cloned()) {
-                let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
-                let changes = if missing.contains(&table.id) { changes.max(LEAST_CHANGES) } else { changes };
-                if let Err(error) = self.analyze_if_stale(&table, changes, &catalog).await {
-                    tracing::debug!(table = table.name, %error, "a table was not analysed");
+            let mut candidates = missing.clone();
+            let uses = catalog.uses();
+            for current in catalog.loaded_databases() {
+                let database = current.database_id();
+                let locked = uses.iter().map(|used| RelationId::from(used.table));
+                let locked = locked.filter(|table| table.database == database).map(|table| table.oid).collect();
+                let counters = self.counters.of(database);
+                counters.prune(&[current], &locked);
+
+                let changed = counters.oids_from(Counter::Unanalysed, LEAST_CHANGES);
+                candidates.extend(changed.into_iter().map(|oid| RelationId { database, oid }));
+            }
+
+            for table in candidates {
+                let changes = self.counters.of(table.database).get(Counter::Unanalysed, table.oid);
+                let changes = if missing.contains(&table) { changes.max(LEAST_CHANGES) } else { changes };
+                if let Err(error) = self.analyze_if_stale(table, changes, &catalog).await {
+                    tracing::debug!(?table, %error, "a table was not analysed");
                 }
             }
         }
     }
 
-    async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64, catalog: &LeasedCatalog) -> SqlResult<()> {
+    async fn analyze_if_stale(self: &Arc<Self>, id: RelationId, changes: u64, catalog: &LeasedCatalog) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
-        let rows = self.of_table(table).await?.map_or(0, |statistics| statistics.summary.rows);
+        let Some(home) = catalog.loaded(id.database) else { return Ok(()) };
+        let Some(table) = home.by_id(id.oid).cloned() else { return Ok(()) };
+        let rows = self.of_table(id.database, &table).await?.map_or(0, |statistics| statistics.summary.rows);
         if beyond < rows / 10 {
             return Ok(());
         }
-
-        let current = catalog.current();
-        // Expressions are compiled in the catalog of their database, and with its types.
-        let home = current
-            .databases()
-            .map(|database| catalog.of(database.id))
-            .find(|database_catalog| database_catalog.has(table.id));
-        let home = home.unwrap_or(current);
-        let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
 
         // After a bulk load, even a recent analysis by another node is outdated.
         let interval = if changes >= (rows / 2).max(URGENT_ROWS) { Duration::ZERO } else { NAP };
@@ -678,13 +681,13 @@ impl Statistics {
         let Some(job) = job else { return Ok(()) };
 
         let statistics = Arc::clone(self);
-        let database = home.searched().database;
+        let database = id.database;
         let options = AnalyzeOptions::for_auto_analyze(home);
         let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
         let analysis = async move {
             statistics.analyze_in_job(&table, &options, Some(&evaluator), Some(job)).await?;
             statistics.analyze_hierarchy(&table, &options).await?;
-            crate::counters::clear_modified_rows(&statistics.client, &table).await
+            crate::counters::clear_modified_rows(&statistics.client, id).await
         };
         let analysis = user_types::in_session(database, analysis);
 

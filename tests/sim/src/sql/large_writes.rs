@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::error::SqlError;
-use proto::keyspace::FIRST_USER_TABLE;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
@@ -122,7 +121,7 @@ impl SessionActions for LargeWriteWorkload {
     }
 
     fn border(rng: &mut ChaCha8Rng) -> Bytes {
-        super::row_key(FIRST_USER_TABLE + rng.random_range(0..3), rng.random_range(0..LOTS))
+        super::row_key(super::FIRST_STORAGE_ID + rng.random_range(0..3), rng.random_range(0..LOTS))
     }
 
     async fn judge(&self, client: &mut SqlClient, _: &World) -> Result<Result<(), String>, SqlError> {

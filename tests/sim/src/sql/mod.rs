@@ -30,10 +30,11 @@ mod warehouse;
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::store::ids::InitialCounters;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use gateway::{Gateway, config::GatewayConfig};
-use proto::keyspace::{self, FIRST_USER_TABLE, SQL_KEYSPACE};
+use proto::keyspace::{self, SQL_KEYSPACE};
 use rand::{Rng, RngCore};
 use rand_chacha::ChaCha8Rng;
 use table::spill::SpillSpace;
@@ -70,8 +71,10 @@ const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 const EARLY_FLUSH_KEYS: usize = 32;
 /// The working memory for a node's sorts, joins and aggregates, in bytes. It is so small that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
+/// The storage id of a run's first table.
+pub const FIRST_STORAGE_ID: u64 = InitialCounters::OLD.storage_id;
 /// The table ids used in random region split keys. The range covers the tables that a run is likely to create.
-const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
+const TABLE_IDS: std::ops::Range<u64> = FIRST_STORAGE_ID..FIRST_STORAGE_ID + 24;
 /// The primary key values at which regions may be split.
 const ROWS: std::ops::Range<i64> = 0..64;
 
@@ -81,7 +84,7 @@ fn random_split_key(rng: &mut ChaCha8Rng) -> Bytes {
 }
 
 /// Returns the key of a row in a table with a bigint primary key.
-pub fn row_key(table: u32, id: i64) -> Bytes {
+pub fn row_key(table: u64, id: i64) -> Bytes {
     let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, table, 0)[..]);
     // Flip the sign bit, as `table::codec` does to order integers.
     key.put_i64(id ^ i64::MIN);
@@ -131,6 +134,7 @@ impl Application for Gateways {
             let StartedNode { node, world, owner, clock, bug } = floor;
             let config = GatewayConfig {
                 background: None,
+                initial_counters: InitialCounters::OLD,
                 client: node.client(),
                 pd: Arc::new(node.pd_client()),
                 clock: Arc::new(clock),

@@ -36,7 +36,7 @@ pub(crate) fn copy_from_target_error(
 ) -> SqlResult<Option<SqlError>> {
     // An id that is not a table's belongs to a view.
     if snapshot.by_id(table.id).is_none() {
-        let triggers = snapshot.shared().triggers(catalog::oids::view(table.id));
+        let triggers = snapshot.shared().triggers(table.id);
         if !triggers.iter().any(|trigger| trigger.has(Trigger::INSTEAD | Trigger::INSERT)) {
             let error = SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy to view \"{}\"", table.name));
             return Ok(Some(error.with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger.")));

@@ -12,7 +12,6 @@ use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Txn};
 use pg::{
     Statement, Value, WriteKind,
     current_of::CursorTable,
-    oids::{id_of, oid_of},
 };
 use planner::plan::{NodeKind, Plan};
 use proto::{Timestamp, keyspace::PREFIX_LEN};
@@ -46,9 +45,9 @@ fn target_position_in_cursor_tables(
     query: &Statement,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<usize> {
-    let includes = |scanned: &CursorTable| match id_of(scanned.oid) {
-        Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
-        id => id == Some(target.id),
+    let includes = |scanned: &CursorTable| {
+        scanned.oid == target.id
+            || (!scanned.only && catalog.descendants(scanned.oid).iter().any(|member| member.id == target.id))
     };
 
     let tables = query.cursor_tables();
@@ -102,7 +101,7 @@ fn encode_row_key(table: &Table, primary_key: &[Value]) -> SqlResult<Vec<u8>> {
 }
 
 fn table_by_oid(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<&Table> {
-    id_of(oid).and_then(|id| catalog.by_id(id)).ok_or_else(|| SqlError::undefined_table(&oid.to_string()))
+    catalog.by_id(oid).ok_or_else(|| SqlError::undefined_table(&oid.to_string()))
 }
 
 /// Returns the table and the storage key that a cursor's current row had at the cursor's snapshot. `place` is the
@@ -118,7 +117,7 @@ fn cursor_row_table_and_key<'c>(
     // The address is either the primary key of the cursor's only table, or a pair of table oid and storage key for each
     // table.
     let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
-        (Some(table), _) => (table_by_oid(oid_of(table.id), catalog)?, encode_row_key(table, address)?),
+        (Some(table), _) => (table_by_oid(table.id, catalog)?, encode_row_key(table, address)?),
         (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_by_oid(*member, catalog)?, key.clone()),
         _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
     };

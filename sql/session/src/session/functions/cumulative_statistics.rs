@@ -14,7 +14,7 @@ use catalog::{
 use gateway::Gateway;
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
-    counters::{Counter, SessionCounters, Totals},
+    counters::{Counter, SHARED_SCOPE, SessionCounters, Totals},
     spill::SpillSpace,
     statistics::{self, Summary},
 };
@@ -29,9 +29,12 @@ const MAX_CACHED_STATISTICS_VALUES: usize = 100_000;
 
 /// The cumulative statistics of the cluster at one time.
 struct StatisticsSnapshot {
-    cluster_counters: Totals,
+    /// The counters of the objects in the session's database.
+    object_counters: Totals,
+    /// The counters of the databases themselves.
+    database_counters: Totals,
     /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
-    analyze_summaries: BTreeMap<u32, Summary>,
+    analyze_summaries: BTreeMap<u64, Summary>,
     session_count_by_database: BTreeMap<u32, i32>,
     /// When the snapshot was taken, in microseconds since 1970.
     taken_at_us: u64,
@@ -173,13 +176,15 @@ fn counter_datum(counter: Counter, count: Option<u64>) -> Datum {
     }
 }
 
-/// Returns whether `oid` is that of a table, an index, a function or a database.
+/// Returns whether `oid` is that of a table or an index.
+fn is_stored_relation(catalog: &CatalogSnapshot, oid: u32) -> bool {
+    let table = catalog.owner_of(oid).and_then(|owner| catalog.by_id(owner));
+    table.is_some_and(|table| table.id == oid || oids::indexes(table).any(|(index_oid, _)| index_oid == oid))
+}
+
+/// Returns whether `oid` is that of a table, an index or a function.
 fn object_exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
-    match (catalog.table_with(oid), pg::oids::object_of(oid)) {
-        (Some(table), _) => oids::of(table.id) == oid || oids::indexes(table).any(|(index_oid, _)| index_oid == oid),
-        (None, Some(id)) if catalog.object(id).is_some() => true,
-        _ => catalog.databases().any(|database| oids::database(database.id) == oid),
-    }
+    is_stored_relation(catalog, oid) || catalog.object(oid).is_some()
 }
 
 /// The functions that read and reset the statistics, with the parts of the session that one call needs.
@@ -214,13 +219,14 @@ impl StatisticsFunctions<'_> {
         let client = self.gateway.client().clone();
         let mut sessions = BTreeMap::new();
         for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
-            *sessions.entry(oids::database(session.database_id)).or_default() += 1;
+            *sessions.entry(session.database_id).or_default() += 1;
         }
 
-        let totals = Totals::fetch(&client).await?;
-        let summaries = statistics::summaries(&client).await?;
+        let storage_ids = Vec::from_iter(self.catalog.tables().map(|table| table.storage_id));
+        let summaries = statistics::summaries(&client, &storage_ids).await?;
         let snapshot = StatisticsSnapshot {
-            cluster_counters: totals,
+            object_counters: Totals::fetch(&client, self.database_oid).await?,
+            database_counters: Totals::fetch(&client, SHARED_SCOPE).await?,
             analyze_summaries: summaries,
             session_count_by_database: sessions,
             taken_at_us: self.gateway.now_us(),
@@ -255,7 +261,8 @@ impl StatisticsFunctions<'_> {
 
         // The entries that index scans read are not counted.
         if statistic.ends_with("tuples_returned")
-            && self.catalog.table_with(oid).is_none_or(|table| oids::of(table.id) != oid)
+            && !statistic.starts_with("db_")
+            && self.catalog.by_id(oid).is_none()
             && self.has_statistics(oid)
         {
             return Ok(Datum::Null);
@@ -285,14 +292,18 @@ impl StatisticsFunctions<'_> {
     /// Returns the value of `pg_stat_get_<statistic>(oid)` in `snapshot`; NULL for a statistic that is not tracked.
     fn read_statistic(&self, snapshot: &StatisticsSnapshot, statistic: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(statistic) {
+            if statistic.starts_with("db_") {
+                return counter_datum(counter, snapshot.database_counters.get(counter, oid));
+            }
+
             // A counter that only this session has begun to count is 0 rather than missing.
             let is_counting = || self.session_statistics.counters.get(counter, oid).map(|_| 0);
-            let count = snapshot.cluster_counters.get(counter, oid).or_else(is_counting);
+            let count = snapshot.object_counters.get(counter, oid).or_else(is_counting);
             return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));
         }
 
         let catalog = &self.catalog;
-        let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
+        let table = catalog.by_id(oid);
         let summary = table.and_then(|table| snapshot.analyze_summaries.get(&table.storage_id));
         let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
         let analysed = |automatic: bool| {
@@ -303,12 +314,12 @@ impl StatisticsFunctions<'_> {
         match statistic {
             "live_tuples" => {
                 let counted =
-                    table.and_then(|table| snapshot.cluster_counters.get(Counter::LiveRows, table.contents_id()));
+                    table.and_then(|table| snapshot.object_counters.get(Counter::LiveRows, table.contents_id()));
                 counter_datum(Counter::LiveRows, summary.map(|summary| summary.latest_size().0).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),
-            "db_stat_reset_time" => time(snapshot.cluster_counters.get(Counter::ResetTime, oid)),
+            "db_stat_reset_time" => time(snapshot.database_counters.get(Counter::ResetTime, oid)),
             // Conflicts with recovery occur only on a standby server.
             "db_conflict_all" => Datum::Int8(0),
             "db_numbackends" => Datum::Int4(snapshot.session_count_by_database.get(&oid).copied().unwrap_or(0)),
@@ -324,19 +335,15 @@ impl StatisticsFunctions<'_> {
 
         let [database, object] = [1, 2].map(|at: usize| arguments.get(at).and_then(Datum::as_i64).unwrap_or(0) as u32);
         let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
-        let is_this_database = database == oids::database(self.database_oid);
+        let is_this_database = database == self.database_oid;
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
-            "database" => object == 0 && self.has_statistics(database),
-            "relation" => is_this_database && pg::oids::table_of(object).is_some() && self.has_statistics(object),
+            "database" => object == 0 && self.catalog.databases().any(|candidate| candidate.id == database),
+            "relation" => is_this_database && self.catalog.object(object).is_none() && self.has_statistics(object),
             "function" => {
                 is_this_database && !self.eval_stat_get("function_calls", &[Datum::Oid(object)]).await?.is_null()
             }
             "replslot" => false,
-            "subscription" => self
-                .shared_catalog_cache
-                .current()
-                .subscriptions()
-                .any(|(subscription, _)| oids::view(subscription.id) == object),
+            "subscription" => self.catalog.subscriptions().any(|(subscription, _)| subscription.id == object),
             server_kind if SERVER_WIDE_STATS_KINDS.contains(&server_kind) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());

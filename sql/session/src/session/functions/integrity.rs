@@ -31,11 +31,11 @@ fn tables_read_by_check(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
 
 /// The table with this oid. Fails with 42809 for another kind of relation, 42P01 for an unknown oid.
 fn table_by_oid(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
-    if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
+    if let Some(table) = catalog.by_id(oid) {
         return Ok(table);
     }
 
-    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(index_oid, _)| *index_oid == oid);
+    let index = catalog.table_with(oid).into_iter().flat_map(|table| oids::indexes(table)).find(|(index_oid, _)| *index_oid == oid);
     let name = index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name));
     let Some(name) = name else {
         return Err(SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")));
@@ -112,7 +112,7 @@ impl Session {
         for table in tables {
             self.begin_statement(CHECK_TABLE_FUNCTION)?;
             self.ensure_open_transaction()?;
-            let faults = self.check_table_integrity(oids::of(table.id)).await;
+            let faults = self.check_table_integrity(table.id).await;
             self.rollback();
 
             // A table that was dropped meanwhile is no fault.

@@ -221,7 +221,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
 
 /// Returns the last value that a sequence has issued; NULL before the first one.
 async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) -> SqlResult<Datum> {
-    let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
+    let id = oid.as_i64().map(|oid| oid as u32);
     let snapshot = access.snapshot();
     let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
 

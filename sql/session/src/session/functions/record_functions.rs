@@ -25,7 +25,7 @@ use crate::session::{
 /// it.
 async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> SqlResult<Vec<Value>> {
     let snapshot = access.snapshot();
-    let sequence = oid.and_then(pg::oids::id_of).and_then(|id| snapshot.sequence(id));
+    let sequence = oid.and_then(|id| snapshot.sequence(id));
     let Some(sequence) =
         sequence.filter(|sequence| snapshot.check(&Securable::sequence(sequence), acl::SELECT).is_ok())
     else {

@@ -65,10 +65,10 @@ fn relation_key_ranges(
     let of_index = |table: &Table| {
         let mut ids =
             table.indexes.iter().map(|index| index.id).chain(table.expression_indexes.iter().map(|index| index.id));
-        ids.find(|id| oids::of(*id) == oid).map(|id| entries(table, id))
+        ids.find(|id| *id == oid).map(|id| entries(table, id))
     };
 
-    let (main_ranges, indexes) = match catalog.tables().find(|table| oids::of(table.id) == oid) {
+    let (main_ranges, indexes) = match catalog.tables().find(|table| table.id == oid) {
         Some(table) => (vec![table.rows()], table.stored_indexes().map(|(id, _)| entries(table, id)).collect()),
         None => (Vec::from_iter(catalog.tables().find_map(of_index)), Vec::new()),
     };
@@ -92,8 +92,8 @@ fn is_relation_without_storage(catalog: &CatalogSnapshot, oid: u32) -> bool {
         || catalog::cluster::is_own_view(oid)
         || system::table_of_internal_relation(catalog, oid).is_some()
         || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
-        || catalog.sequences().any(|sequence| oids::of(sequence.id) == oid)
-        || catalog.objects().any(|object| oids::view(object.id) == oid)
+        || catalog.sequences().any(|sequence| sequence.id == oid)
+        || catalog.objects().any(|object| object.id == oid)
 }
 
 /// Returns the key ranges of all tables of a database; `None` for an unknown oid. Fails with 42501 without CONNECT.
@@ -104,7 +104,7 @@ fn database_key_ranges(
 ) -> SqlResult<Option<Vec<KeyRange>>> {
     let Some(database) = catalog
         .databases()
-        .find(|database| matches_name_or_oid(name_or_oid, oids::database(database.id), &database.name))
+        .find(|database| matches_name_or_oid(name_or_oid, database.id, &database.name))
     else {
         return null_or_undefined_object_error(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };

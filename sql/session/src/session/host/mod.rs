@@ -10,7 +10,7 @@ mod write_host;
 
 use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
 
-use catalog::{error::SqlResult, system_table::SystemTable};
+use catalog::{error::SqlResult, system_table::{FixedSource, SystemSource}};
 use executor::{backend::Backend, plan_cache::CachedQuery};
 use gateway::cancel::StatementGuard;
 use pg::{CallScope, Catalog, Runtime};
@@ -69,7 +69,7 @@ impl Session {
         // The function that stands for the code of DO exists only in the catalog of its statement.
         let current_catalog = scope.query.and_then(|query| {
             let newest: Arc<dyn Catalog> = self.snapshot();
-            let exists = |oid: &u32| pg::oids::object_of(*oid).is_none() || newest.function(*oid).is_some();
+            let exists = |oid: &u32| !pg::oids::is_user_defined(*oid) || newest.function(*oid).is_some();
             let has_all_functions = query.statement().function_oids().iter().all(exists);
             has_all_functions.then_some(newest)
         });
@@ -115,7 +115,7 @@ impl Backend for SessionHost<'_> {
         self.statement_guard.check(0)
     }
 
-    fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+    fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Box<dyn SystemSource>> {
         // System tables show other sessions' state, so later reads of the statement's functions need a new snapshot.
         invalidate_shared_snapshot();
         let session = self.session.borrow();
@@ -123,7 +123,7 @@ impl Backend for SessionHost<'_> {
             && let Some(rows) =
                 tables::session_system_view(name, &session.view(), &session.prepared_statements, &session.portals)?
         {
-            return Ok(Arc::new(rows));
+            return Ok(FixedSource::boxed(rows));
         }
 
         let mut snapshot = session.snapshot();
@@ -141,7 +141,7 @@ impl Backend for SessionHost<'_> {
         if let SystemRelation::Table { name, .. } = &scan.relation {
             if name == "pg_shdepend" {
                 let databases = catalogs(snapshot.databases().collect());
-                return self.statement_guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?;
+                return self.statement_guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?.map(FixedSource::boxed);
             }
             if name == "pg_replication_origin_status" {
                 origins::check_origin_status_privilege(&session.snapshot())?;
@@ -151,7 +151,7 @@ impl Backend for SessionHost<'_> {
                 return self
                     .statement_guard
                     .block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?
-                    .map(Arc::new);
+                    .map(FixedSource::boxed);
             }
         }
 

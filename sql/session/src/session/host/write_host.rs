@@ -254,7 +254,7 @@ fn has_rules_for_fk_action(
     catalog: &CatalogSnapshot,
 ) -> bool {
     let event = if parsed.write_kind() == Some(pg::WriteKind::Delete) { RuleEvent::Delete } else { RuleEvent::Update };
-    catalog.shared().rules(pg::oids::oid_of(action.child)).iter().any(|rule| rule.event == event)
+    catalog.shared().rules(action.child).iter().any(|rule| rule.event == event)
 }
 
 /// Prepares the statements that rules have made of a foreign key action. Fails with XX000 if none is the action's own,

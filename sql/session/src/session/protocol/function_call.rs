@@ -48,7 +48,7 @@ impl Session {
         let FunctionCall { function, formats, arguments, result_format } = call;
         let (name, types) = match pg::catalog::builtin::function(function).filter(|_| function < pg::oids::FIRST_USER) {
             Some(row) => (row.name.clone(), row.input_types.clone()),
-            None if pg::oids::object_of(function).is_some() => {
+            None if self.snapshot().object_with(function).is_some() => {
                 return Err(SqlError::unsupported("a FunctionCall message for a user-defined function"));
             }
             None => {

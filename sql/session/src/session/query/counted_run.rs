@@ -49,7 +49,7 @@ impl StatementStatsRecorder {
     pub(crate) fn record_statistics(&self, view: &SessionView<'_>, tag: &str) {
         let key = StatementKey {
             role_oid: view.snapshot().user(),
-            database_oid: oids::database(view.backend.database.id),
+            database_oid: view.backend.database.id,
             query_id: self.measured_statement.query_id(),
         };
         let run = Run {

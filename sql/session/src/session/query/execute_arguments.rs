@@ -85,7 +85,7 @@ fn is_literal(expr: &Expr) -> bool {
         ExprKind::Relabel(operand, _) => is_literal(operand),
         ExprKind::Func(call) => {
             let is_cast = matches!(call.form, FuncForm::ImplicitCast | FuncForm::ExplicitCast);
-            is_cast && pg::oids::object_of(call.oid).is_none() && call.args.iter().all(is_literal)
+            is_cast && !pg::oids::is_user_defined(call.oid) && call.args.iter().all(is_literal)
         }
         _ => false,
     }

@@ -131,7 +131,7 @@ impl OpenTransaction {
     }
 
     /// Returns whether the transaction has created the table storage with this id since its last savepoint.
-    pub(crate) fn is_storage_new_in_subtransaction(&self, storage_id: u32) -> bool {
+    pub(crate) fn is_storage_new_in_subtransaction(&self, storage_id: u64) -> bool {
         let has_storage = |pending: &Arc<PendingDdl>| pending.unpublished.contains(&storage_id);
         let at_savepoint = self.savepoints.last().and_then(|savepoint| savepoint.pending.as_ref());
         self.pending.as_ref().is_some_and(has_storage) && !at_savepoint.is_some_and(has_storage)
@@ -275,13 +275,13 @@ impl Transaction {
     /// Creates the idle state of a new session.
     pub(super) fn new(gateway: &Gateway, catalog: &Arc<LeasedCatalog>, backend: &Arc<Backend>) -> Self {
         let session_id = SessionId { gateway: gateway.id(), pid: backend.pid };
-        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), session_id);
-        let database = oids::database(backend.database.id);
-        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
+        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), session_id, backend.database.id);
+        let database = backend.database.id;
+        let counters = table::counters::SessionCounters::new(gateway.node_counters(), database);
 
         Transaction {
             state: TransactionState::Idle,
-            fence: catalog.fence(backend.pid),
+            fence: catalog.fence(backend.pid, backend.database.id),
             tables,
             message_us: None,
             routines: Default::default(),
@@ -714,7 +714,7 @@ impl Session {
         let state = std::mem::replace(&mut self.transaction.state, TransactionState::Idle);
         if matches!(state, TransactionState::Open(_) | TransactionState::Failed { resumable: Some(_), .. }) {
             let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
-            self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
+            self.gateway.counters().add(counter, self.backend.database.id, 1);
         }
 
         // Undo SET LOCAL, and after a rollback every SET.

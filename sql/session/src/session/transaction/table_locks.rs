@@ -72,7 +72,7 @@ fn relations_to_lock(
 
     // The relation is not a table. Of the other kinds, only a view can be locked, with all that it reads.
     let view_of =
-        |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|object| object.kind == pg::ObjectKind::View);
+        |oid: u32| catalog.object(oid).filter(|object| object.kind == pg::ObjectKind::View);
     let Some(view) = view_of(securable.oid) else {
         return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", securable.class.noun(), securable.name)));
     };
@@ -81,7 +81,7 @@ fn relations_to_lock(
     let mut targets = vec![(view.id, view.name.clone())];
     for (oid, checked_as) in relations_of_view(view, catalog)? {
         let Some(relation) = catalog.securable(oid) else { continue };
-        match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
+        match (view_of(oid), catalog.by_id(oid)) {
             (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
             (_, Some(table)) if relation.class == Class::Table => targets.extend(with_descendants(table.id)),
             _ => continue,
@@ -170,7 +170,7 @@ impl TransactionAccess<'_> {
                 }
 
                 for (id, name) in &targets {
-                    if !is_created_by_transaction(self.catalog, *id) {
+                    if !is_created_by_transaction(self.catalog, self.backend.database.id, *id) {
                         self.lock_table_by_id(*id, name, mode, &lock_request).await?;
                     }
                 }
@@ -195,7 +195,7 @@ impl TransactionAccess<'_> {
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
             let is_missing = |(id, mode): &(u32, Mode)| {
-                !is_created_by_transaction(self.catalog, *id) && !fence.held(*id).cover(*mode)
+                !is_created_by_transaction(self.catalog, self.backend.database.id, *id) && !fence.held(*id).cover(*mode)
             };
             let missing: Vec<(u32, Mode)> = needed_locks(&snapshot).into_iter().filter(is_missing).collect();
             if missing.is_empty() {
@@ -239,10 +239,12 @@ impl TransactionAccess<'_> {
     pub(crate) async fn lock_catalog_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         // `pending` also has the changes of the transaction's earlier statements, which have locked theirs already.
         let earlier = self.get_or_begin_transaction()?.pending.clone();
+        let database = self.backend.database.id;
+        let committed = self.catalog.of(database);
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
-            let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
-            id.is_none_or(|id| !is_created_by_transaction(self.catalog, id))
+            let is_new = |oid: u32| pg::oids::is_user_defined(oid) && committed.owner_of(oid).is_none();
+            (key.0 != database || !is_new(key.1))
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
 
@@ -254,7 +256,6 @@ impl TransactionAccess<'_> {
 
         // `expected` has the old version of each altered or dropped object. The other objects are new, and of those
         // only functions and operators need a lock, on their name.
-        let database = self.backend.database.id;
         let expected = &pending.changes.expected;
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|new| expected.contains_key(&new.id));
@@ -263,7 +264,7 @@ impl TransactionAccess<'_> {
         let mut keys = BTreeSet::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
         let dropped_earlier = earlier.as_ref().map_or(0, |earlier| earlier.changes.dropped_objects.len());
         let dropped = pending.changes.dropped_objects.get(dropped_earlier..).unwrap_or_default();
-        keys.extend(altered.iter().map(|new| &new.id).chain(dropped).map(|id| store::id_key(store::OBJECTS, *id)));
+        keys.extend(altered.iter().map(|new| &new.id).chain(dropped).map(|id| store::record_key(store::OBJECTS, database, *id)));
         keys.extend(overloads.iter().map(|new| store::name_key(database, &new.schema, &new.name)));
         if keys.is_empty() {
             return Ok(true);
@@ -282,15 +283,14 @@ impl TransactionAccess<'_> {
         self.guard().run(locking).await?;
 
         // The statement is still valid if everything that it has changed is as the statement found it.
-        let newest = self.catalog.current();
-        let newest_of_database = self.catalog.of(database);
+        let newest = self.catalog.of(database);
         let is_expected_namesake =
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
         let has_expected_version = |id: u32| newest.object(id).map(|old| &old.version) == expected.get(&id);
         Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
             && altered.iter().all(|new| has_expected_version(new.id))
             && dropped.iter().all(|id| has_expected_version(*id))
-            && overloads.iter().all(|new| newest_of_database.namesakes(new).all(is_expected_namesake)))
+            && overloads.iter().all(|new| newest.namesakes(new).all(is_expected_namesake)))
     }
 
     /// Locks a table by its id.
@@ -445,7 +445,7 @@ impl TransactionAccess<'_> {
         // A plan also lists tables that the statement reaches only indirectly. Leave those out.
         let named_oids = prepared.plan.dependencies();
         let mut tables = prepared.plan.tables.to_vec();
-        tables.retain(|(id, _)| named_oids.contains(&pg::oids::oid_of(*id)));
+        tables.retain(|(id, _)| named_oids.contains(&*id));
 
         let mut catalog = self.snapshot();
         self.take_snapshot_with_catalog(&catalog).await?;
@@ -466,6 +466,6 @@ impl TransactionAccess<'_> {
 }
 
 /// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
-pub(crate) fn is_created_by_transaction(catalog: &LeasedCatalog, id: u32) -> bool {
-    !catalog.current().has(id)
+pub(crate) fn is_created_by_transaction(catalog: &LeasedCatalog, database: u32, id: u32) -> bool {
+    !catalog.of(database).has(id)
 }

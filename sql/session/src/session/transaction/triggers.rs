@@ -7,7 +7,7 @@ use catalog::error::SqlResult;
 use ddl::table::truncate;
 use executor::trigger::fire_for_statement;
 use gateway::thread;
-use pg::{Catalog, oids::oid_of};
+use pg::Catalog;
 use planner::triggers::{Event, Operation, Timing, Trigger, triggers};
 use table::constraint::{self, EventKind, TriggerEvent};
 
@@ -64,7 +64,7 @@ impl Session {
             let catalog = catalog.shared();
             let triggers = triggers(
                 &catalog,
-                &Event { relation: oid_of(*id), operation: Operation::Truncate, updated: Vec::new() },
+                &Event { relation: *id, operation: Operation::Truncate, updated: Vec::new() },
                 timing,
             )?;
             self.with_runtime(&catalog, HostScope::default(), |_, runtime| {
@@ -96,7 +96,7 @@ impl Session {
             let catalog = catalog.shared();
             let updated = (0..table.columns.len()).collect();
             let triggers =
-                triggers(&catalog, &Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
+                triggers(&catalog, &Event { relation: table.id, operation, updated }, Timing::AfterRow)?;
             cache.push(DeferredTriggerDefinitions {
                 table_oid_and_operation: (table.id, operation),
                 catalog,

@@ -224,6 +224,10 @@ impl Session {
         }
 
         let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
+        let applied = match applied {
+            Ok(tag) => pending.draw_part_oids(&self.gateway, &before).boxed().await.map(|()| tag),
+            Err(error) => Err(error),
+        };
         let checked = applied.and_then(|tag| {
             ddl::table::typed_table::check_types(&before, &pending)?;
             object::check_changed(&before, &pending)?;
@@ -236,6 +240,7 @@ impl Session {
         let tag = checked?;
 
         update_dependent_objects(&self.gateway, &before, &mut pending).boxed().await?;
+        pending.draw_part_oids(&self.gateway, &before).boxed().await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
@@ -408,7 +413,7 @@ impl Session {
                 // A table with new storage has been emptied. Report that to the cumulative statistics.
                 for table in &pending.changes.put {
                     if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
-                        counters.truncated(catalog::oids::of(table.id));
+                        counters.truncated(table.id);
                     }
                 }
                 Ok(notices)

@@ -153,7 +153,7 @@ impl Session {
         let catalog = self.snapshot();
         for id in event_trigger::functions(&catalog, event, tag) {
             self.with_runtime(&catalog.shared(), HostScope::default(), |_, runtime| {
-                Ok(executor::routine::call_event_trigger(runtime, oids::view(id), event, tag)?)
+                Ok(executor::routine::call_event_trigger(runtime, id, event, tag)?)
             })?;
         }
         self.transaction.routines.innermost_event_trigger_state()?.event = None;

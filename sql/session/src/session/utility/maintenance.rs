@@ -158,7 +158,7 @@ impl Session {
         let client = self.gateway.client().clone();
         // VACUUM resets each table's count of dead rows, for which it needs the cluster's present totals.
         let totals =
-            if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client)).await?) } else { None };
+            if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client, self.backend.database.id)).await?) } else { None };
 
         let mut parents = Vec::new();
         let mut partitioned = Vec::new();
@@ -222,7 +222,7 @@ impl Session {
         // Wait for a valid catalog lease. A table that this transaction has created is invisible to others, and needs
         // no lock.
         self.catalog.held().await?;
-        let locked = if table_locks::is_created_by_transaction(&self.catalog, table.id) {
+        let locked = if table_locks::is_created_by_transaction(&self.catalog, self.backend.database.id, table.id) {
             Ok(())
         } else {
             self.transaction().lock_table_by_id(table.id, name, mode, &lock_request).await
@@ -260,8 +260,8 @@ impl Session {
         }
 
         if let Some(totals) = totals {
-            let counters = self.gateway.counters();
-            let oid = catalog::oids::of(table.id);
+            let counters = self.gateway.node_counters().of(self.backend.database.id);
+            let oid = table.id;
             // Adding the negated total resets the counter.
             let dead_rows = totals.get(Counter::DeadRows, oid).unwrap_or(0);
             counters.add(Counter::DeadRows, oid, dead_rows.wrapping_neg());
@@ -330,7 +330,7 @@ async fn update_metadata_after_analyze(
     let Some(table) = catalog.by_id(id) else { return Ok(()) };
 
     if columns.is_empty() {
-        access.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
+        access.guard().run(table::counters::clear_modified_rows(gateway.client(), catalog.relation_id(table.id))).await?;
     }
 
     // A table that has lost its last child keeps `relhassubclass` until the next ANALYZE, as in PostgreSQL.

@@ -265,7 +265,8 @@ pub(crate) async fn apply_subscription_change(
     }
 
     if matches!(statement.action, SubscriptionAction::Create { .. }) {
-        object.id = access.gateway.new_ids(1).await?;
+        let catalog = access.snapshot();
+        object.id = access.gateway.new_oids(&catalog, 1).await?;
         origin::create(&txn, &origin_name(object.id)).await?;
         state::create(&txn, object.id).await?;
     }
@@ -287,7 +288,7 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
     }
 
     let mut ids = Vec::from_iter(view.catalog.current().subscriptions().map(|(object, _)| object.id));
-    ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(oids::view(*id))));
+    ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(*id)));
     let client = view.gateway.client().clone();
     let reset_us = view.gateway.now_us();
 

@@ -55,6 +55,7 @@ pub fn config(local: &kv::local::LocalKv) -> GatewayConfig {
         columnar: Some(Arc::new(Engine::new(Limits::default()))),
         spill: Default::default(),
         background: None,
+        initial_counters: catalog::store::ids::InitialCounters::OLD,
     }
 }
 

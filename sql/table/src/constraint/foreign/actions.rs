@@ -94,7 +94,7 @@ impl ReferentialAction<'_> {
         let right = cast_text(catalog, format!("${}", position + 1), parent_type, types.referenced)?;
 
         let is_array = catalog.shared().type_of(types.common).is_some_and(|row| row.category == b'A');
-        let definition = pg::oids::definer_of_type(types.common).and_then(|id| catalog.object(id));
+        let definition = catalog.object_with(types.common);
         let extension_type = definition.filter(|definition| definition.extension.is_some() && !is_array);
         let schema = quoted(extension_type.map_or("pg_catalog", |definition| definition.schema.as_str()));
         Ok(format!("{left} OPERATOR({schema}.=) {right}"))
@@ -113,7 +113,7 @@ impl ReferentialAction<'_> {
 
         let collated = |(test, at): (String, &usize)| {
             let parent = Some(parent).filter(|parent| nondeterministic_collator(parent, *at).is_some());
-            let id = parent.and_then(|parent| pg::oids::object_of(parent.declared_collation(&parent.columns[*at])?));
+            let id = parent.and_then(|parent| parent.declared_collation(&parent.columns[*at]));
             match id.and_then(|id| catalog.object(id)) {
                 Some(collation) => format!("{test} COLLATE {}.{}", quoted(&collation.schema), quoted(&collation.name)),
                 None => test,
@@ -232,11 +232,11 @@ impl ConstraintEnforcer<'_> {
         let shared = catalog.shared();
         let partitioned = catalog.upwards(table.id).skip(1);
         let fires = |trigger: &Arc<Trigger>, state: u8| trigger.has(Trigger::DELETE) && state != b'D';
-        let own_triggers = shared.triggers(pg::oids::oid_of(table.id));
-        let mut inherited = partitioned.flat_map(|above| shared.triggers(pg::oids::oid_of(above.id)));
+        let own_triggers = shared.triggers(table.id);
+        let mut inherited = partitioned.flat_map(|above| shared.triggers(above.id));
 
         // A trigger that cannot be read makes the action's statement fail.
-        let key = |table: &Table| pg::catalog::Key::Relation(pg::catalog::PG_TRIGGER, pg::oids::oid_of(table.id));
+        let key = |table: &Table| pg::catalog::Key::Relation(pg::catalog::PG_TRIGGER, table.id);
         catalog.upwards(table.id).any(|holder| shared.check_definitions(key(holder)).is_err())
             || own_triggers.iter().any(|trigger| fires(trigger, trigger.enabled))
             || inherited.any(|trigger| trigger.has(Trigger::ROW) && fires(&trigger, trigger.enabled_in_partitions))
@@ -389,7 +389,7 @@ impl ConstraintEnforcer<'_> {
 
             let mut batch = RowBatch::default();
             for (at, change) in changes.iter().enumerate() {
-                _ = batch.push(at, &change.old_key, None);
+                batch.push(at, &change.old_key, None);
             }
 
             let seen_ts = if locking.isolation.keeps_snapshot() { txn.first_snapshot() } else { txn.read_ts().await? };
@@ -400,6 +400,7 @@ impl ConstraintEnforcer<'_> {
 
             for change in &changes {
                 writer.delete_entries(&change.old_key, &change.row, options.settings)?;
+                writer.delete_long_values(&change.old_pointers);
                 if writer.is_full() {
                     writer.make_room().await?;
                 }

@@ -1,0 +1,109 @@
+//! Checks that an old cluster is like a new one: oids wrap, skip those in use, and never tie two objects together. The
+//! tests move the stored counter, in place of creating billions of objects.
+
+use catalog::store::{self, NEXT_ID};
+use kv::local::LocalKv;
+use session::LocalSession;
+
+use super::support::{connect, local, node, rows};
+
+/// The number of counter values after which the oids repeat.
+const CYCLE: u64 = 1 << 32;
+
+/// Creates one of most kinds of objects and parts in the schema that comes first on the search path.
+const OBJECTS: &str = "
+    CREATE TYPE mood AS ENUM ('sad', 'glad');
+    CREATE TABLE parent (id int PRIMARY KEY, code int, UNIQUE (id, code) DEFERRABLE) PARTITION BY HASH (id);
+    CREATE TABLE orders (id serial PRIMARY KEY, state text NOT NULL DEFAULT 'new' CHECK (state <> ''), feeling mood,
+        parent int REFERENCES parent);
+    CREATE TABLE part PARTITION OF parent FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+    CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+    CREATE TRIGGER keep BEFORE INSERT ON parent FOR EACH ROW EXECUTE FUNCTION keep();
+    CREATE POLICY everyone ON orders USING (true);
+    CREATE VIEW states AS SELECT state FROM orders;
+    ALTER TYPE mood ADD VALUE 'calm'";
+
+const ALL_OIDS: &str = "
+    SELECT oid FROM (
+        SELECT oid FROM pg_class UNION ALL SELECT oid FROM pg_type UNION ALL SELECT oid FROM pg_constraint
+        UNION ALL SELECT oid FROM pg_attrdef UNION ALL SELECT oid FROM pg_trigger UNION ALL SELECT oid FROM pg_policy
+        UNION ALL SELECT oid FROM pg_enum UNION ALL SELECT oid FROM pg_rewrite UNION ALL SELECT oid FROM pg_proc
+    ) AS catalog_rows";
+
+async fn run(session: &mut LocalSession, sql: &str) -> Vec<String> {
+    rows(session, sql).await.expect(sql).concat()
+}
+
+/// Sets the oid counter, and makes the gateway notice it.
+async fn set_counter(local: &LocalKv, session: &mut LocalSession, value: u64) {
+    let txn = local.client.begin().await.expect("a transaction");
+    store::set_counter(&txn, NEXT_ID, value).expect("the counter is written");
+    store::commit(&txn).await.expect("the counter is committed");
+    run(session, "CREATE SCHEMA scratch").await;
+    run(session, "DROP SCHEMA scratch").await;
+}
+
+/// Returns the oids of the rows in the main system tables, in ascending order.
+async fn all_oids(session: &mut LocalSession) -> Vec<u32> {
+    let mut oids = Vec::from_iter(run(session, ALL_OIDS).await.iter().map(|oid| oid.parse().expect("an oid")));
+    oids.sort_unstable();
+    oids
+}
+
+#[tokio::test]
+async fn a_second_cycle_skips_the_oids_in_use() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let builtin_oids = all_oids(&mut session).await;
+    set_counter(&local, &mut session, 2 * CYCLE - 20).await;
+    run(&mut session, OBJECTS).await;
+    let first_oids = all_oids(&mut session).await;
+
+    set_counter(&local, &mut session, 3 * CYCLE - 20).await;
+    run(&mut session, "CREATE SCHEMA later; SET search_path = later").await;
+    run(&mut session, OBJECTS).await;
+    let mut new_oids = all_oids(&mut session).await;
+    new_oids.retain(|oid| builtin_oids.binary_search(oid).is_err());
+    assert_eq!(new_oids.len(), 2 * (first_oids.len() - builtin_oids.len()));
+    assert!(new_oids.is_sorted_by(|earlier, later| earlier < later), "two rows have one oid: {new_oids:?}");
+    assert!(new_oids.iter().all(|oid| *oid >= pg::oids::FIRST_USER && !pg::oids::is_reserved(*oid)), "{new_oids:?}");
+
+    run(&mut session, "DROP SCHEMA later CASCADE; RESET search_path").await;
+    assert_eq!(all_oids(&mut session).await, first_oids);
+}
+
+#[tokio::test]
+async fn dropping_a_table_leaves_the_defaults_of_others() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    set_counter(&local, &mut session, CYCLE + 20_000).await;
+    run(&mut session, "CREATE TABLE orders (id int, state text DEFAULT 'new')").await;
+
+    for distance in [400_000, CYCLE] {
+        set_counter(&local, &mut session, CYCLE + 20_000 + distance).await;
+        run(&mut session, "CREATE TEMP TABLE x (p int, q int DEFAULT 0) ON COMMIT DROP").await;
+        assert_eq!(run(&mut session, "INSERT INTO orders (id) VALUES (1) RETURNING state").await, ["new"]);
+    }
+}
+
+#[tokio::test]
+async fn objects_and_databases_work_at_any_age() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE ROLE ann; CREATE ROLE bob").await;
+
+    for age in [999_990, 1_300_000, 24_000_000, (1 << 31) - 20, 2_979_999_980] {
+        set_counter(&local, &mut session, CYCLE + age).await;
+        run(&mut session, &format!("CREATE SCHEMA s{age}; SET search_path = s{age}")).await;
+        run(&mut session, OBJECTS).await;
+        run(&mut session, "INSERT INTO orders (feeling) VALUES ('calm')").await;
+        assert_eq!(run(&mut session, "SELECT sum(id), min(state) FROM orders").await, ["1", "new"]);
+
+        run(&mut session, &format!("CREATE DATABASE ann{age} OWNER ann")).await;
+        run(&mut session, &format!("CREATE DATABASE bob{age} OWNER bob")).await;
+        run(&mut session, "SET ROLE bob").await;
+        let error = rows(&mut session, &format!("DROP DATABASE ann{age}")).await.expect_err("bob is not the owner");
+        assert_eq!(error.code, catalog::error::SqlState::INSUFFICIENT_PRIVILEGE);
+        run(&mut session, "RESET ROLE").await;
+    }
+}
