@@ -1,9 +1,13 @@
 //! Rows of a system table, made in memory.
 
+pub mod keys;
+mod source;
+
 use std::{collections::BTreeMap, sync::OnceLock};
 
 use pg::Value;
 
+pub use self::source::{FixedSource, Lookup, RowBatch, ScanHost, SystemSource};
 use crate::cluster::ColumnSpec;
 use crate::{
     error::SqlResult,
@@ -34,6 +38,7 @@ impl IndexKey {
     fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Text(text) => Some(IndexKey::Text(text.clone())),
+            Value::Char(letter) => Some(IndexKey::Number((*letter).into())),
             Value::Oid(oid) => Some(IndexKey::Number((*oid).into())),
             other => other.as_i64().map(IndexKey::Number),
         }
@@ -114,10 +119,15 @@ impl SystemTable {
         self.columns.iter().position(|(candidate, _)| *candidate == column)
     }
 
-    /// Returns the positions, ascending, of the rows in which `column` equals `value`. If `value` is an array, any of
-    /// its elements may match. Returns `None` if the column or value cannot be indexed; the caller must then scan all
-    /// rows.
-    pub fn find(&self, column: &str, value: &Value) -> Option<Vec<usize>> {
+    /// Returns the approximate size of the rows in memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        let texts = self.rows.iter().flatten().filter_map(Value::as_str).map(str::len);
+        (self.rows.len() + 1) * self.columns.len() * size_of::<Value>() + texts.sum::<usize>()
+    }
+
+    /// Returns the positions, ascending, of the rows in which `column` equals one of `values`. Returns `None` if the
+    /// column or a value cannot be indexed; the caller must then scan all rows.
+    pub fn find(&self, column: &str, values: &[Value]) -> Option<Vec<usize>> {
         let place = self.place(column)?;
         let index = self.indexes.get_or_init(|| vec![OnceLock::new(); self.columns.len()])[place].get_or_init(|| {
             let mut index = ColumnIndex::new();
@@ -127,10 +137,8 @@ impl SystemTable {
             Some(index)
         });
 
-        let values =
-            if let Value::Array(array) = value { array.values.iter().flatten().collect() } else { vec![value] };
         let mut positions: Vec<usize> = Vec::new();
-        for value in values.into_iter().filter(|value| !value.is_null()) {
+        for value in values.iter().filter(|value| !value.is_null()) {
             positions.extend(index.as_ref()?.get(&IndexKey::from_value(value)?).into_iter().flatten());
         }
 

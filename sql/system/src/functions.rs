@@ -63,14 +63,14 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
     ("pg_basetype", |_, a| {
-        let pg_type = as_oid(&a[0]).filter(|oid| *oid != 0).and_then(PgType::from_oid);
+        let pg_type = as_oid(&a[0]).filter(|oid| pg::catalog::type_of(*oid).is_some()).and_then(PgType::from_oid);
         Ok(pg_type.map_or(Datum::Null, |pg_type| Datum::Oid(pg_type.below_domains().oid())))
     }),
     ("pg_collation_actual_version", |names, a| {
         crate::objects::pg_collation::actual_version(&names.0, as_oid(&a[0]).unwrap_or(0))
     }),
     ("pg_database_collation_actual_version", |names, a| {
-        let database = names.0.databases().find(|database| Some(oids::database(database.id)) == as_oid(&a[0]));
+        let database = as_oid(&a[0]).and_then(|oid| names.0.database_by_id(oid));
         Ok(database
             .map_or(Datum::Null, |database| crate::objects::pg_collation::database_version(&names.0, database.id)))
     }),
@@ -161,10 +161,8 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
     ("pg_type_is_visible", |names, a| Ok(names.is_visible_as(pg::oid::REGTYPE, &a[0]))),
     ("shobj_description", |names, a| {
-        let mut comments = crate::objects::pg_shdescription::comments(&names.0);
-        let entry =
-            comments.find(|((class, _), subject, _)| Some(*subject) == as_oid(&a[0]) && as_text(&a[1]) == *class);
-        Ok(entry.map_or(Datum::Null, |(.., comment)| Datum::text(comment)))
+        let comment = crate::objects::pg_shdescription::comment(&names.0, as_text(&a[1]), as_oid(&a[0]).unwrap_or(0));
+        Ok(comment.map_or(Datum::Null, Datum::text))
     }),
 ];
 
@@ -201,11 +199,6 @@ fn as_oid(datum: &Datum) -> Option<u32> {
     datum.as_i64().and_then(|value| u32::try_from(value).ok())
 }
 
-/// The id of the table, index, sequence or constraint with that oid.
-fn id_of(datum: &Datum) -> Option<u32> {
-    as_oid(datum).and_then(pg::oids::id_of)
-}
-
 impl FunctionCatalog {
     /// Returns the COMMENT text of the object `oid`, or of its column number `column` if that is not 0.
     fn comment(&self, oid: &Datum, column: i64, catalog: Option<&Datum>) -> SqlResult<Datum> {
@@ -218,16 +211,16 @@ impl FunctionCatalog {
             Some(_) => return Ok(Datum::Null),
         };
 
-        let object = as_oid(oid);
+        let Some(object) = as_oid(oid) else { return Ok(Datum::Null) };
         let is_match = |Description { subject: described_subject, .. }: &Description| {
-            Some(described_subject.oid) == object
+            described_subject.oid == object
                 && i64::from(described_subject.column) == column
                 && class.is_none_or(|class| class == described_subject.class)
         };
 
         let comment_text =
             user_objects::descriptions(&self.0, object)?.into_iter().find(is_match).map(|description| description.text);
-        let comment_text = comment_text.or_else(|| user_objects::builtin_description(object?, class, column));
+        let comment_text = comment_text.or_else(|| user_objects::builtin_description(object, class, column));
         Ok(comment_text.map_or(Datum::Null, Datum::text))
     }
     /// Creates the context in which the catalog functions read `snapshot`.
@@ -250,7 +243,7 @@ impl FunctionCatalog {
     }
 
     fn table_of(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
-        self.0.by_id(id_of(datum)?)
+        self.0.by_id(as_oid(datum)?)
     }
 
     /// Returns the TOAST table whose oid, or whose index's oid, is in `datum`.
@@ -261,9 +254,9 @@ impl FunctionCatalog {
     /// Returns the oid in the column `result_column` of the row of `pg_class` that has this oid in the column
     /// `key_column`.
     fn class_column(&self, key_column: &str, oid: &Datum, result_column: &str) -> SqlResult<Option<u32>> {
-        let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
-        let row = as_oid(oid).and_then(|oid| classes.find(key_column, &Value::Oid(oid))?.pop());
-        Ok(row.zip(classes.place(result_column)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
+        let Some(oid) = as_oid(oid) else { return Ok(None) };
+        let classes = crate::find_rows(&self.0, "pg_class", key_column, &Value::Oid(oid))?;
+        Ok(classes.rows().last().zip(classes.place(result_column)).and_then(|(row, column)| row[column].as_oid()))
     }
 
     /// Implements `pg_get_replica_identity_index`. As in PostgreSQL, it fails with 42809 for an index or a composite
@@ -273,12 +266,11 @@ impl FunctionCatalog {
             return Ok(table.replica_identity_index().map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)));
         }
 
-        let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(Datum::Null) };
         let oid = as_oid(relation).unwrap_or(0);
-        let row = classes.find("oid", &Value::Oid(oid)).and_then(|mut rows| rows.pop());
-        let row = row.ok_or_else(|| SqlError::internal(format!("could not open relation with OID {oid}")))?;
+        let classes = crate::find_rows(&self.0, "pg_class", "oid", &Value::Oid(oid))?;
+        let missing = || SqlError::internal(format!("could not open relation with OID {oid}"));
+        let values = classes.rows().first().ok_or_else(missing)?;
 
-        let values = &classes.rows()[row];
         let kind = match classes.place("relkind").map(|at| &values[at]) {
             Some(Value::Char(b'i' | b'I')) => "indexes",
             Some(Value::Char(b'c')) => "composite types",
@@ -301,7 +293,7 @@ impl FunctionCatalog {
 
     /// Returns true if the schema of a function, type or operator class is on the search path. Built-ins always are.
     fn is_object_on_search_path(&self, datum: &Datum) -> bool {
-        let object = as_oid(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        let object = as_oid(datum).and_then(|oid| self.0.object_with(oid));
         object.is_none_or(|object| self.is_on_search_path(&object.schema))
     }
 
@@ -312,7 +304,7 @@ impl FunctionCatalog {
         }
 
         let relation = self.owning_table(datum);
-        let view = as_oid(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        let view = as_oid(datum).and_then(|oid| self.0.object_with(oid));
         let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == as_oid(datum)));
         let (schema, name) = match (relation, self.sequence_of(datum), view) {
             (Some(table), ..) => (&table.schema, index.map_or(&table.name, |(_, name)| name)),
@@ -351,7 +343,7 @@ impl FunctionCatalog {
     fn partition_tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
         let table = self.owning_table(datum)?;
         let oid = as_oid(datum)?;
-        let is_relation = oid == oids::of(table.id) || oids::indexes(table).any(|(index, _)| index == oid);
+        let is_relation = oid == table.id || oids::indexes(table).any(|(index, _)| index == oid);
         let is_member = table.family.partitioned_by.is_some() || self.parent_oid(table, oid).is_some();
         (is_relation && is_member).then_some((table, oid))
     }
@@ -359,7 +351,7 @@ impl FunctionCatalog {
     /// Returns the oids that link the partition `table` to its parent, as `[child, parent]` pairs: one for the table,
     /// and one for each index or constraint that it inherits.
     fn child_parent_oids(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
-        let link = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
+        let link = self.0.partitioned(table.id).map(|parent| [table.id, parent.id]);
         link.into_iter()
             .chain(partition_members(&self.0, table).into_iter().map(|member| [member.own.oid, member.above.oid]))
     }
@@ -386,12 +378,12 @@ impl FunctionCatalog {
     }
 
     fn sequence_of(&self, datum: &Datum) -> Option<&Sequence> {
-        self.0.sequence(id_of(datum)?)
+        self.0.sequence(as_oid(datum)?)
     }
 
     fn serial_sequence(&self, table: &Datum, column: &Datum) -> SqlResult<Datum> {
         let (Datum::Text(table), Datum::Text(column)) = (table, column) else { return Ok(Datum::Null) };
-        let descriptor = pg::oids::id_of(oids::relation(&self.0, table.as_str())?).and_then(|id| self.0.by_id(id));
+        let descriptor = self.0.by_id(oids::relation(&self.0, table.as_str())?);
         let descriptor = descriptor.ok_or_else(|| {
             SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.as_str()))
         })?;
@@ -404,7 +396,7 @@ impl FunctionCatalog {
             .position(column.as_str())
             .ok_or_else(|| SqlError::undefined_column(column.as_str(), &descriptor.name))?;
         let owner = Owner { table: descriptor.id, column: descriptor.columns[position].id };
-        let owned = self.0.sequences().find(|sequence| sequence.owner == Some(owner));
+        let owned = self.0.owned_sequences(descriptor.id).find(|sequence| sequence.owner == Some(owner));
         Ok(owned.map_or(Datum::Null, |sequence| {
             Datum::text(format!("{}.{}", quoted(&sequence.schema), quoted(&sequence.name)))
         }))

@@ -1,6 +1,7 @@
 //! pg_catalog and information_schema: PostgreSQL's system tables as views of the catalog snapshot.
 //!
-//! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot.
+//! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot,
+//! and only those that the scan's keys ask for.
 //! Tables for features that FlareDB lacks, such as foreign tables, are empty, so that the queries of psql and drivers
 //! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). The crate `session`
 //! adds the tables about the reading session itself.
@@ -8,16 +9,17 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `relations`, `objects`, `access` | one file for each table whose rows follow from the snapshot |
+//! | `scan` | finds the descriptors that a key leads to, and builds their rows in batches |
 //! | `reader` | the tables that also need stored data, such as statistics and large objects |
 //! | `cluster` | the views of the cluster's state: regions, sessions, locks, jobs and replication |
 //! | `own_schema` | the rows about the schema `flaredb`, which only some readers see |
 //! | `functions`, `object_address` | the functions that read the catalog |
 //!
-//! To add a table, write a file with a function `rows` and list it in `TABLES`.
+//! To add a table, write a file with a function `rows` and list it in `KEYED_TABLES`, with its keys in
+//! `catalog::system_table::keys`. A table that stays small goes in `SMALL_TABLES` instead.
 
 pub mod access;
 pub mod builtin;
-pub mod cache;
 pub mod cluster;
 pub mod functions;
 pub mod object_address;
@@ -26,84 +28,156 @@ mod own_schema;
 pub mod reader;
 pub mod relations;
 mod row;
+mod scan;
 
-use std::sync::Arc;
+use std::{pin::Pin, sync::Arc};
 
-use catalog::{CatalogSnapshot, error::SqlResult, system_table::SystemTable};
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult},
+    name::PG_CATALOG,
+    system_table::{FixedSource, Lookup, ScanHost, SystemSource, SystemTable},
+};
+use pg::{
+    Value,
+    catalog::{
+        PG_AGGREGATE, PG_AMOP, PG_AMPROC, PG_CAST, PG_COLLATION, PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC,
+        PG_STATISTIC_EXT, PG_TYPE,
+    },
+};
 
-type Rows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
+use self::{
+    objects::{pg_collation, pg_description, pg_operator, pg_proc, pg_type},
+    relations::{pg_attribute, pg_class, pg_constraint, pg_index},
+    scan::{
+        BuildRows, BuiltinRows, KeyedSource, KeyedTable,
+        Population::{self, Databases, Everything, Objects, Roles, Tables},
+    },
+};
 
-/// The system tables whose rows depend on the snapshot. For the others see [`builtin::fixed`].
-const TABLES: &[(&str, Rows)] = &[
-    ("pg_aggregate", objects::pg_proc::aggregates),
+/// Defines a system table without built-in rows.
+const fn keyed(name: &'static str, population: Population, build: BuildRows) -> KeyedTable {
+    KeyedTable { name, population, build, builtin: None }
+}
+
+const fn with_builtin(
+    name: &'static str,
+    population: Population,
+    build: BuildRows,
+    builtin: fn() -> SystemTable,
+) -> KeyedTable {
+    KeyedTable { name, population, build, builtin: Some(BuiltinRows::new(builtin)) }
+}
+
+/// The system tables that grow with the catalog.
+static KEYED_TABLES: [KeyedTable; 31] = [
+    with_builtin("pg_aggregate", Objects(PG_AGGREGATE), pg_proc::aggregates, || builtin::table("pg_aggregate")),
+    with_builtin("pg_amop", Objects(PG_AMOP), pg_operator::family_operators, || builtin::table("pg_amop")),
+    with_builtin("pg_amproc", Objects(PG_AMPROC), pg_operator::family_functions, || builtin::table("pg_amproc")),
+    keyed("pg_attrdef", Everything, relations::pg_attrdef::rows),
+    with_builtin("pg_attribute", Everything, pg_attribute::rows, pg_attribute::builtin_rows),
+    keyed("pg_authid", Roles, access::pg_authid::rows),
+    with_builtin("pg_cast", Objects(PG_CAST), objects::pg_cast::rows, || builtin::table("pg_cast")),
+    with_builtin("pg_class", Everything, pg_class::rows, pg_class::builtin_rows),
+    with_builtin("pg_collation", Objects(PG_COLLATION), pg_collation::rows, pg_collation::builtin_rows),
+    with_builtin("pg_constraint", Everything, pg_constraint::rows, relations::system_indexes::constraint_rows),
+    keyed("pg_database", Databases, objects::pg_database::rows),
+    keyed("pg_depend", Everything, objects::pg_depend::rows),
+    with_builtin("pg_description", Everything, pg_description::rows, pg_description::builtin_rows),
+    keyed("pg_enum", Objects(PG_TYPE), objects::pg_enum::rows),
+    with_builtin("pg_index", Tables, pg_index::rows, pg_index::builtin_rows),
+    keyed("pg_inherits", Tables, relations::pg_inherits::rows),
+    keyed("pg_namespace", Population::Schemas, objects::pg_namespace::rows),
+    with_builtin("pg_opclass", Objects(PG_OPCLASS), pg_operator::classes, || builtin::table("pg_opclass")),
+    with_builtin("pg_operator", Objects(PG_OPERATOR), pg_operator::rows, || builtin::table("pg_operator")),
+    with_builtin("pg_opfamily", Objects(PG_OPFAMILY), pg_operator::families, || builtin::table("pg_opfamily")),
+    keyed("pg_partitioned_table", Tables, relations::pg_partitioned_table::rows),
+    keyed("pg_policy", Tables, access::pg_policy::rows),
+    with_builtin("pg_proc", Objects(PG_PROC), pg_proc::rows, pg_proc::builtin_rows),
+    with_builtin("pg_range", Objects(PG_TYPE), pg_type::ranges, || builtin::table("pg_range")),
+    keyed("pg_rewrite", Everything, relations::pg_rewrite::rows),
+    keyed("pg_sequence", Everything, relations::pg_sequence::rows),
+    // The rows of the two tables of statistics all come from `reader::StoredData`.
+    keyed("pg_statistic", Tables, |_| Ok(SystemTable::of(PG_CATALOG, "pg_statistic"))),
+    keyed("pg_stats", Tables, |_| Ok(SystemTable::of(PG_CATALOG, "pg_stats"))),
+    keyed("pg_statistic_ext", Objects(PG_STATISTIC_EXT), relations::pg_statistic_ext::rows),
+    keyed("pg_trigger", Everything, relations::pg_trigger::rows),
+    with_builtin("pg_type", Everything, pg_type::rows, pg_type::builtin_rows),
+];
+
+type AllRows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
+
+/// The other system tables whose rows depend on the snapshot. For the rest see [`builtin::fixed`].
+const SMALL_TABLES: &[(&str, AllRows)] = &[
     ("pg_am", builtin::access_methods),
-    ("pg_amop", objects::pg_operator::family_operators),
-    ("pg_amproc", objects::pg_operator::family_functions),
-    ("pg_attrdef", relations::pg_attrdef::rows),
-    ("pg_attribute", relations::pg_attribute::rows),
     ("pg_auth_members", access::pg_auth_members::rows),
-    ("pg_authid", access::pg_authid::rows),
-    ("pg_cast", objects::pg_cast::rows),
-    ("pg_class", relations::pg_class::rows),
-    ("pg_collation", objects::pg_collation::rows),
-    ("pg_constraint", relations::pg_constraint::rows),
-    ("pg_database", objects::pg_database::rows),
     ("pg_db_role_setting", access::pg_db_role_setting::rows),
     ("pg_default_acl", access::pg_default_acl::rows),
-    ("pg_depend", objects::pg_depend::rows),
-    ("pg_description", objects::pg_description::rows),
-    ("pg_enum", objects::pg_enum::rows),
     ("pg_event_trigger", objects::pg_event_trigger::rows),
     ("pg_extension", objects::pg_extension::rows),
-    ("pg_index", relations::pg_index::rows),
-    ("pg_inherits", relations::pg_inherits::rows),
     ("pg_init_privs", access::pg_init_privs::rows),
-    ("pg_language", objects::pg_proc::languages),
-    ("pg_namespace", objects::pg_namespace::rows),
-    ("pg_opclass", objects::pg_operator::classes),
-    ("pg_operator", objects::pg_operator::rows),
-    ("pg_opfamily", objects::pg_operator::families),
-    ("pg_partitioned_table", relations::pg_partitioned_table::rows),
-    ("pg_policy", access::pg_policy::rows),
-    ("pg_proc", objects::pg_proc::rows),
+    ("pg_language", pg_proc::languages),
     ("pg_publication", objects::pg_publication::rows),
     ("pg_publication_namespace", objects::pg_publication::schemas),
     ("pg_publication_rel", objects::pg_publication::relations),
     ("pg_publication_tables", objects::pg_publication::tables),
-    ("pg_range", objects::pg_type::ranges),
-    ("pg_rewrite", relations::pg_rewrite::rows),
-    ("pg_sequence", relations::pg_sequence::rows),
     ("pg_shdescription", objects::pg_shdescription::rows),
-    ("pg_statistic_ext", relations::pg_statistic_ext::rows),
     ("pg_subscription", objects::pg_subscription::rows),
     ("pg_tablespace", objects::pg_tablespace::rows),
-    ("pg_trigger", relations::pg_trigger::rows),
     ("pg_ts_config", objects::text_search::configurations),
     ("pg_ts_config_map", objects::text_search::mappings),
     ("pg_ts_dict", objects::text_search::dictionaries),
     ("pg_ts_template", objects::text_search::templates),
-    ("pg_type", objects::pg_type::rows),
 ];
 
-/// Returns a system table whose rows derive from the snapshot alone, or `None` for any other table.
-pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
-    cache::table(snapshot, name, || {
-        let mut table = match TABLES.iter().find(|(candidate, _)| *candidate == name) {
-            _ if schema != catalog::name::PG_CATALOG => None,
-            Some((_, rows)) => Some(pg::catalog::with_current(&(Arc::clone(snapshot) as _), || rows(snapshot))?),
-            None => builtin::fixed(name),
-        };
+/// Runs `work` with `snapshot` as the catalog in which types and functions are found by their oids.
+fn with_catalog<T>(snapshot: &Arc<CatalogSnapshot>, work: impl FnOnce() -> T) -> T {
+    pg::catalog::with_current(&(Arc::clone(snapshot) as _), work)
+}
 
-        match (&mut table, name) {
-            (Some(table), "pg_index") => table.extend(relations::system_indexes::INDEXES.clone()),
-            (Some(table), "pg_constraint") => table.extend(relations::system_indexes::CONSTRAINTS.clone()),
-            _ => {}
-        }
-        if let Some(table) = &mut table {
-            access::privileges::fill(snapshot, name, table);
-        }
-        Ok(table)
-    })
+fn keyed_source(snapshot: &Arc<CatalogSnapshot>, name: &str) -> Option<KeyedSource> {
+    KEYED_TABLES.iter().find(|table| table.name == name).map(|table| KeyedSource::new(table, snapshot))
+}
+
+/// Builds a system table without keys whose rows derive from the snapshot alone. Returns `None` for any other table.
+fn small_table(snapshot: &Arc<CatalogSnapshot>, name: &str) -> SqlResult<Option<SystemTable>> {
+    let Some((_, build)) = SMALL_TABLES.iter().find(|(candidate, _)| *candidate == name) else {
+        return Ok(builtin::fixed(name));
+    };
+
+    let mut table = with_catalog(snapshot, || build(snapshot))?;
+    access::privileges::fill(snapshot, name, &mut table);
+    Ok(Some(table))
+}
+
+/// The host of a single lookup that reads only the catalog.
+struct CatalogOnly;
+
+impl ScanHost for CatalogOnly {
+    fn block_on(&self, _: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
+        Err(SqlError::internal("a lookup in the catalog has asked for stored data"))
+    }
+
+    fn try_reserve(&mut self, _: usize) -> bool {
+        false
+    }
+}
+
+/// Returns the rows of the table `name` of `pg_catalog` in which `column` equals `value`. They lack what is not in the
+/// snapshot, such as statistics.
+fn find_rows(snapshot: &Arc<CatalogSnapshot>, name: &str, column: &str, value: &Value) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, name);
+    let mut source: Box<dyn SystemSource> = match keyed_source(snapshot, name) {
+        Some(source) => Box::new(source),
+        None => FixedSource::boxed(small_table(snapshot, name)?.unwrap_or_else(|| rows.clone())),
+    };
+    let Some(position) = rows.place(column) else { return Ok(rows) };
+
+    source.start(Lookup { keys: vec![(column, vec![value.clone()])], is_visible_only: false });
+    while let Some(batch) = source.next_batch(&mut CatalogOnly)? {
+        rows.extend(batch.rows().filter(|row| row[position] == *value).cloned().collect());
+    }
+    Ok(rows)
 }
 
 /// If `oid` is a TOAST table, its index, or an index of a system table, returns the oid of its table.

@@ -4,12 +4,8 @@
 //! know system schemas only by PostgreSQL's names. They would take `flaredb` for a user's schema, and try to dump,
 //! compare or empty it. The session decides for each scan whether it gets these rows.
 
-use std::sync::Arc;
-
 use catalog::{
-    CatalogSnapshot,
     cluster::FLAREDB,
-    error::SqlResult,
     name::PG_CATALOG,
     oids,
     system_table::{SystemTable, oid, text},
@@ -18,35 +14,30 @@ use pg::catalog::{Relation, Type, builtin};
 
 use crate::{
     access::privileges,
-    cache,
     objects::{pg_proc, pg_type},
     relations::{pg_attribute, pg_class},
+    scan::BuiltinRows,
 };
 
 /// The privileges on each view of the schema. They cannot be changed.
 const VIEW_PRIVILEGES: &str = "{postgres=r/postgres,pg_read_all_stats=r/postgres}";
 
-/// Like [`crate::table`], with the rows about the schema `flaredb`.
-pub(crate) fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
-    let Some(table) = crate::table(snapshot, schema, name)? else { return Ok(None) };
-    let push_rows: fn(&mut SystemTable) = match name {
-        "pg_namespace" => push_schema,
-        "pg_class" => push_views,
-        "pg_attribute" => push_columns,
-        "pg_type" => push_row_types,
-        "pg_proc" => push_functions,
-        _ => return Ok(Some(table)),
-    };
+/// Returns the rows about the schema `flaredb` in the system table `name`, if it has any.
+pub(crate) fn rows(name: &str) -> Option<&'static BuiltinRows> {
+    static TABLES: [(&str, BuiltinRows); 5] = [
+        ("pg_namespace", BuiltinRows::new(|| table("pg_namespace", push_schema))),
+        ("pg_class", BuiltinRows::new(|| table("pg_class", push_views))),
+        ("pg_attribute", BuiltinRows::new(|| table("pg_attribute", push_columns))),
+        ("pg_type", BuiltinRows::new(|| table("pg_type", push_row_types))),
+        ("pg_proc", BuiltinRows::new(|| table("pg_proc", push_functions))),
+    ];
+    TABLES.iter().find(|(candidate, _)| *candidate == name).map(|(_, rows)| rows)
+}
 
-    cache::table(snapshot, &format!("{name} with {FLAREDB}"), || {
-        let mut own_rows = SystemTable::of(PG_CATALOG, name);
-        push_rows(&mut own_rows);
-        privileges::fill(snapshot, name, &mut own_rows);
-
-        let mut table = SystemTable::clone(&table);
-        table.extend(own_rows.into_rows());
-        Ok(Some(table))
-    })
+fn table(name: &str, push_rows: fn(&mut SystemTable)) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, name);
+    push_rows(&mut rows);
+    rows
 }
 
 fn push_schema(rows: &mut SystemTable) {

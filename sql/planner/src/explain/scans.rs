@@ -136,8 +136,9 @@ impl TreeBuilder<'_> {
             SystemRelation::Table { schema, name, .. } => (schema, name),
             SystemRelation::Sequence(sequence) => (&sequence.schema, &sequence.name),
         };
+        let keys = Vec::from_iter(scan.keys.iter().map(|key| key.column.as_str())).join(", ");
         self.on_relation(ExplainNode::new("System Scan"), schema, name, &scan.alias)
-            .with_property("Lookup Column", scan.key.as_ref().map_or("", |key| &key.column).into())
+            .with_property("Lookup Column", keys.as_str().into())
             .with_property("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
     }
 

@@ -233,8 +233,10 @@ pub struct SystemScan {
     /// The output registers (value slots), each with the name of the column loaded into it. `tableoid` yields the
     /// relation's OID. Any other column that the generated rows lack is NULL.
     pub columns: Vec<(ColumnId, String)>,
-    /// An equality by which the scan looks rows up in a hash index instead of reading all. `filter` rechecks it.
-    pub key: Option<SystemKey>,
+    /// The equalities by which the scan looks rows up, the most selective first. `filter` rechecks them.
+    pub keys: Vec<SystemKey>,
+    /// Whether `filter` accepts only objects that the search path finds, so that other schemas need not be read.
+    pub is_visible_only: bool,
     /// The conditions that a row must satisfy, tested in this order.
     pub filter: Vec<Scalar>,
 }
@@ -261,13 +263,13 @@ pub enum SystemRelation {
 pub struct SystemKey {
     /// The name of the column that the equality tests.
     pub column: String,
-    /// The value to look up, computed at each start. An array looks up each of its elements, and NULL finds no row.
-    pub value: Scalar,
+    /// The values to look up, computed at each start. An array looks up each of its elements, and NULL finds no row.
+    pub values: Vec<Scalar>,
 }
 
 impl SystemScan {
-    /// Returns all expressions that the scan evaluates: its lookup value and its filter.
+    /// Returns all expressions that the scan evaluates: its lookup values and its filter.
     pub fn scalars(&self) -> Vec<&Scalar> {
-        self.key.iter().map(|key| &key.value).chain(&self.filter).collect()
+        self.keys.iter().flat_map(|key| &key.values).chain(&self.filter).collect()
     }
 }

@@ -1,16 +1,18 @@
 //! The rows of `pg_authid`, which lists the roles. All views over it except `pg_shadow` hide the password verifiers.
 
 use catalog::{
-    CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
     system_table::{SystemTable, int4, oid, text, truth},
     types::Datum,
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+use crate::scan::Selection;
+
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_authid");
-    for role in snapshot.roles().iter() {
+    for role in selection.ids.iter().filter_map(|id| snapshot.roles().by_oid(*id)) {
         rows.push(&[
             ("oid", oid(role.oid)),
             ("rolname", text(&role.name)),

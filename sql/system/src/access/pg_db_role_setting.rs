@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids, system_table::SystemTable};
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
 use pg::Value;
 
 use super::privileges;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut groups = BTreeMap::<(u32, u32), Vec<String>>::new();
-    for default in &snapshot.roles().defaults {
-        let database_and_role = (default.database.map_or(0, oids::database), default.role.unwrap_or(0));
+    for default in snapshot.roles().all_defaults() {
+        let database_and_role = (default.database.unwrap_or(0), default.role.unwrap_or(0));
         groups.entry(database_and_role).or_default().push(format!(
             "{}={}",
             pg::settings::spelling(&default.name),

@@ -7,7 +7,6 @@ use catalog::{
     access::Class,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, int4, oid, text},
 };
 use pg::catalog::PG_SUBSCRIPTION;
@@ -65,7 +64,7 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
                 uses.extend(addresses.iter().map(|address| (Address { column, ..*address }, role, kind)));
             }
             let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
-            uses.extend(policies.map(|policy| (Address::new(pg::catalog::PG_POLICY, oids::of(policy.id)), role, "r")));
+            uses.extend(policies.map(|policy| (Address::new(pg::catalog::PG_POLICY, policy.id), role, "r")));
         }
     }
 

@@ -38,7 +38,7 @@ pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Optio
         _ if arguments.iter().any(Datum::is_null) => Ok(None),
         "pg_has_role" => has_role(catalog, arguments).map(Some),
         "row_security_active" => resolve_object(catalog, Class::Table, &arguments[0]).map(|object| {
-            let table = object.and_then(|object| catalog.by_id(pg::oids::id_of(object.oid)?));
+            let table = object.and_then(|object| catalog.by_id(object.oid));
             Some(table.is_some_and(|table| catalog.has_row_security(table, catalog.user())))
         }),
         _ => has_privilege(catalog, word?, arguments),
@@ -62,8 +62,8 @@ pub fn acl_of(catalog: &Arc<CatalogSnapshot>, arguments: &[Value]) -> SqlResult<
         _ => return Ok(Value::Null),
     };
 
-    let Some(table) = crate::table(catalog, catalog::name::PG_CATALOG, name)? else { return Ok(Value::Null) };
-    let mut rows = table.find(key, &Value::Oid(object)).into_iter().flatten().map(|position| &table.rows()[position]);
+    let table = crate::find_rows(catalog, name, key, &Value::Oid(object))?;
+    let mut rows = table.rows().iter();
     let row =
         rows.find(|row| table.place("attnum").is_none_or(|position| row[position].as_i64() == Some(column.into())));
     Ok(row.zip(table.place(acl)).map_or(Value::Null, |(row, position)| row[position].clone()))
@@ -210,10 +210,7 @@ fn resolve_object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> 
         let oid = oid_argument(argument);
         let temporary = || oids::temporary_schemas(catalog).into_iter().find(|schema| oids::temporary(schema) == oid);
         return Ok(match class {
-            Class::Database => catalog
-                .databases()
-                .map(|database| Securable::database(&database))
-                .find(|candidate| candidate.oid == oid),
+            Class::Database => catalog.database_by_id(oid).map(Securable::database),
             Class::Schema => catalog.securable(oid).or_else(|| catalog.securable_schema(temporary()?).ok()),
             _ => catalog.securable(oid),
         });

@@ -3,9 +3,8 @@
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable},
-    oids,
     role::{acl::Acl, protection::SHARED},
-    system_table::SystemTable,
+    system_table::{RowBatch, SystemTable},
 };
 use pg::{Array, Value};
 
@@ -44,6 +43,14 @@ pub fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
     acl.map_or(Value::Null, |acl| array(acl.items.iter().map(|item| item.shown(|role| snapshot.roles().name_of(role)))))
 }
 
+/// Returns true if [`fill`] may change one of these rows of built-in objects.
+pub(crate) fn are_changed(snapshot: &CatalogSnapshot, name: &str, rows: &RowBatch) -> bool {
+    let has_privileges = name == "pg_attribute" || OWNED.iter().any(|(candidate, ..)| *candidate == name);
+    // The first column of all these tables is the oid of the object.
+    let is_changed = |oid| snapshot.protections().get(&(snapshot.searched().database, oid)).is_some();
+    has_privileges && rows.rows().filter_map(|row| row.first()?.as_oid()).any(is_changed)
+}
+
 /// Fills in the owner and ACL columns of the system table `name`.
 pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> Option<()> {
     let scope = if name == "pg_database" { SHARED } else { snapshot.searched().database };
@@ -67,18 +74,15 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
     for row in table.rows_mut() {
         let oid = row[oid_position].as_oid()?;
         let object = match scope {
-            SHARED => snapshot
-                .databases()
-                .map(|database| Securable::database(&database))
-                .find(|candidate| candidate.oid == oid),
-            _ if oid < oids::of(0) && snapshot.protections().get(&(scope, oid)).is_none() => None,
+            SHARED => snapshot.database_by_id(oid).map(Securable::database),
+            _ if !pg::oids::is_user_defined(oid) && snapshot.protections().get(&(scope, oid)).is_none() => None,
             _ => snapshot.securable(oid),
         };
         let Some(object) = object else {
             // This may be the row type of a hidden view, which stores a materialized view's query or a policy's
             // condition. Its owner column then holds the view's oid, not a role's. Show the bootstrap superuser
             // instead.
-            if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
+            if row[owner].as_oid().is_some_and(|owner| snapshot.object(owner).is_some()) {
                 row[owner] = Value::Oid(pg::oids::OWNER);
             }
             continue;

@@ -3,11 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
-    CatalogSnapshot, Table, oids,
-    store::{
-        PREPARED_TRANSACTIONS,
-        prepared::{PREPARED_PID, PreparedRecord},
-    },
+    CatalogSnapshot, RelationId, Table, oids,
+    store::prepared::{PREPARED_PID, PreparedRecord, SERIALIZABLE_LOCK},
     system_table::{SystemTable, int2, int4, oid, text, truth},
     table_locks::{Mode, Modes, record::table_of_queue},
     types::Datum,
@@ -47,7 +44,7 @@ pub(super) fn add_row_lock(
     owners: &LockOwners,
 ) {
     let table = match table_of_queue(&lock.key) {
-        Some(id) => tables.iter().find(|table| table.id == id),
+        Some(id) => catalog.by_id(id.oid).filter(|_| id.database == catalog.database_id()),
         None => table_containing_key(tables, &lock.key),
     };
     let table_field = |field: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(field(table)));
@@ -109,21 +106,15 @@ fn add_pg_advisory_lock(rows: &mut SystemTable, lock: &RowLockStatus, locked: Na
     ]);
 }
 
-/// Adds a row to `pg_locks` for each mode of a table lock that is held or awaited. `database` is the oid of its database.
-pub(super) fn add_pg_table_lock(
-    rows: &mut SystemTable,
-    table_use: &TableUse,
-    catalog: &CatalogSnapshot,
-    database: &Datum,
-) {
-    if table_use.table == PREPARED_TRANSACTIONS {
+/// Adds a row to `pg_locks` for each mode of a table lock that is held or awaited.
+pub(super) fn add_pg_table_lock(rows: &mut SystemTable, table_use: &TableUse, catalog: &CatalogSnapshot) {
+    let RelationId { database, oid: relation_oid } = table_use.table.into();
+    if relation_oid == SERIALIZABLE_LOCK {
         return;
     }
 
-    let relation_oid =
-        if catalog.object(table_use.table).is_some() { oids::view(table_use.table) } else { oids::of(table_use.table) };
-    let stored =
-        catalog.by_id(table_use.table).filter(|table| table.family.partitioned_by.is_none() && !table_use.waits);
+    let table = catalog.by_id(relation_oid).filter(|_| database == catalog.database_id());
+    let stored = table.filter(|table| table.family.partitioned_by.is_none() && !table_use.waits);
     // A lock for reading or writing a table also protects the table's indexes.
     let relations = |mode: Mode| {
         let indexes = stored.into_iter().filter(move |_| !mode.is_strong()).flat_map(|table| oids::indexes(table));
@@ -137,7 +128,7 @@ pub(super) fn add_pg_table_lock(
     for (mode, relation) in Modes::from_bits(table_use.modes as u8).iter().flat_map(relations) {
         rows.push(&[
             ("locktype", text("relation")),
-            ("database", database.clone()),
+            ("database", oid(database)),
             ("relation", oid(relation)),
             ("virtualtransaction", transaction.clone()),
             ("pid", if table_use.pid == PREPARED_PID { Datum::Null } else { int4(table_use.pid as i32) }),
@@ -151,9 +142,8 @@ pub(super) fn add_pg_table_lock(
 
 /// Adds the rows of `pg_locks` for a prepared transaction: its table locks, and the lock on its id.
 pub(super) fn add_pg_prepared_locks(rows: &mut SystemTable, record: &PreparedRecord, catalog: &CatalogSnapshot) {
-    let database = Datum::Oid(oids::database(record.database));
     for table_use in &record.table_locks {
-        add_pg_table_lock(rows, table_use, catalog, &database);
+        add_pg_table_lock(rows, table_use, catalog);
     }
 
     rows.push(&[
@@ -245,7 +235,7 @@ pub(super) fn add_pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: 
         return;
     }
 
-    let relation = table_containing_key(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));
+    let relation = table_containing_key(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(table.id));
     rows.push(&[
         ("locktype", text("tuple")),
         ("database", owners.database_of_txn(lock.owner)),

@@ -50,7 +50,7 @@ fn add_slot_row(rows: &mut SystemTable, status: &SlotStatus) {
         ("slot_name", text(&slot.name)),
         ("plugin", text(PLUGIN)),
         ("slot_type", text("logical")),
-        ("datoid", Datum::Oid(oids::database(slot.database))),
+        ("datoid", Datum::Oid(slot.database)),
         ("database", text(&status.database)),
         ("temporary", truth(slot.is_temporary)),
         ("active", truth(status.active_pid.is_some())),

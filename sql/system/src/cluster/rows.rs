@@ -50,7 +50,8 @@ fn empty_table(view: View) -> SystemTable {
 
 /// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
 pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
-    let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
+    let names_tables = matches!(view, View::Regions | View::Jobs | View::Locks | View::PgLocks);
+    let tables: &[Table] = &if names_tables { catalog.tables().cloned().collect() } else { Vec::new() };
     let pd = &**client.pd();
     let mut rows = empty_table(view);
 
@@ -132,7 +133,7 @@ async fn add_session_rows(
                 locks::add_pg_lock(rows, lock, tables, &owners);
             }
             for table_use in &uses {
-                locks::add_pg_table_lock(rows, table_use, catalog, &owners.database(table_use.pid));
+                locks::add_pg_table_lock(rows, table_use, catalog);
             }
             for record in &prepared {
                 locks::add_pg_prepared_locks(rows, record, catalog);

@@ -46,7 +46,7 @@ impl LockOwners {
 
     /// Returns the oid of the database of the session with this process id; NULL if that session has just ended.
     pub(super) fn database(&self, pid: u32) -> Datum {
-        self.databases.get(&pid).map_or(Datum::Null, |id| Datum::Oid(catalog::oids::database(*id)))
+        self.databases.get(&pid).map_or(Datum::Null, |id| Datum::Oid(*id))
     }
 
     /// Like [`LockOwners::database`], for the session that runs `transaction`.
@@ -106,7 +106,7 @@ pub(super) fn add_activity_rows(
 
         let role = catalog.roles().named(&session.user).map(|role| role.oid);
         let public = [
-            ("datid", Datum::Oid(oids::database(session.database_id))),
+            ("datid", Datum::Oid(session.database_id)),
             ("datname", text(&session.database)),
             ("pid", int4(session.pid as i32)),
             ("usesysid", role.map_or(Datum::Null, Datum::Oid)),
@@ -154,10 +154,10 @@ pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot
     };
     let Some(progress) = session.progress.as_ref().filter(is_shown) else { return };
 
-    let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { oids::of(id) });
+    let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { id });
     let mut row = vec![
         ("pid", int4(session.pid as i32)),
-        ("datid", Datum::Oid(oids::database(session.database_id))),
+        ("datid", Datum::Oid(session.database_id)),
         ("datname", text(&session.database)),
     ];
     if can_see_activity(catalog, session) {

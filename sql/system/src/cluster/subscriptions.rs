@@ -6,7 +6,7 @@ use catalog::{
     CatalogSnapshot, Object,
     error::{SqlResult, SqlState},
     name::PG_CATALOG,
-    oids,
+    
     subscription::origin_name,
     system_table::{SystemTable, int8, oid, text},
     types::Datum,
@@ -153,7 +153,7 @@ pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> 
         "pg_replication_origin_status" => return origin_status(txn).await,
         "pg_subscription" => {
             for catalog in databases {
-                rows.extend(crate::table(catalog, PG_CATALOG, name)?.map_or(Vec::new(), |table| table.rows().to_vec()));
+                rows.extend(crate::objects::pg_subscription::rows(catalog)?.into_rows());
             }
         }
         "pg_subscription_rel" => {
@@ -205,8 +205,8 @@ fn add_table_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
             TablePhase::Ready => "r",
         };
         rows.push(&[
-            ("srsubid", oid(oids::view(overview.object.id))),
-            ("srrelid", oid(oids::of(state.table))),
+            ("srsubid", oid(overview.object.id)),
+            ("srrelid", oid(state.table)),
             ("srsubstate", text(letter)),
             ("srsublsn", lsn_datum(state.copied_lsn)),
         ]);
@@ -216,7 +216,7 @@ fn add_table_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
 /// Adds a subscription's row of `pg_stat_subscription`, and another one for the table that its worker is copying.
 fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, pid: Option<u32>) {
     let activity = &overview.report.activity;
-    let names = [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))];
+    let names = [("subid", oid(overview.object.id)), ("subname", text(&overview.object.name))];
     rows.push(&names);
 
     let Some(pid) = pid.map(|pid| Datum::Int4(pid.cast_signed())) else { return };
@@ -237,14 +237,14 @@ fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, 
         rows.amend(&[
             ("worker_type", text("table synchronization")),
             ("pid", pid),
-            ("relid", oid(oids::of(activity.copied_table))),
+            ("relid", oid(activity.copied_table)),
         ]);
     }
 }
 
 fn add_error_count_row(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
     rows.push(&[
-        ("subid", oid(oids::view(overview.object.id))),
+        ("subid", oid(overview.object.id)),
         ("subname", text(&overview.object.name)),
         ("apply_error_count", int8(overview.report.apply_errors.cast_signed())),
         ("sync_error_count", int8(overview.report.copy_errors.cast_signed())),

@@ -108,7 +108,7 @@ pub(crate) fn default_placeholder(relation: u32, position: usize) -> String {
 
 /// Returns the placeholder for the row filter of a table.
 pub(crate) fn filter_placeholder(table: &TableDescriptor, filter: &str) -> String {
-    format!("filter of {} {filter}", oids::of(table.id))
+    format!("filter of {} {filter}", table.id)
 }
 
 /// Returns the SQL that a placeholder stands for, as `pg_get_expr` does.
@@ -176,18 +176,18 @@ impl FunctionCatalog {
 
     /// Returns the query of a view or a materialized view.
     fn view_definition(&self, oid: u32, pretty: bool, line_length: i32) -> SqlResult<Option<String>> {
-        let view = pg::oids::id_of(oid).and_then(|id| self.0.query_of(id)).map_or(oid, |query| oids::view(query.id));
+        let view = self.0.query_of(oid).map_or(oid, |query| query.id);
         self.deparse(pretty, |deparser| deparser.clone().wrapping_at(line_length).view_definition(view))
     }
 
     /// Returns CREATE RULE, also for the rule `_RETURN` of a view.
     fn rule_definition(&self, oid: u32, pretty: bool) -> SqlResult<Option<String>> {
-        let object = pg::oids::table_of(oid).and_then(|id| self.0.object(id));
+        let object = self.0.object_with(oid).filter(|object| object.part_oid(&pg::catalog::Part::Rule) == oid);
         let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
             let rule = self.rows().user_row::<Rule>(oid);
             return rule.map(|rule| self.deparse(pretty, |deparser| deparser.rule_definition(&rule))).transpose();
         };
-        let relation = view.rule_of.map_or_else(|| oids::view(view.id), oids::of);
+        let relation = view.rule_of.unwrap_or(view.id);
         let head = self.deparse(pretty, |deparser| deparser.rule_head("_RETURN", "SELECT", relation))?;
         Ok(self.view_definition(relation, pretty, 0)?.map(|query| format!("{head} DO INSTEAD {query}")))
     }
@@ -214,7 +214,7 @@ impl FunctionCatalog {
 
     /// Returns the condition of a domain's constraint (`None` for NOT NULL), and whether it is validated.
     fn domain_constraint(&self, oid: u32, pretty: bool) -> SqlResult<Option<(Option<String>, bool)>> {
-        let definition = pg::oids::object_of(oid).and_then(|_| self.rows().definition(oid));
+        let definition = self.0.object_with(oid).and_then(|_| self.rows().definition(oid));
         let Some(domain) = definition.iter().flat_map(|rows| rows.all::<Type>()).find_map(|row| row.domain()) else {
             return Ok(None);
         };
@@ -233,7 +233,9 @@ impl FunctionCatalog {
             return Ok(Some(if is_validated { clause } else { clause + " NOT VALID" }));
         }
 
-        if let Some(trigger) = pg::oids::object_of(oid)
+        if let Some(trigger) = self
+            .0
+            .object_with(oid)
             .and_then(|_| self.rows().definition(oid)?.first::<pg::catalog::Trigger>()?.constraint)
         {
             let deferrable = if trigger.is_deferrable { " DEFERRABLE" } else { "" };
@@ -266,7 +268,7 @@ impl FunctionCatalog {
 
     fn expressions_of(&self, oid: u32, pretty: bool) -> SqlResult<Option<String>> {
         // No look-up finds the outline of an unreadable type, whose default must raise the error.
-        if let Some(object) = pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
+        if let Some(object) = self.0.object_with(oid) {
             self.0.definition_of(object.id)?;
         }
 

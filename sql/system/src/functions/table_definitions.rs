@@ -29,14 +29,14 @@ impl FunctionCatalog {
     }
 
     fn index_of(&self, datum: &Datum) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
-        let id = id_of(datum)?;
+        let id = as_oid(datum)?;
         self.owning_table(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
     }
 
     /// Returns the condition of the CHECK constraint with this oid, and the words that follow it.
     pub(super) fn check_definition(&self, datum: &Datum, pretty: bool) -> SqlResult<Option<(String, String)>> {
         let Some(table) = self.owning_table(datum) else { return Ok(None) };
-        let Some(check) = table.checks.iter().find(|check| Some(check.id) == id_of(datum)) else { return Ok(None) };
+        let Some(check) = table.checks.iter().find(|check| Some(check.id) == as_oid(datum)) else { return Ok(None) };
         let words =
             format!("{}{}", inheritance_words(check.no_inherit), validity_words(check.enforced, !check.not_valid));
         Ok(Some((self.table_condition(table, &check.expr, pretty)?, words)))
@@ -70,7 +70,7 @@ impl FunctionCatalog {
         }
 
         let unique = self.owning_table(datum).and_then(|table| {
-            let is = |index: &&IndexDescriptor| Some(oids::unique_constraint(index)) == as_oid(datum);
+            let is = |index: &&IndexDescriptor| Some(oids::key_constraint(table, index.id)) == as_oid(datum);
             table.indexes.iter().filter(|index| index.constraint).find(is).map(|index| (table, index))
         });
         unique.map_or(Datum::Null, |(table, index)| Datum::text(unique_definition(table, index)))
@@ -86,7 +86,7 @@ impl FunctionCatalog {
             )));
         }
 
-        let id = id_of(datum)?;
+        let id = as_oid(datum)?;
         let with_key = |table: &Arc<TableDescriptor>| {
             Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
         };
@@ -98,7 +98,7 @@ impl FunctionCatalog {
     /// Returns the index with this oid if it has expressions, a condition, or another method than `btree`.
     pub(super) fn expression_index(&self, datum: &Datum) -> Option<(&Arc<TableDescriptor>, &ExpressionIndex)> {
         let table = self.owning_table(datum)?;
-        Some((table, table.expression_indexes.iter().find(|index| Some(index.id) == id_of(datum))?))
+        Some((table, table.expression_indexes.iter().find(|index| Some(index.id) == as_oid(datum))?))
     }
 
     /// Returns the text of each column of an index, and its CREATE INDEX statement.
@@ -209,7 +209,7 @@ fn primary_index_definition(table: &TableDescriptor, table_name: &str) -> String
 
 /// The storage parameters of the primary key or of a plain index, each as `name=value`.
 pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
-    let index = table.indexes.iter().find(|index| oids::of(index.id) == oid);
+    let index = table.indexes.iter().find(|index| index.id == oid);
     let (hints, shards) = match index {
         Some(index) => (table.annotations(AnnotationKind::Parameters, index.id), index.hash_shards),
         None if oid == oids::primary_index(table) => {
@@ -247,7 +247,7 @@ fn plain_index_definition(
     };
     let columns: Vec<String> = index.columns.iter().map(column).collect();
 
-    let parameters = with_clause(&index_parameters(table, oids::of(index.id)));
+    let parameters = with_clause(&index_parameters(table, index.id));
     let included = include_clause(table, &index.included);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
     format_create_index(

@@ -97,9 +97,8 @@ struct Row {
 impl Row {
     /// Returns the rows of the system table `name` in which `column` has this value.
     fn find_all(catalog: &Arc<CatalogSnapshot>, name: &str, column: &str, value: &Value) -> SqlResult<Vec<Row>> {
-        let Some(table) = crate::table(catalog, PG_CATALOG, name)? else { return Ok(Vec::new()) };
-        let places = table.find(column, value).unwrap_or_default();
-        Ok(places.into_iter().map(|at| Row { table: Arc::clone(&table), index: at }).collect())
+        let table = Arc::new(crate::find_rows(catalog, name, column, value)?);
+        Ok((0..table.rows().len()).map(|index| Row { table: Arc::clone(&table), index }).collect())
     }
 
     fn by_oid(catalog: &Arc<CatalogSnapshot>, name: &str, oid: u32) -> SqlResult<Option<Row>> {

@@ -1,16 +1,14 @@
 //! `pg_cast`: the built-in casts, those of range types and of extensions, and those of CREATE CAST.
 
-use catalog::{CatalogSnapshot, error::SqlResult, system_table::SystemTable};
+use catalog::{error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
 use pg::catalog::{Cast, CastMethod, extension_types};
 
-use super::user_objects;
-use crate::{builtin, row::row};
+use crate::{row::row, scan::Selection};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut casts = Vec::from_iter(user_objects::rows::<Cast>(snapshot)?.iter().map(|cast| **cast));
-    casts.extend(
-        user_objects::base_types(snapshot)?.iter().flat_map(|row| extension_types::listed_casts(snapshot, row)),
-    );
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
+    let mut casts = Vec::from_iter(selection.rows::<Cast>()?.iter().map(|cast| **cast));
+    casts.extend(selection.base_types()?.iter().flat_map(|row| extension_types::listed_casts(snapshot, row)));
 
     let convert = |cast: Cast| {
         let (function, method) = match cast.method {
@@ -20,7 +18,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         };
         row![cast.oid, cast.source, cast.target, function, cast.context.code(), method]
     };
-    let mut table = builtin::table("pg_cast");
+    let mut table = SystemTable::of(PG_CATALOG, "pg_cast");
     table.extend(casts.into_iter().map(convert).collect());
     Ok(table)
 }

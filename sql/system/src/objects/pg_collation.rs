@@ -13,13 +13,21 @@ use pg::{
     collation::{CollationDefinition, KEY_VERSION, LocaleProvider, predefined},
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+use crate::scan::Selection;
+
+/// The predefined collations.
+pub fn builtin_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
     push_collation(&mut rows, oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE, None);
     for builtin in predefined() {
         push_collation(&mut rows, builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE, Some(&builtin.definition));
     }
-    for collation in super::user_objects::rows::<Collation>(snapshot)? {
+    rows
+}
+
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
+    for collation in selection.rows::<Collation>()? {
         push_collation(&mut rows, collation.oid, &collation.name, collation.namespace, collation.definition.as_ref());
     }
     Ok(rows)

@@ -1,27 +1,29 @@
 //! The rows of `pg_database`, one for each database.
 
 use catalog::{
-    CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
     oids,
     system_table::{SystemTable, int4, oid, text, truth},
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+use crate::scan::Selection;
+
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_database");
-    for database in snapshot.databases() {
+    for database in selection.ids.iter().filter_map(|id| snapshot.database_by_id(*id)) {
         let locale = snapshot.database_locale(database.id);
         rows.push(&[
-            ("oid", oid(oids::database(database.id))),
-            ("datname", text(database.name)),
+            ("oid", oid(database.id)),
+            ("datname", text(&database.name)),
             ("datdba", oid(oids::OWNER)),
             ("encoding", int4(crate::functions::UTF8_ENCODING as i32)),
             ("datlocprovider", text(locale.provider().letter())),
             ("dathasloginevt", truth(false)),
             ("datistemplate", truth(database.is_template)),
             ("datallowconn", truth(database.connects)),
-            ("datconnlimit", int4(snapshot.roles().database_limit(database.id))),
+            ("datconnlimit", int4(database.connection_limit.unwrap_or(-1))),
             ("datfrozenxid", text("0")),
             ("datminmxid", text("0")),
             ("dattablespace", oid(oids::TABLESPACE)),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Address, CatalogSnapshot, dependency, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
+use catalog::{Address, dependency, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
 use pg::{
     Dependency,
     DependencyKind::{self, Auto, Internal, Normal, PartitionPri, PartitionSec},
@@ -11,16 +11,18 @@ use pg::{
         Function, PG_CAST, PG_COLLATION, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_OPERATOR, PG_PROC,
         PG_TRIGGER, PG_TYPE, RelationKind, Trigger, extension_types,
     },
-    oids::{PLPGSQL, definer_of_type, object_of},
+    oids::PLPGSQL,
 };
 
-use super::user_objects;
+use crate::{relations::internal_objects, scan::Selection};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");
-    let dependencies =
-        dependency::all(snapshot).into_iter().chain(crate::relations::internal_objects::dependencies(snapshot));
-    let dependencies = dependencies.chain(of_type_members(snapshot)?).chain(implied_dependencies(snapshot)?);
+    let dependencies = dependency::of(snapshot, selection.ids.iter().copied())
+        .into_iter()
+        .chain(internal_objects::dependencies(selection));
+    let dependencies = dependencies.chain(of_type_members(selection)?).chain(implied_dependencies(selection)?);
     for Dependency { dependent, referenced, kind } in dependencies {
         let address =
             |address: Address| [Value::Oid(address.class), Value::Oid(address.oid), Value::Int4(address.column as i32)];
@@ -32,12 +34,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
 /// Returns the rows that DROP does not need, because others imply them: those of views' columns, of languages, of the
 /// constructors of ranges, and of the copies of triggers on partitions.
-fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Dependency>> {
+fn implied_dependencies(selection: Selection<'_>) -> SqlResult<BTreeSet<Dependency>> {
+    let snapshot = selection.snapshot;
     let mut rows = BTreeSet::new();
     let mut add = |dependent, kind, referenced| _ = rows.insert(Dependency { dependent, referenced, kind });
-    let user_defined = |class: u32, oid: u32| definer_of_type(oid).map(|_| Address::new(class, oid));
+    let user_defined = |class: u32, oid: u32| snapshot.owner_of(oid).map(|_| Address::new(class, oid));
 
-    for view in user_objects::relations(snapshot)?.iter().filter(|relation| relation.kind == RelationKind::View) {
+    for view in selection.relations()?.iter().filter(|relation| relation.kind == RelationKind::View) {
         for (column, attribute) in (1..).zip(&view.columns) {
             for referenced in
                 user_defined(PG_TYPE, attribute.ty).into_iter().chain(user_defined(PG_COLLATION, attribute.collation))
@@ -47,9 +50,9 @@ fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Depend
         }
     }
 
-    for function in user_objects::rows::<Function>(snapshot)? {
+    for function in selection.rows::<Function>()? {
         let address = Address::new(PG_PROC, function.oid);
-        let object = object_of(function.oid).and_then(|id| snapshot.object(id));
+        let object = snapshot.object_with(function.oid);
         if function.language == PLPGSQL {
             add(address, Normal, Address::new(PG_LANGUAGE, PLPGSQL));
         } else if object.is_some_and(|object| object.kind == ObjectKind::Type && object.extension.is_none()) {
@@ -62,7 +65,7 @@ fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Depend
     }
 
     for (trigger, parent) in
-        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
+        selection.rows::<Trigger>()?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
     {
         let address = Address::new(PG_TRIGGER, trigger.oid);
         let table = Address::relation(trigger.relation);
@@ -87,13 +90,14 @@ fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Depend
 }
 
 /// Makes the operators and casts of an extension's base types members of the extension, so that pg_dump omits them.
-fn of_type_members(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Dependency>> {
+fn of_type_members(selection: Selection<'_>) -> SqlResult<Vec<Dependency>> {
+    let snapshot = selection.snapshot;
     let mut rows = Vec::new();
-    for base in user_objects::base_types(snapshot)? {
-        let Some(extension) = object_of(base.oid).and_then(|id| snapshot.object(id)?.extension) else {
+    for base in selection.base_types()? {
+        let Some(extension) = snapshot.object_with(base.oid).and_then(|object| object.extension) else {
             continue;
         };
-        let referenced = Address::new(PG_EXTENSION, catalog::oids::view(extension));
+        let referenced = Address::new(PG_EXTENSION, extension);
         let operators = extension_types::operators(&base).into_iter().map(|row| Address::new(PG_OPERATOR, row.oid));
         let casts =
             extension_types::listed_casts(snapshot, &base).into_iter().map(|row| Address::new(PG_CAST, row.oid));

@@ -1,17 +1,17 @@
 //! The rows of `pg_description`: the texts set by COMMENT ON.
 
 use catalog::{
-    CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
     system_table::{SystemTable, int4, oid, text},
 };
 
 use super::user_objects;
+use crate::scan::Selection;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
-    for description in user_objects::descriptions(snapshot, None)? {
+    for description in user_objects::descriptions_in(selection)? {
         rows.push(&[
             ("objoid", oid(description.subject.oid)),
             ("classoid", oid(description.subject.class)),
@@ -19,6 +19,12 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("description", text(description.text)),
         ]);
     }
-    rows.extend(user_objects::BUILTIN_DESCRIPTIONS.clone());
     Ok(rows)
+}
+
+/// The comments on built-in objects.
+pub fn builtin_rows() -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
+    rows.extend(user_objects::BUILTIN_DESCRIPTIONS.clone());
+    rows
 }

@@ -10,11 +10,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for object in snapshot.of_kind(ObjectKind::EventTrigger) {
         let (Some(trigger), Some(function)) = (object.event_trigger(), object.objects.first()) else { continue };
         rows.extend(vec![vec![
-            Value::Oid(oids::view(object.id)),
+            Value::Oid(object.id),
             Value::Text(object.name.clone()),
             Value::Text(trigger.event.clone()),
             Value::Oid(oids::OWNER),
-            Value::Oid(oids::view(*function)),
+            Value::Oid(*function),
             Value::Char(trigger.enabled as u8),
             if trigger.tags.is_empty() { Value::Null } else { privileges::array(trigger.tags.iter().cloned()) },
         ]]);

@@ -26,7 +26,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let available = pg::extensions::named(&extension.name);
         let version = available.map_or("", |available| available.version);
         rows.push(&[
-            ("oid", oid(oids::view(extension.id))),
+            ("oid", oid(extension.id)),
             ("extname", text(extension.name.as_str())),
             ("extowner", oid(oids::OWNER)),
             ("extnamespace", oid(oids::schema_of(snapshot, &extension.schema))),
@@ -37,7 +37,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         if extension.name == pg_cron::NAME {
             let dumped =
                 snapshot.cron_members().into_iter().filter(|(_, name)| pg_cron::DUMPED_RELATIONS.contains(name));
-            let relations = Vec::from_iter(dumped.map(|(id, _)| oids::of(id).to_string()));
+            let relations = Vec::from_iter(dumped.map(|(id, _)| id.to_string()));
             rows.amend(&[
                 ("extconfig", text(format!("{{{}}}", relations.join(",")))),
                 ("extcondition", text(format!("{{{}}}", vec!["\"\""; relations.len()].join(",")))),

@@ -10,10 +10,23 @@ use catalog::{
 };
 use pg::ObjectKind;
 
-use crate::access::privileges;
+use crate::{access::privileges, scan::Selection};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_namespace");
+    if selection.has_general_rows() {
+        push_initial_schemas(&mut rows, selection.snapshot);
+    }
+
+    let schemas = selection.of_kind(ObjectKind::Schema).filter(|schema| !schema.is_initial_schema());
+    for schema in schemas.chain(selection.of_kind(ObjectKind::TemporarySchema)) {
+        rows.push(&[("oid", oid(schema.id)), ("nspname", text(&schema.name)), ("nspowner", oid(oids::OWNER))]);
+    }
+    Ok(rows)
+}
+
+/// Adds the schemas of a new database.
+fn push_initial_schemas(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
     for id in [oids::PG_CATALOG_NAMESPACE, oids::PUBLIC_NAMESPACE, oids::INFORMATION_NAMESPACE] {
         let name = if id == oids::PUBLIC_NAMESPACE { snapshot.initial_schema() } else { oids::namespace_name(id) };
         let Some(name) = name else { continue };
@@ -24,20 +37,4 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         rows.push(&[("oid", oid(id)), ("nspname", text(name)), ("nspowner", oid(owner)), ("nspacl", text(privileges))]);
     }
     rows.push(&[("oid", oid(oids::TOAST_NAMESPACE)), ("nspname", text("pg_toast")), ("nspowner", oid(oids::OWNER))]);
-
-    for schema in oids::temporary_schemas(snapshot) {
-        rows.push(&[("oid", oid(oids::temporary(schema))), ("nspname", text(schema)), ("nspowner", oid(oids::OWNER))]);
-        let toast = oids::temporary_toast(schema);
-        let name = catalog::toast::temporary_schema(schema);
-        rows.push(&[("oid", oid(toast)), ("nspname", text(name)), ("nspowner", oid(oids::OWNER))]);
-    }
-
-    for schema in snapshot.objects().filter(|object| object.kind == ObjectKind::Schema && !object.is_initial_schema()) {
-        rows.push(&[
-            ("oid", oid(oids::view(schema.id))),
-            ("nspname", text(schema.name.as_str())),
-            ("nspowner", oid(oids::OWNER)),
-        ]);
-    }
-    Ok(rows)
 }

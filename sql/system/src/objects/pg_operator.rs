@@ -1,6 +1,6 @@
 //! `pg_operator`, and the operator classes and families with their members.
 
-use catalog::{CatalogSnapshot, error::SqlResult, oids::OWNER, system_table::SystemTable};
+use catalog::{error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
 use pg::{
     Value,
     catalog::{
@@ -8,22 +8,22 @@ use pg::{
     },
 };
 
-use super::user_objects;
-use crate::{builtin, row::row};
+use crate::{row::row, scan::Selection};
 
-/// Builds a table from its built-in rows and the user-defined rows of one kind.
+/// Builds a table from the user-defined rows of one kind.
 fn table<R: CatalogRow>(
-    snapshot: &CatalogSnapshot,
+    selection: Selection<'_>,
     name: &str,
     convert: impl Fn(&R) -> Vec<Value>,
 ) -> SqlResult<SystemTable> {
-    let mut table = builtin::table(name);
-    table.extend(user_objects::rows::<R>(snapshot)?.iter().map(|row| convert(row)).collect());
+    let mut table = SystemTable::of(PG_CATALOG, name);
+    table.extend(selection.rows::<R>()?.iter().map(|row| convert(row)).collect());
     Ok(table)
 }
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_operator", |stored: &Operator| {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
+    table(selection, "pg_operator", |stored: &Operator| {
         let linked = snapshot.operator(stored.oid);
         let operator = linked.as_deref().unwrap_or(stored);
         row![
@@ -46,22 +46,22 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     })
 }
 
-pub fn classes(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_opclass", |class: &OperatorClass| {
+pub fn classes(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    table(selection, "pg_opclass", |class: &OperatorClass| {
         let OperatorClass { oid, namespace, method, family, input_type, key_type, .. } = *class;
         let is_default = class.is_default || pg::index_classes::is_undeclared_default(&class.name);
         row![oid, method, &class.name, namespace, OWNER, family, input_type, is_default, key_type]
     })
 }
 
-pub fn families(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_opfamily", |family: &OperatorFamily| {
+pub fn families(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    table(selection, "pg_opfamily", |family: &OperatorFamily| {
         row![family.oid, family.method, &family.name, family.namespace, OWNER]
     })
 }
 
-pub fn family_operators(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_amop", |member: &FamilyOperator| {
+pub fn family_operators(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    table(selection, "pg_amop", |member: &FamilyOperator| {
         let FamilyOperator { oid, family, method, left, right, strategy, operator, sort_family, .. } = *member;
         row![
             oid,
@@ -77,8 +77,8 @@ pub fn family_operators(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     })
 }
 
-pub fn family_functions(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_amproc", |member: &FamilyFunction| {
+pub fn family_functions(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    table(selection, "pg_amproc", |member: &FamilyFunction| {
         row![member.oid, member.family, member.left, member.right, member.number, member.function]
     })
 }

@@ -1,6 +1,6 @@
 //! `pg_proc`, `pg_aggregate` and `pg_language`: functions, and the languages that they are written in.
 
-use catalog::{CatalogSnapshot, error::SqlResult, oids::OWNER, system_table::SystemTable};
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
 use pg::{
     Value,
     catalog::{
@@ -9,23 +9,29 @@ use pg::{
     },
 };
 
-use super::user_objects;
 use crate::{
     builtin,
     functions::expression_placeholder,
     row::{array, row, vector},
+    scan::Selection,
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let mut table = SystemTable::of(PG_CATALOG, "pg_proc");
+    table.extend(selection.rows::<Function>()?.iter().map(|function| function_row(function)).collect());
+    Ok(table)
+}
+
+/// The built-in functions.
+pub fn builtin_rows() -> SystemTable {
     let mut table = builtin::table("pg_proc");
     if let Some(defaults) = table.place("proargdefaults") {
         for row in table.rows_mut().iter_mut().filter(|row| !row[defaults].is_null()) {
             row[defaults] = Value::Text(expression_placeholder(row[0].as_oid().unwrap_or_default()));
         }
     }
-    let user_functions = user_objects::rows::<Function>(snapshot)?;
-    table.extend(library_functions().iter().chain(&user_functions).map(|function| function_row(function)).collect());
-    Ok(table)
+    table.extend(library_functions().iter().map(|function| function_row(function)).collect());
+    table
 }
 
 pub(crate) fn function_row(function: &Function) -> Vec<Value> {
@@ -67,9 +73,9 @@ pub(crate) fn function_row(function: &Function) -> Vec<Value> {
     ]
 }
 
-pub fn aggregates(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut table = builtin::table("pg_aggregate");
-    table.extend(user_objects::rows::<Aggregate>(snapshot)?.iter().map(|aggregate| aggregate_row(aggregate)).collect());
+pub fn aggregates(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let mut table = SystemTable::of(PG_CATALOG, "pg_aggregate");
+    table.extend(selection.rows::<Aggregate>()?.iter().map(|aggregate| aggregate_row(aggregate)).collect());
     Ok(table)
 }
 

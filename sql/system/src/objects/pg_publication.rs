@@ -23,7 +23,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication");
     for (object, publication) in snapshot.publications() {
         rows.push(&[
-            ("oid", oid(oids::view(object.id))),
+            ("oid", oid(object.id)),
             ("pubname", text(&object.name)),
             ("puballtables", truth(publication.all_tables)),
             ("pubinsert", truth(publication.insert)),
@@ -42,7 +42,7 @@ pub fn schemas(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_namespace");
     for publication in snapshot.of_kind(ObjectKind::Publication) {
         for member in snapshot.listed_schemas(publication.id) {
-            let row = [oids::view(member.id), oids::view(publication.id), oids::schema_of(snapshot, &member.schema)];
+            let row = [member.id, publication.id, oids::schema_of(snapshot, &member.schema)];
             rows.extend(vec![row.map(Value::Oid).to_vec()]);
         }
     }
@@ -54,7 +54,7 @@ pub fn relations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_rel");
     for publication in snapshot.of_kind(ObjectKind::Publication) {
         for (member, table, listed) in snapshot.listed_tables(publication.id) {
-            let ids = [oids::view(member.id), oids::view(publication.id), oids::of(table.id)].map(Value::Oid);
+            let ids = [member.id, publication.id, table.id].map(Value::Oid);
             let clauses =
                 [filter_tree(table, Some(listed)).map_or(Value::Null, Value::Text), column_numbers(&listed.columns)];
             rows.extend(vec![ids.into_iter().chain(clauses).collect()]);
@@ -97,8 +97,8 @@ pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Ro
         for (table, listed) in snapshot.published_tables(object) {
             let columns = table.visible().filter(|(_, column)| publication.sends(column, listed));
             let columns = column_numbers(&Vec::from_iter(columns.map(|(_, column)| column.id)));
-            let publication_oid = Value::Oid(oids::view(object.id));
-            let table_oid = Value::Oid(oids::of(table.id));
+            let publication_oid = Value::Oid(object.id);
+            let table_oid = Value::Oid(table.id);
             rows.push((
                 table.id,
                 vec![publication_oid, table_oid, columns, filter_tree(table, listed).map_or(Value::Null, Value::Text)],

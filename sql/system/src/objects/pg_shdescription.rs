@@ -4,28 +4,36 @@ use catalog::{
     CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, oid, text},
 };
 
-/// The name and the `pg_class.oid` of a shared system table.
-type SharedCatalog = (&'static str, u32);
+/// `pg_class.oid` of `pg_authid`.
+const PG_AUTHID: u32 = 1260;
+/// `pg_class.oid` of `pg_database`.
+const PG_DATABASE: u32 = 1262;
 
-/// Returns each comment as (system table, oid of the commented object, text).
-pub fn comments(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (SharedCatalog, u32, &str)> {
-    let roles = snapshot.roles();
-    let of_databases = roles
-        .database_comments
-        .iter()
-        .map(|(id, comment)| (("pg_database", 1262), oids::database(*id), comment.as_str()));
-    of_databases
-        .chain(roles.all.iter().filter_map(|role| Some((("pg_authid", 1260), role.oid, role.comment.as_deref()?))))
+/// Returns the comment on the row with this oid in the shared system table `table`.
+pub fn comment<'a>(snapshot: &'a CatalogSnapshot, table: &str, oid: u32) -> Option<&'a str> {
+    match table {
+        "pg_database" => snapshot.database_by_id(oid)?.comment.as_deref(),
+        "pg_authid" => snapshot.roles().by_oid(oid)?.comment.as_deref(),
+        _ => None,
+    }
 }
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdescription");
-    for ((_, class), subject, comment) in comments(snapshot) {
-        rows.push(&[("objoid", oid(subject)), ("classoid", oid(class)), ("description", text(comment))]);
+    let mut push = |class: u32, subject: u32, comment: &Option<String>| {
+        if let Some(comment) = comment {
+            rows.push(&[("objoid", oid(subject)), ("classoid", oid(class)), ("description", text(comment))]);
+        }
+    };
+
+    for database in snapshot.databases() {
+        push(PG_DATABASE, database.id, &database.comment);
+    }
+    for role in snapshot.roles().iter() {
+        push(PG_AUTHID, role.oid, &role.comment);
     }
     Ok(rows)
 }

@@ -4,7 +4,6 @@ use catalog::{
     CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, oid, text, truth},
     types::Datum,
 };
@@ -28,7 +27,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             "f"
         };
         let columns = [
-            ("oid", oid(oids::view(object.id))),
+            ("oid", oid(object.id)),
             ("subdbid", oid(snapshot.own_database().oid)),
             ("subskiplsn", text(format!("{:X}/{:X}", subscription.skip_lsn >> 32, subscription.skip_lsn as u32))),
             ("subname", text(&object.name)),

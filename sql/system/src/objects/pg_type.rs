@@ -1,39 +1,37 @@
 //! `pg_type` and `pg_range`: PostgreSQL's types, users' types, and the row type of each relation.
 
 use std::{
-    collections::BTreeSet,
-    sync::{Arc, LazyLock},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    sync::Arc,
 };
 
 use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
 use pg::{
     ObjectKind, Value,
-    catalog::{Catalog, Type, TypeFunctions, TypeKind, extension_types},
+    catalog::{Catalog, Part, Type, TypeFunctions, TypeKind, extension_types},
 };
 
-use super::user_objects;
 use crate::{
-    builtin,
     functions::definitions::{expand, expression_placeholder},
     row::row,
+    scan::Selection,
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    static BUILTIN: LazyLock<pg::Rows> = LazyLock::new(|| {
-        pg::catalog::builtin::types().map(|data_type| type_row(&data_type, data_type.functions, None)).collect()
-    });
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
-    rows.extend(BUILTIN.clone());
+/// The length in bytes from which the name of a type's array may be cut or numbered.
+const LONG_NAME_BYTES: usize = 58;
 
-    let mut tables = Vec::from_iter(snapshot.tables().map(|table| pg::oids::oid_of(table.id)));
-    tables.sort_unstable();
-    let views = snapshot.of_kind(ObjectKind::View).map(|view| pg::oids::oid_of_relation(view.id));
-    let row_types =
-        tables.into_iter().chain(views).flat_map(|oid| [pg::oids::row_type_array(oid), pg::oids::row_type(oid)]);
-    let mut user_types: Vec<Arc<Type>> =
-        row_types.filter_map(|oid| snapshot.type_of(oid)).chain(user_objects::types(snapshot)?).collect();
-    user_types.sort_by_key(|row| row.oid);
-    name_arrays(&mut user_types);
+/// PostgreSQL's types.
+pub fn builtin_rows() -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
+    rows.extend(pg::catalog::builtin::types().map(|row| type_row(&row, row.functions, None)).collect());
+    rows
+}
+
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
+    let mut user_types = types_of(selection)?;
+    rename_contested_arrays(snapshot, &mut user_types)?;
 
     for data_type in user_types {
         let is_extension = extension_types::is_base_type(&data_type);
@@ -49,6 +47,56 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         rows.extend(vec![type_row(&data_type, functions, default)]);
     }
     Ok(rows)
+}
+
+/// Returns the types of the selected descriptors, ordered by oid.
+fn types_of(selection: Selection<'_>) -> SqlResult<Vec<Arc<Type>>> {
+    let of_tables = selection.tables().flat_map(|table| [table.row_type_array(), table.row_type()]);
+    let views = selection.of_kind(ObjectKind::View);
+    let of_views = views.flat_map(|view| [Part::Array, Part::RowType].map(|part| view.part_oid(&part)));
+
+    let mut types = selection.types()?;
+    types.extend(of_tables.chain(of_views).filter_map(|oid| selection.snapshot.type_of(oid)));
+    types.sort_by_key(|row| row.oid);
+    Ok(types)
+}
+
+/// Returns true if only the array of the type `element` can be an array with the name `_element`.
+pub(crate) fn has_plain_array_name(element: &str) -> bool {
+    !element.starts_with('_') && element.len() < LONG_NAME_BYTES
+}
+
+/// Gives each array whose name another type may want the name that it has among all types of its schema.
+fn rename_contested_arrays(snapshot: &CatalogSnapshot, types: &mut [Arc<Type>]) -> SqlResult<()> {
+    let mut types_by_schema = BTreeMap::new();
+    for array in types.iter_mut().filter(|row| row.is_array()) {
+        let Some(schema) = Catalog::schema(snapshot, array.namespace) else { continue };
+        let is_plain = array.name.strip_prefix('_').is_some_and(has_plain_array_name);
+        let owner = snapshot.owner_of(array.oid);
+        if is_plain && snapshot.ids_named(&schema.name, &array.name).all(|id| Some(id) == owner) {
+            continue;
+        }
+
+        let neighbours = match types_by_schema.entry(array.namespace) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(contested_types(snapshot, &schema.name)?),
+        };
+        if let Some(renamed) = neighbours.iter().find(|row| row.oid == array.oid) {
+            *array = Arc::clone(renamed);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the types of a schema that may compete for a name, with their final names.
+fn contested_types(snapshot: &CatalogSnapshot, schema: &str) -> SqlResult<Vec<Arc<Type>>> {
+    let is_contested =
+        |name: &str| !has_plain_array_name(name) || snapshot.ids_named(schema, &format!("_{name}")).next().is_some();
+    let ids = snapshot.ids_in_schema(schema).filter(|id| snapshot.by_id(*id).is_none_or(|it| is_contested(&it.name)));
+
+    let mut types = types_of(Selection { snapshot, ids: &Vec::from_iter(BTreeSet::from_iter(ids)) })?;
+    name_arrays(&mut types);
+    Ok(types)
 }
 
 /// Makes the names of array types unique in their schemas. An array gives way to another type by a further underscore,
@@ -112,7 +160,7 @@ pub(crate) fn type_row(data_type: &Type, functions: TypeFunctions, default: Opti
     ]
 }
 
-pub fn ranges(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn ranges(selection: Selection<'_>) -> SqlResult<SystemTable> {
     let convert = |data_type: &Arc<Type>| {
         let range = data_type.range()?;
         Some(row![
@@ -125,7 +173,7 @@ pub fn ranges(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             range.difference
         ])
     };
-    let mut table = builtin::table("pg_range");
-    table.extend(user_objects::types(snapshot)?.iter().filter_map(convert).collect());
+    let mut table = SystemTable::of(PG_CATALOG, "pg_range");
+    table.extend(selection.types()?.iter().filter_map(convert).collect());
     Ok(table)
 }

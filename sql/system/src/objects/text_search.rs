@@ -3,8 +3,7 @@
 use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
 use pg::catalog::{CatalogRow, TextSearchConfiguration, TextSearchDictionary, TextSearchTemplate, builtin};
 
-use super::user_objects;
-use crate::row::row;
+use crate::{row::row, scan::Selection};
 
 /// Builds a table from the built-in and the user-defined objects of one kind.
 fn table<R: CatalogRow>(
@@ -13,7 +12,8 @@ fn table<R: CatalogRow>(
     convert: impl Fn(&R) -> pg::Rows,
 ) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, name);
-    let user_rows = user_objects::rows::<R>(snapshot)?;
+    let ids = Vec::from_iter(snapshot.objects_with(R::CLASS));
+    let user_rows = Selection { snapshot, ids: &ids }.rows::<R>()?;
     table.extend(builtin::text_search().all::<R>().chain(&user_rows).flat_map(|row| convert(row)).collect());
     Ok(table)
 }

@@ -1,6 +1,6 @@
-//! What the system tables show of user-defined objects: their typed rows, their expressions and their comments.
+//! What the system tables show of user-defined objects: their comments, and the numbers of their columns.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use analyzer::ddl::comment::CommentTarget;
 use catalog::{
@@ -11,13 +11,14 @@ use catalog::{
 };
 use pg::{
     Address, ObjectKind, Value,
-    catalog::{
-        Catalog, CatalogRow, Comment, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_POLICY, PG_PROC,
-        Relation, Type, extension_types,
-    },
+    catalog::{Catalog, Comment, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_POLICY, PG_PROC},
 };
 
-use crate::{builtin, row::row};
+use crate::{
+    builtin,
+    row::row,
+    scan::{GENERAL, Selection, rows_in},
+};
 
 /// `pg_extension.oid` of PL/pgSQL.
 pub const PLPGSQL_EXTENSION: u32 = 13_559;
@@ -62,102 +63,73 @@ pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Opti
     }
 }
 
-/// Returns the rows of one kind in the objects with these ids. Fails for an unreadable definition without an outline,
-/// because leaving that object out would let pg_dump succeed with an incomplete dump.
-fn rows_in<R: CatalogRow>(snapshot: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<Vec<Arc<R>>> {
-    let mut rows = Vec::new();
-    for id in ids {
-        rows.extend(snapshot.definition_or_outline(id)?.all::<R>().cloned());
-    }
-
-    rows.sort_by_key(|row| row.oid());
-    Ok(rows)
-}
-
-/// Returns the rows of one kind of all objects other than tables and sequences, ordered by oid.
-pub(crate) fn rows<R: CatalogRow>(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<R>>> {
-    rows_in(snapshot, snapshot.objects_with(R::CLASS))
-}
-
-/// Returns the types of CREATE TYPE and CREATE DOMAIN, with their arrays and multiranges.
-pub(crate) fn types(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<Type>>> {
-    rows_in(snapshot, snapshot.of_kind(ObjectKind::Type).map(|object| object.id))
-}
-
-/// Returns the base types of extensions.
-pub(crate) fn base_types(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<Type>>> {
-    Ok(types(snapshot)?.into_iter().filter(|row| extension_types::is_base_type(row)).collect())
-}
-
-/// Returns the views and the relations of composite types.
-pub(crate) fn relations(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<Relation>>> {
-    rows(snapshot)
-}
-
 /// Returns the `attnum` of each of these columns of a relation.
 pub(crate) fn column_numbers(snapshot: &CatalogSnapshot, relation: u32, names: &[String]) -> Vec<i16> {
     let relation = Catalog::relation(snapshot, relation);
     names.iter().filter_map(|name| Some(relation.as_ref()?.column_named(name)?.1.number)).collect()
 }
 
-/// Returns the COMMENT ON texts of user-defined objects. `oid` is a hint that only this object's comments are needed;
-/// the result may still include others.
-pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<Vec<Description>> {
-    let holders: Vec<&Object> = match oid {
-        Some(oid) if let Some(id) = pg::oids::object_of(oid) => Vec::from_iter(snapshot.object(id)),
-        Some(oid) if let Some(id) = pg::oids::table_of(oid) => {
-            let users = snapshot.users_of(snapshot.table_with(oid).map_or(id, |table| table.id));
-            users.filter(|user| user.kind == ObjectKind::Note).collect()
-        }
-        Some(oid) if let Some(table) = snapshot.table_with(oid) => {
-            snapshot.users_of(table.id).filter(|user| user.kind == ObjectKind::Note).collect()
-        }
-        Some(oids::PUBLIC_NAMESPACE) => snapshot.of_kind(ObjectKind::Note).collect(),
-        Some(_) => Vec::new(),
-        None => snapshot.objects().collect(),
-    };
-    let mut descriptions = Vec::from_iter(holders.iter().filter_map(|note| read_note(note)));
-    descriptions.extend(holders.iter().filter_map(|holder| {
+/// Returns the COMMENT ON texts of the user-defined object with this oid, and perhaps of related objects.
+pub fn descriptions(snapshot: &CatalogSnapshot, oid: u32) -> SqlResult<Vec<Description>> {
+    let owner = snapshot.owner_of(oid).unwrap_or(GENERAL);
+    let notes = snapshot.attached_to(owner).filter(|object| object.kind == ObjectKind::Note);
+    let mut ids = Vec::from_iter(notes.map(|note| note.id));
+    if owner != GENERAL || [oids::PUBLIC_NAMESPACE, PLPGSQL_EXTENSION, PLPGSQL_LANGUAGE].contains(&oid) {
+        ids.push(owner);
+    }
+    descriptions_in(Selection { snapshot, ids: &ids })
+}
+
+/// Returns the COMMENT ON texts that the selected descriptors hold.
+pub(crate) fn descriptions_in(selection: Selection<'_>) -> SqlResult<Vec<Description>> {
+    let snapshot = selection.snapshot;
+    let notes = selection.objects().filter_map(read_note);
+    let mut descriptions = Vec::from_iter(notes.filter(|note| note.subject.oid != oids::PUBLIC_NAMESPACE));
+    descriptions.extend(selection.objects().filter_map(|holder| {
         Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
 
     // Only a definition of several statements can have a comment.
-    let commented = holders.iter().filter(|holder| holder.statements.len() > 1).map(|holder| holder.id);
-    let comments = rows_in::<Comment>(snapshot, commented.filter(|id| snapshot.definition_of(*id).is_ok()))?;
+    let commented = selection.objects().filter(|holder| holder.statements.len() > 1);
+    let comments = rows_in::<Comment>(snapshot, commented.filter(|holder| snapshot.definition_of(holder.id).is_ok()))?;
     descriptions
         .extend(comments.iter().map(|comment| Description { subject: comment.subject, text: comment.text.clone() }));
 
-    let description =
-        |oid, class, text: &str| Description { subject: Address { class, oid, column: 0 }, text: text.to_owned() };
-    if descriptions.iter().all(|description| description.subject.oid != oids::PUBLIC_NAMESPACE) {
-        descriptions.push(description(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT));
+    for extension in selection.of_kind(ObjectKind::Extension) {
+        descriptions.extend(extension.others.first().map(|text| description(extension.id, PG_EXTENSION, text)));
     }
-    let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
-    descriptions.extend(language.map(|(oid, class)| description(oid, class, "PL/pgSQL procedural language")));
-    descriptions.extend(
-        snapshot.of_kind(pg::ObjectKind::Extension).filter_map(|extension| {
-            Some(description(oids::view(extension.id), PG_EXTENSION, extension.others.first()?))
-        }),
-    );
-
-    if oid.is_none_or(|oid| pg::oids::id_of(oid).is_some() && snapshot.table_with(oid).is_none()) {
-        let policies = snapshot.policies().map(|(_, policy)| policy);
-        descriptions.extend(
-            policies.filter_map(|policy| Some(description(oids::of(policy.id), PG_POLICY, policy.comment.as_ref()?))),
-        );
+    for (_, policy) in selection.policies() {
+        descriptions.extend(policy.comment.as_ref().map(|text| description(policy.id, PG_POLICY, text)));
+    }
+    if selection.has_general_rows() {
+        let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
+        descriptions.extend(initial_schema_description(snapshot));
+        descriptions.extend(language.map(|(oid, class)| description(oid, class, "PL/pgSQL procedural language")));
     }
 
-    if snapshot.initial_schema().is_none() {
-        descriptions.retain(|description| description.subject.oid != oids::PUBLIC_NAMESPACE);
-    }
     descriptions.retain(|description| !description.text.is_empty());
     Ok(descriptions)
+}
+
+fn description(oid: u32, class: u32, text: &str) -> Description {
+    Description { subject: Address { class, oid, column: 0 }, text: text.to_owned() }
+}
+
+/// Returns the comment on the schema that a new database has as `public`, unless that was dropped.
+fn initial_schema_description(snapshot: &CatalogSnapshot) -> Option<Description> {
+    snapshot.initial_schema()?;
+
+    // A note is named after the address of its subject.
+    let name = format!("{PG_NAMESPACE}_{}_0", oids::PUBLIC_NAMESPACE);
+    let mut notes = snapshot.candidates(&name).filter_map(|id| read_note(snapshot.object(id)?));
+    let note = notes.find(|note| note.subject.oid == oids::PUBLIC_NAMESPACE);
+    Some(note.unwrap_or_else(|| description(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT)))
 }
 
 /// Returns the address of the table, column, index or constraint that a COMMENT statement names. Fails with 42703 for a
 /// missing column, 42704 for a missing constraint, and 42P01 for a missing index.
 pub fn subject_in(table: &TableDescriptor, commented: &CommentTarget) -> SqlResult<Address> {
-    let whole = Address::relation(oids::of(table.id));
+    let whole = Address::relation(table.id);
     match commented {
         CommentTarget::Column(_, name) => Ok(Address { column: table.columns[table.place_of(name)?].id, ..whole }),
         CommentTarget::Relation(Class::Index, (_, name)) => {

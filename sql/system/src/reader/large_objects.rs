@@ -57,11 +57,12 @@ pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemT
     Ok(table)
 }
 
-/// Returns a copy of `pg_description` with the comments on large objects, or `None` if there are none.
-pub async fn with_comments(descriptions: &SystemTable, objects: &LargeObjects) -> SqlResult<Option<SystemTable>> {
+/// Returns the rows of `pg_description` for the comments on large objects.
+pub async fn comments(objects: &LargeObjects) -> SqlResult<SystemTable> {
     let row = |(oid, text)| vec![Value::Oid(oid), Value::Oid(PG_LARGEOBJECT), Value::Int4(0), Value::Text(text)];
-    let rows = Vec::from_iter(objects.comments().await?.into_iter().map(row));
-    Ok(with_extra_rows(descriptions, rows))
+    let mut table = SystemTable::of(PG_CATALOG, "pg_description");
+    table.extend(objects.comments().await?.into_iter().map(row).collect());
+    Ok(table)
 }
 
 /// Returns a copy of `pg_shdepend` with the owners and grantees of large objects, or `None` if there are none.

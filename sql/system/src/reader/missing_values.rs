@@ -1,23 +1,23 @@
 //! `pg_attribute.attmissingval`: the value of a column in the rows that were stored before the column was added.
 
-use std::sync::Arc;
-
-use catalog::{CatalogSnapshot, error::SqlResult, oids, system_table::SystemTable, types::values};
+use catalog::{error::SqlResult, system_table::SystemTable, types::values};
 use pg::Value;
 use table::codec::table::value_of;
 
-/// Returns `pg_attribute` with `attmissingval` filled in, as a session with the settings `session_snapshot` shows it.
+use crate::scan::Selection;
+
+/// Fills in `attmissingval` in the rows of `selection`, as a session with the settings `session_snapshot` shows it.
 pub(super) fn fill_missing_values(
-    mut pg_attribute: Arc<SystemTable>,
-    snapshot: &CatalogSnapshot,
+    pg_attribute: &mut SystemTable,
+    selection: Selection<'_>,
     session_snapshot: &pg::SessionSnapshot,
-) -> SqlResult<Arc<SystemTable>> {
+) -> SqlResult<()> {
     let [number, target] =
         ["attnum", "attmissingval"].map(|name| pg_attribute.place(name).expect("a column of pg_attribute"));
 
     let mut missing_values = Vec::new();
-    for table in snapshot.tables().filter(|table| table.shows_missing_values()) {
-        for row in pg_attribute.find("attrelid", &Value::Oid(oids::of(table.id))).unwrap_or_default() {
+    for table in selection.tables().filter(|table| table.shows_missing_values()) {
+        for row in pg_attribute.find("attrelid", &[Value::Oid(table.id)]).unwrap_or_default() {
             let id = pg_attribute.rows()[row][number].as_i64();
             let column = table
                 .columns
@@ -36,7 +36,7 @@ pub(super) fn fill_missing_values(
     }
 
     for (row, value) in missing_values {
-        Arc::make_mut(&mut pg_attribute).rows_mut()[row][target] = value;
+        pg_attribute.rows_mut()[row][target] = value;
     }
-    Ok(pg_attribute)
+    Ok(())
 }

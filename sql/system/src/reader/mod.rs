@@ -13,14 +13,14 @@ use catalog::{
     error::{SqlError, SqlResult},
     large_object::LargeObjects,
     name::PG_CATALOG,
-    system_table::SystemTable,
+    system_table::{FixedSource, ScanHost, SystemSource, SystemTable},
     types::PgType,
 };
 use gateway::sequence::Sequences;
 use pg::Value;
 use planner::plan::{SystemRelation, SystemScan};
 
-use crate::cluster;
+use crate::{cluster, own_schema, scan::Selection};
 
 /// PostgreSQL's page size, which is the unit of `pg_class.relpages`.
 pub const PAGE_BYTES: u64 = 8192;
@@ -43,8 +43,64 @@ pub fn reads_samples(scan: &SystemScan) -> bool {
     matches!(name.as_str(), "pg_stats" | "pg_statistic") || statistics_objects::NAMES.contains(&name.as_str())
 }
 
-/// Returns all rows of the system table, system view or sequence that `scan` reads. Fails with 0A000 for a system table
-/// that FlareDB does not implement. `lists_own_schema` adds the rows about the schema `flaredb` and its members.
+/// What a scan reads of a system table besides the catalog.
+pub(crate) struct StoredData {
+    kind: StoredKind,
+    client: kv::Client,
+    session_snapshot: pg::SessionSnapshot,
+}
+
+#[derive(Clone, Copy)]
+enum StoredKind {
+    /// `pg_attribute.attmissingval`.
+    MissingValues,
+    /// `pg_class.reltuples` and `relpages`.
+    Sizes,
+    PgStatistic,
+    PgStats,
+}
+
+impl StoredKind {
+    fn of_scan(scan: &SystemScan, table: &str) -> Option<Self> {
+        let reads = |name: &str| scan.columns.iter().any(|(_, column)| column == name);
+        match table {
+            "pg_attribute" if reads("attmissingval") => Some(StoredKind::MissingValues),
+            "pg_class" if reads("reltuples") || reads("relpages") => Some(StoredKind::Sizes),
+            "pg_statistic" => Some(StoredKind::PgStatistic),
+            "pg_stats" => Some(StoredKind::PgStats),
+            _ => None,
+        }
+    }
+}
+
+impl StoredData {
+    /// Completes `rows`, which were built from `selection`.
+    pub fn fill(&self, rows: &mut SystemTable, selection: Selection<'_>, host: &dyn ScanHost) -> SqlResult<()> {
+        if selection.tables().next().is_none() {
+            return Ok(());
+        }
+
+        let mut result = Ok(());
+        let mut reading = Box::pin(async { result = self.read(rows, selection).await });
+        host.block_on(reading.as_mut())?;
+        drop(reading);
+        result
+    }
+
+    async fn read(&self, rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+        let StoredData { kind, client, session_snapshot } = self;
+        match kind {
+            StoredKind::MissingValues => missing_values::fill_missing_values(rows, selection, session_snapshot)?,
+            StoredKind::Sizes => statistics::fill_sizes(rows, selection, client).await?,
+            StoredKind::PgStatistic => *rows = statistics::pg_statistic(selection, session_snapshot, client).await?,
+            StoredKind::PgStats => *rows = statistics::pg_stats(selection, session_snapshot, client).await?,
+        }
+        Ok(())
+    }
+}
+
+/// Returns the source of the system table, system view or sequence that `scan` reads. Fails with 0A000 for a system
+/// table that FlareDB does not implement. `lists_own_schema` adds the rows about the schema `flaredb` and its members.
 pub async fn of_scan(
     scan: &SystemScan,
     lists_own_schema: bool,
@@ -52,7 +108,7 @@ pub async fn of_scan(
     session_snapshot: &pg::SessionSnapshot,
     sequences: &Sequences,
     txn: &kv::Txn,
-) -> SqlResult<Arc<SystemTable>> {
+) -> SqlResult<Box<dyn SystemSource>> {
     let (schema, name) = match &scan.relation {
         SystemRelation::Table { schema, name, .. } => (schema.as_str(), name.as_str()),
         SystemRelation::Sequence(sequence) => {
@@ -63,51 +119,43 @@ pub async fn of_scan(
                 ("is_called", PgType::Bool),
             ]);
             row.extend(vec![vec![Value::Int8(value.last), Value::Int8(0), Value::Bool(value.called)]]);
-            return Ok(Arc::new(row));
+            return Ok(FixedSource::boxed(row));
         }
     };
 
     if let Some(view) = View::named(schema, name) {
-        return Ok(Arc::new(cluster::fetch(view, txn.client(), snapshot).await?));
+        return Ok(FixedSource::boxed(cluster::fetch(view, txn.client(), snapshot).await?));
     }
-    if (schema, name) == (PG_CATALOG, "pg_stats") {
-        return statistics::pg_stats(snapshot, session_snapshot, txn.client()).await.map(Arc::new);
-    }
-    if (schema, name) == (PG_CATALOG, "pg_statistic") {
-        return statistics::pg_statistic(snapshot, session_snapshot, txn.client()).await.map(Arc::new);
-    }
-    if schema == PG_CATALOG && statistics_objects::NAMES.contains(&name) {
-        return statistics_objects::rows(name, snapshot, session_snapshot, txn.client()).await.map(Arc::new);
+    let unsupported = || SqlError::unsupported(format!("{schema}.{name}"));
+    if schema != PG_CATALOG {
+        return Err(unsupported());
     }
 
     let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
-    match (schema, name) {
-        (PG_CATALOG, "pg_largeobject_metadata") => {
-            return large_objects::metadata(&objects(), snapshot).await.map(Arc::new);
-        }
-        (PG_CATALOG, "pg_largeobject") => {
-            let with_data = scan.columns.iter().any(|(_, column)| column == "data");
-            return large_objects::pages(&objects(), with_data).await.map(Arc::new);
-        }
-        _ => {}
-    }
-
-    let table = if lists_own_schema {
-        crate::own_schema::table(snapshot, schema, name)?
-    } else {
-        crate::table(snapshot, schema, name)?
+    let Some(mut source) = crate::keyed_source(snapshot, name) else {
+        let rows = match name {
+            "pg_largeobject_metadata" => large_objects::metadata(&objects(), snapshot).await?,
+            "pg_largeobject" => {
+                let with_data = scan.columns.iter().any(|(_, column)| column == "data");
+                large_objects::pages(&objects(), with_data).await?
+            }
+            _ if statistics_objects::NAMES.contains(&name) => {
+                statistics_objects::rows(name, snapshot, session_snapshot, txn.client()).await?
+            }
+            _ => crate::small_table(snapshot, name)?.ok_or_else(unsupported)?,
+        };
+        return Ok(FixedSource::boxed(rows));
     };
-    let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
 
-    if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
-        return missing_values::fill_missing_values(table, snapshot, session_snapshot);
+    if let Some(rows) = own_schema::rows(name).filter(|_| lists_own_schema) {
+        source.add_builtin_rows(rows);
     }
     if name == "pg_description" {
-        return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));
+        source.add_fixed_rows(Arc::new(large_objects::comments(&objects()).await?));
     }
-    if name == "pg_class" && scan.columns.iter().any(|(_, column)| matches!(column.as_str(), "reltuples" | "relpages"))
-    {
-        return statistics::with_sizes(&table, snapshot, txn.client()).await.map(Arc::new);
+    if let Some(kind) = StoredKind::of_scan(scan, name) {
+        let client = txn.client().clone();
+        source.set_stored_data(StoredData { kind, client, session_snapshot: session_snapshot.clone() });
     }
-    Ok(table)
+    Ok(Box::new(source))
 }

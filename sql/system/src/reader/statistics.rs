@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::{
-    CatalogSnapshot, Table, error::SqlResult, indexes, name::PG_CATALOG, oids, role::acl, system_table::SystemTable,
-    types::PgType,
+    Table, error::SqlResult, indexes, name::PG_CATALOG, oids, role::acl, system_table::SystemTable, types::PgType,
 };
 use pg::{Array, SessionSnapshot, Value};
 use table::statistics::{
@@ -15,29 +14,31 @@ use table::statistics::{
 };
 
 use super::PAGE_BYTES;
+use crate::scan::Selection;
 
-/// Returns `pg_class` with `reltuples` and `relpages` filled in for the tables that ANALYZE has sampled.
-pub async fn with_sizes(
-    pg_class: &SystemTable,
-    snapshot: &CatalogSnapshot,
-    client: &kv::Client,
-) -> SqlResult<SystemTable> {
-    let summaries = statistics::summaries(client).await?;
-    let partitioned_rows = statistics::partitioned::row_counts(client).await?;
+/// Fills in `reltuples` and `relpages` in the rows of `pg_class` for the selected tables that ANALYZE has sampled.
+pub async fn fill_sizes(pg_class: &mut SystemTable, selection: Selection<'_>, client: &kv::Client) -> SqlResult<()> {
+    let (partitioned, stored): (Vec<_>, Vec<_>) =
+        selection.tables().partition(|table| table.family.partitioned_by.is_some());
+    let storage_ids = Vec::from_iter(stored.iter().map(|table| table.storage_id));
+    let partitioned_ids = Vec::from_iter(partitioned.iter().map(|table| table.id));
+    let database = selection.snapshot.database_id();
+    let summaries = statistics::summaries(client, &storage_ids).await?;
+    let partitioned_rows = statistics::partitioned::row_counts(client, database, &partitioned_ids).await?;
+
     let size = |table: &Table| {
         if table.family.partitioned_by.is_some() {
-            return Some((oids::of(table.id), (*partitioned_rows.get(&table.id)?, -1)));
+            return Some((table.id, (*partitioned_rows.get(&table.id)?, -1)));
         }
         let (rows, bytes) = summaries.get(&table.storage_id)?.latest_size();
         let pages = i32::try_from(bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
-        Some((oids::of(table.id), (rows, pages)))
+        Some((table.id, (rows, pages)))
     };
-    let by_oid = BTreeMap::from_iter(snapshot.tables().filter_map(size));
+    let by_oid = BTreeMap::from_iter(selection.tables().filter_map(size));
 
-    let mut sized = pg_class.clone();
     let [oid, tuples, pages] =
-        ["oid", "reltuples", "relpages"].map(|name| sized.place(name).expect("a column of pg_class"));
-    for row in sized.rows_mut() {
+        ["oid", "reltuples", "relpages"].map(|name| pg_class.place(name).expect("a column of pg_class"));
+    for row in pg_class.rows_mut() {
         if let Value::Oid(oid) = row[oid]
             && let Some((row_count, page_count)) = by_oid.get(&oid)
         {
@@ -45,7 +46,7 @@ pub async fn with_sizes(
             row[pages] = Value::Int4(*page_count);
         }
     }
-    Ok(sized)
+    Ok(())
 }
 
 /// Returns a one-dimensional array, or NULL if there are no values.
@@ -176,7 +177,7 @@ impl ColumnStatistics {
     fn new(table: &Table, record: &ColumnRecord, session_snapshot: &SessionSnapshot) -> Option<Self> {
         let (relation, name, reads, collation) = if record.index == 0 {
             let (at, column) = table.visible().find(|(_, column)| column.id == record.number)?;
-            ((oids::of(table.id), table.name.clone()), column.name.clone(), vec![at], table.collation_of(column))
+            ((table.id, table.name.clone()), column.name.clone(), vec![at], table.collation_of(column))
         } else {
             let index = indexes::of(table).find(|index| index.oid == record.index)?;
             let at = (record.number as usize).checked_sub(1)?;
@@ -206,14 +207,14 @@ async fn table_statistics(
     Ok(records.iter().filter_map(|record| ColumnStatistics::new(table, record, session_snapshot)).collect())
 }
 
-/// Builds `pg_statistic`, which only superusers may read.
+/// Builds the selected rows of `pg_statistic`, which only superusers may read.
 pub async fn pg_statistic(
-    snapshot: &CatalogSnapshot,
+    selection: Selection<'_>,
     session_snapshot: &SessionSnapshot,
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_statistic");
-    for table in Vec::from_iter(snapshot.tables()) {
+    for table in Vec::from_iter(selection.tables()) {
         let row = |statistics: ColumnStatistics| {
             statistics.distribution.catalog_row(statistics.relation.0, statistics.column.0, statistics.inherited)
         };
@@ -222,14 +223,16 @@ pub async fn pg_statistic(
     Ok(rows)
 }
 
-/// Builds `pg_stats`. It omits columns that the user may not read, and tables whose row security applies to the user.
+/// Builds the selected rows of `pg_stats`. It omits columns that the user may not read, and tables whose row security
+/// applies to the user.
 pub async fn pg_stats(
-    snapshot: &CatalogSnapshot,
+    selection: Selection<'_>,
     session_snapshot: &SessionSnapshot,
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
-    for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
+    for table in Vec::from_iter(selection.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
         let mut columns = table_statistics(table, session_snapshot, client).await?;
         columns.retain(|column| snapshot.check_columns(table, &column.source_columns, acl::SELECT).is_ok());
 

@@ -62,7 +62,7 @@ pub async fn rows(
     }
 
     let ids = Vec::from_iter(objects.iter().map(|(object, _)| object.id));
-    let records = statistics::read_objects(client, &ids).await?;
+    let records = statistics::read_objects(client, snapshot.database_id(), &ids).await?;
 
     let mut rows = SystemTable::of(PG_CATALOG, name);
     for ((object, table), record) in objects.into_iter().zip(records) {
@@ -164,7 +164,7 @@ impl StatisticsObjectData<'_> {
             self.expression_distributions()?.into_iter().map(|expression| expression.catalog_row(0, 0, false));
 
         Ok(vec![
-            Value::Oid(pg::oids::oid_of_relation(self.object.id)),
+            Value::Oid(self.object.id),
             Value::Bool(self.inherited),
             counts,
             dependencies,

@@ -8,16 +8,17 @@ use pg::{
 };
 
 use super::internal_triggers;
+use crate::scan::Selection;
 
 /// The oid of `pg_trigger`.
 const TRIGGERS: u32 = 2620;
 
-/// Returns the rows of `pg_depend` for the internal objects of all tables.
-pub(crate) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
+/// Returns the rows of `pg_depend` for the internal objects of the selected tables.
+pub(crate) fn dependencies(selection: Selection<'_>) -> Vec<Dependency> {
     let mut rows = Vec::new();
     let mut add = |dependent, kind, referenced| rows.push(Dependency { dependent, referenced, kind });
-    for table in catalog.tables() {
-        for trigger in internal_triggers::of(catalog, table) {
+    for table in selection.tables() {
+        for trigger in internal_triggers::of(selection.snapshot, table) {
             let constraint = Address::new(PG_CONSTRAINT, trigger.constraint);
             add(Address::new(TRIGGERS, trigger.oid), DependencyKind::Internal, constraint);
         }

@@ -1,23 +1,18 @@
 //! The internal triggers by which PostgreSQL enforces foreign keys and deferrable constraints. They are derived from
 //! the constraints, for `pg_trigger`. Pure logic, without I/O.
 //!
-//! A trigger's oid is that of its constraint's id plus one of the offsets below.
+//! A trigger's oid is stored in the table that holds its constraint.
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table,
     descriptor::{
         TemporalKey,
         foreign_key::{Action, Deferral},
+        parts::{TablePart, TriggerRole},
     },
     name::quoted,
     oids,
 };
-
-const ACTION_ON_DELETE: u32 = 1;
-const ACTION_ON_UPDATE: u32 = 2;
-const CHECK_ON_INSERT: u32 = 3;
-const CHECK_ON_UPDATE: u32 = 4;
-const RECHECK: u32 = 2;
 
 /// The events of a row-level AFTER trigger, as `pg_trigger.tgtype` and in SQL.
 type Events = (i16, &'static str);
@@ -94,29 +89,36 @@ pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTri
     let mut triggers = recheck_triggers(table);
     for (child, key) in catalog.keys_on(table) {
         if key.enforced && key.parent == table.id && catalog.inherited_key(child, key).is_none() {
-            triggers.extend(action_triggers(child, table, key, key.id, None));
+            triggers.extend(action_triggers(catalog, child, table, key, key.id, None));
         }
     }
 
     for constraint in catalog.partition_constraints(table).into_iter().filter(|constraint| constraint.key.enforced) {
         let Ok(key) = catalog.key_within(constraint.key, table) else { continue };
-        triggers.extend(action_triggers(constraint.child, table, &key, constraint.id, Some(constraint.parent_id)));
+        triggers.extend(action_triggers(
+            catalog,
+            constraint.child,
+            table,
+            &key,
+            constraint.id,
+            Some(constraint.parent_id),
+        ));
     }
 
     for key in table.foreign_keys.iter().filter(|key| key.enforced) {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
         let above = catalog.inherited_key(table, key).map(|(_, above)| above.id);
         let checks = [
-            (CHECK_ON_INSERT, INSERT, (1644, "RI_FKey_check_ins")),
-            (CHECK_ON_UPDATE, UPDATE, (1645, "RI_FKey_check_upd")),
+            (TriggerRole::CheckOnInsert, INSERT, (1644, "RI_FKey_check_ins")),
+            (TriggerRole::CheckOnUpdate, UPDATE, (1645, "RI_FKey_check_upd")),
         ];
-        triggers.extend(checks.map(|(offset, events, function)| InternalTrigger {
-            oid: oids::of(key.id) + offset,
-            parent: above.map_or(0, |id| oids::of(id) + offset),
+        triggers.extend(checks.map(|(role, events, function)| InternalTrigger {
+            oid: trigger_oid(catalog, key.id, role),
+            parent: above.map_or(0, |id| trigger_oid(catalog, id, role)),
             name_prefix: "RI_ConstraintTrigger_c_",
             table,
             other: Some(parent),
-            constraint: oids::of(key.id),
+            constraint: key.id,
             index: oids::index_of_key(parent, key),
             events,
             function,
@@ -129,13 +131,20 @@ pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTri
 /// Returns the internal trigger with this oid.
 pub fn with_oid(catalog: &CatalogSnapshot, oid: u32) -> Option<InternalTrigger<'_>> {
     let holder = catalog.table_with(oid)?;
-    let keys = holder.foreign_keys.iter().filter(|key| Some(key.id) == pg::oids::table_of(oid));
+    let TablePart::InternalTrigger(constraint, _) = holder.part_with(oid)? else { return None };
+    let keys = holder.foreign_keys.iter().filter(|key| key.id == constraint);
     let tables = keys.filter_map(|key| catalog.by_id(key.parent)).chain([holder]);
     tables.flat_map(|table| of(catalog, table)).find(|trigger| trigger.oid == oid)
 }
 
+/// Returns the oid of one trigger of a foreign key, or of its constraint for a partition.
+fn trigger_oid(catalog: &CatalogSnapshot, constraint: u32, role: TriggerRole) -> u32 {
+    catalog.table_with(constraint).map_or(0, |holder| holder.part_oid(TablePart::InternalTrigger(constraint, role)))
+}
+
 /// Returns the triggers on the referenced `table`, for the constraint `id` and its parent constraint.
 fn action_triggers<'a>(
+    catalog: &CatalogSnapshot,
     child: &'a Table,
     table: &'a Table,
     key: &ForeignKeyDescriptor,
@@ -151,16 +160,16 @@ fn action_triggers<'a>(
     };
 
     let both = [
-        (ACTION_ON_DELETE, DELETE, key.on_delete, functions(key.on_delete)[0]),
-        (ACTION_ON_UPDATE, UPDATE, key.on_update, functions(key.on_update)[1]),
+        (TriggerRole::ActionOnDelete, DELETE, key.on_delete, functions(key.on_delete)[0]),
+        (TriggerRole::ActionOnUpdate, UPDATE, key.on_update, functions(key.on_update)[1]),
     ];
-    both.map(|(offset, events, action, function)| InternalTrigger {
-        oid: oids::of(id) + offset,
-        parent: parent_id.map_or(0, |id| oids::of(id) + offset),
+    both.map(|(role, events, action, function)| InternalTrigger {
+        oid: trigger_oid(catalog, id, role),
+        parent: parent_id.map_or(0, |id| trigger_oid(catalog, id, role)),
         name_prefix: "RI_ConstraintTrigger_a_",
         table,
         other: Some(child),
-        constraint: oids::of(id),
+        constraint: id,
         index: oids::index_of_key(table, key),
         events,
         function,
@@ -170,20 +179,19 @@ fn action_triggers<'a>(
 
 /// Returns the triggers of the table's deferrable primary key, unique and exclusion constraints.
 fn recheck_triggers(table: &Table) -> Vec<InternalTrigger<'_>> {
-    let keys =
-        table.indexes.iter().map(|index| (index.id, oids::unique_constraint(index), index.primary, index.deferral));
-    let exclusions = table.exclusions().map(|(index, exclusion)| {
-        (index.id, oids::exclusion_constraint(index), exclusion.key == Some(TemporalKey::Primary), exclusion.deferral)
-    });
+    let keys = table.indexes.iter().map(|index| (index.id, index.primary, index.deferral));
+    let exclusions = table
+        .exclusions()
+        .map(|(index, exclusion)| (index.id, exclusion.key == Some(TemporalKey::Primary), exclusion.deferral));
     let deferrable = keys.chain(exclusions).filter(|(.., deferral)| *deferral != Deferral::Never);
-    Vec::from_iter(deferrable.map(|(id, constraint, is_primary, deferral)| InternalTrigger {
-        oid: oids::of(id) + RECHECK,
+    Vec::from_iter(deferrable.map(|(id, is_primary, deferral)| InternalTrigger {
+        oid: table.part_oid(TablePart::InternalTrigger(id, TriggerRole::Recheck)),
         parent: 0,
         name_prefix: if is_primary { "PK_ConstraintTrigger_" } else { "Unique_ConstraintTrigger_" },
         table,
         other: None,
-        constraint,
-        index: oids::of(id),
+        constraint: oids::key_constraint(table, id),
+        index: id,
         events: INSERT_OR_UPDATE,
         function: UNIQUE_KEY_RECHECK,
         deferral,

@@ -15,24 +15,25 @@ use catalog::{
 };
 use pg::Value;
 
-use crate::objects::user_objects;
+use crate::scan::Selection;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
-    for table in snapshot.tables() {
+    for table in selection.tables() {
         let mut next = 1;
         for (_, column) in table.visible() {
             for number in next..column.id {
-                push_dropped(&mut rows, oids::of(table.id), number);
+                push_dropped(&mut rows, table.id, number);
             }
             push_column(&mut rows, snapshot, table, column);
             next = column.id + 1;
         }
         for number in next..table.next_column_id {
-            push_dropped(&mut rows, oids::of(table.id), number);
+            push_dropped(&mut rows, table.id, number);
         }
 
-        push_templates(&mut rows, oids::of(table.id), &SYSTEM_COLUMNS);
+        push_templates(&mut rows, table.id, &SYSTEM_COLUMNS);
         for index in indexes::of(table) {
             push_index(&mut rows, table, &index);
         }
@@ -41,16 +42,15 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         }
     }
 
-    for sequence in snapshot.sequences() {
-        push_templates(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
-        push_templates(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
+    for sequence in selection.sequences() {
+        push_templates(&mut rows, sequence.id, &OF_SEQUENCE);
+        push_templates(&mut rows, sequence.id, &SYSTEM_COLUMNS);
     }
 
-    for relation in user_objects::relations(snapshot)? {
+    for relation in selection.relations()? {
         push_columns_of(&mut rows, &relation);
     }
 
-    rows.extend(SYSTEM.clone());
     Ok(rows)
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Re
             push_dropped(rows, relation.oid, dropped_number);
         }
 
-        let pg_type = PgType::of_column(attribute.ty).unwrap_or(PgType::Other(attribute.ty));
+        let pg_type = PgType::from_oid(attribute.ty).unwrap_or(PgType::Other(attribute.ty));
         let column = ColumnDescriptor::new(number, &attribute.name, ColumnType { pg_type, type_mod: attribute.typmod });
         push_attribute(rows, relation.oid, number, &column);
         rows.amend(&[
@@ -80,7 +80,7 @@ pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Re
 }
 
 fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
-    push_attribute(rows, oids::of(table.id), column.id, column);
+    push_attribute(rows, table.id, column.id, column);
     let parents = snapshot.parents_with_column(table, &column.name);
     let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
     rows.amend(&[("attinhcount", int2(parents as i16)), ("attislocal", truth(is_local))]);
@@ -230,7 +230,7 @@ fn identity_code(column: &ColumnDescriptor) -> &'static str {
 }
 
 /// The `pg_attribute` rows for the columns of PostgreSQL's system relations.
-static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+pub fn builtin_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
     for relation in pg::relations::all() {
         for (number, (name, oid)) in (1..).zip(&relation.columns) {
@@ -257,5 +257,5 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     for toast in ToastTable::of_system_tables() {
         push_toast(&mut rows, toast);
     }
-    rows.into_rows()
-});
+    rows
+}

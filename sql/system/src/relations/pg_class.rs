@@ -20,17 +20,18 @@ use catalog::{
 };
 use pg::Value;
 
-use crate::objects::user_objects;
+use crate::scan::Selection;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
-    for table in snapshot.tables() {
+    for table in selection.tables() {
         push_table(&mut rows, snapshot, table);
     }
 
-    for sequence in snapshot.sequences() {
+    for sequence in selection.sequences() {
         let namespace = oids::schema_of(snapshot, &sequence.schema);
-        let oid = oids::of(sequence.id);
+        let oid = sequence.id;
         let name = &sequence.name;
         let owner = sequence.owner.and_then(|owner| snapshot.by_id(owner.table));
         let persistence = match sequence.unlogged {
@@ -42,11 +43,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         push_relation(&mut rows, &PgClassRow { persistence, ..relation });
     }
 
-    for relation in user_objects::relations(snapshot)? {
+    for relation in selection.relations()? {
         let is_view = relation.view.is_some();
         let options = relation.options.join(",");
-        let object = pg::oids::object_of(relation.oid).and_then(|id| snapshot.object(id));
-        let mut users = object.iter().flat_map(|object| snapshot.users_of(object.id));
+        let object = snapshot.object_with(relation.oid);
+        let mut users = object.iter().flat_map(|object| snapshot.attached_to(object.id));
 
         push_relation(
             &mut rows,
@@ -66,7 +67,6 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         rows.amend(&[("reltype", oid(relation.row_type))]);
     }
 
-    rows.extend(SYSTEM.clone());
     Ok(rows)
 }
 
@@ -133,7 +133,7 @@ fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
         ("oid", oid(relation.oid)),
         ("relname", text(relation.name)),
         ("relnamespace", oid(relation.namespace)),
-        ("reltype", oid(if has_type { pg::oids::row_type(relation.oid) } else { 0 })),
+        ("reltype", oid(0)),
         (
             "reloftype",
             oid(relation.relationships.and_then(TableRelationships::of_type).filter(|_| has_type).unwrap_or(0)),
@@ -173,7 +173,7 @@ fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
 }
 
 /// The rows for PostgreSQL's system relations.
-static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+pub fn builtin_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
     for relation in pg::relations::all() {
         push_relation(
@@ -219,8 +219,8 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             },
         );
     }
-    rows.into_rows()
-});
+    rows
+}
 
 /// Returns the table's expiration expression as an element of the array literal of `reloptions`.
 fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<String> {
@@ -229,6 +229,12 @@ fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<Str
     let shown = snapshot.shown_expression(table, (pg::binding::TextKind::Expression, text), &schemas, false);
     let expression = shown.as_deref().unwrap_or(text).replace('\\', "\\\\").replace('"', "\\\"");
     Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
+}
+
+/// Returns `relfilenode`, which changes with the table's storage id and is never 0.
+fn file_node(table: &TableDescriptor) -> u32 {
+    let first = u64::from(pg::oids::FIRST_USER);
+    (first + table.storage_id % (u64::from(u32::MAX) - first)) as u32
 }
 
 /// Returns the table's parameters as `name=value`.
@@ -249,7 +255,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     push_relation(
         rows,
         &PgClassRow {
-            oid: oids::of(table.id),
+            oid: table.id,
             name: &table.name,
             namespace,
             kind: match table.family.materialized {
@@ -273,8 +279,9 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         },
     );
     rows.amend(&[
+        ("reltype", oid(table.row_type())),
         ("relreplident", text(table.replica_identity_letter())),
-        ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
+        ("relfilenode", oid(if partitioned { 0 } else { file_node(table) })),
     ]);
 
     if let Some(toast) = ToastTable::of(table) {

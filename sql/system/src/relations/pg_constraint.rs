@@ -14,14 +14,15 @@ use catalog::{
 
 use pg::catalog::{Catalog, Trigger};
 
-use crate::{functions::expression_placeholder, objects::user_objects};
+use crate::{functions::expression_placeholder, scan::Selection};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
-    for table in snapshot.tables() {
+    for table in selection.tables() {
         push_index_constraints(&mut rows, snapshot, table);
         for check in &table.checks {
-            let id = oids::of(check.id);
+            let id = check.id;
             let parents = snapshot.parents_with_check(table, &check.name);
             push_constraint(&mut rows, snapshot, table, (id, &check.name), "c");
             rows.amend(&[
@@ -48,7 +49,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         }
     }
 
-    for table in snapshot.tables() {
+    for table in selection.tables() {
         for key in &table.foreign_keys {
             let Some(parent) = snapshot.by_id(key.parent) else { continue };
             let above = snapshot.inherited_key(table, key).map(|(_, above)| above.id);
@@ -60,15 +61,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         }
     }
 
-    push_object_constraints(&mut rows, snapshot)?;
+    push_object_constraints(&mut rows, selection)?;
     Ok(rows)
 }
 
 /// Adds the constraints of constraint triggers and of domains.
-fn push_object_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
-    for (trigger, _) in
-        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
-    {
+fn push_object_constraints(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    let snapshot = selection.snapshot;
+    for (trigger, _) in selection.rows::<Trigger>()?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger)) {
         let Some((constraint, table)) = trigger.constraint.zip(Catalog::relation(snapshot, trigger.relation)) else {
             continue;
         };
@@ -80,7 +80,7 @@ fn push_object_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -
         rows.amend(&[("conislocal", truth(true)), ("coninhcount", int2(0)), ("connoinherit", truth(true))]);
     }
 
-    for domain in user_objects::types(snapshot)? {
+    for domain in selection.types()? {
         for constraint in domain.domain().iter().flat_map(|domain| &domain.constraints) {
             let condition = constraint.check.as_ref().map(|_| text(expression_placeholder(constraint.oid)));
             push_common(
@@ -107,7 +107,7 @@ fn push_constraint(
     (id, name): (u32, &String),
     kind: &str,
 ) {
-    push_common(rows, (id, name), oids::schema_of(snapshot, &table.schema), oids::of(table.id), kind);
+    push_common(rows, (id, name), oids::schema_of(snapshot, &table.schema), table.id, kind);
 }
 
 fn push_common(rows: &mut SystemTable, (id, name): (u32, &String), namespace: u32, relation: u32, kind: &str) {
@@ -176,7 +176,7 @@ fn push_foreign_key(
     key: &ForeignKeyDescriptor,
     above: Option<u32>,
 ) {
-    push_constraint(rows, snapshot, table, (oids::of(key.id), &key.name), "f");
+    push_constraint(rows, snapshot, table, (key.id, &key.name), "f");
     rows.amend(&[
         ("condeferrable", truth(key.is_deferrable())),
         ("condeferred", truth(key.deferral == Deferral::Deferred)),
@@ -184,8 +184,8 @@ fn push_foreign_key(
         ("conenforced", truth(key.enforced)),
         ("conperiod", truth(key.period)),
         ("conindid", oid(oids::index_of_key(parent, key))),
-        ("conparentid", oid(above.map_or(0, oids::of))),
-        ("confrelid", oid(oids::of(parent.id))),
+        ("conparentid", oid(above.unwrap_or(0))),
+        ("confrelid", oid(parent.id)),
         ("confupdtype", text(key.on_update.letter())),
         ("confdeltype", text(key.on_delete.letter())),
         ("confmatchtype", text(if key.match_full { "f" } else { "s" })),

@@ -14,20 +14,31 @@ use catalog::{
 use pg::binding::TextKind;
 
 use super::opclasses;
-use crate::functions::{condition_placeholder, expression_placeholder};
+use crate::{
+    functions::{condition_placeholder, expression_placeholder},
+    scan::Selection,
+};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
-    for table in snapshot.tables() {
+    for table in selection.tables() {
         for index in indexes::of(table) {
             push_index(&mut rows, snapshot, table, &index);
         }
     }
-    push_toast_indexes(&mut rows, snapshot);
+    push_toast_indexes(&mut rows, selection.tables().filter_map(|table| ToastTable::of(table)));
     Ok(rows)
 }
 
-fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
+/// The rows for the indexes of PostgreSQL's system tables.
+pub fn builtin_rows() -> SystemTable {
+    let mut rows = super::system_indexes::index_rows();
+    push_toast_indexes(&mut rows, ToastTable::of_system_tables());
+    rows
+}
+
+fn push_toast_indexes<'a>(rows: &mut SystemTable, toasts: impl Iterator<Item = ToastTable<'a>>) {
     /// The oids of the operator classes `oid_ops` and `int4_ops`.
     const CLASSES: [u32; 2] = [1981, 1978];
 
@@ -42,7 +53,7 @@ fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
     model.amend(&set.map(|name| (name, truth(true))));
     model.amend(&unset.map(|name| (name, truth(false))));
 
-    for toast in ToastTable::all(snapshot) {
+    for toast in toasts {
         rows.push_like(&model.rows()[0], &[("indexrelid", oid(toast.index())), ("indrelid", oid(toast.oid))]);
     }
 }
@@ -80,7 +91,7 @@ fn push_index(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
 
     rows.push(&[
         ("indexrelid", oid(index.oid)),
-        ("indrelid", oid(oids::of(table.id))),
+        ("indrelid", oid(table.id)),
         ("indnatts", int2(index.columns.len() as i16)),
         ("indnkeyatts", int2(keys().count() as i16)),
         ("indisunique", truth(index.unique)),

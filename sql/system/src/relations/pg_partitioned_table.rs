@@ -1,19 +1,19 @@
 //! The rows of `pg_partitioned_table`: the partition key of each partitioned table.
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor,
+    ColumnDescriptor,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, int2, oid, text},
     types::Datum,
 };
 
-use crate::functions::expression_placeholder;
+use crate::{functions::expression_placeholder, scan::Selection};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_partitioned_table");
-    for table in snapshot.tables().filter(|table| table.family.partitioned_by.is_some()) {
+    for table in selection.tables().filter(|table| table.family.partitioned_by.is_some()) {
         let Some(key) = snapshot.partition_key(table)? else { continue };
         let positions = key.columns();
         let is_default = |child: &&u32| {
@@ -28,17 +28,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         };
 
         rows.push(&[
-            ("partrelid", oid(oids::of(table.id))),
+            ("partrelid", oid(table.id)),
             ("partstrat", text(key.strategy.to_string())),
             ("partnatts", int2(positions.len() as i16)),
-            ("partdefid", oid(table.family.children.iter().find(is_default).map_or(0, |child| oids::of(*child)))),
+            ("partdefid", oid(table.family.children.iter().find(is_default).map_or(0, |child| *child))),
             ("partattrs", vector(positions.iter().map(number).collect())),
             ("partclass", vector(key.parts.iter().map(|part| part.class.to_string()).collect())),
             ("partcollation", vector(key.parts.iter().map(|part| part.collation.to_string()).collect())),
-            (
-                "partexprs",
-                if positions.contains(&0) { text(expression_placeholder(oids::of(table.id))) } else { Datum::Null },
-            ),
+            ("partexprs", if positions.contains(&0) { text(expression_placeholder(table.id)) } else { Datum::Null }),
         ]);
     }
     Ok(rows)

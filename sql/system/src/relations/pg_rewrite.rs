@@ -1,24 +1,27 @@
 //! The rows of `pg_rewrite`: the `_RETURN` rules of views, and the rules from CREATE RULE.
 
 use catalog::{
-    CatalogSnapshot, Object,
+    Object,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, oid, text, truth},
 };
-use pg::{ObjectKind, catalog::Rule};
+use pg::{
+    ObjectKind,
+    catalog::{Part, Rule},
+};
 
-use crate::objects::user_objects;
+use crate::scan::Selection;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");
     let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
-    for view in snapshot.objects().filter(has_query) {
+    for view in selection.objects().filter(has_query) {
         rows.push(&[
-            ("oid", oid(oids::rule(view.id))),
+            ("oid", oid(view.part_oid(&Part::Rule))),
             ("rulename", text("_RETURN")),
-            ("ev_class", oid(view.rule_of.map_or_else(|| oids::view(view.id), oids::of))),
+            ("ev_class", oid(view.rule_of.unwrap_or(view.id))),
             ("ev_type", text("1")),
             ("ev_enabled", text("O")),
             ("is_instead", truth(true)),
@@ -27,8 +30,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         ]);
     }
 
-    for rule in user_objects::rows::<Rule>(snapshot)? {
-        let object = pg::oids::object_of(rule.oid).and_then(|id| snapshot.object(id));
+    for rule in selection.rows::<Rule>()? {
+        let object = snapshot.object_with(rule.oid);
         rows.push(&[
             ("oid", oid(rule.oid)),
             ("rulename", text(&rule.name)),

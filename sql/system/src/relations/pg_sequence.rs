@@ -1,19 +1,19 @@
 //! `pg_sequence`: the options of sequences.
 
 use catalog::{
-    CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, int8, oid, truth},
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+use crate::scan::Selection;
+
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_sequence");
-    for sequence in snapshot.sequences() {
+    for sequence in selection.sequences() {
         let options = sequence.options;
         rows.push(&[
-            ("seqrelid", oid(oids::of(sequence.id))),
+            ("seqrelid", oid(sequence.id)),
             ("seqtypid", oid(sequence.pg_type.oid())),
             ("seqstart", int8(options.start)),
             ("seqincrement", int8(options.increment)),

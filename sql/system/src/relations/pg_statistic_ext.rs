@@ -10,11 +10,13 @@ use pg::catalog::Statistics;
 use crate::{
     objects::user_objects,
     row::{array, row, vector},
+    scan::Selection,
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut table = SystemTable::of(PG_CATALOG, "pg_statistic_ext");
-    for statistics in user_objects::rows::<Statistics>(snapshot)? {
+    for statistics in selection.rows::<Statistics>()? {
         let mut keys = user_objects::column_numbers(snapshot, statistics.relation, &statistics.columns);
         keys.sort_unstable();
         let expressions =

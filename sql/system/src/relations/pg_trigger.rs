@@ -1,11 +1,9 @@
 //! `pg_trigger`: triggers, their copies on partitions, and the internal triggers of constraints.
 
 use catalog::{
-    CatalogSnapshot,
     descriptor::foreign_key::Deferral,
     error::SqlResult,
     name::PG_CATALOG,
-    oids,
     system_table::{SystemTable, int2, oid, text, truth},
 };
 use pg::{Value, catalog::Trigger};
@@ -15,12 +13,14 @@ use crate::{
     functions::condition_placeholder,
     objects::user_objects,
     row::{row, vector},
+    scan::Selection,
 };
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let snapshot = selection.snapshot;
     let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");
     for (trigger, parent) in
-        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
+        selection.rows::<Trigger>()?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
     {
         let constraint = trigger.constraint.unwrap_or_default();
         let arguments = trigger.arguments.iter().flat_map(|argument| argument.bytes().chain([0]));
@@ -47,22 +47,22 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         ]]);
     }
 
-    push_internal(&mut rows, snapshot);
+    push_internal(&mut rows, selection);
     Ok(rows)
 }
 
-fn push_internal(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
-    for trigger in snapshot.tables().flat_map(|table| internal_triggers::of(snapshot, table)) {
+fn push_internal(rows: &mut SystemTable, selection: Selection<'_>) {
+    for trigger in selection.tables().flat_map(|table| internal_triggers::of(selection.snapshot, table)) {
         rows.push(&[
             ("oid", oid(trigger.oid)),
-            ("tgrelid", oid(oids::of(trigger.table.id))),
+            ("tgrelid", oid(trigger.table.id)),
             ("tgparentid", oid(trigger.parent)),
             ("tgname", text(trigger.name())),
             ("tgfoid", oid(trigger.function.0)),
             ("tgtype", int2(trigger.events.0)),
             ("tgenabled", text(if trigger.is_enabled() { "O" } else { "D" })),
             ("tgisinternal", truth(true)),
-            ("tgconstrrelid", oid(trigger.other.map_or(0, |other| oids::of(other.id)))),
+            ("tgconstrrelid", oid(trigger.other.map_or(0, |other| other.id))),
             ("tgconstrindid", oid(trigger.index)),
             ("tgconstraint", oid(trigger.constraint)),
             ("tgdeferrable", truth(trigger.deferral != Deferral::Never)),

@@ -8,10 +8,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, int2, oid, text, truth},
 };
-use pg::{
-    Value,
-    relations::{self, SystemRelation},
-};
+use pg::relations::{self, SystemRelation};
 
 /// An index of a system table.
 pub struct SystemIndex {
@@ -74,7 +71,7 @@ pub(crate) fn constraint_definition(oid: u32) -> Option<String> {
 }
 
 /// The rows of `pg_index`.
-pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+pub(crate) fn index_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
     for index in ALL.iter() {
         let count = index.columns().count();
@@ -95,8 +92,8 @@ pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
         let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
         rows.amend(&unset.map(|column| (column, truth(false))));
     }
-    rows.into_rows()
-});
+    rows
+}
 
 /// Returns the oid of the built-in btree class with this name.
 fn builtin_opclass_oid(name: &str) -> String {
@@ -104,7 +101,7 @@ fn builtin_opclass_oid(name: &str) -> String {
 }
 
 /// The rows of `pg_constraint`.
-pub(crate) static CONSTRAINTS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+pub(crate) fn constraint_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
     for index in ALL.iter().filter(|index| index.constraint != 0) {
         rows.push(&[
@@ -124,5 +121,5 @@ pub(crate) static CONSTRAINTS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
         rows.amend(&["contypid", "conparentid", "confrelid"].map(|column| (column, oid(0))));
         rows.amend(&["confupdtype", "confdeltype", "confmatchtype"].map(|column| (column, text(" "))));
     }
-    rows.into_rows()
-});
+    rows
+}

@@ -1,0 +1,23 @@
+//! Finds the members of a schema or an extension, and the sequences of a table in the directory. Pure logic, without I/O.
+
+use super::directory::DirectoryKey;
+use crate::{CatalogSnapshot, Sequence};
+
+impl CatalogSnapshot {
+    /// Returns the ids of the tables, sequences and objects that may be in this schema. They include the objects that
+    /// may have a part there, as a range has its multirange. The caller must compare the schema.
+    pub fn ids_in_schema(&self, schema: &str) -> impl Iterator<Item = u32> + use<'_> {
+        let keys = [DirectoryKey::schema(Some(schema)), DirectoryKey::schema(None)];
+        keys.into_iter().flat_map(|key| self.directory.ids_for_key(key))
+    }
+
+    /// Returns the ids of the objects that belong to the extension with this id.
+    pub fn ids_in_extension(&self, extension: u32) -> impl Iterator<Item = u32> {
+        self.directory.ids_for_key(DirectoryKey::OfExtension(extension))
+    }
+
+    /// Returns the sequences that the columns of the table with this id own.
+    pub fn owned_sequences(&self, table: u32) -> impl Iterator<Item = &Sequence> {
+        self.directory.ids_for_key(DirectoryKey::OwnedBy(table)).filter_map(|id| self.sequence(id))
+    }
+}

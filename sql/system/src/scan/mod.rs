@@ -1,0 +1,229 @@
+//! Reads a system table by key.
+//!
+//! ```text
+//!   keys ── lookup ──▶ ids of descriptors ── in batches ──▶ Selection ──▶ rows
+//!        └─ index ───▶ built-in rows, which the process builds once
+//! ```
+//!
+//! Rows are built when a scan asks for them, with its session's search path, and nothing outlasts the scan. A scan
+//! without keys streams. One that starts again keeps its batches, as far as the memory pool allows.
+
+mod lookup;
+mod selection;
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{Arc, OnceLock},
+};
+
+use catalog::{
+    CatalogSnapshot,
+    error::SqlResult,
+    system_table::{Lookup, RowBatch, ScanHost, SystemSource, SystemTable},
+};
+use pg::{ObjectKind, Value};
+
+pub(crate) use self::selection::{GENERAL, Selection, rows_in};
+use crate::{access::privileges, reader::StoredData};
+
+/// The number of descriptors whose rows are built together.
+const BATCH_DESCRIPTORS: usize = 128;
+
+/// The descriptors that may have rows in a system table.
+#[derive(Clone, Copy)]
+pub(crate) enum Population {
+    /// All tables, sequences and objects.
+    Everything,
+    Tables,
+    /// The objects that may have rows of the class with this oid.
+    Objects(u32),
+    Schemas,
+    Roles,
+    Databases,
+}
+
+impl Population {
+    fn ids(self, snapshot: &CatalogSnapshot) -> Vec<u32> {
+        let tables = || snapshot.tables().map(|table| table.id);
+        match self {
+            Population::Everything => {
+                let sequences = snapshot.sequences().map(|sequence| sequence.id);
+                let objects = snapshot.objects().map(|object| object.id);
+                [GENERAL].into_iter().chain(tables()).chain(sequences).chain(objects).collect()
+            }
+            Population::Tables => tables().collect(),
+            Population::Objects(class) => snapshot.objects_with(class).collect(),
+            Population::Schemas => {
+                let schemas = snapshot.of_kind(ObjectKind::Schema).chain(snapshot.of_kind(ObjectKind::TemporarySchema));
+                [GENERAL].into_iter().chain(schemas.map(|schema| schema.id)).collect()
+            }
+            Population::Roles => snapshot.roles().iter().map(|role| role.oid).collect(),
+            Population::Databases => snapshot.databases().map(|database| database.id).collect(),
+        }
+    }
+}
+
+/// Rows that are the same in every database, apart from their privileges.
+pub(crate) struct BuiltinRows {
+    build: fn() -> SystemTable,
+    table: OnceLock<Arc<SystemTable>>,
+}
+
+impl BuiltinRows {
+    pub const fn new(build: fn() -> SystemTable) -> Self {
+        BuiltinRows { build, table: OnceLock::new() }
+    }
+
+    fn table(&self) -> Arc<SystemTable> {
+        Arc::clone(self.table.get_or_init(|| Arc::new((self.build)())))
+    }
+}
+
+pub(crate) type BuildRows = fn(Selection<'_>) -> SqlResult<SystemTable>;
+
+/// A system table with [keys](catalog::system_table::keys).
+pub(crate) struct KeyedTable {
+    pub name: &'static str,
+    pub population: Population,
+    pub build: BuildRows,
+    pub builtin: Option<BuiltinRows>,
+}
+
+/// The source of the rows of a [`KeyedTable`] for one scan.
+pub(crate) struct KeyedSource {
+    table: &'static KeyedTable,
+    snapshot: Arc<CatalogSnapshot>,
+    /// The rows that belong to no descriptor, which a lookup returns first.
+    fixed_tables: Vec<Arc<SystemTable>>,
+    stored_data: Option<StoredData>,
+    /// The ids of the table's whole population, once a lookup has needed them.
+    all_ids: Option<Arc<[u32]>>,
+    lookup_count: usize,
+    cache: BatchCache,
+    cursor: Cursor,
+}
+
+/// What remains of the current lookup.
+#[derive(Default)]
+struct Cursor {
+    /// The most selective key.
+    key: Option<(String, Vec<Value>)>,
+    /// Indexes into the source's `fixed_tables`.
+    fixed_tables: Range<usize>,
+    ids: Arc<[u32]>,
+    next_id: usize,
+}
+
+/// The rows that a scan has built, by the ids of their descriptors.
+#[derive(Default)]
+struct BatchCache {
+    batches: BTreeMap<Vec<u32>, Arc<SystemTable>>,
+    bytes: usize,
+    /// The last batch that is not in `batches`. Successive lookups often have the same key.
+    last: Option<(Vec<u32>, Arc<SystemTable>)>,
+}
+
+impl BatchCache {
+    fn get(&self, ids: &[u32]) -> Option<Arc<SystemTable>> {
+        let last = self.last.as_ref().filter(|(last_ids, _)| last_ids == ids).map(|(_, rows)| rows);
+        last.or_else(|| self.batches.get(ids)).cloned()
+    }
+}
+
+impl KeyedSource {
+    pub fn new(table: &'static KeyedTable, snapshot: &Arc<CatalogSnapshot>) -> Self {
+        KeyedSource {
+            table,
+            snapshot: Arc::clone(snapshot),
+            fixed_tables: Vec::from_iter(table.builtin.as_ref().map(BuiltinRows::table)),
+            stored_data: None,
+            all_ids: None,
+            lookup_count: 0,
+            cache: BatchCache::default(),
+            cursor: Cursor::default(),
+        }
+    }
+
+    /// Adds rows that belong to no descriptor.
+    pub fn add_fixed_rows(&mut self, rows: Arc<SystemTable>) {
+        self.fixed_tables.push(rows);
+    }
+
+    pub fn add_builtin_rows(&mut self, rows: &BuiltinRows) {
+        self.add_fixed_rows(rows.table());
+    }
+
+    /// Makes the source complete each batch with data that is not in the catalog.
+    pub fn set_stored_data(&mut self, data: StoredData) {
+        self.stored_data = Some(data);
+    }
+
+    /// Returns the key by which the rows of a batch are picked.
+    fn key(&self) -> Option<(&str, &[Value])> {
+        self.cursor.key.as_ref().map(|(column, values)| (column.as_str(), values.as_slice()))
+    }
+
+    fn fixed_batch(&self, rows: Arc<SystemTable>) -> RowBatch {
+        // The shared rows do not have this database's owners.
+        let batch = RowBatch::matching(rows, self.key().filter(|(column, _)| !column.ends_with("owner")));
+        if !privileges::are_changed(&self.snapshot, self.table.name, &batch) {
+            return batch;
+        }
+
+        let mut copy = SystemTable::of(catalog::name::PG_CATALOG, self.table.name);
+        copy.extend(batch.rows().cloned().collect());
+        privileges::fill(&self.snapshot, self.table.name, &mut copy);
+        RowBatch::matching(Arc::new(copy), None)
+    }
+
+    fn build(&self, ids: &[u32], host: &dyn ScanHost) -> SqlResult<SystemTable> {
+        let selection = Selection { snapshot: &self.snapshot, ids };
+        let mut rows = crate::with_catalog(&self.snapshot, || (self.table.build)(selection))?;
+        privileges::fill(&self.snapshot, self.table.name, &mut rows);
+
+        if let Some(data) = &self.stored_data {
+            data.fill(&mut rows, selection, host)?;
+        }
+        Ok(rows)
+    }
+}
+
+impl SystemSource for KeyedSource {
+    fn start(&mut self, lookup: Lookup<'_>) {
+        let ids = match lookup::descriptors(&self.snapshot, self.table.name, &lookup) {
+            Some(ids) => ids.into(),
+            None => Arc::clone(self.all_ids.get_or_insert_with(|| self.table.population.ids(&self.snapshot).into())),
+        };
+
+        let key = lookup.keys.into_iter().next().map(|(column, values)| (column.to_owned(), values));
+        self.cursor = Cursor { key, fixed_tables: 0..self.fixed_tables.len(), ids, next_id: 0 };
+        self.lookup_count += 1;
+    }
+
+    fn next_batch(&mut self, host: &mut dyn ScanHost) -> SqlResult<Option<RowBatch>> {
+        if let Some(index) = self.cursor.fixed_tables.next() {
+            return Ok(Some(self.fixed_batch(Arc::clone(&self.fixed_tables[index]))));
+        }
+
+        let all_ids = Arc::clone(&self.cursor.ids);
+        let Some(ids) = all_ids[self.cursor.next_id..].chunks(BATCH_DESCRIPTORS).next() else { return Ok(None) };
+        self.cursor.next_id += ids.len();
+        if let Some(rows) = self.cache.get(ids) {
+            return Ok(Some(RowBatch::matching(rows, self.key())));
+        }
+
+        let rows = Arc::new(self.build(ids, host)?);
+        let total_bytes = self.cache.bytes + rows.bytes();
+        if self.lookup_count > 1 && host.try_reserve(total_bytes) {
+            self.cache.batches.insert(ids.to_vec(), Arc::clone(&rows));
+            self.cache.bytes = total_bytes;
+        } else {
+            self.cache.last = Some((ids.to_vec(), Arc::clone(&rows)));
+        }
+
+        let batch = RowBatch::matching(rows, self.key());
+        let discarded_rows = batch.positions.as_ref().map_or(0, |kept| batch.table.rows().len() - kept.len());
+        Ok(Some(RowBatch { discarded_rows, ..batch }))
+    }
+}
