@@ -202,6 +202,8 @@ pub(crate) struct Buffer {
     /// were already sent to the stores.
     discarded_undo_record_count: usize,
     undo_bytes: usize,
+    /// The bytes by which the buffer may exceed [`MAX_BUFFER_BYTES`] until it is emptied.
+    exempt_bytes: usize,
     /// The points in the transaction's sequence of writes that savepoints or running reads still refer to.
     undo_marks: UndoMarks,
     savepoint_marks: UndoMarks,
@@ -473,6 +475,11 @@ impl Buffer {
         self.record_write(key, is_covered, |_| Some(Write::Lock))
     }
 
+    /// Lets the buffer hold `bytes` more until it is emptied.
+    pub(crate) fn exempt_from_limit(&mut self, bytes: usize) {
+        self.exempt_bytes += bytes;
+    }
+
     fn get_write(&self, key: &[u8]) -> Option<&Write> {
         self.writes.get(key).map(|buffered| &buffered.write)
     }
@@ -497,7 +504,7 @@ impl Buffer {
         if added_bytes > MAX_ROW_BYTES {
             return Err(Error::TooLarge(format!("a key with its value has at most {MAX_ROW_BYTES} bytes")));
         }
-        if self.bytes + self.undo_bytes + added_bytes > MAX_BUFFER_BYTES {
+        if self.bytes + self.undo_bytes + added_bytes > MAX_BUFFER_BYTES + self.exempt_bytes {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BUFFER_BYTES} bytes")));
         }
         if (write_count >= MAX_BUFFERED_WRITES && old.is_none()) || self.undo_log.len() >= MAX_BUFFERED_WRITES {
@@ -592,6 +599,7 @@ impl Buffer {
     pub(crate) fn take_mutations(&mut self) -> Vec<Mutation> {
         let writes = std::mem::take(&mut self.writes);
         self.bytes = 0;
+        self.exempt_bytes = 0;
         self.undo_log = VecDeque::new();
         self.discarded_undo_record_count = 0;
         self.undo_bytes = 0;

@@ -145,8 +145,8 @@ pub(crate) struct SharedTxnState {
     first_snapshot_ts: AtomicU64,
     /// See [`Txn::writer_id`].
     writer_id: AtomicU64,
-    /// The number of results of [`Txn::new_writer_id`] so far.
-    issued_writer_ids: AtomicU64,
+    /// The number of results of [`Txn::next_serial`] so far.
+    issued_serials: AtomicU64,
     pub(super) untimestamped_read_counts_by_store: Arc<UntimestampedReadCounts>,
     pub(crate) started_at: Instant,
     read_only: bool,
@@ -290,7 +290,7 @@ impl Txn {
             start_ts,
             first_snapshot_ts: start_ts.0.into(),
             writer_id: start_ts.0.into(),
-            issued_writer_ids: AtomicU64::new(0),
+            issued_serials: AtomicU64::new(0),
             read_only: read_counts.is_none(),
             untimestamped_read_counts_by_store: read_counts.unwrap_or_default(),
             started_at,
@@ -632,6 +632,15 @@ impl Txn {
         self.write_to_buffer(|buffer| buffer.write_without_conflict_check(key, Some(value)))
     }
 
+    /// Like [`Txn::put_covered`], for a piece of a value that may exceed the limit of the buffer. It does not count
+    /// towards that limit, because the caller has the whole value in memory. Call [`Txn::make_room`] soon.
+    pub fn put_chunk(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
+        self.write_to_buffer(|buffer| {
+            buffer.exempt_from_limit(key.len() + value.len());
+            buffer.write_without_conflict_check(key, Some(value))
+        })
+    }
+
     /// Deletes a key without a lock or conflict check of its own, such as an index entry; see [`Txn::put_covered`].
     pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
         self.write_to_buffer(|buffer| buffer.write_without_conflict_check(key, None))
@@ -728,8 +737,14 @@ impl Txn {
 
     /// Returns a [`Txn::writer_id`] for a new subtransaction. It differs from the start timestamp in its highest bits.
     pub fn new_writer_id(&self) -> u64 {
-        let number = self.inner.issued_writer_ids.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.next_serial() + 1;
         self.inner.start_ts.0 ^ number.reverse_bits()
+    }
+
+    /// Returns a number that no other call in this transaction returns. With the start timestamp it is unique in the
+    /// cluster.
+    pub fn next_serial(&self) -> u64 {
+        self.inner.issued_serials.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Creates a savepoint for [`Txn::roll_back_to`].

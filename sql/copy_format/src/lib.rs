@@ -31,12 +31,11 @@ use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
-use table::codec::row::MAX_ROW_BYTES;
 
 use self::options::Columns;
 
-/// Maximum bytes of a COPY line or binary tuple. It fits the largest row even if each byte is a four-byte escape.
-pub const MAX_LINE_BYTES: usize = 4 * MAX_ROW_BYTES;
+/// Maximum bytes of a COPY line or binary tuple. It is the same in PostgreSQL.
+pub const MAX_LINE_BYTES: usize = table::codec::toast::MAX_VALUE_BYTES;
 
 /// Returns the positions in `table` of the columns that COPY names, or of all visible, non-generated columns if it
 /// names none. Fails with 42703 for an unknown column, 42701 for a duplicate and 42P10 for a generated one.

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! [`expression`] compiles the expressions that a table stores: defaults, checks, generated columns and index keys.
+//! [`toast`] fetches the long values that lie beside their rows.
 //! [`load`] chooses how COPY and INSERT … SELECT write many rows.
 //! [`statistics`] samples tables for the planner. [`spill`] has the node's memory pool and temporary files, and
 //! [`memory`] enforces the process's memory limit.
@@ -26,6 +27,7 @@ pub mod read;
 pub mod reader;
 pub mod spill;
 pub mod statistics;
+pub mod toast;
 
 pub use expression::virtual_columns;
 pub mod write;

@@ -104,14 +104,17 @@ pub async fn insert_all(
     let mut row_number = 0;
     let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
-        let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
-        let Some(writer) = &mut writer else {
-            to.insert(txn, &rows, &Default::default(), options).await?;
-            continue;
-        };
-        for row in &rows {
-            row_number += 1;
-            writer.insert(row, row_number, settings).await?;
+        let mut stored_rows = page.rows.into();
+        while let Some(batch) = crate::toast::next_batch(&reader, &from.table, &mut stored_rows, None).await? {
+            let rows = batch.iter().map(|(key, value)| from.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
+            let Some(writer) = &mut writer else {
+                to.insert(txn, &rows, &Default::default(), options).await?;
+                continue;
+            };
+            for row in &rows {
+                row_number += 1;
+                writer.insert(row, row_number, settings).await?;
+            }
         }
     }
 

@@ -55,10 +55,10 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
 
 /// Like [`receive`], for a value from a client. Domain constraints see the session's time, user and settings.
 pub fn receive_in_session(bytes: &Bytes, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
-    match pg::oids::definer_of_type(column_type.pg_type.oid()) {
-        Some(_) => opaque::receive(bytes, column_type, &opaque::session_snapshot(settings)),
-        None => receive(bytes, column_type),
+    if pg::oids::is_user_defined(column_type.pg_type.oid()) {
+        return opaque::receive(bytes, column_type, &opaque::session_snapshot(settings));
     }
+    receive(bytes, column_type)
 }
 
 fn out_of_range() -> SqlError {
@@ -186,7 +186,7 @@ fn encode(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out
         shown_datum if column_type.pg_type.is_shown() && shown_datum.as_shown().is_some() => {
             out.put_slice(shown_datum.as_shown().map_or(&[], |(binary, _)| binary));
         }
-        Datum::Bytea(v) | Datum::Other(v) => out.put_slice(v),
+        Datum::Bytea(v) | Datum::Other(v) | Datum::Toasted(v) => out.put_slice(v),
         Datum::Date(v @ (i32::MAX | i32::MIN)) => out.put_i32(*v),
         Datum::Date(v) => out.put_i32(v.saturating_sub(datetime::POSTGRES_EPOCH_DAYS)),
         Datum::Timestamp(v @ (i64::MAX | i64::MIN)) | Datum::TimestampTz(v @ (i64::MAX | i64::MIN)) => out.put_i64(*v),

@@ -88,6 +88,8 @@ pub enum Datum {
     Oid(u32),
     /// A value of an [opaque](super::opaque) type (one without its own variant), in its stored form.
     Other(Bytes),
+    /// The encoded pointer to a long value that was not fetched. It is not NULL, and can only be written back to its row.
+    Toasted(Bytes),
 }
 
 impl Datum {
@@ -99,7 +101,7 @@ impl Datum {
     pub fn heap_bytes(&self) -> usize {
         match self {
             Datum::Text(text) => text.as_bytes().len(),
-            Datum::Bytea(bytes) | Datum::Other(bytes) => bytes.len(),
+            Datum::Bytea(bytes) | Datum::Other(bytes) | Datum::Toasted(bytes) => bytes.len(),
             _ => 0,
         }
     }
@@ -142,7 +144,7 @@ impl Datum {
             Datum::TimestampTz(_) => PgType::TimestampTz,
             Datum::Uuid(_) => PgType::Uuid,
             Datum::Oid(_) => PgType::Oid,
-            Datum::Other(_) => PgType::Unknown,
+            Datum::Other(_) | Datum::Toasted(_) => PgType::Unknown,
         }
     }
     /// Returns the value of an integer or oid datum of any width.
@@ -187,7 +189,7 @@ impl PartialEq for Datum {
     fn eq(&self, other: &Datum) -> bool {
         match (self, other) {
             (Datum::Null, Datum::Null) => true,
-            (Datum::Other(a), Datum::Other(b)) => a == b,
+            (Datum::Other(a), Datum::Other(b)) | (Datum::Toasted(a), Datum::Toasted(b)) => a == b,
             _ => self.compare(other) == Some(Ordering::Equal),
         }
     }

@@ -157,6 +157,8 @@ fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings
             opaque::format(v, column_type.pg_type, settings, out);
         }
         Datum::Bytea(v) => format_bytea(v, settings.bytea_escape, out),
+        // Only the detail of an error shows a long value that was not fetched.
+        Datum::Toasted(_) => out.push_str("..."),
         Datum::Date(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
             let value = values::value(datum, datum.pg_type().plain()).unwrap_or(pg::Value::Null);
             pg::datetime::show(&value, settings.date_format, &settings.time_zone, out);

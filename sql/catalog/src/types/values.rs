@@ -29,6 +29,7 @@ fn pg_to_unix_micros(micros: i64) -> SqlResult<i64> {
 pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
     Ok(match datum {
         Datum::Null => Value::Null,
+        Datum::Toasted(_) => return Err(SqlError::internal("a long value was read before it was fetched")),
         Datum::Bool(v) => Value::Bool(*v),
         Datum::Int2(v) => Value::Int2(*v),
         Datum::Int4(v) => Value::Int4(*v),

@@ -183,10 +183,14 @@ async fn fill_batch(
     let mut scan = txn.scan(ScanOptions { range: range.clone(), limit: rows, ..Default::default() });
     let mut entries: Vec<(Entry, Vec<Datum>)> = Vec::new();
     let mut last: Option<(Bytes, usize)> = None;
+    let input_columns = index.input_flags(&target.table);
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
-            let row = target.codec.decode(&key, &value)?;
-            entries.extend(index.entries(&row, &key, &evaluator)?.into_iter().map(|entry| (entry, row.clone())));
+            let fetched_value = table::toast::detoast(&txn, &target.table, value, Some(&input_columns)).await?;
+            let row = target.codec.decode_keeping_pointers(&key, &fetched_value)?;
+            // Only the error for a duplicate in a plain index needs the row, and such an index has no long values.
+            let shown_row = if index.labels().is_some() { &[][..] } else { &row[..] };
+            entries.extend(index.entries(&row, &key, &evaluator)?.into_iter().map(|entry| (entry, shown_row.to_vec())));
             last = Some((key, last.map_or(1, |(_, count)| count + 1)));
         }
     }

@@ -3,6 +3,7 @@
 //! | index | entries |
 //! | --- | --- |
 //! | btree, hash, brin; spgist over text | the values of the keys |
+//! | hash over bytea, jsonb or an array | the start of the value's sort key |
 //! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
 //! | gist, spgist over a range, a cube or a shape of PostGIS; trigram classes; exclusion constraints other than btree | terms by operator class |
@@ -232,10 +233,21 @@ fn entry_kind(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
     }
 }
 
+/// Returns whether a hash index keeps a term of bounded length for a key of this type, whose values may be longer than
+/// an index key. A text needs none, because entries truncate it.
+fn needs_hash_term(pg_type: catalog::types::PgType) -> bool {
+    let base_type = pg_type.below_domains();
+    let may_be_long = matches!(base_type.oid(), pg::oid::BYTEA | pg::oid::JSONB) || base_type.row().category == 'A';
+    may_be_long && pg::eval::class_terms::has_scalar(pg_type.oid())
+}
+
 /// Returns whether a new index gets [`IndexEntryKind::ClassTerms`].
 fn has_class_terms(create: &CreateIndex, index: &ExpressionIndex) -> bool {
     if create.exclusion.is_some() {
         return create.method != "btree";
+    }
+    if create.method == "hash" && index.keys.iter().any(|key| needs_hash_term(key.column_type.pg_type)) {
+        return true;
     }
     let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
     let has_range_or_path =

@@ -65,8 +65,14 @@ impl Rebuild<'_> {
     }
 
     /// Rebuilds the index while others write, and makes it valid. `holder` has the table's SHARE UPDATE EXCLUSIVE lock.
-    pub async fn concurrently(self, gateway: &Gateway, holder: &Txn, request: &TableLockRequest) -> SqlResult<()> {
-        let table = self.target.table.id;
+    pub async fn concurrently(
+        self,
+        gateway: &Gateway,
+        database: u32,
+        holder: &Txn,
+        request: &TableLockRequest,
+    ) -> SqlResult<()> {
+        let table = catalog::RelationId { database, oid: self.target.table.id };
         let index = &self.index.descriptor;
         if index.public {
             return self.beside_writers(gateway).await;
@@ -103,7 +109,7 @@ impl Rebuild<'_> {
     }
 
     fn comparison<'t>(&'t self, txn: &'t Txn) -> IndexComparison<'t> {
-        IndexComparison { txn, rows: &self.target.codec, index: self.index, evaluator: self.evaluator }
+        IndexComparison { txn, target: self.target, index: self.index, evaluator: self.evaluator }
     }
 
     /// Repairs the differences between index and table that `txn` sees. Returns whether there were any.
@@ -122,7 +128,7 @@ impl Rebuild<'_> {
         let mut batches = Batches::new(txn, self.target.table.rows());
         while let Some(batch) = batches.next().await? {
             for (key, value) in batch {
-                let row = self.target.codec.decode(&key, &value)?;
+                let row = comparison.indexed_row(&key, value).await?;
                 for expected in comparison.entries_of(&key, &row)? {
                     digest.add_expected(&expected.entry);
                 }
@@ -142,7 +148,10 @@ impl Rebuild<'_> {
         digest: &IndexDigest,
         destination: RepairTransactions<'_>,
     ) -> SqlResult<bool> {
-        let mut batches = Batches::new(&txn.as_statement(), range);
+        let mut batches = Batches::new(&txn.as_statement(), range.clone());
+        if range == self.target.table.rows() {
+            batches = batches.of_rows(&self.target.table);
+        }
         let mut has_repairs = false;
         while let Some(batch) = batches.next().await? {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key.clone()));
@@ -174,8 +183,10 @@ impl Rebuild<'_> {
             return Ok(comparison.dangling(batch).await?.into_iter().map(|key| (key, None)).collect());
         }
 
-        let rows =
-            batch.iter().map(|(key, value)| self.target.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
+        let mut rows = Vec::with_capacity(batch.len());
+        for (key, value) in &batch {
+            rows.push(comparison.indexed_row(key, value.clone()).await?);
+        }
         let mut expected = Vec::with_capacity(rows.len());
         for ((key, _), row) in batch.iter().zip(&rows) {
             expected.extend(comparison.entries_of(key, row)?);

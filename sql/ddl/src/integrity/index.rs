@@ -10,13 +10,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::{error::SqlResult, types::Datum};
+use catalog::{Table, error::SqlResult, types::Datum};
 use gateway::thread::yield_now;
 use kv::{Scan, ScanOptions, Txn};
 use proto::KeyRange;
 use table::{
-    codec::{Entry, IndexCodec, TableCodec},
+    codec::{Entry, IndexCodec},
     expression::SharedEvaluator,
+    toast,
+    write::Target,
 };
 
 /// Maximum number of rows or index entries in a batch. A batch is also no larger than one scan response.
@@ -42,6 +44,11 @@ impl IndexDigest {
     /// Adds an entry that the index should have.
     pub fn add_expected(&mut self, entry: &Entry) {
         self.update(&entry.key, &entry.value, u64::wrapping_add);
+    }
+
+    /// Adds a key that should exist, whatever its value. It is subtracted with an empty value.
+    pub(super) fn add_expected_key(&mut self, key: &[u8]) {
+        self.update(key, &[], u64::wrapping_add);
     }
 
     /// Subtracts an entry that the index has.
@@ -77,12 +84,20 @@ impl IndexDigest {
 pub struct Batches {
     scan: Scan,
     page: VecDeque<(Bytes, Bytes)>,
+    /// The table whose rows are scanned, if their long values count towards the size of a batch.
+    table: Option<Table>,
 }
 
 impl Batches {
     /// Starts a scan of `range` at the snapshot of `txn`.
     pub fn new(txn: &Txn, range: KeyRange) -> Self {
-        Batches { scan: txn.scan(ScanOptions { range, ..Default::default() }), page: VecDeque::new() }
+        Batches { scan: txn.scan(ScanOptions { range, ..Default::default() }), page: VecDeque::new(), table: None }
+    }
+
+    /// Makes the batches small enough to be detoasted. The range must have the rows of `table`.
+    #[must_use]
+    pub fn of_rows(self, table: &Table) -> Self {
+        Batches { table: Some(Table::clone(table)), ..self }
     }
 
     /// Returns the next batch of keys and values, which is never empty; `None` at the end of the range.
@@ -93,7 +108,14 @@ impl Batches {
             let Some(page) = self.scan.next_page().await? else { return Ok(None) };
             self.page.extend(page.rows);
         }
-        Ok(Some(self.page.drain(..self.page.len().min(BATCH_KEYS)).collect()))
+
+        let mut pairs = VecDeque::from_iter(self.page.drain(..self.page.len().min(BATCH_KEYS)));
+        let Some(table) = &self.table else { return Ok(Some(pairs.into())) };
+        let batch = toast::take_batch(table, &mut pairs, None);
+        while let Some(pair) = pairs.pop_back() {
+            self.page.push_front(pair);
+        }
+        Ok(Some(batch))
     }
 }
 
@@ -110,8 +132,8 @@ pub struct ExpectedEntry<'r> {
 pub struct IndexComparison<'a> {
     /// The transaction that reads the table's rows and the index's entries.
     pub txn: &'a Txn,
-    /// Decodes the table's stored rows.
-    pub rows: &'a TableCodec,
+    /// The index's table.
+    pub target: &'a Target,
     /// The index to compare; it computes the entries that a row should have.
     pub index: &'a IndexCodec,
     /// Computes the index's expressions.
@@ -119,6 +141,15 @@ pub struct IndexComparison<'a> {
 }
 
 impl IndexComparison<'_> {
+    /// Decodes a stored row, with those of its long values that the index reads.
+    pub async fn indexed_row(&self, key: &[u8], mut value: Bytes) -> SqlResult<Vec<Datum>> {
+        if toast::has_pointers(&value) {
+            let input_columns = self.index.input_flags(&self.target.table);
+            value = toast::detoast(self.txn, &self.target.table, value, Some(&input_columns)).await?;
+        }
+        self.target.codec.decode_keeping_pointers(key, &value)
+    }
+
     /// Computes the distinct index entries of the row under `key`. Fails if an index expression raises an error.
     pub fn entries_of<'r>(&self, key: &[u8], row: &'r [Datum]) -> SqlResult<Vec<ExpectedEntry<'r>>> {
         let mut entries = self.index.entries(row, key, &self.evaluator)?;
@@ -167,11 +198,16 @@ impl IndexComparison<'_> {
         for (entries, row_keys) in entries.chunks(FETCHED_ROWS).zip(row_keys.chunks(FETCHED_ROWS)) {
             let rows = self.txn.get_many(row_keys).await?;
             for (((key, value), row_key), row) in entries.iter().zip(row_keys).zip(rows) {
-                let entries =
-                    row.map(|row| self.index.entries(&self.rows.decode(row_key, &row)?, row_key, &self.evaluator));
+                let Some(row) = row else {
+                    dangling.push(key.clone());
+                    continue;
+                };
+
+                let row = self.indexed_row(row_key, row).await;
+                let entries = row.and_then(|row| self.index.entries(&row, row_key, &self.evaluator));
                 let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
                 // If computing the row's entries fails, do not call this entry dangling. The row's check reports that.
-                if entries.is_none_or(|entries| entries.is_ok_and(|entries| !entries.iter().any(is_own))) {
+                if entries.is_ok_and(|entries| !entries.iter().any(is_own)) {
                     dangling.push(key.clone());
                 }
             }

@@ -3,11 +3,13 @@
 //! ```text
 //!   each batch of rows   check NOT NULL, domains, CHECK, the partition bound and foreign keys; hash their index entries
 //!   each index           hash its entries; where the hashes differ, look up the entries of rows and the rows of entries
+//!   long values          hash the keys of the chunks that rows point to, and of those that exist
 //! ```
 //!
 //! The check reads one snapshot and takes no row locks. It skips invalid indexes and NOT VALID constraints, which
 //! guarantee nothing about stored rows.
 
+mod chunks;
 pub mod index;
 
 use std::ops::ControlFlow;
@@ -43,12 +45,14 @@ pub const MAX_FAULTS: usize = 1000;
 /// The kind of inconsistency that the check has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// A stored row does not decode, or its key does not match its values.
+    /// A stored row does not decode, lacks a chunk of a long value, or its key does not match its values.
     CorruptRow,
     /// An index lacks an entry of a row.
     MissingEntry,
     /// An index has an entry that no row accounts for.
     DanglingEntry,
+    /// No row points to a chunk of a long value.
+    OrphanedChunk,
     /// Several rows have the same value in a unique index.
     Unique,
     /// Two rows violate an exclusion constraint. Only one such pair is reported for each constraint.
@@ -72,6 +76,7 @@ impl FaultKind {
             FaultKind::CorruptRow => "corrupt_row",
             FaultKind::MissingEntry => "missing_entry",
             FaultKind::DanglingEntry => "dangling_entry",
+            FaultKind::OrphanedChunk => "orphaned_chunk",
             FaultKind::Unique => "unique",
             FaultKind::Exclusion => "exclusion",
             FaultKind::NotNull => "not_null",
@@ -114,7 +119,16 @@ pub async fn check(
     Ok(faults)
 }
 
-/// Decodes a stored row, or returns why it is corrupt.
+/// Decodes a stored row with its long values, or returns why it is corrupt.
+async fn fetch_row(txn: &Txn, target: &Target, key: &Bytes, value: Bytes) -> SqlResult<Result<Vec<Datum>, String>> {
+    match table::toast::detoast(txn, &target.table, value, None).await {
+        Ok(value) => Ok(decode_row(target, key, &value)),
+        Err(error) if error.sqlstate == SqlState::DATA_CORRUPTED => Ok(Err(error.message.clone())),
+        Err(error) => Err(error),
+    }
+}
+
+/// Decodes a detoasted row, or returns why it is corrupt.
 fn decode_row(target: &Target, key: &Bytes, value: &Bytes) -> Result<Vec<Datum>, String> {
     let row = target.codec.decode(key, value).map_err(|error| error.message.clone())?;
     let has_key = target.table.key.iter().all(|at| !row[*at].is_null());
@@ -159,11 +173,15 @@ impl<'a> TableCheck<'a> {
         let valid = target.indexes.iter().filter(|index| index.descriptor.public);
         let mut indexes = Vec::from_iter(valid.map(|index| (index, IndexDigest::default())));
 
-        let mut batches = Batches::new(self.txn, target.table.rows());
+        let mut chunk_digest = IndexDigest::default();
+        let mut batches = Batches::new(self.txn, target.table.rows()).of_rows(&target.table);
         while !self.is_full()
             && let Some(batch) = batches.next().await?
         {
-            let (keys, rows) = self.decode(batch);
+            for (_, value) in &batch {
+                chunks::add_expected(&mut chunk_digest, &target.table, value);
+            }
+            let (keys, rows) = self.decode(batch).await?;
             for row in &rows {
                 self.check_row(row);
             }
@@ -179,15 +197,21 @@ impl<'a> TableCheck<'a> {
                 self.check_index(index, digest).await?;
             }
         }
+
+        if !self.is_full() {
+            for key in chunks::orphans(self.txn, &target.table, chunk_digest).await? {
+                self.report(FaultKind::OrphanedChunk, None, format!("No row points to the chunk at key {key:x}."));
+            }
+        }
         Ok(())
     }
 
     /// Decodes a batch into keys and rows. Corrupt rows are reported and left out.
-    fn decode(&mut self, batch: Vec<(Bytes, Bytes)>) -> (Vec<Bytes>, Vec<Vec<Datum>>) {
+    async fn decode(&mut self, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(Vec<Bytes>, Vec<Vec<Datum>>)> {
         let mut keys = Vec::new();
         let mut rows = Vec::new();
         for (key, value) in batch {
-            match decode_row(self.target, &key, &value) {
+            match fetch_row(self.txn, self.target, &key, value).await? {
                 Ok(row) => {
                     keys.push(key);
                     rows.push(row);
@@ -195,7 +219,7 @@ impl<'a> TableCheck<'a> {
                 Err(reason) => self.report(FaultKind::CorruptRow, None, format!("Row at key {key:x}: {reason}.")),
             }
         }
-        (keys, rows)
+        Ok((keys, rows))
     }
 
     fn check_row(&mut self, row: &[Datum]) {
@@ -244,7 +268,7 @@ impl<'a> TableCheck<'a> {
     where
         'a: 'i,
     {
-        IndexComparison { txn: self.txn, rows: &self.target.codec, index, evaluator: self.evaluator }
+        IndexComparison { txn: self.txn, target: self.target, index, evaluator: self.evaluator }
     }
 
     /// Adds the entries of rows to the digest of an index. Reports the rows whose entries cannot be computed.
@@ -267,12 +291,17 @@ impl<'a> TableCheck<'a> {
     async fn find_missing_entries(&mut self, index: &IndexCodec, digest: &IndexDigest) -> SqlResult<()> {
         let target = self.target;
         let comparison = self.comparison(index);
-        let mut batches = Batches::new(self.txn, target.table.rows());
+        let mut batches = Batches::new(self.txn, target.table.rows()).of_rows(&target.table);
         while !self.is_full()
             && let Some(batch) = batches.next().await?
         {
-            let rows = batch.iter().filter_map(|(key, value)| Some((key, decode_row(target, key, value).ok()?)));
-            let rows = Vec::from_iter(rows);
+            let mut rows = Vec::new();
+            for (key, value) in &batch {
+                if let Ok(row) = fetch_row(self.txn, target, key, value.clone()).await? {
+                    rows.push((key, row));
+                }
+            }
+
             let expected = rows.iter().flat_map(|(key, row)| comparison.entries_of(key, row).unwrap_or_default());
             let suspects = Vec::from_iter(expected.filter(|expected| digest.may_differ(&expected.entry.key)));
             for (ExpectedEntry { row, .. }, is_duplicate) in comparison.missing(suspects).await? {

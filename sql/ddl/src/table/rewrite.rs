@@ -39,6 +39,7 @@ use table::{
         table::{alone, value_of},
     },
     expression::{Check, Expression, SharedEvaluator},
+    toast,
     write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
 };
 
@@ -160,7 +161,7 @@ pub async fn rewrite(
         reader.set_writer_id(txn.writer_id());
     }
 
-    let storage_id = gateway.new_ids(1).await?;
+    let storage_id = gateway.new_storage_ids(1).await?;
     rewrite.new.reset_storage(storage_id);
     rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
     pending.copied.push(old.storage_id);
@@ -264,7 +265,7 @@ impl<'a> RowCopier<'a> {
     }
 
     /// Copies all rows of a snapshot. If the table has statistics, the copy gets them too.
-    async fn copy_snapshot(&mut self, reader: &Txn, job: &mut ScanJob<'_>) -> SqlResult<()> {
+    pub(crate) async fn copy_snapshot(&mut self, reader: &Txn, job: &mut ScanJob<'_>) -> SqlResult<()> {
         let client = self.gateway.client();
         let mut writer = self.writer(Xmin::of_writer(reader));
         let statistics = table::statistics::read(client, self.old.storage_id).await?;
@@ -274,8 +275,11 @@ impl<'a> RowCopier<'a> {
 
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
-            self.copy_rows(&mut writer, &page.rows).await?;
-            job.advance(page.rows.len()).await?;
+            let mut rows = page.rows.into();
+            while let Some(batch) = toast::next_batch(reader, self.old, &mut rows, None).await? {
+                self.copy_rows(&mut writer, &batch).await?;
+                job.advance(batch.len()).await?;
+            }
         }
 
         writer.finish().await.map_err(not_created)?;
@@ -289,7 +293,7 @@ impl<'a> RowCopier<'a> {
         BulkWriter::new(self.gateway.client().clone(), self.target.clone(), xmin, &space)
     }
 
-    /// Converts the stored keys and values of some rows of the old table, and adds them to `writer`.
+    /// Converts the keys and detoasted values of some rows of the old table, and adds them to `writer`.
     pub(crate) async fn copy_rows(&mut self, writer: &mut BulkWriter, rows: &[(Bytes, Bytes)]) -> SqlResult<()> {
         if !rows.is_empty() {
             // The cleanup record precedes the rows, so that a crash cannot leak them.
@@ -330,25 +334,6 @@ impl<'a> RowCopier<'a> {
             self.sequence_values.push_back(value);
         }
         Ok(())
-    }
-
-    /// Like [`RowCopier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.
-    /// Returns the number of the others.
-    pub(crate) async fn copy_rows_within(
-        &mut self,
-        partition: &Target,
-        writer: &mut BulkWriter,
-        rows: &[(Bytes, Bytes)],
-    ) -> SqlResult<usize> {
-        let mut within = Vec::new();
-        for (key, value) in rows {
-            let new_row = self.convert_row(key, value).await?;
-            if partition.is_within_bound(&new_row, &self.evaluator)? {
-                within.push((key.clone(), value.clone()));
-            }
-        }
-        self.copy_rows(writer, &within).await?;
-        Ok(within.len())
     }
 
     /// Records the key range of the rewritten table for cleanup, so that it is deleted if this node dies. Must be
@@ -397,18 +382,22 @@ impl<'a> RowCopier<'a> {
             let mut copies = Vec::new();
             for (key, value) in keys.iter().zip(copied.get_many(keys).await?) {
                 if let Some(value) = value {
+                    let value = toast::detoast(copied, self.old, value, None).await?;
                     copies.push(self.new_key(key, &value)?);
                 }
             }
 
             let txn = client.begin().await?;
+            let indexed_columns = self.target.columns_read_by_write(None);
             let mut deletions = Vec::new();
             for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
                 let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
+                let value = toast::detoast(&txn, &self.target.table, value, Some(&indexed_columns)).await?;
                 deletions.push(Change {
                     old_key: key.clone(),
                     old: Vec::new(),
-                    row: self.target.codec.decode(key, &value)?,
+                    old_pointers: table::codec::Pointers::of_row(&value)?,
+                    row: self.target.codec.decode_keeping_pointers(key, &value)?,
                 });
             }
             self.target.delete(&txn, &deletions, self.write_options(ConflictCheck::AtCommit)).await?;
@@ -416,23 +405,31 @@ impl<'a> RowCopier<'a> {
         }
 
         for keys in keys.chunks(CATCH_UP_ROWS) {
+            self.copy_changed_rows(&now, keys).await?;
+        }
+
+        *copied = now;
+        Ok(keys.len())
+    }
+
+    /// Inserts the rows that have these keys at the snapshot `now` into the rewritten table.
+    async fn copy_changed_rows(&mut self, now: &Txn, keys: &[Bytes]) -> SqlResult<()> {
+        let values = now.get_many(keys).await?;
+        let mut stored_rows = keys.iter().zip(values).filter_map(|(key, value)| Some((key.clone(), value?))).collect();
+        while let Some(batch) = toast::next_batch(now, self.old, &mut stored_rows, None).await? {
             let mut rows = Vec::new();
-            for (key, value) in keys.iter().zip(now.get_many(keys).await?) {
-                if let Some(value) = value {
-                    rows.push(self.convert_row(key, &value).await?);
-                }
+            for (key, value) in &batch {
+                rows.push(self.convert_row(key, value).await?);
             }
 
-            let txn = client.begin().await?;
+            let txn = self.gateway.client().begin().await?;
             self.target
                 .insert(&txn, &rows, &Default::default(), self.write_options(ConflictCheck::Read))
                 .await
                 .map_err(not_created)?;
             commit(&txn).await?;
         }
-
-        *copied = now;
-        Ok(keys.len())
+        Ok(())
     }
 
     fn write_options<'b>(&'b self, conflict_check: ConflictCheck<'b>) -> WriteOptions<'b> {

@@ -24,5 +24,7 @@ mod sorted_writes;
 mod spill;
 mod supervisor;
 mod support;
+mod system_tables;
+mod toast_writes;
 mod unreadable;
 mod write_paths;

@@ -173,7 +173,7 @@ fn encode_value(datum: &Datum, out: &mut impl ByteBuffer) {
         // The caller has written the NULL marker, and nothing follows it.
         Datum::Null => {}
         // This encoding supports only equality: its order is not PostgreSQL's.
-        Datum::Other(v) => encode_bytes(v, out),
+        Datum::Other(v) | Datum::Toasted(v) => encode_bytes(v, out),
         Datum::Bool(v) => out.put_u8(u8::from(*v)),
         Datum::Int2(v) => out.put_u16(*v as u16 ^ 1 << 15),
         Datum::Int4(v) | Datum::Date(v) => out.put_u32(*v as u32 ^ 1 << 31),

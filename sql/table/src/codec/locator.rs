@@ -26,7 +26,7 @@ use catalog::{
 use pg::Value;
 use sha2::{Digest, Sha256};
 
-use super::TableCodec;
+use super::{TableCodec, toast};
 
 /// The number of distinct `ctid` values in one exact format, a format that embeds the row's integer key. There are two
 /// such formats; see the module's documentation.
@@ -64,7 +64,7 @@ impl Locator {
     pub fn of(table: &TableDescriptor, codec: &TableCodec, key: &[u8], value: &[u8]) -> SqlResult<Self> {
         // Hash the key without its prefix, because the storage id changes when the table is rewritten.
         let key_values = key.get(proto::keyspace::PREFIX_LEN..).unwrap_or_default();
-        let digest = Sha256::new().chain_update(key_values).chain_update(value).finalize();
+        let digest = Sha256::new().chain_update(key_values).chain_update(toast::canonical_form(value)?).finalize();
         let hash = digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte));
 
         if integer_key(table).is_some()

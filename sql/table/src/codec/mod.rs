@@ -1,8 +1,9 @@
 //! How a table's rows become keys and values. Pure logic, without I/O.
 //!
 //! ```text
-//!   key    keyspace u32 ‖ storage id u32 ‖ index u32 ‖ key column ‖ key column ‖ …     (see key.rs)
+//!   key    keyspace u16 ‖ storage id u48 ‖ index u32 ‖ key column ‖ key column ‖ …     (see key.rs)
 //!   value  version u8 ‖ (column id and kind varint ‖ payload)*                          (see row.rs)
+//!   long values                                                                         (see toast.rs)
 //!   secondary indexes                                                                   (see index.rs)
 //!   vector indexes                                                                      (see vector.rs)
 //!   hash-sharded keys                                                                   (see shards.rs)
@@ -20,6 +21,7 @@ mod numeric_key;
 pub mod row;
 mod shards;
 pub mod table;
+pub mod toast;
 pub mod vector;
 mod xmin;
 
@@ -27,6 +29,7 @@ pub use decoder::{KeyDecoder, RowDecoder};
 pub use index::{Entry, ExclusionKey, GuardKeys, IndexCodec, IndexDefinition, KeyForm, TermKind};
 pub use shards::Shards;
 pub use table::TableCodec;
+pub use toast::Pointers;
 pub use xmin::Xmin;
 
 /// A buffer that encoders append to: a `BytesMut` for a result that is kept, or a `Vec<u8>` that many rows reuse.

@@ -1,14 +1,18 @@
 //! The encoding of a row's non-key columns as a kv value. Pure logic, without I/O.
 //!
 //! ```text
-//!   value   version u8 = 1 ‖ field*            fields in the order of column ids; NULL: no field
+//!   value   version u8 ‖ field*                fields in the order of column ids; NULL: no field
 //!   field   (column id << 3 | kind) varint ‖ payload
 //!   kind 0  varint, zigzag       booleans, integers, dates, timestamps, oid
 //!   kind 1  8 bytes LE           double precision
 //!   kind 2  length varint ‖ …    text, bytea, uuid, numeric, opaque values
 //!   kind 3  –                    explicit NULL, in a column where an absent field means the ADD COLUMN default
+//!   kind 4  pointer              a long value, which lies beside the row (see toast.rs)
 //!   kind 5  4 bytes LE           real
+//!   kind 6  pointer ‖ value      a long value that has been fetched; never stored
 //! ```
+//!
+//! The version is 1, or 2 if a field is of kind 4 or 6. So other rows pay one comparison for long values.
 //!
 //! A numeric is `scale u8 ‖ mantissa, least two's complement BE` if a [`Decimal`] can hold it, and otherwise
 //! `FE ‖ PostgreSQL's binary form`. Its column's modifier plays no part, so a wider column takes the rows as they are.
@@ -26,12 +30,15 @@ use catalog::{
     },
 };
 
-use super::ByteBuffer;
+use super::{
+    ByteBuffer,
+    toast::{POINTER_LEN, Pointer},
+};
 
-/// The format version, which is the first byte of every stored row value.
+/// The format version, which is the first byte of a stored row without long values.
 pub const VERSION: u8 = 1;
-/// Maximum size of a row, in bytes. A row must fit into one Raft proposal.
-pub const MAX_ROW_BYTES: usize = 4 << 20;
+/// The first byte of a row that has a pointer to a long value.
+pub(super) const VERSION_WITH_POINTERS: u8 = 2;
 /// The id of the field that holds `xmin`. Only the hidden row id has this column id, and it is always in the key.
 pub(super) const XMIN_FIELD: u32 = 0;
 
@@ -39,7 +46,9 @@ const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
 const LENGTH: u64 = 2;
 const NULL: u64 = 3;
+const POINTER: u64 = 4;
 const FIXED_32: u64 = 5;
+const FETCHED: u64 = 6;
 /// The first byte of a numeric that no [`Decimal`] can hold. It is no valid scale.
 const WIDE_NUMERIC: u8 = 0xfe;
 
@@ -61,6 +70,12 @@ fn zigzag(value: i64) -> u64 {
 
 fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
+}
+
+/// Returns whether a row has long values, fetched or not.
+#[inline]
+pub fn has_pointers(value: &[u8]) -> bool {
+    value.first() == Some(&VERSION_WITH_POINTERS)
 }
 
 /// Starts encoding a row's value, by writing the format version byte.
@@ -96,6 +111,11 @@ pub fn push<B: ByteBuffer>(column_id: u32, datum: &Datum, out: &mut B) {
         Datum::Text(v) => return bytes(v.as_bytes(), out),
         Datum::Bytea(v) | Datum::Other(v) => return bytes(v, out),
         Datum::Uuid(v) => return bytes(v, out),
+        Datum::Toasted(pointer) => {
+            out[0] = VERSION_WITH_POINTERS;
+            tag(POINTER, out);
+            return out.put_slice(pointer);
+        }
         Datum::Numeric(v) => {
             let mantissa = v.mantissa().to_be_bytes();
             let sign = if v.mantissa() < 0 { 0xff } else { 0 };
@@ -123,6 +143,12 @@ pub(super) fn push_binary_numeric(column_id: u32, binary: &[u8], out: &mut impl 
     }
 }
 
+/// Appends the start of a fetched long value's field. The value's bytes must follow.
+pub(crate) fn start_fetched(column_id: u32, pointer: &[u8; POINTER_LEN], out: &mut impl ByteBuffer) {
+    put_varint(u64::from(column_id) << 3 | FETCHED, out);
+    out.put_slice(pointer);
+}
+
 /// Appends the field that holds the row's `xmin`.
 pub(super) fn push_xmin(xmin: u32, out: &mut impl ByteBuffer) {
     put_varint(u64::from(XMIN_FIELD) << 3 | FIXED_32, out);
@@ -147,6 +173,18 @@ pub enum Payload<'a> {
     Fixed32([u8; 4]),
     /// Length-prefixed bytes. Their field kind, the type tag in the stored row, is 2.
     Bytes(&'a [u8]),
+    /// The [`Pointer`] to a long value that has not been fetched. Its field kind is 4.
+    Pointer(&'a [u8; POINTER_LEN]),
+}
+
+/// A field as the row has it.
+pub(crate) struct RawField<'a> {
+    pub column_id: u32,
+    /// The whole field, with its tag.
+    pub encoded: &'a [u8],
+    /// The pointer, if the field is a long value.
+    pub pointer: Option<&'a [u8; POINTER_LEN]>,
+    pub payload: Payload<'a>,
 }
 
 /// The encoded bytes of a stored row, either in a shareable buffer or borrowed.
@@ -179,6 +217,7 @@ impl<'a> StoredValue<'a> {
         let wrong = || corrupt(&format!("a field is no {}", pg_type.sql_name()));
         Ok(match (pg_type, payload) {
             (_, Payload::Null) => Datum::Null,
+            (_, Payload::Pointer(_)) => return Err(SqlError::internal("a long value was read before it was fetched")),
             (PgType::Numeric, Payload::Bytes([WIDE_NUMERIC, wide @ ..])) => Datum::Other(self.to_owned_field(wide)),
             (PgType::Numeric, Payload::Bytes(v)) => {
                 let number = Datum::Numeric(unpack(v).ok_or_else(wrong)?);
@@ -216,7 +255,7 @@ impl<'a> Fields<'a> {
     /// Starts reading a value. Fails with XX001 if it is empty or has an unknown format version.
     pub fn new(stored: StoredValue<'a>) -> SqlResult<Self> {
         match stored.bytes().split_first() {
-            Some((&VERSION, rest)) => Ok(Fields { rest }),
+            Some((&(VERSION | VERSION_WITH_POINTERS), rest)) => Ok(Fields { rest }),
             Some((other, _)) => Err(corrupt(&format!("its format is {other}, this build knows {VERSION}"))),
             None => Err(corrupt("it is empty")),
         }
@@ -231,6 +270,18 @@ impl<'a> Fields<'a> {
         self.field().map(Some).ok_or_else(|| corrupt("a field ends early, or is of an unknown kind"))
     }
 
+    /// Like [`Fields::next_field`], for code that moves fields without decoding them.
+    pub(crate) fn next_raw_field(&mut self) -> SqlResult<Option<RawField<'a>>> {
+        let start = self.rest;
+        let Some((column_id, payload)) = self.next_field()? else { return Ok(None) };
+        let encoded = &start[..start.len() - self.rest.len()];
+
+        let mut after_tag = Fields { rest: encoded };
+        let is_long = after_tag.varint().is_some_and(|tag| matches!(tag & 7, POINTER | FETCHED));
+        let pointer = after_tag.rest.first_chunk().filter(|_| is_long);
+        Ok(Some(RawField { column_id, encoded, pointer, payload }))
+    }
+
     #[inline]
     fn field(&mut self) -> Option<(u32, Payload<'a>)> {
         let tag = self.varint()?;
@@ -242,6 +293,11 @@ impl<'a> Fields<'a> {
             LENGTH => {
                 let len = usize::try_from(self.varint()?).ok()?;
                 Payload::Bytes(self.rest.split_off(..len)?)
+            }
+            POINTER => Payload::Pointer(self.rest.split_off(..POINTER_LEN)?.try_into().ok()?),
+            FETCHED => {
+                let pointer = Pointer::decode(self.rest.split_off(..POINTER_LEN)?.try_into().ok()?);
+                Payload::Bytes(self.rest.split_off(..pointer.size as usize)?)
             }
             _ => return None,
         };

@@ -13,6 +13,7 @@ use super::{
     ByteBuffer, Shards, Xmin,
     key::{self, KeyColumn},
     row::{self, Payload, StoredValue},
+    toast::{MAX_INLINE_FIELD_BYTES, MAX_INLINE_ROW_BYTES, NewValue, POINTER_LEN, Pointers, ToastWrites, ValueId},
 };
 
 /// Converts an encoded key to its stored form, by inserting the shard byte if the index is hash-sharded. Fails with
@@ -44,7 +45,7 @@ impl Column {
     fn check(&self, datum: &Datum) -> SqlResult<()> {
         let pg_type = self.column_type.pg_type;
         let is_of_type = match datum {
-            Datum::Null => true,
+            Datum::Null | Datum::Toasted(_) => true,
             _ if self.is_opaque => true,
             Datum::Text(text) => {
                 // A text has no more characters than bytes.
@@ -68,12 +69,42 @@ impl Column {
         }
         Ok(())
     }
+
+    /// Returns the bytes that a variable-length value has in its field.
+    fn field_bytes(&self, datum: &Datum) -> SqlResult<Bytes> {
+        let pg_type = self.column_type.pg_type;
+        match datum {
+            Datum::Text(text) if !self.is_opaque => return Ok(Bytes::from_owner(TextBytes(text.clone()))),
+            Datum::Bytea(bytes) if !self.is_opaque => return Ok(bytes.clone()),
+            Datum::Other(bytes) if pg_type != PgType::Numeric && !pg_type.is_shown() => return Ok(bytes.clone()),
+            _ => {}
+        }
+
+        let mut encoded = BytesMut::new();
+        row::start(&mut encoded);
+        push_field(self.id, self.column_type, self.is_opaque, datum, &mut encoded);
+        let encoded = encoded.freeze();
+        match row::Fields::new(StoredValue::Shared(&encoded))?.next_field()? {
+            Some((_, Payload::Bytes(bytes))) => Ok(encoded.slice_ref(bytes)),
+            _ => Err(SqlError::internal("a value of fixed length was to be stored beside its row")),
+        }
+    }
+}
+
+/// Lets chunks share the buffer of a text.
+struct TextBytes(catalog::types::Text);
+
+impl AsRef<[u8]> for TextBytes {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
 }
 
 /// Appends the field of a value that is not NULL. `is_opaque` is [`ColumnType::is_opaque`].
 fn push_field(id: u32, column_type: ColumnType, is_opaque: bool, datum: &Datum, out: &mut impl ByteBuffer) {
     match (datum, column_type.pg_type) {
         _ if !is_opaque => row::push(id, datum, out),
+        (Datum::Toasted(_), _) => row::push(id, datum, out),
         (Datum::Other(number), PgType::Numeric) => row::push_binary_numeric(id, number, out),
         (_, PgType::Numeric) => row::push_binary_numeric(id, &binary::stored(datum, column_type), out),
         (Datum::Other(_), pg_type) if !pg_type.is_shown() => row::push(id, datum, out),
@@ -92,7 +123,7 @@ pub enum Cell<'a> {
 /// Encodes and decodes the rows of one version of a table. Rows are slices of datums in the descriptor's column order.
 #[derive(Clone, Debug)]
 pub struct TableCodec {
-    storage_id: u32,
+    storage_id: u64,
     columns: Vec<Column>,
     key: Vec<(usize, KeyColumn)>,
     shards: Shards,
@@ -129,7 +160,8 @@ impl TableCodec {
     }
 
     fn encode_key<'a>(&self, values: impl Iterator<Item = &'a Datum>, out: &mut impl ByteBuffer) -> SqlResult<()> {
-        [SQL_KEYSPACE, self.storage_id, PRIMARY_INDEX].into_iter().for_each(|part| out.put_u32(part));
+        out.put_u64(proto::keyspace::table_word(SQL_KEYSPACE, self.storage_id));
+        out.put_u32(PRIMARY_INDEX);
         for (value, (_, column)) in values.zip(&self.key) {
             key::encode(value, *column, out);
         }
@@ -158,14 +190,13 @@ impl TableCodec {
         self.encode_key(values.iter(), &mut out).map(|()| out.freeze())
     }
 
-    /// Encodes a row's columns without an `xmin`, so that equal rows give equal bytes. Fails with 54000 if the row is
-    /// too big.
+    /// Encodes a row's columns without an `xmin`, so that equal rows give equal bytes.
     pub fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
         self.stamped_value(row, Xmin::FROZEN)
     }
 
-    /// Encodes the value to store for a row version. Fails with 54000 if the row is too big, and for a value that its
-    /// column's type cannot hold.
+    /// Encodes a row version with its values inline, however long. Fails for a value that its column's type cannot
+    /// hold. Writers use [`TableCodec::stored_value`].
     pub fn stamped_value(&self, row: &[Datum], xmin: Xmin) -> SqlResult<Bytes> {
         let mut out = BytesMut::with_capacity(16 + row.iter().map(|datum| 8 + datum.heap_bytes()).sum::<usize>());
         self.encode_value(row, xmin, &mut out).map(|()| out.freeze())
@@ -175,6 +206,86 @@ impl TableCodec {
     pub fn stamped_value_into(&self, row: &[Datum], xmin: Xmin, out: &mut Vec<u8>) -> SqlResult<()> {
         out.clear();
         self.encode_value(row, xmin, out)
+    }
+
+    /// Encodes the value to store for a row version, and returns what changes beside the row. `old` has the pointers
+    /// of the version that it replaces, and `new_id` names each new long value.
+    ///
+    /// Fails like [`TableCodec::stamped_value`], with 54000 for a value above 1 GB, and with XX000 for a pointer datum
+    /// that is not in `old`.
+    pub fn stored_value(
+        &self,
+        row: &[Datum],
+        xmin: Xmin,
+        old: &Pointers,
+        mut new_id: impl FnMut() -> ValueId,
+    ) -> SqlResult<(Bytes, ToastWrites)> {
+        let mut writes = ToastWrites::default();
+        if old.is_empty() && is_short(row) {
+            return Ok((self.stamped_value(row, xmin)?, writes));
+        }
+
+        let mut stored_row = row.to_vec();
+        writes.freed_values.extend(old.iter().copied());
+        for at in self.long_columns(row) {
+            let column = &self.columns[at];
+            let old_pointer = old.get(column.id);
+            column.check(&row[at])?;
+
+            let pointer = if matches!(row[at], Datum::Toasted(_)) {
+                let kept_pointer = old_pointer.filter(|pointer| pointer.to_datum() == row[at]);
+                *kept_pointer.ok_or_else(|| SqlError::internal("a row was to share a long value with another"))?
+            } else {
+                let bytes = column.field_bytes(&row[at])?;
+                if let Some(pointer) = old_pointer.filter(|pointer| pointer.is_for(&bytes)) {
+                    *pointer
+                } else {
+                    let value = NewValue::new(new_id(), &bytes)?;
+                    let pointer = value.pointer;
+                    writes.new_values.push(value);
+                    pointer
+                }
+            };
+            writes.freed_values.retain(|freed| freed.id != pointer.id);
+            stored_row[at] = pointer.to_datum();
+        }
+        Ok((self.stamped_value(&stored_row, xmin)?, writes))
+    }
+
+    /// Returns the positions of the values of `row` that lie beside it.
+    fn long_columns(&self, row: &[Datum]) -> Vec<usize> {
+        let is_key = |at: usize| self.key.iter().any(|(key_position, _)| *key_position == at);
+        let mut largest_first = Vec::from_iter(self.by_id.iter().copied().filter(|at| !is_key(*at)));
+        largest_first.sort_by_key(|at| std::cmp::Reverse(row[*at].heap_bytes()));
+
+        let mut inline_bytes: usize = row.iter().map(Datum::heap_bytes).sum();
+        let mut long_columns = Vec::new();
+        for at in largest_first {
+            let bytes = row[at].heap_bytes();
+            let relieves_row = inline_bytes > MAX_INLINE_ROW_BYTES && bytes > 2 * POINTER_LEN;
+            if bytes > MAX_INLINE_FIELD_BYTES || relieves_row {
+                inline_bytes -= bytes - POINTER_LEN;
+                long_columns.push(at);
+            } else if matches!(row[at], Datum::Toasted(_)) {
+                long_columns.push(at);
+            }
+        }
+        long_columns
+    }
+
+    /// Like [`TableCodec::value`], for a row that was stored with these pointers. They stand for their values.
+    pub fn value_with_pointers(&self, row: &[Datum], pointers: &Pointers) -> SqlResult<Bytes> {
+        if pointers.is_empty() {
+            return self.value(row);
+        }
+
+        let mut stored_row = row.to_vec();
+        for (column, datum) in self.columns.iter().zip(&mut stored_row) {
+            if let Some(pointer) = pointers.get(column.id) {
+                *datum = pointer.to_datum();
+            }
+        }
+        self.value(&stored_row)
     }
 
     fn encode_value(&self, row: &[Datum], xmin: Xmin, out: &mut impl ByteBuffer) -> SqlResult<()> {
@@ -192,17 +303,26 @@ impl TableCodec {
                 row::push_null(column.id, out);
             }
         }
-
-        if out.len() > row::MAX_ROW_BYTES {
-            return Err(SqlError::new(
-                SqlState::PROGRAM_LIMIT_EXCEEDED,
-                format!("row is too big: size {}, maximum size {}", out.len(), row::MAX_ROW_BYTES),
-            ));
-        }
         Ok(())
     }
 
-    /// Decodes all columns of a row.
+    /// Decodes all columns of a row. A long value that has not been fetched becomes a [`Datum::Toasted`].
+    pub fn decode_keeping_pointers(&self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let mut row = vec![Datum::Null; self.columns.len()];
+        let stored = StoredValue::Shared(value);
+        let put = |at: usize, cell: Cell<'_>| {
+            row[at] = match cell {
+                Cell::Datum(datum) => datum,
+                Cell::Field(Payload::Pointer(pointer)) => Datum::Toasted(Bytes::copy_from_slice(pointer)),
+                Cell::Field(payload) => stored.datum(payload, self.columns[at].column_type)?,
+            };
+            Ok(())
+        };
+        self.cells(key, stored, |_| true, put)?;
+        Ok(row)
+    }
+
+    /// Decodes all columns of a row. Fails with XX000 if a long value has not been fetched ([`crate::toast`]).
     pub fn decode(&self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
         self.decode_into(key, StoredValue::Shared(value), None, &mut row)?;
@@ -301,6 +421,16 @@ impl TableCodec {
             (datum, _) => Ok(datum),
         }
     }
+}
+
+/// Returns whether a row is so short that it has no long value, and no pointer to one.
+#[inline]
+pub fn is_short(row: &[Datum]) -> bool {
+    let weight = |datum: &Datum| match datum {
+        Datum::Toasted(_) => MAX_INLINE_FIELD_BYTES + 1,
+        _ => datum.heap_bytes(),
+    };
+    row.iter().map(weight).sum::<usize>() <= MAX_INLINE_FIELD_BYTES
 }
 
 /// Whether this column's values can be decoded exactly from a key. That is not possible if distinguishable values have

@@ -196,11 +196,12 @@ pub(super) fn put_datum(datum: &Datum, out: &mut Vec<u8>) {
         Datum::Text(value) => (14, value.as_bytes()),
         Datum::Bytea(value) => (15, value),
         Datum::Other(value) => (16, value),
+        Datum::Toasted(pointer) => (17, pointer),
     };
 
     out.put_u8(tag);
     match datum {
-        Datum::Text(_) | Datum::Bytea(_) | Datum::Other(_) => put_bytes(bytes, out),
+        Datum::Text(_) | Datum::Bytea(_) | Datum::Other(_) | Datum::Toasted(_) => put_bytes(bytes, out),
         _ => out.put_slice(bytes),
     }
 }
@@ -227,6 +228,7 @@ pub(super) fn take_datum(bytes: &mut &[u8]) -> Option<Datum> {
         13 => Datum::Oid(u32::from_be_bytes(take(bytes)?)),
         14 => Datum::Text(Text::from_utf8(take_bytes(bytes)?).ok()?),
         15 => Datum::Bytea(take_bytes(bytes)?),
+        17 => Datum::Toasted(take_bytes(bytes)?),
         _ => Datum::Other(take_bytes(bytes)?),
     })
 }

@@ -106,7 +106,8 @@ impl Target {
     /// Deletes rows. Each change's `row` is the row to delete.
     pub async fn delete(&self, txn: &Txn, deleted: &[Change], options: WriteOptions<'_>) -> SqlResult<()> {
         let delete = |writer: &mut RowWriter<'_>, at: usize| {
-            writer.delete(&deleted[at].old_key, &deleted[at].row, false).map(|()| heap_bytes(&deleted[at].row))
+            let Change { old_key, old_pointers, row, .. } = &deleted[at];
+            writer.delete(old_key, row, old_pointers, false).map(|()| heap_bytes(row))
         };
         self.write_each(txn, deleted.len(), options, delete).await
     }

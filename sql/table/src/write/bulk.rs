@@ -19,7 +19,7 @@ use super::{
     recorder::LoadRecorder,
 };
 use crate::{
-    codec::Xmin,
+    codec::{Pointers, Xmin, table::is_short, toast::ValueId},
     expression::Evaluator,
     read::{bounds::prefix_end, scan_spec::ScanSpec},
     spill::SpillSpace,
@@ -91,6 +91,10 @@ pub struct BulkWriter {
     rows: Loader,
     /// One bulk loader for each index of the table being loaded, in the order of the indexes.
     indexes: Vec<Loader>,
+    /// The loader of the chunks of long values.
+    chunks: Loader,
+    /// The id of the last long value; `None` before the first.
+    last_value_id: Option<ValueId>,
     cache_warmer: ColumnarCacheWarmer,
     xmin: Xmin,
     recorder: Option<LoadRecorder>,
@@ -111,11 +115,14 @@ impl BulkWriter {
         let share = CHUNK_BYTES.min(ENTRY_BYTES / target.indexes.len().max(1));
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
         let rows = loader(target.table.primary_key.is_some(), CHUNK_BYTES);
+        let chunks = loader(false, CHUNK_BYTES);
 
         BulkWriter {
             client,
             rows,
             indexes,
+            chunks,
+            last_value_id: None,
             cache_warmer: ColumnarCacheWarmer::new(&target.table),
             target,
             xmin,
@@ -157,9 +164,14 @@ impl BulkWriter {
     pub async fn push(&mut self, row: &[Datum], evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
 
+        if is_short(row) {
+            self.target.codec.stamped_value_into(row, self.xmin, &mut self.buffers[1])?;
+        } else {
+            self.buffers[1] = Box::pin(self.load_long_values(row)).await?.into();
+        }
+
         let [key, value, entry] = &mut self.buffers;
         self.target.codec.key_into(row, key)?;
-        self.target.codec.stamped_value_into(row, self.xmin, value)?;
         if let Some(sampler) = &mut self.sampler {
             sampler.consider_row(key, value);
         }
@@ -192,6 +204,29 @@ impl BulkWriter {
         Ok(())
     }
 
+    /// Loads the long values of a row, and returns the row's stored value.
+    async fn load_long_values(&mut self, row: &[Datum]) -> SqlResult<Bytes> {
+        let mut last_id = match self.last_value_id {
+            Some(id) => id,
+            None => ValueId { writer_ts: self.client.timestamp().await?, serial: 0 },
+        };
+        let new_id = || {
+            last_id.serial += 1;
+            last_id
+        };
+        let (stored_value, writes) = self.target.codec.stored_value(row, self.xmin, &Pointers::NONE, new_id)?;
+        self.last_value_id = Some(last_id);
+
+        for value in writes.new_values {
+            for (key, chunk) in value.into_chunks(self.target.table.storage_id) {
+                if self.chunks.push(&key, &chunk) {
+                    self.chunks.advance().await?;
+                }
+            }
+        }
+        Ok(stored_value)
+    }
+
     /// Ingests the remaining rows and index entries. Waits until all are ingested, but not until the stores have built
     /// the columnar cache for the last rows.
     pub async fn finish(&mut self) -> SqlResult<()> {
@@ -199,7 +234,8 @@ impl BulkWriter {
             recorder.flush().await?;
         }
 
-        let loaders = std::iter::once(&mut self.rows).chain(&mut self.indexes);
+        let chunks = self.last_value_id.is_some().then_some(&mut self.chunks);
+        let loaders = std::iter::once(&mut self.rows).chain(&mut self.indexes).chain(chunks);
         let loads = Vec::from_iter(loaders.map(Loader::finish));
         join_all(loads).await.into_iter().collect::<SqlResult<()>>()?;
 

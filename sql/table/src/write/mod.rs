@@ -10,6 +10,7 @@
 //! ```
 //!
 //! Foreign keys and deferrable constraints are checked at the end of the statement, by [`crate::constraint`].
+//! All three store long values beside their rows ([`crate::codec::toast`]).
 //! Both writers record the changes of published tables ([`recorder`]).
 
 mod batch;
@@ -27,6 +28,7 @@ mod row_writer;
 mod run_writer;
 pub mod speculation;
 pub mod target;
+mod toast_writer;
 
 pub use batch::{InsertLocks, WriteOptions};
 pub use bulk::BulkWriter;

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
-use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_key_error};
+use super::{
+    ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_key_error, toast_writer,
+};
 
 /// The number of written index entries after which the transaction must get a chance to flush its write buffer to the
 /// stores. Counting rows is not enough, because an inverted index can have thousands of entries for one row.
@@ -30,6 +32,8 @@ pub struct PendingKeys {
     txn_before_writes: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.
     pub(super) entry_count: usize,
+    /// The chunks of freed values that must be read before they are deleted; see [`toast_writer`].
+    pub(super) spilled_chunk_keys: Vec<Bytes>,
 }
 
 impl PendingKeys {
@@ -41,7 +45,7 @@ impl PendingKeys {
 
     /// Whether no key is waiting to be verified.
     pub fn is_empty(&self) -> bool {
-        self.new_keys.is_empty() && self.lock_only_keys.is_empty()
+        self.new_keys.is_empty() && self.lock_only_keys.is_empty() && self.spilled_chunk_keys.is_empty()
     }
 
     /// Returns true if so many index entries were written that the caller must check the pending keys now, and let the
@@ -55,6 +59,7 @@ impl PendingKeys {
     pub fn append(&mut self, later: PendingKeys) {
         self.new_keys.extend(later.new_keys);
         self.lock_only_keys.extend(later.lock_only_keys);
+        self.spilled_chunk_keys.extend(later.spilled_chunk_keys);
         self.entry_count += later.entry_count;
     }
 
@@ -77,6 +82,9 @@ impl PendingKeys {
     /// exists, and with 40001 as [`check_duplicate`] does.
     pub async fn verify(&mut self, target: &Target, txn: &Txn, conflict_check: ConflictCheck<'_>) -> SqlResult<()> {
         self.entry_count = 0;
+        if !self.spilled_chunk_keys.is_empty() {
+            Box::pin(toast_writer::free_spilled_chunks(txn, std::mem::take(&mut self.spilled_chunk_keys))).await?;
+        }
         if self.is_empty() {
             return Ok(());
         }
@@ -131,7 +139,7 @@ pub(super) async fn lock_and_find_duplicate(
 }
 
 fn duplicate_error(target: &Target, txn: &Txn, (key, row_key): &(Bytes, Bytes)) -> SqlError {
-    match txn.own(row_key).flatten().and_then(|value| target.codec.decode(row_key, &value).ok()) {
+    match txn.own(row_key).flatten().and_then(|value| target.codec.decode_keeping_pointers(row_key, &value).ok()) {
         Some(row) => duplicate_key_error(target, key, &row),
         None => target.duplicate_key(key),
     }

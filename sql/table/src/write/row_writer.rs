@@ -24,9 +24,10 @@ use super::{
     order::{ExclusionChange, KeyChanges},
     recorder::{RowUpdate, TableRecorder},
     target::Change,
+    toast_writer,
 };
 use crate::{
-    codec::{Entry, IndexCodec},
+    codec::{Entry, IndexCodec, Pointers, Xmin, toast::ToastWrites},
     expression::Evaluator,
 };
 
@@ -89,7 +90,7 @@ impl<'a> RowWriter<'a> {
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
         let key = target.codec.key(row)?;
-        let value = self.encode_value(row)?;
+        let (value, toast_writes) = self.encode_value(row, &Pointers::NONE)?;
 
         // A hidden row id is always unique, so it needs no check.
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
@@ -97,6 +98,7 @@ impl<'a> RowWriter<'a> {
         }
         let recorded = self.recorder().map(|recorder| (recorder, value.clone()));
         self.put_unique(&key, value, row)?;
+        toast_writer::write(target, self.txn, self.pending, toast_writes)?;
         if let Some((recorder, value)) = recorded {
             recorder.record(key.clone(), None, Some(value))?;
         }
@@ -112,15 +114,19 @@ impl<'a> RowWriter<'a> {
         Ok(key)
     }
 
-    /// Deletes a row and its index entries. `moves` is true if an update moves the row to another partition.
-    pub fn delete(&mut self, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<()> {
+    /// Deletes a row, its index entries, and the long values that its `pointers` name. `moves` is true if an update
+    /// moves the row to another partition.
+    pub fn delete(&mut self, key: &Bytes, row: &[Datum], pointers: &Pointers, moves: bool) -> SqlResult<()> {
         if moves {
             self.txn.delete_moved(key.clone(), None)?
         } else {
             self.txn.delete(key.clone())?
         }
         if let Some(recorder) = self.recorder() {
-            recorder.record(key.clone(), Some(self.target.codec.value(row)?), None)?;
+            recorder.record(key.clone(), Some(self.target.codec.value_with_pointers(row, pointers)?), None)?;
+        }
+        for pointer in pointers.iter() {
+            toast_writer::free(self.target, self.txn, self.pending, pointer)?;
         }
 
         for index in &self.target.indexes {
@@ -135,9 +141,9 @@ impl<'a> RowWriter<'a> {
     /// this for all rows before calling `finish_update` for any, so that rows can take over each other's keys.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let target = self.target;
-        let Change { old_key, old, row } = change;
+        let Change { old_key, old, old_pointers, row } = change;
         let key = target.codec.key(row)?;
-        let value = self.encode_value(row)?;
+        let (value, toast_writes) = self.encode_value(row, old_pointers)?;
 
         let mut new =
             NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed_keys: Vec::new(), update: None };
@@ -145,7 +151,7 @@ impl<'a> RowWriter<'a> {
             new.update = Some(Box::new(RowUpdate {
                 table: target.table.id,
                 old_key: old_key.clone(),
-                old_value: target.codec.value(old)?,
+                old_value: target.codec.value_with_pointers(old, old_pointers)?,
                 key: key.clone(),
                 value: value.clone(),
                 keys: self.exclusion_changes(change)?,
@@ -159,6 +165,7 @@ impl<'a> RowWriter<'a> {
             new.freed_keys.push(old_key.clone());
             new.value = Some(value);
         }
+        toast_writer::write(target, self.txn, self.pending, toast_writes)?;
 
         for (at, index) in target.indexes.iter().enumerate() {
             if new.value.is_none() && !index.is_affected(old, row) {
@@ -219,7 +226,7 @@ impl<'a> RowWriter<'a> {
     }
 
     /// Returns what an update changes under the exclusion constraints that a subscriber checks after each row.
-    fn exclusion_changes(&self, Change { old_key, old, row }: &Change) -> SqlResult<KeyChanges> {
+    fn exclusion_changes(&self, Change { old_key, old, row, .. }: &Change) -> SqlResult<KeyChanges> {
         let mut keys = KeyChanges::default();
         for (at, index) in self.target.indexes.iter().enumerate() {
             if index.exclusion() == Some(Deferral::Never) && index.is_affected(old, row) {
@@ -232,8 +239,9 @@ impl<'a> RowWriter<'a> {
         Ok(keys)
     }
 
-    fn encode_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        self.target.codec.stamped_value(row, crate::codec::Xmin::of_writer(self.txn))
+    fn encode_value(&self, row: &[Datum], old_pointers: &Pointers) -> SqlResult<(Bytes, ToastWrites)> {
+        let new_id = || toast_writer::new_value_id(self.txn);
+        self.target.codec.stored_value(row, Xmin::of_writer(self.txn), old_pointers, new_id)
     }
 
     fn put_unique(&self, key: &Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {

@@ -26,9 +26,13 @@ use super::{
     loader::{CHUNK_BYTES, PIECES, Runs},
     pending_keys::lock_and_find_duplicate,
     target::Change,
+    toast_writer::new_value_id,
 };
 use crate::{
-    codec::{IndexCodec, Xmin},
+    codec::{
+        IndexCodec, Pointers, Xmin,
+        toast::{MAX_INLINE_FIELD_BYTES, NewValue},
+    },
     expression::Evaluator,
     spill::SpillSpace,
 };
@@ -37,8 +41,6 @@ use crate::{
 const PART_BYTES: usize = 2 << 20;
 /// The bytes of unordered keys that one writer holds for all its indexes.
 const SORT_BYTES: usize = 4 * CHUNK_BYTES;
-/// A larger row goes through the transaction's buffer, which enforces the limit of its size.
-const MAX_ROW_BYTES: usize = 1 << 20;
 /// The number of skipped keys that are locked together.
 const SKIPPED_KEYS_AT_ONCE: usize = 1024;
 /// The tag of a deleted unique index entry, for which other transactions compete.
@@ -55,16 +57,11 @@ pub struct RowBatch {
 pub struct RowBatchInFlight(Arc<SortedPart>);
 
 impl RowBatch {
-    /// Adds the new `value` of a row, or its deletion. No key may be added twice. Returns `false` for a row that is
-    /// too large.
-    pub fn push(&mut self, position: usize, key: &[u8], value: Option<&[u8]>) -> bool {
+    /// Adds the new `value` of a row, or its deletion. No key may be added twice.
+    pub fn push(&mut self, position: usize, key: &[u8], value: Option<&[u8]>) {
         let kind = if value.is_some() { MutationKind::Put } else { MutationKind::Delete };
         let write = SortedWrite { kind, tag: position as u64, value: value.unwrap_or_default() };
-        let fits = write.value.len() <= MAX_ROW_BYTES;
-        if fits {
-            self.rows.push(key, write);
-        }
-        fits
+        self.rows.push(key, write);
     }
 
     /// Whether no row was added.
@@ -127,7 +124,8 @@ pub struct RunWriter {
     target: Arc<Target>,
     locking: RowLocking,
     space: SpillSpace,
-    /// The sorter of the new rows, then those of the new and of the deleted entries of each index.
+    /// The sorter of the new rows, then those of the new and of the deleted entries of each index, then those of
+    /// the new and of the deleted chunks of long values.
     sorters: Vec<KeySorter>,
     /// The bytes that each sorter may hold.
     sorter_bytes: usize,
@@ -153,8 +151,10 @@ impl RunWriter {
         tracing::trace!(write_path = "sorted writes");
         let entries = target.indexes.iter().flat_map(|index| [index.descriptor.unique, false]);
         let may_repeat = [target.table.primary_key.is_some()].into_iter().chain(entries);
-        let sorters =
+        let mut sorters =
             Vec::from_iter(may_repeat.map(|has_tagged_keys| KeySorter { has_tagged_keys, ..KeySorter::default() }));
+        let sorter_bytes = SORT_BYTES / sorters.len();
+        sorters.extend([KeySorter::default(), KeySorter::default()]);
 
         let mut indexed_columns = vec![false; target.table.columns.len()];
         for at in target.indexes.iter().flat_map(IndexCodec::input_columns) {
@@ -162,7 +162,7 @@ impl RunWriter {
         }
 
         Some(RunWriter {
-            sorter_bytes: SORT_BYTES / sorters.len(),
+            sorter_bytes,
             sorters,
             indexed_columns,
             txn: txn.clone(),
@@ -188,11 +188,13 @@ impl RunWriter {
     pub async fn insert(&mut self, row: &[Datum], row_number: u64, evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
         let key = self.target.codec.key(row)?;
-        let value = self.encode_value(row)?;
+        let xmin = Xmin::of_writer(&self.txn);
+        let (value, toast_writes) =
+            self.target.codec.stored_value(row, xmin, &Pointers::NONE, || new_value_id(&self.txn))?;
         let write = SortedWrite { kind: MutationKind::Insert, tag: row_number, value: &value };
 
         // The first row can become the transaction's primary lock.
-        if !std::mem::replace(&mut self.has_rows, true) || value.len() > MAX_ROW_BYTES {
+        if !std::mem::replace(&mut self.has_rows, true) {
             Box::pin(self.finish_part()).await?;
             Box::pin(self.write_with_locks(&[(&key, write)])).await?;
         } else {
@@ -206,15 +208,50 @@ impl RunWriter {
             })?;
         }
 
+        for value in toast_writes.new_values {
+            Box::pin(self.insert_chunks(value)).await?;
+        }
         if self.is_full() {
             Box::pin(self.flush(false)).await?;
         }
         Ok(())
     }
 
-    /// Returns the stored value of a new row version.
-    pub fn encode_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        self.target.codec.stamped_value(row, Xmin::of_writer(&self.txn))
+    /// Returns the position of the sorter of new chunks. That of deleted chunks follows it.
+    fn chunk_sorter_position(&self) -> usize {
+        self.sorters.len() - 2
+    }
+
+    async fn insert_chunks(&mut self, value: NewValue) -> SqlResult<()> {
+        let at = self.chunk_sorter_position();
+        for (key, chunk) in value.into_chunks(self.target.table.storage_id) {
+            self.sorters[at].push(&key, SortedWrite { kind: MutationKind::Put, tag: 0, value: &chunk });
+            if self.is_full() {
+                self.flush(false).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the stored value of an updated row, or `None` if the update may write or free a long value.
+    pub fn encode_update(&self, Change { old_pointers, row, .. }: &Change) -> SqlResult<Option<Bytes>> {
+        if old_pointers.is_empty() && row.iter().any(|datum| datum.heap_bytes() > MAX_INLINE_FIELD_BYTES) {
+            return Ok(None);
+        }
+
+        let xmin = Xmin::of_writer(&self.txn);
+        let (value, toast_writes) =
+            self.target.codec.stored_value(row, xmin, old_pointers, || new_value_id(&self.txn))?;
+        Ok(toast_writes.is_empty().then_some(value))
+    }
+
+    /// Deletes the long values of a deleted row.
+    pub fn delete_long_values(&mut self, pointers: &Pointers) {
+        let at = self.chunk_sorter_position() + 1;
+        let storage_id = self.target.table.storage_id;
+        for key in pointers.iter().flat_map(|pointer| pointer.chunk_keys(storage_id)) {
+            self.sorters[at].push(&key, SortedWrite { kind: MutationKind::Delete, tag: 0, value: &[] });
+        }
     }
 
     /// Returns for each column whether [`RunWriter::delete_entries`] reads it.
@@ -242,7 +279,7 @@ impl RunWriter {
     /// Replaces the index entries of an updated row, which [`RunWriter::keeps_keys`].
     pub fn update_entries(
         &mut self,
-        Change { old_key, old, row }: &Change,
+        Change { old_key, old, row, .. }: &Change,
         evaluator: &dyn Evaluator,
     ) -> SqlResult<()> {
         let indexes = self.target.indexes.iter().zip(self.sorters[1..].chunks_mut(2));
@@ -298,7 +335,9 @@ impl RunWriter {
         // An index entry is protected by its row, so the row must reach the stores first.
         let are_rows_ordered = !self.sorters[0].is_unordered;
         for at in 0..self.sorters.len() {
-            self.sorters[at].is_unordered |= !are_rows_ordered;
+            // No other transaction knows the keys of new chunks, so they need not wait for their rows.
+            let waits_for_rows = !are_rows_ordered && at != self.chunk_sorter_position();
+            self.sorters[at].is_unordered |= waits_for_rows;
             let limit = self.chunk_bytes(&self.sorters[at]);
             let sorter = &mut self.sorters[at];
             if !is_last && sorter.chunk.bytes() < limit && !(at == 0 && are_rows_ordered) {

@@ -1,7 +1,7 @@
 //! The table that a statement writes to, with the checks on its rows and their errors. Every new row passes
 //! [`Target::check_row`] before it enters a transaction or a bulk load.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use bytes::Bytes;
 use catalog::{
@@ -15,9 +15,9 @@ use kv::{RowLockMode, Txn};
 
 use super::{expression_indexes, locking::unique_values_differ, recorder::TableRecorder};
 use crate::{
-    codec::{IndexCodec, KeyForm, TableCodec},
+    codec::{IndexCodec, KeyForm, Pointers, TableCodec},
     descriptor_cache::DescriptorCache,
-    expression::{Check, Evaluator},
+    expression::{Check, Evaluator, Expression},
 };
 
 /// Maximum number of characters of a value in an error message.
@@ -42,6 +42,8 @@ pub struct Target {
     partition_check: Option<Check>,
     /// Whether the rows are existing rows that a table rewrite copies. Errors are then worded as for ALTER TABLE.
     is_rewrite: bool,
+    /// The positions of the columns that stored generated columns are computed from.
+    generation_inputs: OnceLock<Vec<usize>>,
 }
 
 /// A row-level constraint that a row violates.
@@ -62,6 +64,8 @@ pub struct Change {
     pub old_key: Bytes,
     /// The old row. May be empty if nothing needs it; see [`Target::kept`].
     pub old: Vec<Datum>,
+    /// The pointers in the old row's stored value. The write keeps or deletes their chunks.
+    pub old_pointers: Pointers,
     /// The row after the update.
     pub row: Vec<Datum>,
 }
@@ -83,6 +87,7 @@ impl Target {
             virtual_not_null,
             partition_check: partition,
             is_rewrite: false,
+            generation_inputs: OnceLock::new(),
             table,
         }
     }
@@ -123,6 +128,37 @@ impl Target {
         } else {
             row.to_vec()
         }
+    }
+
+    /// Returns for each column whether its old value must be fetched for a write, because an index, a constraint or a
+    /// generated column reads it. `assigned` has the positions in an UPDATE's SET list, and is `None` for a DELETE.
+    pub fn columns_read_by_write(&self, assigned: Option<&[usize]>) -> Vec<bool> {
+        let table = &self.table;
+        let may_change = |at: &usize| {
+            assigned.is_none_or(|assigned| assigned.contains(at) || table.columns[*at].generated.is_some())
+        };
+        let may_move = table.key.iter().any(may_change);
+
+        let mut positions = Vec::from_iter(table.foreign_keys.iter().flat_map(|key| key.columns.iter().copied()));
+        for index in &self.indexes {
+            let inputs = index.input_columns();
+            if may_move || index.descriptor.unique || index.exclusion().is_some() || inputs.iter().any(may_change) {
+                positions.extend(inputs);
+            }
+        }
+
+        if assigned.is_some() {
+            let not_null_checks = self.virtual_not_null.iter().map(|(_, check)| check);
+            let checks = self.checks.iter().chain(&self.partition_check).chain(not_null_checks);
+            positions.extend(checks.flat_map(Check::columns));
+            positions.extend(self.generation_inputs.get_or_init(|| generation_inputs(table)));
+        }
+
+        let mut is_read = vec![false; table.columns.len()];
+        for at in positions {
+            is_read[at] = true;
+        }
+        is_read
     }
 
     /// Returns whether `txn` records its changes of the table for logical decoding.
@@ -262,6 +298,19 @@ impl Target {
         };
         self.duplicate(&row)
     }
+}
+
+/// Returns the positions of the columns that stored generated columns read; all if an expression does not compile.
+fn generation_inputs(table: &TableDescriptor) -> Vec<usize> {
+    let mut inputs = Vec::new();
+    for (_, column) in table.visible().filter(|(_, column)| !column.is_virtual) {
+        let Some(text) = &column.generated else { continue };
+        match Expression::assigned(text, table, column) {
+            Ok(expression) => inputs.extend(expression.columns()),
+            Err(_) => return (0..table.columns.len()).collect(),
+        }
+    }
+    inputs
 }
 
 /// A table's CHECK constraints, and the condition of its partition bound. Compiled once for each descriptor.

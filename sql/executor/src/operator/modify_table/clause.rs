@@ -266,7 +266,7 @@ impl<'a> ModifyTableContext<'a, '_> {
     }
 
     /// Returns the stored value of the row that is being updated or deleted.
-    fn old_stored_value(&self) -> &[u8] {
+    pub(super) fn old_stored_value(&self) -> &[u8] {
         match &self.node.old_row {
             OldRow::Stored { value, .. } if let Value::Bytea(stored) = self.execution.get(*value) => stored,
             _ => &self.state.conflicting_row_value,

@@ -245,8 +245,10 @@ impl ModifyTableContext<'_, '_> {
 
         let Some(WriteCommand::Update(assignments)) = self.node.actions.first().map(|action| &action.command) else {
             // This is a DELETE.
-            let is_written = may_write && batch.push(position, self.old_row_key(), None);
-            return Ok(Some(ComputedRowWrite { table, update: None, is_written }));
+            if may_write {
+                batch.push(position, self.old_row_key(), None);
+            }
+            return Ok(Some(ComputedRowWrite { table, update: None, is_written: may_write }));
         };
 
         let key = Bytes::copy_from_slice(self.old_row_key());
@@ -254,8 +256,10 @@ impl ModifyTableContext<'_, '_> {
         let mut change = self.evaluate_set_list(&table, key, old, assignments)?;
         // A row that fails a check, or leaves its partition, meets that again in the ordinary steps.
         let new_value = if may_write { self.check_and_encode_update(&table, &mut change).ok().flatten() } else { None };
-        let is_written = new_value.is_some_and(|value| batch.push(position, &change.old_key, Some(&value)));
-        Ok(Some(ComputedRowWrite { table, update: Some(change), is_written }))
+        if let Some(value) = &new_value {
+            batch.push(position, &change.old_key, Some(value));
+        }
+        Ok(Some(ComputedRowWrite { table, update: Some(change), is_written: new_value.is_some() }))
     }
 
     /// Returns the key of the current input row.
@@ -263,7 +267,7 @@ impl ModifyTableContext<'_, '_> {
         stored_key_and_value(self.node, self.execution).0
     }
 
-    /// Completes and checks an updated row. Returns its stored value, unless one of its unique keys changes.
+    /// Completes and checks an updated row. Returns its stored value, unless a unique key or a long value changes.
     fn check_and_encode_update(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<Option<Bytes>> {
         self.check_row_security(RowCheck::BeforeUpdate, table, &change.old)?;
         self.compute_generated_columns(table, &mut change.row)?;
@@ -271,7 +275,7 @@ impl ModifyTableContext<'_, '_> {
         table.target.check_row(&change.row, self.execution.runtime)?;
 
         match self.pipelined_writer_for_table(table) {
-            Some(writer) if writer.keeps_keys(change) => writer.encode_value(&change.row).map(Some),
+            Some(writer) if writer.keeps_keys(change) => writer.encode_update(change),
             _ => Ok(None),
         }
     }
@@ -319,6 +323,7 @@ impl ModifyTableContext<'_, '_> {
                 deleted_row.resize_with(table.table().columns.len(), Datum::default);
                 table.target.codec.decode_into(key, StoredValue::Lent(value), columns, &mut deleted_row)?;
                 writer.delete_entries(key, &deleted_row, runtime)?;
+                writer.delete_long_values(&table::codec::Pointers::of_row(value)?);
             }
         }
 

@@ -18,6 +18,7 @@ use pg::{RowCheck, Value, WriteKind};
 use planner::plan::{ColumnId, ResultTable, RowIdentity, Scalar, WriteAction, WriteCommand};
 use planner::triggers::Operation;
 use table::{
+    codec::Pointers,
     constraint::RowChange,
     write::{
         NewVersion, PendingKeys, RowWriter,
@@ -129,7 +130,7 @@ impl<'a> ModifyTableContext<'a, '_> {
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_row_security(RowCheck::BeforeUpdate, &table, &old)?;
                 let change = match new {
-                    Some(row) => Change { old_key: key.clone(), old, row },
+                    Some(row) => Change { old_key: key.clone(), old, old_pointers: self.old_pointers()?, row },
                     None => self.evaluate_set_list(&table, key.clone(), old, assignments)?,
                 };
                 self.update(&table, change)?
@@ -236,7 +237,12 @@ impl<'a> ModifyTableContext<'a, '_> {
             let position = table.positions[*column];
             row[position] = values::datum(self.execution.eval(value)?, table.table().columns[position].column_type)?;
         }
-        Ok(Change { old_key, old, row })
+        Ok(Change { old_key, old, old_pointers: self.old_pointers()?, row })
+    }
+
+    /// Returns the pointers to the long values of the row that is being updated or deleted.
+    pub(super) fn old_pointers(&self) -> SqlResult<Pointers> {
+        Pointers::of_row(self.old_stored_value())
     }
 
     /// Routes a new row to its partition, if any. Returns the target table, and the row in that table's column layout.
@@ -387,7 +393,8 @@ impl<'a> ModifyTableContext<'a, '_> {
         // this row. In a published table, the same holds for exclusion constraints.
         self.finish_postponed_updates()?;
         self.check_published_table_exclusions(table)?;
-        self.row_writer(table).delete(key, row, is_move)?;
+        let pointers = self.old_pointers()?;
+        self.row_writer(table).delete(key, row, &pointers, is_move)?;
         self.count_written_row(table, Operation::Delete, estimated_row_bytes(row))?;
 
         self.queue_after_row_events(table, Operation::Delete, [Some(row), None], is_move)?;
@@ -429,6 +436,7 @@ impl<'a> ModifyTableContext<'a, '_> {
         self.compute_generated_columns(table, &mut change.row)?;
         // A row that no longer fits its partition's bounds must move to another partition.
         if !table.target.is_within_bound(&change.row, self.execution.runtime)? {
+            self.fetch_kept_values(table, &mut change)?;
             return self.move_row_across_partitions(table, &change);
         }
 
@@ -521,6 +529,25 @@ impl<'a> ModifyTableContext<'a, '_> {
         }
         // Updates of published tables are recorded for logical replication, in that same order.
         record_updates(&published_updates)
+    }
+
+    /// Replaces the pointers in an updated row with their values, which another partition must store anew.
+    fn fetch_kept_values(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<()> {
+        if change.old_pointers.is_empty() {
+            return Ok(());
+        }
+
+        let txn = self.write_context.reader.txn(table.table().storage_id);
+        let stored_value = Bytes::copy_from_slice(self.old_stored_value());
+        let value = self.execution.wait(table::toast::detoast(txn, table.table(), stored_value, None))?;
+        change.old = table.target.codec.decode(&change.old_key, &value)?;
+
+        for (datum, old_datum) in change.row.iter_mut().zip(&change.old) {
+            if matches!(datum, Datum::Toasted(_)) {
+                datum.clone_from(old_datum);
+            }
+        }
+        Ok(())
     }
 
     /// Moves an updated row to another partition. This runs as a delete and an insert, and fires the row triggers of

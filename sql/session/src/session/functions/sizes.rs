@@ -45,7 +45,11 @@ fn null_or_undefined_object_error(
 
 fn table_key_ranges(table: &Table) -> Vec<KeyRange> {
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
-    indexes.chain([table.rows()]).collect()
+    indexes.chain([table.rows(), long_values(table)]).collect()
+}
+
+fn long_values(table: &Table) -> KeyRange {
+    index_range(SQL_KEYSPACE, table.storage_id, proto::keyspace::TOAST_INDEX)
 }
 
 /// Returns the key ranges that the size function `function` measures for a relation; `None` for an unknown oid.
@@ -76,11 +80,14 @@ fn relation_key_ranges(
         return Ok(None);
     }
 
+    let toast_ranges = Vec::from_iter(catalog.by_id(oid).map(long_values));
+
     // FlareDB has none of PostgreSQL's other forks (such as the free space map), so their size is 0.
     Ok(Some(match function {
         _ if fork != "main" => Vec::new(),
         "pg_indexes_size" => indexes,
-        "pg_total_relation_size" => [main_ranges, indexes].concat(),
+        "pg_total_relation_size" => [main_ranges, toast_ranges, indexes].concat(),
+        "pg_table_size" => [main_ranges, toast_ranges].concat(),
         _ => main_ranges,
     }))
 }
@@ -102,9 +109,8 @@ fn database_key_ranges(
     leased: &LeasedCatalog,
     name_or_oid: &Datum,
 ) -> SqlResult<Option<Vec<KeyRange>>> {
-    let Some(database) = catalog
-        .databases()
-        .find(|database| matches_name_or_oid(name_or_oid, database.id, &database.name))
+    let Some(database) =
+        catalog.databases().find(|database| matches_name_or_oid(name_or_oid, database.id, &database.name))
     else {
         return null_or_undefined_object_error(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };

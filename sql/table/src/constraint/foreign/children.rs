@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     codec::KeyForm,
+    codec::Pointers,
     constraint::{ConstraintEnforcer, Event},
     read::bounds::prefix_end,
     write::{Isolation, RowLocking, Target, locking::RowVersion, target::Change},
@@ -64,7 +65,7 @@ fn best_index(
 pub(super) type RowFilter<'a> = dyn Fn(&[Datum]) -> SqlResult<bool> + Sync + 'a;
 
 /// A scan for the child rows that reference a set of parent keys. Each row is returned as a [`Change`], of which only
-/// `old_key` and `row` are set.
+/// `old_key`, `old_pointers` and `row` are set.
 pub(super) struct ChildScan<'a> {
     pub target: Arc<Target>,
     /// The transaction handle that the scan reads through. It has a fresh snapshot, and sees the transaction's own
@@ -115,13 +116,25 @@ impl ChildScan<'_> {
         Ok(Some((row_keys, Vec::new())))
     }
 
-    fn decode_if_child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
+    async fn decode_if_child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
         let Some(value) = value else { return Ok(None) };
-        let row = self.target.codec.decode(&old_key, &value)?;
+        let old_pointers = Pointers::of_row(&value)?;
+        let value = if old_pointers.is_empty() { value } else { Box::pin(self.detoast(value)).await? };
+        let row = self.target.codec.decode_keeping_pointers(&old_key, &value)?;
         let lookup_key = self.comparison.row_lookup_key(&row, &self.key.columns)?;
         let is_child = lookup_key.is_some_and(|lookup_key| self.lookup_keys.contains(&lookup_key))
             && self.filter.map_or(Ok(true), |filter| filter(&row))?;
-        Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
+        Ok(is_child.then_some(Change { old_key, old: Vec::new(), old_pointers, row }))
+    }
+
+    /// Fetches the long values that an action reads, whether it deletes the row or sets its foreign key.
+    async fn detoast(&self, value: Bytes) -> SqlResult<Bytes> {
+        let mut wanted_columns = self.target.columns_read_by_write(None);
+        let read_by_update = self.target.columns_read_by_write(Some(&self.key.columns));
+        for (at, is_wanted) in wanted_columns.iter_mut().enumerate() {
+            *is_wanted |= read_by_update[at] || self.key.columns.contains(&at);
+        }
+        crate::toast::detoast(&self.view, &self.target.table, value, Some(&wanted_columns)).await
     }
 
     /// Returns the next batch of children as of the snapshot, which may be empty. `None` at the end.
@@ -130,11 +143,12 @@ impl ChildScan<'_> {
         if self.index.is_some() {
             values = self.view.get_many(&keys).await?;
         }
-        keys.into_iter()
-            .zip(values)
-            .filter_map(|(key, value)| self.decode_if_child(key, value).transpose())
-            .collect::<SqlResult<_>>()
-            .map(Some)
+
+        let mut children = Vec::with_capacity(keys.len());
+        for (key, value) in keys.into_iter().zip(values) {
+            children.extend(self.decode_if_child(key, value).await?);
+        }
+        Ok(Some(children))
     }
 
     /// Like `next`, but locks the children and returns their latest versions. At REPEATABLE READ and above, fails with
@@ -159,8 +173,8 @@ impl ChildScan<'_> {
         for (key, row) in keys.into_iter().zip(rows) {
             let value = row.value.clone();
             children.extend(match locking.version(&self.view, &self.target.table, &key, row, &lock).await? {
-                RowVersion::Updated(key, value) => self.decode_if_child(key, Some(value))?,
-                RowVersion::Unchanged => self.decode_if_child(key, value)?,
+                RowVersion::Updated(key, value) => self.decode_if_child(key, Some(value)).await?,
+                RowVersion::Unchanged => self.decode_if_child(key, value).await?,
                 RowVersion::Absent | RowVersion::SelfModified(_) => None,
             });
         }
@@ -179,7 +193,7 @@ impl ChildScan<'_> {
                 let locked =
                     self.view.lock_rows(std::slice::from_ref(&old_key), &lock).await?.pop().unwrap_or_default();
                 let (key, locked) = self.view.follow_row(old_key, locked, &lock).await?;
-                if let Some(child) = self.decode_if_child(key, locked.value)? {
+                if let Some(child) = self.decode_if_child(key, locked.value).await? {
                     return Ok(Some(child.row));
                 }
                 if locked.fate == kv::RowStatus::Untraceable || locking.isolation == Isolation::Serializable {
