@@ -1,76 +1,116 @@
-//! Databases. All share one catalog, in which stored schema names are prefixed with the database id. Pure logic,
-//! without I/O.
+//! Databases. Pure logic, without I/O.
 //!
-//! ```text
-//!                     database `postgres`     database with id 4711
-//!   stored name       "public"  "app"         "4711␀public"            ␀ is NUL, which no name contains
-//!   name in SQL       "public"  "app"         "public"
-//! ```
+//! A database's record belongs to the cluster part of the catalog, which every snapshot has. The records of its tables
+//! and other objects are keyed by its id, and only its own snapshot has them.
 
 use std::sync::Arc;
 
-use pg::ObjectKind;
+use prost::Message;
 
-pub use crate::snapshot::{
-    FIRST,
-    stored_name::{own, stored, unprefixed},
-};
 use crate::{
-    CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor,
+    CatalogSnapshot,
+    envelope::record_of,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::{Record, SearchPathAndRole},
+    shared_map::SharedMap,
 };
 
-/// The mark of a template database, in [`ObjectDescriptor::others`].
-pub const IS_TEMPLATE: &str = "is_template";
+/// The database id of a snapshot that has only the cluster part.
+pub const NONE: u32 = 0;
+/// The id of the database `postgres`, as in PostgreSQL.
+pub const FIRST: u32 = 5;
+const TEMPLATE1: u32 = 1;
+const TEMPLATE0: u32 = 4;
+/// The last storage id below those of temporary tables.
+const LAST_PERMANENT: u64 = crate::temporary::storage::FIRST_STORAGE_ID - 1;
 
 /// A database of the cluster, with the properties that `pg_database` shows.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Database {
-    /// The database id.
+    /// `pg_database.oid`.
+    #[prost(uint32, tag = "1")]
     pub id: u32,
     /// The database's name.
+    #[prost(string, tag = "2")]
     pub name: String,
     /// Whether the database is a template (`pg_database.datistemplate`).
+    #[prost(bool, tag = "3")]
     pub is_template: bool,
     /// Whether clients may connect to the database (`pg_database.datallowconn`).
+    #[prost(bool, tag = "4")]
     pub connects: bool,
-}
-
-/// Returns the built-in databases, which every cluster has.
-fn builtin_databases() -> [Database; 3] {
-    let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects };
-    [new(FIRST, "postgres", false, true), new(1, "template1", true, true), new(2, "template0", true, false)]
+    /// The maximum number of sessions on each node; `None` for no limit.
+    #[prost(sint32, optional, tag = "5")]
+    pub connection_limit: Option<i32>,
+    /// The text set by COMMENT ON DATABASE.
+    #[prost(string, optional, tag = "6")]
+    pub comment: Option<String>,
+    /// The locale, as `DatabaseLocale::stored` gives it. Empty for the default locale.
+    #[prost(string, repeated, tag = "7")]
+    pub locale: Vec<String>,
+    /// The storage id of the database's large objects.
+    #[prost(uint64, tag = "8")]
+    pub large_objects: u64,
 }
 
 impl Database {
     /// Returns true for a built-in database, which can be neither dropped nor renamed.
     pub fn is_fixed(&self) -> bool {
-        builtin_databases().iter().any(|candidate| candidate.id == self.id)
+        [FIRST, TEMPLATE1, TEMPLATE0].contains(&self.id)
     }
 }
 
-pub(crate) fn table_with_schema(table: &Table, schema: &str) -> Table {
-    if table.schema == schema {
-        Arc::clone(table)
-    } else {
-        Arc::new(TableDescriptor { schema: schema.to_owned(), ..(**table).clone() })
+/// Decodes a database's record. Fails with XX001 if it is corrupt or has another format version.
+pub fn decode(bytes: &[u8]) -> SqlResult<Database> {
+    record_of(bytes)
+}
+
+/// A transaction's change to a database's record. `None` means that the record does not exist.
+#[derive(Clone, Debug)]
+pub struct DatabaseChange {
+    /// The record that the transaction read. The commit fails with 40001 if the stored record differs by then.
+    pub before: Option<Database>,
+    /// The record that the transaction writes, or `None` to drop the database with all its records.
+    pub after: Option<Database>,
+}
+
+/// All databases. A built-in one has a stored record only once it is altered.
+#[derive(Clone, Debug)]
+pub(crate) struct Databases {
+    by_id: SharedMap<u32, Arc<Database>>,
+    ids_by_name: SharedMap<Arc<str>, u32>,
+}
+
+impl Default for Databases {
+    fn default() -> Self {
+        let mut databases = Databases { by_id: SharedMap::default(), ids_by_name: SharedMap::default() };
+        for (id, name) in [(FIRST, "postgres"), (TEMPLATE1, "template1"), (TEMPLATE0, "template0")] {
+            let database = Database {
+                id,
+                name: name.to_owned(),
+                is_template: id != FIRST,
+                connects: id != TEMPLATE0,
+                // The counter of storage ids never gets this far.
+                large_objects: LAST_PERMANENT - u64::from(id),
+                ..Database::default()
+            };
+            databases.put(id, Some(database));
+        }
+        databases
     }
 }
 
-pub(crate) fn sequence_with_schema(sequence: &Sequence, schema: &str) -> Sequence {
-    if sequence.schema == schema {
-        Arc::clone(sequence)
-    } else {
-        Arc::new(SequenceDescriptor { schema: schema.to_owned(), ..(**sequence).clone() })
-    }
-}
+impl Databases {
+    fn put(&mut self, id: u32, database: Option<Database>) {
+        // Another database may have taken the name in the same transaction.
+        if let Some(old) = self.by_id.remove(&id)
+            && self.ids_by_name.get(old.name.as_str()) == Some(&id)
+        {
+            self.ids_by_name.remove(&old.name.as_str().into());
+        }
 
-pub(crate) fn object_with_schema(object: &Object, schema: &str) -> Object {
-    if object.schema == schema {
-        Arc::clone(object)
-    } else {
-        Arc::new(ObjectDescriptor { schema: schema.to_owned(), ..(**object).clone() })
+        let Some(database) = database else { return };
+        self.ids_by_name.insert(database.name.as_str().into(), id);
+        self.by_id.insert(id, Arc::new(database));
     }
 }
 
@@ -78,76 +118,29 @@ impl CatalogSnapshot {
     /// Looks up a database by name. Fails with 3D000 if it does not exist.
     pub fn database(&self, name: &str) -> SqlResult<Database> {
         let missing = || SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
-        self.databases().find(|database| database.name == *name).ok_or_else(missing)
+        let id = self.cluster.databases.ids_by_name.get(name);
+        id.and_then(|id| self.database_by_id(*id)).cloned().ok_or_else(missing)
     }
 
-    /// All databases.
+    /// Looks up a database by its id.
+    pub fn database_by_id(&self, id: u32) -> Option<&Database> {
+        self.cluster.databases.by_id.get(&id).map(Arc::as_ref)
+    }
+
+    /// Returns all databases: `postgres` first, then the others ordered by id.
     pub fn databases(&self) -> impl Iterator<Item = Database> {
-        let created = self.of_kind(ObjectKind::Database).map(|object| Database {
-            id: object.id,
-            name: object.name.clone(),
-            is_template: object.others.iter().any(|mark| mark == IS_TEMPLATE),
-            connects: true,
-        });
-        builtin_databases().into_iter().chain(created)
+        let others = self.cluster.databases.by_id.values().map(Arc::as_ref).filter(|database| database.id != FIRST);
+        self.database_by_id(FIRST).into_iter().chain(others).cloned()
     }
 
-    /// Extracts the catalog of one database from this cluster-wide catalog.
-    pub fn of_database(&self, database: u32) -> CatalogSnapshot {
-        let records = (self.objects().cloned().map(Record::Object))
-            .chain(self.tables().cloned().map(Record::Table))
-            .chain(self.sequences().cloned().map(Record::Sequence));
-        let mut empty = CatalogSnapshot::default();
-        empty.search(SearchPathAndRole { database, ..SearchPathAndRole::default() });
-        self.update_database_catalog(empty, &Vec::from_iter(records))
+    /// Adds, replaces or removes the record of a database.
+    pub fn put_database(&mut self, id: u32, database: Option<Database>) {
+        Arc::make_mut(&mut self.cluster).databases.put(id, database);
     }
 
-    /// Brings one database's `catalog` up to the version of this cluster-wide catalog, by applying the `records`
-    /// written in between.
-    pub(super) fn update_database_catalog(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
-        let database = catalog.searched().database;
-        let seen = |record: &Record| match record {
-            Record::Object(descriptor) if descriptor.kind == ObjectKind::Database => Some(record.clone()),
-            Record::Object(descriptor) => {
-                Some(Record::Object(object_with_schema(descriptor, own(database, &descriptor.schema)?)))
-            }
-            Record::Table(descriptor) => {
-                Some(Record::Table(table_with_schema(descriptor, own(database, &descriptor.schema)?)))
-            }
-            Record::Sequence(descriptor) => {
-                Some(Record::Sequence(sequence_with_schema(descriptor, own(database, &descriptor.schema)?)))
-            }
-            Record::Dropped(_) => Some(record.clone()),
-            Record::Roles(_) | Record::Protection(..) => None,
-        };
-
-        for record in records.iter().filter_map(seen) {
-            catalog.apply(record);
-        }
-        catalog.copy_cluster_state(self);
-        catalog
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::changes::CatalogChanges;
-
-    #[test]
-    fn a_database_sees_its_own_schemas() {
-        assert_eq!((stored(FIRST, "public"), stored(7, "public")), ("public".into(), "7\0public".into()));
-        assert_eq!((own(7, "7\0s"), own(7, "s"), own(FIRST, "7\0s")), (Some("s"), None, None));
-        let changes = |id| CatalogChanges {
-            put: vec![Arc::new(TableDescriptor::new(id, "t", Vec::new(), Vec::new()))],
-            ..CatalogChanges::default()
-        };
-        let all = CatalogSnapshot::new(1, [changes(100).put, changes(101).stored(7).put.clone()].concat());
-
-        let of = |database| {
-            let database_catalog = all.of_database(database);
-            database_catalog.tables().map(|table| (table.id, table.schema.clone())).collect::<Vec<_>>()
-        };
-        assert_eq!((of(FIRST), of(7), of(8)), (vec![(100, "public".into())], vec![(101, "public".into())], Vec::new()));
+    /// Returns the storage id of the large objects of this snapshot's database.
+    pub fn large_object_storage(&self) -> u64 {
+        // A session may outlive its database. Its writes must not reach the keys of another one.
+        self.database_by_id(self.database_id()).map_or(LAST_PERMANENT, |database| database.large_objects)
     }
 }

@@ -26,15 +26,18 @@ use proto::{Timestamp, wire::TableUse};
 use tokio::sync::Notify;
 
 use crate::{
+    RelationId,
     error::{SqlError, SqlResult},
     snapshot::Change,
     table_locks::{Barriers, Mode, Modes, SessionId},
 };
 
-/// The tables that one session's current transaction uses, with their lock modes.
+/// The tables that one session's current transaction uses, with their lock modes. A plain oid is one of the session's
+/// database.
 #[derive(Debug)]
 pub struct SchemaFence {
     session: SessionId,
+    database: u32,
     barriers: Arc<Barriers>,
     state: Mutex<State>,
     doomed: AtomicBool,
@@ -77,11 +80,18 @@ impl State {
 impl SchemaFence {
     /// Creates the fence of a new session. `barriers` is this node's copy of the cluster's strong table locks, which
     /// all its sessions share.
-    pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
+    pub fn new(session: SessionId, database: u32, barriers: Arc<Barriers>) -> Self {
         let state = Mutex::default();
         let doomed = AtomicBool::default();
         let transaction = AtomicU64::default();
-        SchemaFence { session, barriers, state, doomed, start_ts: transaction, ended: Notify::new() }
+        SchemaFence { session, database, barriers, state, doomed, start_ts: transaction, ended: Notify::new() }
+    }
+    /// Returns the oid of the session's database.
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+    fn relation(&self, oid: u32) -> RelationId {
+        RelationId { database: self.database, oid }
     }
     /// Records that a statement of the transaction uses `tables` in the given lock modes, and returns whether it may
     /// run.
@@ -107,7 +117,7 @@ impl SchemaFence {
             let new = state.table_locks.split_off(before);
             let stopped = new
                 .iter()
-                .find(|(table, mode)| self.barriers.stop(*table, *mode, state.held_modes(*table), self.session));
+                .find(|(table, mode)| self.barriers.stop(self.relation(*table), *mode, state.held_modes(*table), self.session));
             if let Some((table, mode)) = stopped {
                 // The statement's new table locks were just withdrawn. Wake the tasks that wait for this node's tables
                 // to become unused, so that they check again.
@@ -181,11 +191,15 @@ impl SchemaFence {
         drop(state);
         self.barriers.use_less();
     }
-    /// Forces the transaction to abort if a schema change in `changed` breaks a table that it uses. Ignores tables on
+    /// Forces the transaction to abort if a schema change in `database` breaks a table that it uses. Ignores tables on
     /// which it holds SHARE UPDATE EXCLUSIVE or a stronger lock.
     ///
     /// Returns true if the transaction is affected but is already committing. The caller must then wait for the commit.
-    pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
+    pub fn doom(&self, database: u32, changed: &[(u32, Change)]) -> bool {
+        if database != self.database {
+            return false;
+        }
+
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
             let held_modes = state.held_modes(*id);
@@ -199,6 +213,11 @@ impl SchemaFence {
             self.doomed.store(true, Ordering::Release);
         }
         state.committing
+    }
+    /// Like [`Self::doom`], for a change of all tables.
+    pub(crate) fn doom_all(&self) -> bool {
+        let changed = Vec::from_iter(self.state.lock().table_locks.iter().map(|(table, _)| (*table, Change::Rows)));
+        self.doom(self.database, &changed)
     }
     /// Handles the expiry of the node's catalog lease at timestamp `end`, after which other nodes may have altered any
     /// table. A running transaction that uses a table is forced to abort. A transaction that is already committing gets
@@ -217,12 +236,12 @@ impl SchemaFence {
         self.state.lock().max_commit_ts.unwrap_or(end)
     }
     /// Returns this transaction's lock on `table` if it blocks the request of `session` for the lock `modes`.
-    pub fn against(&self, table: u32, modes: Modes, session: SessionId) -> Option<TableUse> {
-        if session == self.session {
+    pub fn against(&self, table: RelationId, modes: Modes, session: SessionId) -> Option<TableUse> {
+        if session == self.session || table.database != self.database {
             return None;
         }
-        let held_modes = self.state.lock().held_modes(table);
-        modes.exclude_any(held_modes).then(|| self.table_use(table, held_modes, false))
+        let held_modes = self.state.lock().held_modes(table.oid);
+        modes.exclude_any(held_modes).then(|| self.table_use(table.oid, held_modes, false))
     }
     /// Returns the table locks that the transaction holds or is waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
@@ -236,6 +255,7 @@ impl SchemaFence {
     }
     fn table_use(&self, table: u32, modes: Modes, waits: bool) -> TableUse {
         let transaction = self.start_ts.load(Ordering::Relaxed);
+        let table = self.relation(table).into();
         TableUse { table, modes: modes.bits().into(), pid: self.session.pid, transaction, waits }
     }
     /// Completes when no commit is in flight.
@@ -260,24 +280,38 @@ mod tests {
 
     const ME: SessionId = SessionId { gateway: 1, pid: 1 };
     const OTHER: SessionId = SessionId { gateway: 2, pid: 1 };
+    const DATABASE: u32 = 5;
+    const TABLE: RelationId = RelationId { database: DATABASE, oid: 100 };
 
     fn fence() -> SchemaFence {
-        SchemaFence::new(ME, Arc::default())
+        SchemaFence::new(ME, DATABASE, Arc::default())
     }
 
     #[test]
     fn only_users_whom_the_change_concerns_are_doomed() {
         let fence = fence();
         assert_eq!(fence.enter(&[(100, Mode::AccessShare)], false, 5, || 5), FenceOutcome::Yes);
-        assert!(!fence.doom(&[(101, Change::Rows)]) && fence.check().is_ok());
-        assert!(!fence.doom(&[(100, Change::Writes)]) && fence.check().is_ok());
-        assert!(!fence.doom(&[(100, Change::Rows)]));
+        assert!(!fence.doom(DATABASE, &[(101, Change::Rows)]) && fence.check().is_ok());
+        assert!(!fence.doom(DATABASE, &[(100, Change::Writes)]) && fence.check().is_ok());
+        assert!(!fence.doom(DATABASE, &[(100, Change::Rows)]));
         assert!(fence.check().is_err() && fence.begin_commit().is_err());
 
         fence.end();
         assert!(fence.check().is_ok());
         assert_eq!(fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 6), FenceOutcome::Stale);
-        assert!(!fence.doom(&[(100, Change::Writes)]) && fence.check().is_err());
+        assert!(!fence.doom(DATABASE, &[(100, Change::Writes)]) && fence.check().is_err());
+    }
+
+    #[test]
+    fn the_same_oid_in_another_database_is_another_table() {
+        let fence = fence();
+        let namesake = RelationId { database: DATABASE + 1, ..TABLE };
+        let strong = Modes::of([Mode::AccessExclusive]);
+        fence.barriers.set(namesake, Holder { session: OTHER, change_seq: 1, modes: strong });
+
+        assert_eq!(fence.enter(&[(TABLE.oid, Mode::RowExclusive)], false, 5, || 5), FenceOutcome::Yes);
+        assert!(fence.against(namesake, strong, OTHER).is_none());
+        assert!(!fence.doom(namesake.database, &[(TABLE.oid, Change::Rows)]) && fence.check().is_ok());
     }
 
     #[test]
@@ -286,7 +320,7 @@ mod tests {
         fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 5);
         fence.begin_commit().unwrap();
         fence.lapse(Timestamp(7));
-        assert!(fence.doom(&[(100, Change::Rows)]) && fence.check().is_ok());
+        assert!(fence.doom(DATABASE, &[(100, Change::Rows)]) && fence.check().is_ok());
         let mut waiting = std::pin::pin!(fence.committed());
         assert!(futures::FutureExt::now_or_never(waiting.as_mut()).is_none());
         fence.end();
@@ -322,19 +356,19 @@ mod tests {
         let fence = fence();
         fence.enter(&[(99, Mode::AccessShare)], false, 5, || 5);
         let strong = Modes::of([Mode::AccessExclusive]);
-        fence.barriers.set(100, Holder { session: OTHER, change_seq: 1, modes: strong });
+        fence.barriers.set(TABLE, Holder { session: OTHER, change_seq: 1, modes: strong });
 
         let both = [(101, Mode::AccessShare), (100, Mode::AccessShare)];
         assert_eq!(fence.enter(&both, false, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));
         assert_eq!(fence.place(), 1);
 
         assert_eq!(fence.enter(&both, true, 5, || 5), FenceOutcome::Yes);
-        assert_eq!(fence.against(100, strong, OTHER).map(|used| used.pid), Some(1));
+        assert_eq!(fence.against(TABLE, strong, OTHER).map(|used| used.pid), Some(1));
         assert!(
-            fence.against(100, strong, ME).is_none() && fence.against(100, Modes::of([Mode::Share]), OTHER).is_none()
+            fence.against(TABLE, strong, ME).is_none() && fence.against(TABLE, Modes::of([Mode::Share]), OTHER).is_none()
         );
 
         fence.end_since(1);
-        assert!(fence.against(100, strong, OTHER).is_none());
+        assert!(fence.against(TABLE, strong, OTHER).is_none());
     }
 }

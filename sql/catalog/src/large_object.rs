@@ -33,17 +33,10 @@ pub const MAX_BYTES: u64 = i32::MAX as u64 * PAGE_BYTES;
 /// `pg_class.oid` of `pg_largeobject`, the class of large objects in `pg_description`.
 pub const PG_LARGEOBJECT: u32 = 2613;
 
-/// The storage id of the large objects of database 0. It lies above the ids of all tables.
-const FIRST_STORAGE_ID: u32 = 0x8000_0000;
 /// The index ids under which the three kinds of records are stored.
 const METADATA: u32 = 2;
 const PAGES: u32 = 3;
 const COMMENTS: u32 = 4;
-
-/// Returns the storage id (key prefix) of the large objects of a database.
-pub fn storage_id(database: u32) -> u32 {
-    FIRST_STORAGE_ID | database
-}
 
 /// Builds the error for a large object that does not exist (42704).
 pub fn missing(oid: u32) -> SqlError {
@@ -93,18 +86,18 @@ impl Metadata {
 #[derive(Clone)]
 pub struct LargeObjects {
     txn: Txn,
-    database: u32,
+    storage_id: u64,
 }
 
-fn key(database: u32, index: u32, numbers: &[u32]) -> Bytes {
-    let mut key = index_prefix(SQL_KEYSPACE, storage_id(database), index).to_vec();
+fn key(storage_id: u64, index: u32, numbers: &[u32]) -> Bytes {
+    let mut key = index_prefix(SQL_KEYSPACE, storage_id, index).to_vec();
     key.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
     key.into()
 }
 
 /// Returns the key of an object's metadata, whose row lock protects the whole object.
-pub fn metadata_key(database: u32, oid: u32) -> Bytes {
-    key(database, METADATA, &[oid])
+pub fn metadata_key(storage_id: u64, oid: u32) -> Bytes {
+    key(storage_id, METADATA, &[oid])
 }
 
 /// Returns whether a key of a database's large objects holds [`Metadata`], as opposed to a page or a comment.
@@ -119,17 +112,17 @@ fn number_from_key_end(key: &[u8], skipped: usize) -> SqlResult<u32> {
 }
 
 impl LargeObjects {
-    /// Accesses the large objects of a database through `txn`.
-    pub fn new(txn: Txn, database: u32) -> Self {
-        LargeObjects { txn, database }
+    /// Accesses the large objects of a database through `txn`. `storage_id` is its [`crate::Database::large_objects`].
+    pub fn new(txn: Txn, storage_id: u64) -> Self {
+        LargeObjects { txn, storage_id }
     }
 
     fn page_key(&self, oid: u32, page: u64) -> Bytes {
-        key(self.database, PAGES, &[oid, u32::try_from(page).unwrap_or(u32::MAX)])
+        key(self.storage_id, PAGES, &[oid, u32::try_from(page).unwrap_or(u32::MAX)])
     }
 
     fn range(&self, index: u32) -> KeyRange {
-        KeyRange::new(key(self.database, index, &[]), key(self.database, index + 1, &[]))
+        KeyRange::new(key(self.storage_id, index, &[]), key(self.storage_id, index + 1, &[]))
     }
 
     /// Calls `see` with each key and value of a scan.
@@ -159,7 +152,7 @@ impl LargeObjects {
 
     /// Returns an object's metadata, or `None` if it does not exist.
     pub async fn metadata(&self, oid: u32) -> SqlResult<Option<Metadata>> {
-        self.txn.get(&metadata_key(self.database, oid)).await?.map(|stored| record_of(&stored)).transpose()
+        self.txn.get(&metadata_key(self.storage_id, oid)).await?.map(|stored| record_of(&stored)).transpose()
     }
 
     /// Returns the oid and the metadata of each object that `is_wanted` selects, ordered by oid.
@@ -184,7 +177,7 @@ impl LargeObjects {
 
     /// Returns the comment on an object.
     pub async fn comment(&self, oid: u32) -> SqlResult<Option<String>> {
-        let stored = self.txn.get(&key(self.database, COMMENTS, &[oid])).await?;
+        let stored = self.txn.get(&key(self.storage_id, COMMENTS, &[oid])).await?;
         Ok(stored.map(|text| String::from_utf8_lossy(&text).into_owned()))
     }
 
@@ -201,13 +194,13 @@ impl LargeObjects {
 
     /// Stores an object's metadata, which creates the object if it is new.
     pub async fn put(&self, oid: u32, metadata: &Metadata) -> SqlResult<()> {
-        self.txn.put(metadata_key(self.database, oid), versioned(metadata))?;
+        self.txn.put(metadata_key(self.storage_id, oid), versioned(metadata))?;
         Ok(self.txn.make_room().await?)
     }
 
     /// Sets the comment on an object. An empty text removes it.
     pub async fn set_comment(&self, oid: u32, metadata: &Metadata, text: &str) -> SqlResult<()> {
-        let key = key(self.database, COMMENTS, &[oid]);
+        let key = key(self.storage_id, COMMENTS, &[oid]);
         if text.is_empty() { self.txn.delete_covered(key) } else { self.txn.put_covered(key, text.to_owned().into()) }?;
         self.put(oid, metadata).await
     }
@@ -288,8 +281,8 @@ impl LargeObjects {
     /// Deletes an object with its data and its comment.
     pub async fn delete(&self, oid: u32) -> SqlResult<()> {
         self.delete_pages(oid, 0).await?;
-        self.txn.delete_covered(key(self.database, COMMENTS, &[oid]))?;
-        self.txn.delete(metadata_key(self.database, oid))?;
+        self.txn.delete_covered(key(self.storage_id, COMMENTS, &[oid]))?;
+        self.txn.delete(metadata_key(self.storage_id, oid))?;
         Ok(self.txn.make_room().await?)
     }
 }

@@ -4,12 +4,12 @@
 //! ```text
 //!   DDL transaction ── rows of the system tables (store.rs) ── commit ── PD: publish the new version
 //!                                                                          │
-//!   every gateway:  lease.rs reads journal.rs, aborts transactions that lost their locks (fence.rs), acknowledges
+//!   every gateway:  `lease` reads journal.rs, aborts transactions that lost their locks (fence.rs), acknowledges
 //!                                                                          │
 //!   the DDL is done when every live gateway has acknowledged, or its lease has run out
 //! ```
 //!
-//! A [`CatalogSnapshot`] is immutable. Statements are planned against one, and a plan is valid as long as that
+//! A [`CatalogSnapshot`] is one database, and is immutable. A plan is made against one, and is valid as long as that
 //! snapshot's version is current.
 //!
 //! | module | contents |
@@ -61,6 +61,7 @@ pub mod subscription;
 pub mod summary;
 pub mod system_table;
 pub mod table_locks;
+pub mod temporary;
 pub mod toast;
 pub mod types;
 pub mod user_types;

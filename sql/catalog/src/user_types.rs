@@ -1,25 +1,29 @@
 //! The catalogs in which user-defined types are looked up by oid.
 //!
-//! A session sees its database's committed types, or those of its own transaction. Work outside a session's task, such
-//! as a columnar scan, gets the most recently learned definition.
+//! An oid has a meaning only within one database. So each task that computes with user-defined types runs in a
+//! [`TypeScope`], which gives it the committed types of its database, or those of its session's transaction. A task that
+//! works for a session, such as a part of a columnar scan, shares the session's scope.
 
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
-use pg::catalog::Catalog;
+use pg::catalog::{Catalog, TaskCatalogs};
 
 pub use crate::types::cache::row;
 use crate::{CatalogSnapshot, ReferencedRoutines, TableDescriptor};
 
 #[derive(Default)]
 struct DatabaseTypes {
+    id: u32,
+    /// The versions of the catalog that may be in use, the oldest first. A value may outlive its type.
+    versions: RwLock<Vec<Weak<CatalogSnapshot>>>,
     committed: ArcSwapOption<CatalogSnapshot>,
     /// The most recently loaded version.
     latest: ArcSwapOption<CatalogSnapshot>,
@@ -27,16 +31,35 @@ struct DatabaseTypes {
     is_dropped: AtomicBool,
 }
 
+impl DatabaseTypes {
+    /// Returns a copy of `catalog` that the database's tasks may search for as long as it lives.
+    fn publish(&self, catalog: &CatalogSnapshot) -> Arc<CatalogSnapshot> {
+        let catalog = Arc::new(catalog.clone());
+        let mut versions = self.versions.write();
+        versions.retain(|version| version.strong_count() > 0);
+        versions.push(Arc::downgrade(&catalog));
+        catalog
+    }
+
+    fn live_versions(&self) -> Vec<Arc<dyn Catalog>> {
+        let versions = self.versions.read();
+        versions.iter().rev().filter_map(|version| Some(version.upgrade()? as Arc<dyn Catalog>)).collect()
+    }
+}
+
 struct SessionTypes {
     database: Arc<DatabaseTypes>,
     uncommitted: ArcSwapOption<CatalogSnapshot>,
+    /// The committed catalog with the session's local temporary objects, if it has any.
+    temporary: ArcSwapOption<CatalogSnapshot>,
     /// The oids of the labels that the open transaction has added to enum types.
     new_labels: RwLock<Vec<u32>>,
 }
 
 impl SessionTypes {
     fn new(database: Arc<DatabaseTypes>, uncommitted: Option<Arc<CatalogSnapshot>>) -> Self {
-        SessionTypes { database, uncommitted: ArcSwapOption::new(uncommitted), new_labels: RwLock::default() }
+        let uncommitted = ArcSwapOption::new(uncommitted);
+        SessionTypes { database, uncommitted, temporary: ArcSwapOption::empty(), new_labels: RwLock::default() }
     }
 }
 
@@ -47,12 +70,61 @@ tokio::task_local! {
 }
 
 fn database_types(id: u32) -> Arc<DatabaseTypes> {
-    Arc::clone(DATABASES.write().entry(id).or_default())
+    pg::catalog::set_task_catalogs(TaskCatalogs {
+        database: current_database,
+        session: session_catalog,
+        versions: || SESSION.try_with(|session| session.database.live_versions()).unwrap_or_default(),
+    });
+    let new = || Arc::new(DatabaseTypes { id, ..DatabaseTypes::default() });
+    Arc::clone(DATABASES.write().entry(id).or_insert_with(new))
 }
 
 /// Runs the future `session` so that it sees the user-defined types of `database`, through a task-local variable.
 pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
-    SESSION.scope(Arc::new(SessionTypes::new(database_types(database), None)), session)
+    TypeScope::new(database).run(session)
+}
+
+/// Returns the oid of the database whose types the running task sees.
+pub fn current_database() -> Option<u32> {
+    SESSION.try_with(|session| session.database.id).ok()
+}
+
+/// The user-defined types that one session sees, for running further work with them.
+#[derive(Clone)]
+pub struct TypeScope(Arc<SessionTypes>);
+
+impl std::fmt::Debug for TypeScope {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("TypeScope").field("database", &self.0.database.id).finish_non_exhaustive()
+    }
+}
+
+impl TypeScope {
+    /// Creates the scope for a new session of a database.
+    pub fn new(database: u32) -> Self {
+        TypeScope(Arc::new(SessionTypes::new(database_types(database), None)))
+    }
+
+    /// Creates a scope with the types of an earlier `catalog`, for decoding the rows that were written under it.
+    pub fn of_past(catalog: &CatalogSnapshot) -> Self {
+        let database = database_types(catalog.database_id());
+        TypeScope(Arc::new(SessionTypes::new(database, Some(Arc::new(catalog.clone())))))
+    }
+
+    /// Returns the scope of the running task, if it has one.
+    pub fn current() -> Option<Self> {
+        SESSION.try_with(|session| TypeScope(Arc::clone(session))).ok()
+    }
+
+    /// Runs a future in this scope.
+    pub fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        SESSION.scope(self.0, work)
+    }
+
+    /// Calls `work` in this scope.
+    pub fn call<T>(&self, work: impl FnOnce() -> T) -> T {
+        SESSION.sync_scope(Arc::clone(&self.0), work)
+    }
 }
 
 /// Records that the current session has added the enum label with this oid. It cannot be used until the commit.
@@ -77,9 +149,23 @@ pub fn end_transaction() {
 
 /// Returns the catalog whose types the current session sees.
 fn visible_catalog() -> Option<Arc<CatalogSnapshot>> {
-    SESSION
-        .try_with(|session| session.uncommitted.load_full().or_else(|| session.database.committed.load_full()))
-        .ok()?
+    let visible = |session: &Arc<SessionTypes>| {
+        let own_catalog = session.uncommitted.load_full().or_else(|| session.temporary.load_full());
+        own_catalog.or_else(|| session.database.committed.load_full())
+    };
+    SESSION.try_with(visible).ok()?
+}
+
+/// Makes the current session see the types of `catalog`, the committed one with its local temporary objects. `None`
+/// means that it has no such objects any more.
+pub fn learn_temporary(catalog: Option<&CatalogSnapshot>) {
+    _ = SESSION.try_with(|session| {
+        let known_version = session.temporary.load().as_deref().map(CatalogSnapshot::plan_version);
+        if known_version != catalog.map(CatalogSnapshot::plan_version) {
+            session.temporary.store(catalog.map(|catalog| session.database.publish(catalog)));
+            pg::catalog::set_current(None);
+        }
+    });
 }
 
 /// Makes the types of a database's newest committed catalog visible to all sessions.
@@ -96,22 +182,15 @@ pub fn learn_committed(catalog: &CatalogSnapshot) {
         previous.type_generation() == catalog.type_generation() && latest.type_generation() != catalog.type_generation()
     });
 
-    let catalog = publish(catalog);
+    let catalog = database.publish(catalog);
     database.committed.store(Some(Arc::clone(&catalog)));
-    match database.latest.load_full().filter(|_| keeps_latest) {
-        Some(latest) => pg::catalog::publish(&(latest as Arc<dyn Catalog>), session_catalog),
-        None => database.latest.store(Some(catalog)),
+    if !keeps_latest {
+        database.latest.store(Some(catalog));
     }
 }
 
 fn session_catalog() -> Option<Arc<dyn Catalog>> {
     visible_catalog().map(|catalog| catalog as Arc<dyn Catalog>)
-}
-
-fn publish(catalog: &CatalogSnapshot) -> Arc<CatalogSnapshot> {
-    let catalog = Arc::new(catalog.clone());
-    pg::catalog::publish(&(Arc::clone(&catalog) as Arc<dyn Catalog>), session_catalog);
-    catalog
 }
 
 /// Records that the database with this id was dropped.
@@ -139,9 +218,9 @@ pub fn learn(catalog: &CatalogSnapshot) {
         && (!catalog.private
             || committed.as_ref().is_some_and(|committed| committed.generation() == catalog.generation()));
 
-    let uncommitted = (!is_committed).then(|| publish(catalog));
+    let uncommitted = (!is_committed).then(|| database.publish(catalog));
     if database.latest.load().as_ref().is_none_or(|latest| latest.type_generation() != catalog.type_generation()) {
-        database.latest.store(Some(uncommitted.clone().unwrap_or_else(|| publish(catalog))));
+        database.latest.store(Some(uncommitted.clone().unwrap_or_else(|| database.publish(catalog))));
     }
 
     _ = SESSION.try_with(|session| {
@@ -150,23 +229,6 @@ pub fn learn(catalog: &CatalogSnapshot) {
             pg::catalog::set_current(None);
         }
     });
-}
-
-/// The user-defined types of an earlier catalog, for decoding the rows that were written under it. No session sees them.
-#[derive(Clone)]
-pub struct PastTypes(Arc<SessionTypes>);
-
-impl PastTypes {
-    /// Takes the types of a database's `catalog`.
-    pub fn new(catalog: &CatalogSnapshot) -> Self {
-        let database = database_types(catalog.searched().database);
-        PastTypes(Arc::new(SessionTypes::new(database, Some(Arc::new(catalog.clone())))))
-    }
-
-    /// Runs `work` so that it sees these types in place of the session's.
-    pub fn scope<T>(&self, work: impl FnOnce() -> T) -> T {
-        SESSION.sync_scope(Arc::clone(&self.0), work)
-    }
 }
 
 impl ReferencedRoutines {
@@ -191,10 +253,9 @@ impl ReferencedRoutines {
 
         for (oid, schema, name) in &self.relations {
             // A `regclass` constant needs only the table's name.
-            if let Some(id) =
-                pg::oids::id_of(*oid).filter(|id| catalog.table(schema, name).is_none_or(|table| table.id != *id))
-            {
-                let table = TableDescriptor::new(id, name, Vec::new(), Vec::new());
+            let is_table = catalog.object(*oid).is_none() && pg::oids::is_user_defined(*oid);
+            if is_table && catalog.table(schema, name).is_none_or(|table| table.id != *oid) {
+                let table = TableDescriptor::new(*oid, name, Vec::new(), Vec::new());
                 catalog.put(Arc::new(TableDescriptor { schema: schema.clone(), ..table }));
             }
         }

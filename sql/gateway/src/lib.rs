@@ -35,6 +35,7 @@ pub mod split;
 pub mod statement_statistics;
 pub mod supervisor;
 pub mod table_locks;
+mod temporary;
 pub mod thread;
 mod writers;
 
@@ -215,6 +216,7 @@ impl Gateway {
 
             let watched = Arc::clone(&catalog);
             let backends = Arc::clone(&self.backends);
+            self.config.spawn.spawn_bulk(temporary::reclaim(Arc::downgrade(self), self.config.clone()).boxed());
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config
@@ -379,6 +381,7 @@ impl Gateway {
         backend.flush_session_times(self.counters(), self.now_us());
         self.backends.unregister(backend.pid);
         self.notify_channels.unlisten(backend.pid, None);
+        self.release_temporary_storage(backend.pid);
     }
 
     /// Returns the catalog snapshots that sessions with the same user and search path share.

@@ -18,8 +18,8 @@
 //! **SERIALIZABLE.** The reads are validated at PREPARE, but the transaction's place in the serial order is its commit.
 //! Readers of its writes come before it, and neither wait nor fail. In return no serializable transaction may overwrite
 //! what it has read. Such a writer stores its locks and then reads the records, while PREPARE writes its record and then
-//! validates, so one of the two sees the other and fails with 40001. Writers take this slow way only while the table of
-//! the records is locked in SHARE mode, which each serializable PREPARE does. Otherwise they hold a weak lock on it.
+//! validates, so one of the two sees the other and fails with 40001. Writers take this slow way only while their
+//! database's `SERIALIZABLE_LOCK` is held in SHARE mode, as by each serializable PREPARE. Otherwise they lock it weakly.
 //!
 //! Schema changes cannot be prepared: their commit would have to hold up all other DDL, or could fail.
 
@@ -30,8 +30,7 @@ use catalog::{
     FenceOutcome, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
     store::{
-        PREPARED_TRANSACTIONS,
-        prepared::{self, PreparedRecord},
+        prepared::{self, PreparedRecord, SERIALIZABLE_LOCK},
     },
     table_locks::Mode,
 };
@@ -153,7 +152,7 @@ impl PreparedTransactions<'_> {
     /// Takes the session's strong table locks over, and prepares the transaction. `lapses` is the number of expired catalog
     /// leases before the record was written.
     async fn take_over(&self, preparing: &PreparingTxn, record: &PreparedRecord, lapses: u64) -> SqlResult<()> {
-        let locks = TableLocks::of_prepared(self.config, self.catalog, record.start_ts);
+        let locks = TableLocks::of_prepared(self.config, self.catalog, record);
         for (table, modes) in strong_locks(record) {
             locks.take_over(table, modes).await?;
         }
@@ -236,7 +235,7 @@ impl PreparedTransactions<'_> {
     /// Returns whether a serializable writer may commit without [`Self::check_serializable`]. If so, no serializable
     /// transaction is prepared until it has ended.
     pub fn admits_serializable(fence: &SchemaFence) -> bool {
-        fence.enter(&[(PREPARED_TRANSACTIONS, Mode::RowExclusive)], false, 0, || 0) == FenceOutcome::Yes
+        fence.enter(&[(SERIALIZABLE_LOCK, Mode::RowExclusive)], false, 0, || 0) == FenceOutcome::Yes
     }
 
     /// Fails with 40001 if the serializable `txn`, which is about to commit, writes what a prepared one has read. `locks`
@@ -253,7 +252,7 @@ impl PreparedTransactions<'_> {
 
             let others = self.live(&|other: &PreparedRecord| other.protects_reads).await?;
             if others.is_empty() {
-                locks.remove_stale_barriers(PREPARED_TRANSACTIONS, true).await?;
+                locks.remove_stale_barriers(SERIALIZABLE_LOCK, true).await?;
             }
             Ok(check_writes(&others, &writes)?)
         })

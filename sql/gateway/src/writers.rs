@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
+    RelationId,
     error::SqlResult,
     planted::Planted,
     table_locks::{Mode, Modes, record},
@@ -23,7 +24,7 @@ use crate::{
 
 /// A dummy table id. Deadlock detection only tracks transactions that hold a row lock. So a waiting transaction without
 /// any lock takes a shared row lock on this id's key, which blocks no one.
-const NO_TABLE: u32 = 0;
+const NO_TABLE: RelationId = RelationId { database: 0, oid: 0 };
 
 /// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
 type Writer = (u32, u64);
@@ -71,11 +72,11 @@ fn has_mode(used: &TableUse, mode: Mode) -> bool {
 impl Gateway {
     /// Waits until the transactions that currently write `table`, on any node, have ended. `waiter` is the caller's
     /// transaction, which has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
-    pub async fn writers_ended(&self, table: u32, waiter: Option<&Txn>, request: &TableLockRequest) -> SqlResult<()> {
+    pub async fn writers_ended(&self, table: RelationId, waiter: Option<&Txn>, request: &TableLockRequest) -> SqlResult<()> {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
         }
-        let writes = |used: &TableUse| used.table == table && has_mode(used, Mode::RowExclusive);
+        let writes = |used: &TableUse| RelationId::from(used.table) == table && has_mode(used, Mode::RowExclusive);
         self.wait_for_holders(writes, waiter, table, request).await
     }
 
@@ -95,11 +96,9 @@ impl Gateway {
             waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
         }
 
-        let database_catalog = catalog.of_database(database);
         let writes = |used: &TableUse| {
             let is_writer = has_mode(used, Mode::RowExclusive) || has_mode(used, Mode::AccessExclusive);
-            // An uncommitted table may belong to any database.
-            is_writer && used.pid != pid && (database_catalog.has(used.table) || !catalog.has(used.table))
+            is_writer && used.pid != pid && RelationId::from(used.table).database == database
         };
         self.wait_for_holders(writes, waiter, NO_TABLE, request).await?;
 
@@ -112,9 +111,9 @@ impl Gateway {
 
     /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's
     /// transaction, which has not locked the table.
-    pub async fn users_ended(&self, table: u32, waiter: &Txn, request: &TableLockRequest) -> SqlResult<()> {
+    pub async fn users_ended(&self, table: RelationId, waiter: &Txn, request: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
-        let locks = |used: &TableUse| used.table == table && !Modes::from_bits(used.modes as u8).is_empty();
+        let locks = |used: &TableUse| RelationId::from(used.table) == table && !Modes::from_bits(used.modes as u8).is_empty();
         self.wait_for_holders(locks, Some(waiter), NO_TABLE, request).await
     }
 
@@ -126,7 +125,7 @@ impl Gateway {
         &self,
         matters: impl Fn(&TableUse) -> bool + Sync,
         waiter: Option<&Txn>,
-        queue: u32,
+        queue: RelationId,
         request: &TableLockRequest,
     ) -> SqlResult<()> {
         let clock = &self.config().clock;

@@ -117,7 +117,7 @@ pub use tree::{LockStrength, RowCheck, WriteKind, is_volatile};
 pub use values::embedded_text::Conversion;
 pub use values::{
     builtin::{Builtin, CastContext},
-    embedded_oids, io, keys, spatial_terms, stored, terms,
+    embedded_roles, io, keys, spatial_terms, stored, terms,
 };
 pub use values::{exclusion, extents, index_classes, spatial_index};
 

@@ -53,7 +53,7 @@ pub struct ChangeSource {
 pub(crate) struct CatalogVersion {
     pub catalog: CatalogSnapshot,
     /// The storage ids of the tables that have rows and are in some publication.
-    published_storage_ids: BTreeSet<u32>,
+    published_storage_ids: BTreeSet<u64>,
 }
 
 impl CatalogVersion {
@@ -70,7 +70,7 @@ fn publishable_tables(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Table>
     catalog.tables().filter(|table| table.is_publishable() && table.family.partitioned_by.is_none())
 }
 
-fn table_row_range(storage_id: u32) -> KeyRange {
+fn table_row_range(storage_id: u64) -> KeyRange {
     index_range(SQL_KEYSPACE, storage_id, PRIMARY_INDEX)
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct FeedCursor {
 impl FeedCursor {
     /// Loads the catalog at `since`. Fails with 72000 if garbage collection has passed that timestamp.
     pub async fn new(source: &ChangeSource, since: Timestamp) -> SqlResult<Self> {
-        let latest = store::load_past(&source.client.begin_at(since)).await?.of_database(source.database);
+        let latest = store::load_past(&source.client.begin_at(since), source.database).await?;
         Ok(FeedCursor { since, version: CatalogVersion::new(latest.clone()), latest_catalog: latest })
     }
 }
@@ -102,7 +102,7 @@ pub(crate) struct DecodingStep {
     /// The newest catalog that was read, and its commit timestamp.
     latest_catalog: (Timestamp, CatalogSnapshot),
     /// By storage id, the transactions that wrote a table while it was published, and have committed afterwards.
-    late_commits: BTreeMap<u32, BTreeSet<CommitId>>,
+    late_commits: BTreeMap<u64, BTreeSet<CommitId>>,
     volume: StepVolume,
 }
 
@@ -303,7 +303,7 @@ fn published_intervals(
     until: Timestamp,
 ) -> BTreeMap<(Timestamp, Timestamp), Vec<KeyRange>> {
     let mut intervals = BTreeMap::<_, Vec<KeyRange>>::new();
-    let mut close = |storage_id: u32, since: Timestamp, until: Timestamp| {
+    let mut close = |storage_id: u64, since: Timestamp, until: Timestamp| {
         intervals.entry((since, until)).or_default().push(table_row_range(storage_id));
     };
 
@@ -358,7 +358,7 @@ mod tests {
 
     use super::*;
 
-    fn version(published: &[u32]) -> Arc<CatalogVersion> {
+    fn version(published: &[u64]) -> Arc<CatalogVersion> {
         Arc::new(CatalogVersion {
             catalog: CatalogSnapshot::default(),
             published_storage_ids: published.iter().copied().collect(),

@@ -14,9 +14,9 @@ use kv::{ReinsertedKey, SubstituteSnapshot};
 
 use crate::{reader::Reader, write::Target};
 
-/// The marker for a dead row: a deleted row that the transaction's snapshot must still see. It replaces the first four
+/// The marker for a dead row: a deleted row that the transaction's snapshot must still see. It replaces the first two
 /// bytes of the row's key, which decoders ignore.
-const DEAD_KEYSPACE: [u8; 4] = [0xff; 4];
+const DEAD_KEYSPACE: [u8; 2] = [0xff; 2];
 
 /// Marks a row key as that of a dead row, by overwriting its keyspace prefix. A dead row is deleted, but the
 /// transaction's snapshot must still see it.

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Once, Weak};
 
-use catalog::{CatalogSnapshot, Table, TableDescriptor, aging_cache::AgingCache};
+use catalog::{LeasedCatalog, Table, TableDescriptor, aging_cache::AgingCache};
 use parking_lot::Mutex;
 
 /// Maximum number of tables in one cache.
@@ -15,7 +15,7 @@ static CACHES: Mutex<Vec<&'static dyn Evict>> = Mutex::new(Vec::new());
 /// A [`DescriptorCache`] of any type of value.
 trait Evict: Sync {
     fn evict_unused(&self);
-    fn evict_dropped(&self, catalog: &CatalogSnapshot);
+    fn evict_dropped(&self, catalog: &LeasedCatalog);
 }
 
 /// Evicts from all caches the values that were not used since the previous call.
@@ -23,8 +23,8 @@ pub fn evict_unused() {
     CACHES.lock().iter().for_each(|cache| cache.evict_unused());
 }
 
-/// Evicts from all caches the values of tables that are not in `catalog`, the newest catalog of all databases.
-pub fn evict_dropped(catalog: &CatalogSnapshot) {
+/// Evicts from all caches the values of tables that are in none of the loaded databases of `catalog`.
+pub fn evict_dropped(catalog: &LeasedCatalog) {
     CACHES.lock().iter().for_each(|cache| cache.evict_dropped(catalog));
 }
 
@@ -32,6 +32,8 @@ struct Entry<T> {
     /// A weak reference to the table descriptor. It keeps the descriptor's address, which is the cache key, from being
     /// reused.
     descriptor: Weak<TableDescriptor>,
+    /// The database of the task that compiled `value`. Without one, the entry stays until it is unused.
+    database: Option<u32>,
     /// The version counter of the user-defined types ([`pg::types::generation`]) from just before `value` was compiled.
     /// The entry is stale once that counter has changed.
     generation: u64,
@@ -56,9 +58,13 @@ impl<T: Send + Sync> Evict for DescriptorCache<T> {
         let _evicted = self.entries.lock().evict_unused();
     }
 
-    fn evict_dropped(&self, catalog: &CatalogSnapshot) {
-        let is_dropped =
-            |entry: &Entry<T>| entry.descriptor.upgrade().is_none_or(|table| catalog.by_id(table.id).is_none());
+    fn evict_dropped(&self, catalog: &LeasedCatalog) {
+        let is_dropped = |entry: &Entry<T>| {
+            let Some(table) = entry.descriptor.upgrade() else { return true };
+            let Some(database) = entry.database else { return false };
+            // A session's temporary tables are not in its database's catalog.
+            catalog.loaded(database).is_none_or(|catalog| !table.is_temporary() && catalog.by_id(table.id).is_none())
+        };
         let _evicted = self.entries.lock().evict_where(|_, entry| is_dropped(entry));
     }
 }
@@ -76,7 +82,8 @@ impl<T: Send + Sync> DescriptorCache<T> {
 
         let value = Arc::new(compile());
         self.registration.call_once(|| CACHES.lock().push(self));
-        let entry = Entry { descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) };
+        let database = catalog::user_types::current_database();
+        let entry = Entry { descriptor: Arc::downgrade(table), database, generation, value: Arc::clone(&value) };
         self.entries.lock().push(address, entry);
         value
     }

@@ -24,6 +24,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
+    RelationId,
     TableDescriptor,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult},
@@ -34,7 +35,7 @@ use kv::{Client, ScanOptions, SubstituteSnapshot, Txn};
 use pg::Value;
 use proto::{KeyRange, Timestamp};
 
-use crate::codec::TableCodec;
+use crate::{codec::TableCodec, read::long_values::{Detoaster, column_flags}};
 
 /// Number of hash buckets for comparing a table's rows before and after a rewrite. The buckets take 4 MiB in total. All
 /// rows of a bucket that differs are loaded into memory, so more buckets mean fewer loaded rows.
@@ -60,7 +61,7 @@ impl OldSnapshot {
     ///
     /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: they were already deleted, a column
     /// has got new values, or too many rows have changed. An AS OF SYSTEM TIME read of a rewritten table always fails.
-    pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
+    pub async fn of(txn: &Txn, database: u32, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let client = txn.client();
         let ts = txn.read_ts().await?;
         let snapshot_at = |ts| OldSnapshot {
@@ -68,7 +69,7 @@ impl OldSnapshot {
             dead_rows: Vec::new(),
         };
 
-        match store::descriptor(&client.begin_at(ts), table.id).await? {
+        match store::descriptor(&client.begin_at(ts), RelationId { database, oid: table.id }).await? {
             Some(old) if old.storage_id == table.storage_id => Ok(None),
             Some(_) if txn.is_historical() => Err(unreadable()),
             Some(old) if old.origin() == table.origin() && !was_empty(txn, &old).await? => {
@@ -92,9 +93,9 @@ impl OldSnapshot {
 
 /// Fails with [`unreadable`] (40001) if `table` had rows at the snapshot of `txn`, but would be read as empty because it
 /// was truncated since.
-pub async fn check_rows_kept(txn: &Txn, table: &TableDescriptor) -> SqlResult<()> {
+pub async fn check_rows_kept(txn: &Txn, database: u32, table: &TableDescriptor) -> SqlResult<()> {
     let past = txn.client().begin_at(txn.read_ts().await?);
-    let Some(old) = store::descriptor(&past, table.id).await? else { return Ok(()) };
+    let Some(old) = store::descriptor(&past, RelationId { database, oid: table.id }).await? else { return Ok(()) };
     let is_emptied = old.origin() != table.origin() && table.family.materialized.is_none();
     if is_emptied && has_keys(&past, old.rows()).await? { Err(unreadable()) } else { Ok(()) }
 }
@@ -117,7 +118,7 @@ async fn is_retained(now: &Txn, old: &TableDescriptor) -> SqlResult<bool> {
 }
 
 /// Finds a timestamp at or before `ts` at which no key exists under `storage_id`. Goes back in time in doubling steps.
-async fn find_empty_ts(client: &Client, storage_id: u32, mut ts: Timestamp) -> SqlResult<Timestamp> {
+async fn find_empty_ts(client: &Client, storage_id: u64, mut ts: Timestamp) -> SqlResult<Timestamp> {
     let mut step_ms = 16;
     loop {
         match has_keys(&client.begin_at(ts), store::rows_of(storage_id)).await {
@@ -164,9 +165,14 @@ impl ComparedTable<'_> {
             Vec::from_iter(table.columns.iter().map(|new| stored.columns.iter().position(|old| old.id == new.id)));
 
         let mut scan = txn.scan(ScanOptions { range: stored.rows(), ..Default::default() });
-        while let Some(page) = scan.next_page().await? {
+        // A rewrite gives long values new pointers, so the values themselves are compared. Those of dropped columns are
+        // not needed.
+        let kept_columns = column_flags(stored, sources.iter().flatten().copied());
+        let detoaster = Detoaster { txn, table: stored, wanted_columns: Some(&kept_columns) };
+        let mut pending_rows = Vec::new();
+        while let Some(page) = detoaster.next_page(&mut scan, &mut pending_rows).await? {
             for (key, value) in &page.rows {
-                let stored_row = from.decode(key, value)?;
+                let stored_row = from.decode_keeping_pointers(key, value)?;
                 let mut row = Vec::with_capacity(sources.len());
                 for (source, column) in sources.iter().zip(&table.columns) {
                     row.push(match *source {

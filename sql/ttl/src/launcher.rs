@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use catalog::database;
+use catalog::RelationId;
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
@@ -48,10 +49,9 @@ struct TtlLauncher {
     node: Arc<SqlNode>,
     /// The version of the catalog that `schedules` were made from.
     catalog_version: Option<u64>,
-    /// By table id.
-    schedules: BTreeMap<u32, JobSchedule>,
-    /// The running jobs, by table id. Each returns whether it has succeeded on this node.
-    jobs: BTreeMap<u32, JobHandle<bool>>,
+    schedules: BTreeMap<RelationId, JobSchedule>,
+    /// The running jobs. Each returns whether it has succeeded on this node.
+    jobs: BTreeMap<RelationId, JobHandle<bool>>,
 }
 
 impl Launcher for TtlLauncher {
@@ -114,7 +114,7 @@ impl TtlLauncher {
     }
 
     /// Returns the id and the policy of the table whose job has been due for longest, and is not running.
-    fn most_overdue_table(&self, now: Instant) -> Option<(u32, Arc<TtlPolicy>)> {
+    fn most_overdue_table(&self, now: Instant) -> Option<(RelationId, Arc<TtlPolicy>)> {
         let waiting_tables = self.schedules.iter().filter(|(table, _)| !self.jobs.contains_key(*table));
         let (table, schedule) = waiting_tables.min_by_key(|(_, schedule)| schedule.due_time())?;
         if schedule.due_time() > now {
@@ -124,8 +124,8 @@ impl TtlLauncher {
     }
 }
 
-/// Returns a schedule for each table that has a policy, by table id. The waits in `old` go on.
-fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: Instant) -> BTreeMap<u32, JobSchedule> {
+/// Returns a schedule for each table that has a policy. The waits in `old` go on.
+fn update_schedules(gateway: &Gateway, old: &BTreeMap<RelationId, JobSchedule>, now: Instant) -> BTreeMap<RelationId, JobSchedule> {
     let all_databases = gateway.known_catalog();
     let definers = Vec::from_iter(all_databases.tables().filter(|table| table.ttl_expression().is_some()));
 
@@ -136,8 +136,8 @@ fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: In
             for table in catalog.with_partitions(definer.id) {
                 let Some(policy) = TtlPolicy::of(&catalog, &database, table.id) else { continue };
                 let (since, max_wait) =
-                    old.get(&table.id).map_or((now, MAX_FIRST_WAIT), |schedule| (schedule.since, schedule.max_wait));
-                schedules.insert(table.id, JobSchedule { policy, since, max_wait });
+                    old.get(&catalog.relation_id(table.id)).map_or((now, MAX_FIRST_WAIT), |schedule| (schedule.since, schedule.max_wait));
+                schedules.insert(catalog.relation_id(table.id), JobSchedule { policy, since, max_wait });
             }
         }
     }
@@ -149,6 +149,6 @@ async fn try_job(node: Arc<SqlNode>, policy: Arc<TtlPolicy>) -> bool {
     let client = node.gateway().client();
     let key = policy.table.rows().start;
     let Some(job) = client.start_exclusive_job(JobKind::ExpiredRows, key, policy.interval).await else { return false };
-    let result = job::run(&node, &job, &policy).boxed().await;
+    let result = catalog::user_types::in_session(policy.database.id, job::run(&node, &job, &policy).boxed()).await;
     job.end(result).inspect_err(|error| tracing::warn!(table = policy.table.name, %error, "a TTL job failed")).is_ok()
 }

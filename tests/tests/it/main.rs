@@ -5,6 +5,7 @@ mod bulk;
 mod cluster;
 mod command_line;
 mod console;
+mod database_copies;
 mod diff;
 mod distributed;
 mod docs;

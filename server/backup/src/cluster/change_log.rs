@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult},
-    store::{self, DESCRIPTORS, OBJECTS},
+    store::{DATABASES, DESCRIPTORS},
 };
 use kv::{
     Client, ScanOptions,
@@ -25,14 +25,17 @@ use proto::{
 
 use super::{
     PAGE_BYTES, catalog_ranges, data_ranges,
-    live_keys::{LiveTables, TableStorage, large_object_storage_id, system_table},
+    live_keys::{LiveTables, TableStorage},
 };
+
+/// The system tables whose records own key ranges.
+const OWNERS: [u64; 2] = [DESCRIPTORS, DATABASES];
 
 /// A reader of all changes that a restore needs, from a timestamp on.
 pub struct ChangeLog {
     client: Client,
     position: Timestamp,
-    /// The permanent tables at `position`, by the keys of their descriptors.
+    /// The permanent tables and the databases at `position`, by the keys of their records.
     tables: BTreeMap<Bytes, TableStorage>,
     live_tables: LiveTables,
 }
@@ -48,16 +51,13 @@ struct SchemaChanges {
 
 impl SchemaChanges {
     fn add(&mut self, Change { key, commit_ts, value, old_value, .. }: Change) -> SqlResult<()> {
-        let storage = |descriptor: &Option<Bytes>| descriptor.as_deref().map_or(Ok(None), TableStorage::decode);
-        if system_table(&key) == Some(DESCRIPTORS) {
-            let before = storage(&old_value)?;
-            let after = storage(&value)?;
-            let added = after.iter().flat_map(|table| table.ranges_added_since(before.as_ref()));
-            self.new_ranges.extend(added.map(|range| (range, commit_ts)));
-            self.tables.insert((commit_ts, key), after);
-        } else if let (None, Some(object)) = (old_value, value) {
-            self.new_ranges.extend(large_object_storage_id(&object)?.map(|id| (store::rows_of(id), commit_ts)));
-        }
+        let storage = |record: Option<Bytes>| record.map_or(Ok(None), |record| TableStorage::decode(&key, &record));
+        let before = storage(old_value)?;
+        let after = storage(value)?;
+
+        let added = after.iter().flat_map(|table| table.ranges_added_since(before.as_ref()));
+        self.new_ranges.extend(added.map(|range| (range, commit_ts)));
+        self.tables.insert((commit_ts, key), after);
         Ok(())
     }
 }
@@ -67,10 +67,13 @@ impl ChangeLog {
     pub async fn open(client: Client, since: Timestamp) -> SqlResult<Self> {
         let txn = client.begin_at(since);
         let mut tables = BTreeMap::new();
-        let mut scan = txn.scan(ScanOptions { range: table_range(SQL_KEYSPACE, DESCRIPTORS), ..Default::default() });
-        while let Some(page) = scan.next_page().await? {
-            for (key, value) in page.rows {
-                tables.extend(TableStorage::decode(&value)?.map(|table| (Bytes::copy_from_slice(&key), table)));
+        for range in OWNERS.map(|table| table_range(SQL_KEYSPACE, table)) {
+            let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
+            while let Some(page) = scan.next_page().await? {
+                for (key, value) in page.rows {
+                    let storage = TableStorage::decode(&key, &value)?;
+                    tables.extend(storage.map(|storage| (Bytes::copy_from_slice(&key), storage)));
+                }
             }
         }
 
@@ -139,7 +142,7 @@ impl ChangeLog {
     }
 
     async fn schema_changes(&self, until: Timestamp) -> SqlResult<SchemaChanges> {
-        let ranges = Vec::from([DESCRIPTORS, OBJECTS].map(|table| table_range(SQL_KEYSPACE, table)));
+        let ranges = Vec::from(OWNERS.map(|table| table_range(SQL_KEYSPACE, table)));
         let mut feed = self.client.changes(FeedOptions { ranges, since: self.position, until, old_values: true });
         let mut schema = SchemaChanges::default();
         while let Some(page) = feed.next_page().await? {

@@ -91,13 +91,20 @@ async fn pause_subscriptions_and_ttl(txn: &Txn) -> SqlResult<()> {
 
 /// Turns `cron.launch_active_jobs` off if a database has `pg_cron`.
 async fn pause_cron(txn: &Txn) -> SqlResult<()> {
-    let catalog = store::load(txn).await?;
-    if catalog.extension(pg_cron::NAME).is_none() {
+    let mut is_installed = false;
+    let mut scan = txn.scan(ScanOptions { range: store::rows_of(store::OBJECTS), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (_, value) in page.rows {
+            let object = catalog::object::decode(&value)?;
+            is_installed |= object.kind == pg::ObjectKind::Extension && object.name == pg_cron::NAME;
+        }
+    }
+    if !is_installed {
         return Ok(());
     }
 
     // The roles come from the catalog, because their row is missing until they first change.
-    let mut roles = Roles::clone(catalog.roles());
+    let mut roles = Roles::clone(store::load_cluster(txn).await?.roles());
     roles.system_settings.insert(pg_cron::LAUNCH_ACTIVE_JOBS.name.to_owned(), "off".to_owned());
     Ok(txn.put(store::roles_key(), role::encode(&roles))?)
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
-    TableDescriptor, database,
+    CatalogSnapshot, TableDescriptor, database,
     descriptor::{TEMPORARY, record},
     error::SqlResult,
-    large_object, object,
-    store::{COLUMN_STATISTICS, DESCRIPTORS, OBJECTS, SAMPLES, SEQUENCES, STATISTICS, SUMMARIES},
+    object,
+    store::{COLUMN_STATISTICS, DATABASES, DESCRIPTORS, OBJECTS, SAMPLES, SEQUENCES, STATISTICS, SUMMARIES},
 };
 use kv::{SortedRun, SortedRunBuilder};
 use pg::ObjectKind;
@@ -19,13 +19,13 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_range, split_prefix, table_range},
 };
 
-/// Returns whether a stored schema name is that of a session's temporary objects.
+/// Returns whether a schema name is that of a session's temporary objects.
 pub(super) fn is_temporary(schema: &str) -> bool {
-    database::unprefixed(schema).starts_with(TEMPORARY)
+    schema.starts_with(TEMPORARY)
 }
 
 /// Returns the system table that a key of the SQL keyspace lies in.
-pub(super) fn system_table(key: &[u8]) -> Option<u32> {
+pub(super) fn system_table(key: &[u8]) -> Option<u64> {
     split_prefix(key).filter(|(keyspace, ..)| *keyspace == SQL_KEYSPACE).map(|(_, table, ..)| table)
 }
 
@@ -37,7 +37,10 @@ pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -
         let is_left_out = match system_table(key) {
             Some(DESCRIPTORS) => is_temporary(&record::decode(value)?.schema),
             Some(SEQUENCES) => is_temporary(&record::decode_sequence(value)?.schema),
-            Some(OBJECTS) => is_temporary(&object::decode(value)?.schema),
+            Some(OBJECTS) => {
+                let object = object::decode(value)?;
+                object.kind == ObjectKind::TemporarySchema || is_temporary(&object.schema)
+            }
             _ => false,
         };
         if !is_left_out {
@@ -48,18 +51,28 @@ pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -
     Ok(builder.sort()?)
 }
 
-/// The key prefixes of one table.
+/// The key prefixes of one table, or of one database's large objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TableStorage {
-    pub id: u32,
+    pub id: u64,
     pub indexes: BTreeSet<u32>,
 }
 
 impl TableStorage {
-    /// Returns the key prefixes of the table with this stored descriptor, or `None` for a temporary table.
-    pub(super) fn decode(descriptor: &[u8]) -> SqlResult<Option<Self>> {
-        let table = record::decode(descriptor)?;
-        Ok((!is_temporary(&table.schema)).then(|| Self::from_descriptor(&table)))
+    /// Returns the key prefixes that a record of the catalog owns: those of a permanent table or of a database.
+    pub(super) fn decode(key: &[u8], value: &[u8]) -> SqlResult<Option<Self>> {
+        match system_table(key) {
+            Some(DESCRIPTORS) => {
+                let table = record::decode(value)?;
+                Ok((!is_temporary(&table.schema)).then(|| Self::from_descriptor(&table)))
+            }
+            Some(DATABASES) => Ok(Some(Self::large_objects(database::decode(value)?.large_objects))),
+            _ => Ok(None),
+        }
+    }
+
+    fn large_objects(id: u64) -> Self {
+        TableStorage { id, indexes: BTreeSet::new() }
     }
 
     fn from_descriptor(table: &TableDescriptor) -> Self {
@@ -82,11 +95,20 @@ impl TableStorage {
     }
 }
 
-/// The permanent tables and indexes of a catalog.
-#[derive(Clone, Debug, Default)]
+/// The permanent tables and indexes of a catalog, and the large objects of its databases.
+#[derive(Clone, Debug)]
 pub(super) struct LiveTables {
     /// The index ids of each storage id.
-    indexes: BTreeMap<u32, BTreeSet<u32>>,
+    indexes: BTreeMap<u64, BTreeSet<u32>>,
+}
+
+impl Default for LiveTables {
+    /// Has the large objects of the built-in databases, which need no record.
+    fn default() -> Self {
+        let new_cluster = CatalogSnapshot::default();
+        let indexes = new_cluster.databases().map(|database| (database.large_objects, BTreeSet::new())).collect();
+        LiveTables { indexes }
+    }
 }
 
 impl LiveTables {
@@ -99,13 +121,11 @@ impl LiveTables {
     pub(super) fn allows_key(&self, key: &[u8]) -> bool {
         match split_prefix(key) {
             None => false,
-            Some((SQL_KEYSPACE, storage_id, index, _))
-                if (FIRST_USER_TABLE..large_object::storage_id(0)).contains(&storage_id) =>
-            {
-                // Ids below those of user objects, such as that of the rows, exist in every table.
+            Some((SQL_KEYSPACE, storage_id, index, _)) if storage_id >= FIRST_USER_TABLE => {
+                // Ids below the oids of users' objects, such as that of the rows, exist in every table.
                 self.indexes
                     .get(&storage_id)
-                    .is_some_and(|index_ids| index < FIRST_USER_TABLE || index_ids.contains(&index))
+                    .is_some_and(|index_ids| !pg::oids::is_user_defined(index) || index_ids.contains(&index))
             }
             Some(_) => true,
         }
@@ -116,8 +136,6 @@ impl LiveTables {
 #[derive(Debug, Default)]
 pub struct LiveKeys {
     tables: LiveTables,
-    /// The storage ids of the large objects of the databases that users have created.
-    large_objects: BTreeSet<u32>,
 }
 
 impl LiveKeys {
@@ -125,14 +143,8 @@ impl LiveKeys {
     pub fn of(catalog: &SortedRun) -> SqlResult<Self> {
         let mut live = LiveKeys::default();
         for (key, value) in catalog.rows() {
-            match system_table(key) {
-                Some(DESCRIPTORS) => {
-                    if let Some(table) = TableStorage::decode(value)? {
-                        live.tables.add(&table);
-                    }
-                }
-                Some(OBJECTS) => live.large_objects.extend(large_object_storage_id(value)?),
-                _ => {}
+            if let Some(storage) = TableStorage::decode(key, value)? {
+                live.tables.add(&storage);
             }
         }
         Ok(live)
@@ -142,20 +154,11 @@ impl LiveKeys {
     pub fn contains(&self, key: &[u8]) -> bool {
         match split_prefix(key) {
             Some((SQL_KEYSPACE, STATISTICS, SUMMARIES | SAMPLES | COLUMN_STATISTICS, id)) => {
-                id.first_chunk().is_some_and(|id| self.tables.indexes.contains_key(&u32::from_be_bytes(*id)))
-            }
-            Some((SQL_KEYSPACE, storage_id, ..)) if storage_id >= large_object::storage_id(FIRST_USER_TABLE) => {
-                self.large_objects.contains(&storage_id)
+                id.first_chunk().is_some_and(|id| self.tables.indexes.contains_key(&u64::from_be_bytes(*id)))
             }
             _ => self.tables.allows_key(key),
         }
     }
-}
-
-/// If the stored object is a database, returns the storage id of its large objects.
-pub(super) fn large_object_storage_id(object: &[u8]) -> SqlResult<Option<u32>> {
-    let object = object::decode(object)?;
-    Ok((object.kind == ObjectKind::Database).then(|| large_object::storage_id(object.id)))
 }
 
 #[cfg(test)]
@@ -165,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    fn storage(id: u32, indexes: &[u32]) -> TableStorage {
+    fn storage(id: u64, indexes: &[u32]) -> TableStorage {
         TableStorage { id, indexes: indexes.iter().copied().collect() }
     }
 
@@ -181,11 +184,12 @@ mod tests {
     #[test]
     fn the_data_of_dropped_objects_is_not_live() {
         let mut live = LiveKeys::default();
-        live.tables.add(&storage(100, &[101]));
-        live.large_objects.insert(large_object::storage_id(300));
+        live.tables.add(&storage(100, &[20_001]));
+        live.tables.add(&TableStorage::large_objects(300));
         let has = |table, index| live.contains(&index_prefix(SQL_KEYSPACE, table, index));
-        assert_eq!([has(100, 0), has(100, 101), has(100, 102), has(200, 0)], [true, true, false, false]);
-        assert_eq!([1, 300, 301].map(|database| has(large_object::storage_id(database), 2)), [true, true, false]);
+        assert_eq!([has(100, 0), has(100, 20_001), has(100, 20_002), has(200, 0)], [true, true, false, false]);
+        let built_in = CatalogSnapshot::default().database("postgres").unwrap().large_objects;
+        assert_eq!([built_in, 300, 301].map(|storage_id| has(storage_id, 2)), [true, true, false]);
         assert_eq!([100, 200].map(|id| live.contains(&statistics_key(SAMPLES, id))), [true, false]);
         assert!(live.contains(&index_prefix(200, 0, 0)), "a KV namespace");
     }

@@ -30,7 +30,7 @@ use gateway::{Gateway, backup_hold as hold, thread::yield_now};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
-    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
+    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, PREFIX_LEN, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
 };
 
 pub use self::{
@@ -93,6 +93,13 @@ async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
     Ok(rows)
 }
 
+/// Returns the prefix of the first index in the key range of a table or an index.
+fn first_index_key(range: &KeyRange) -> Vec<u8> {
+    let mut key = range.start.to_vec();
+    key.resize(PREFIX_LEN, 0);
+    key
+}
+
 /// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
 fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     holes.sort_by(|a, b| a.start.cmp(&b.start));
@@ -121,14 +128,13 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         pin_snapshot(gateway, txn.start_ts());
         store::next_id(&txn).await?;
 
-        let catalog = store::load(&txn).await?;
-        let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
-        let mut holes = Vec::from_iter(temporary.map(|table| store::rows_of(table.storage_id)));
-        let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
-        holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
-
         let records = catalog_rows(&txn).await?;
         let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
+
+        let live_keys = LiveKeys::of(&records)?;
+        let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage.keys());
+        let mut holes = Vec::from_iter(noted.filter(|range| !live_keys.contains(&first_index_key(range))));
+        holes.push(catalog::temporary::rows());
 
         let [statistics, tables, namespaces] = data_ranges();
         let ranges = [vec![statistics], subtract_ranges(tables, holes), vec![namespaces]].concat();

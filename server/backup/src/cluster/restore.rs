@@ -8,7 +8,6 @@ use catalog::{
     descriptor::record,
     error::{SqlError, SqlResult, SqlState},
     object,
-    role::LAST_SYSTEM_OID,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
     subscription,
 };
@@ -56,13 +55,12 @@ async fn read_stage(txn: &Txn, backup: Timestamp) -> SqlResult<RestoreStage> {
 /// node has cached or written anything under an id that the backup uses.
 async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
     let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
-    for database in Vec::from_iter(store::load(txn).await?.databases().map(|database| database.id)) {
-        if !catalog::large_object::LargeObjects::new(txn.clone(), database).is_empty().await? {
+    for storage_id in Vec::from_iter(store::load_cluster(txn).await?.databases().map(|database| database.large_objects)) {
+        if !catalog::large_object::LargeObjects::new(txn.clone(), storage_id).is_empty().await? {
             return Ok(false);
         }
     }
     Ok(store::ids::are_unused(txn).await?
-        && store::load(txn).await?.roles().last_oid == LAST_SYSTEM_OID
         && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
 }
 
@@ -178,7 +176,8 @@ pub fn finish_restore<'a>(
         }
 
         // A catalog that this build cannot read must not be committed.
-        version = version.max(store::load(&txn).await?.version) + 1;
+        super::permanent_catalog(catalog.rows())?;
+        version = version.max(store::load_cluster(&txn).await?.version) + 1;
         set_counter(&txn, CATALOG_VERSION, version)?;
         set_counter(&txn, RESTORED, backup.0)?;
         txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;

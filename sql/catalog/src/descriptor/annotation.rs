@@ -122,15 +122,6 @@ impl TableRelationships {
         self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).map(|(stored_key, _)| *stored_key as u32)
     }
 
-    /// Moves each annotation of this kind to the part that `new_part` returns for its present one.
-    pub fn renumber_annotations(&mut self, topic: AnnotationKind, new_part: impl Fn(u32) -> u32) {
-        let moved = |stored_key: u64| {
-            if stored_key >> 32 == topic as u64 { key(topic, new_part(stored_key as u32)) } else { stored_key }
-        };
-        let all = std::mem::take(&mut self.annotations);
-        self.annotations = all.into_iter().map(|(stored_key, text)| (moved(stored_key), text)).collect();
-    }
-
     /// Removes the annotations of this kind for which `is_removed` holds.
     pub fn remove_annotations(&mut self, topic: AnnotationKind, is_removed: impl Fn(&str) -> bool) {
         self.annotations.retain(|annotation, text| annotation >> 32 != topic as u64 || !is_removed(text));
@@ -197,27 +188,29 @@ impl TableDescriptor {
 
     /// Returns the storage id (key prefix) under which the table's rows were first stored. A rewrite that only copies
     /// the rows, such as ADD PRIMARY KEY, leaves this id unchanged, so that older snapshots can still read the rows.
-    pub fn origin(&self) -> u32 {
+    pub fn origin(&self) -> u64 {
         self.annotation(AnnotationKind::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
     }
 
     /// Gives the table a new storage id (key prefix), with no link to the previous one. Transactions with older
     /// snapshots then no longer see the table's old rows.
-    pub fn reset_storage(&mut self, storage_id: u32) {
+    pub fn reset_storage(&mut self, storage_id: u64) {
         self.storage_id = storage_id;
         self.annotate(AnnotationKind::Origin, WHOLE, None);
         self.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
     }
 
     /// Empties the table by giving it a new, unused storage id.
-    pub fn truncate(&mut self, storage_id: u32) {
+    pub fn truncate(&mut self, storage_id: u64) {
         self.reset_storage(storage_id);
         self.annotate(AnnotationKind::Truncation, WHOLE, Some(storage_id.to_string()));
     }
 
     /// Returns an id that changes whenever the table is [truncated](Self::truncate), but not when its rows are moved.
-    pub fn contents_id(&self) -> u32 {
-        self.annotation(AnnotationKind::Truncation, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.id)
+    /// It is the table's oid at first, and above all oids afterwards.
+    pub fn contents_id(&self) -> u64 {
+        let storage_id = self.annotation(AnnotationKind::Truncation, WHOLE).and_then(|id| id.parse::<u64>().ok());
+        storage_id.map_or(self.id.into(), |storage_id| storage_id + (1 << u32::BITS))
     }
 
     /// Sets or removes an annotation.

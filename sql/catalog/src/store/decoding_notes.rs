@@ -186,7 +186,8 @@ pub fn unpublished_in(stored: &Bytes) -> SqlResult<Vec<u32>> {
 
 /// Returns the key range of the notes of the database with this id.
 pub fn range(database: u32) -> KeyRange {
-    KeyRange::new(id_key(DECODING_NOTES, database), id_key(DECODING_NOTES, database.saturating_add(1)))
+    let end = database.checked_add(1).map_or(super::rows_of(DECODING_NOTES).end, |next| id_key(DECODING_NOTES, next));
+    KeyRange::new(id_key(DECODING_NOTES, database), end)
 }
 
 /// Returns whether `key` is the key of a note.

@@ -1,18 +1,18 @@
 //! The internal key-value tables that store the catalog, and the transactions that read and write them.
 //!
 //! ```text
-//!   table 1  descriptors    table id u32       → descriptor (record.rs)
+//!   table 1  descriptors    database ‖ oid     → descriptor (record.rs)
 //!   table 2  names          only locked
 //!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
 //!   table 4  garbage        storage id u64     → gateway id              dropped rows, see `garbage`
-//!   table 5  sequences      sequence id u32    → descriptor (record.rs)
+//!   table 5  sequences      database ‖ oid     → descriptor (record.rs)
 //!   table 6  values         value id u64       → called u8 ‖ last i64    see `sequence`
 //!   table 7  dropped        storage id u64 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
 //!   table 8  advisory       lock name          → holders                 see `gateway::advisory`
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
 //!   table 10 table locks    table id u32       → holders                 see `gateway::table_locks`
-//!   table 11 objects        object id u32      → descriptor (object.rs)  views, types, functions …
-//!   table 12 roles          0                  → all roles (role.rs)
+//!   table 11 objects        database ‖ oid     → descriptor (object.rs)  views, types, functions …
+//!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or the cluster's settings
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
 //!   table 14 backup holds   id u64             → last renewal            see `gateway::backup_hold`
 //!   table 15 statistics     storage id u64     → counts, a sample        see `table::statistics`
@@ -23,6 +23,10 @@
 //!   table 21 backup schedule                                             see `backup::cluster`
 //!   table 24 prepared transactions                                       see `prepared`
 //!   table 25 detached fork                                               see `backup::cluster`
+//!   table 40 databases      database           → its name and options    see `database`
+//!   table 41 summaries      database           → its TTL, placement …    see `summary`
+//!   table 42 role mentions  role ‖ database    → number of objects       see `summary`
+//!   table 43 storage owners storage id u64     → database ‖ table's oid
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -33,32 +37,36 @@ pub mod decoding_notes;
 pub mod garbage;
 pub mod ids;
 pub mod journal;
+mod loading;
 pub mod past;
 pub mod prepared;
 pub mod sequence;
 pub(crate) mod session_ref;
 pub mod storage_ids;
+mod writing;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};
+use kv::{Client, CommitOptions, CommitTsFloor, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_prefix},
 };
 
 use crate::{
-    CatalogSnapshot,
-    changes::CatalogChanges,
     descriptor::record,
     error::{SqlError, SqlResult, SqlState},
-    object, role,
-    store::journal::{RecordWrite, Update, Version},
+    role::records::RoleKey,
     table_locks::{
-        self, SessionId,
+        self,
         record::{Holder, holders_key},
     },
 };
 
+pub(crate) use self::loading::apply_deltas;
+pub use self::{
+    loading::{all_tables, catch_up, load, load_cluster, load_past, tables_by_storage},
+    writing::write,
+};
 pub use crate::changes::duplicate_relation;
 
 /// The id of the internal table that stores table descriptors.
@@ -68,7 +76,7 @@ const COUNTERS: u64 = 3;
 pub(crate) const GARBAGE: u64 = 4;
 /// The id of the internal table that stores sequence descriptors.
 pub const SEQUENCES: u64 = 5;
-const SEQUENCE_VALUES: u64 = 6;
+pub(crate) const SEQUENCE_VALUES: u64 = 6;
 pub(crate) const DROPPED_INDEXES: u64 = 7;
 /// The id of the internal table that stores the descriptors of other objects, such as views and functions.
 pub const OBJECTS: u64 = 11;
@@ -93,8 +101,13 @@ pub const BACKUP_SCHEDULE: u64 = 21;
 pub const PREPARED_TRANSACTIONS: u64 = 24;
 /// The id of the internal table in which a fork records that it has stopped its original's jobs.
 pub const DETACHED_FORK: u64 = 25;
+/// The id of the internal table that stores the records of databases.
+pub const DATABASES: u64 = 40;
+const SUMMARIES_OF_DATABASES: u64 = 41;
+const ROLE_MENTIONS: u64 = 42;
+const STORAGE_OWNERS: u64 = 43;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
-pub const BACKED_UP: [u64; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
+pub const BACKED_UP: [u64; 12] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STORAGE_OWNERS];
 
 /// The id of the stored counter that holds the catalog version.
 pub const CATALOG_VERSION: u32 = 0;
@@ -106,9 +119,6 @@ pub const RESTORED: u32 = 2;
 pub const NEXT_STORAGE_ID: u32 = 4;
 /// The sentinel value of the [`NEXT_ID`] counter while a backup is being restored.
 pub const RESTORING: u64 = u64::MAX;
-
-/// The key of the only row of the internal table [`ROLES`]. That row holds all roles.
-const ALL_ROLES: u32 = 0;
 
 /// The maximum number of attempts at a transaction that updates a stored counter and may hit write conflicts.
 const COUNTER_ATTEMPTS: usize = 200;
@@ -125,9 +135,18 @@ pub fn storage_key(table: u64, storage_id: u64) -> Bytes {
     [&index_prefix(SQL_KEYSPACE, table, 0)[..], &storage_id.to_be_bytes()].concat().into()
 }
 
+/// The key of a database's record in [`DESCRIPTORS`], [`SEQUENCES`] or [`OBJECTS`].
+pub fn record_key(table: u64, database: u32, oid: u32) -> Bytes {
+    [&id_key(table, database)[..], &oid.to_be_bytes()].concat().into()
+}
+
+fn role_key(key: RoleKey) -> Bytes {
+    [&index_prefix(SQL_KEYSPACE, ROLES, 0)[..], key.numbers().map(u32::to_be_bytes).as_flattened()].concat().into()
+}
+
 /// The key of an object's owner, privileges and policies.
 pub fn protection_key((database, oid): crate::role::protection::ProtectionKey) -> Bytes {
-    [&id_key(PROTECTIONS, database)[..], &oid.to_be_bytes()].concat().into()
+    record_key(PROTECTIONS, database, oid)
 }
 
 /// The key that a transaction locks, but never writes, while it adds a function or an operator with this name.
@@ -147,8 +166,9 @@ pub fn number<const N: usize>(bytes: &[u8], description: &str) -> SqlResult<[u8;
 }
 
 /// A table's descriptor as `txn` sees it.
-pub async fn descriptor(txn: &Txn, id: u32) -> SqlResult<Option<crate::Table>> {
-    txn.get(&id_key(DESCRIPTORS, id)).await?.map(|stored| record::decode(&stored)).transpose()
+pub async fn descriptor(txn: &Txn, table: crate::RelationId) -> SqlResult<Option<crate::Table>> {
+    let stored = txn.get(&record_key(DESCRIPTORS, table.database, table.oid)).await?;
+    stored.map(|stored| record::decode(&stored)).transpose()
 }
 
 /// A counter's value, if it was ever set.
@@ -209,33 +229,17 @@ pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
     next_id(&client.begin().await?).await.map(drop)
 }
 
-/// The catalog as the transaction sees it.
-pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
-    catch_up(txn, &CatalogSnapshot::default()).await
-}
 
-/// Returns the catalog that `txn` sees. Starts from `catalog`, an older catalog of all databases, and applies the
-/// changes made since then.
-pub async fn catch_up(txn: &Txn, catalog: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
-    Ok(Update::read(txn, catalog.version).await?.apply_to(catalog))
-}
 
-/// Loads the catalog at a historical timestamp. It is empty if the cluster had no catalog yet.
-pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
-    match counter(txn, CATALOG_VERSION).await? {
-        Some(_) => load(txn).await,
-        None => Ok(CatalogSnapshot::default()),
-    }
-}
 
 /// The catalog's version.
 pub async fn version(txn: &Txn) -> SqlResult<u64> {
     decode_version(txn.get(&version_key()).await?)
 }
 
-/// Returns the key of the row that holds the roles and the settings of ALTER SYSTEM.
+/// Returns the key of the row that holds the cluster-wide settings, such as those of ALTER SYSTEM.
 pub fn roles_key() -> Bytes {
-    id_key(ROLES, ALL_ROLES)
+    role_key(RoleKey::Settings)
 }
 
 pub(crate) fn version_key() -> Bytes {
@@ -246,101 +250,8 @@ pub(crate) fn decode_version(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
-/// Writes the catalog `changes` in `txn`, and returns the new catalog version. Other catalog changes wait until `txn`
-/// ends.
-///
-/// - `known_catalog` is a recent catalog of all databases.
-/// - `owner` is the id of the SQL node that will delete the data of dropped tables and indexes.
-/// - `locks` is a session and a list of table ids. The commit releases that session's locks on those tables.
-///
-/// Fails with 40001 if another transaction has changed the same objects, and with 42P07 if a name is taken.
-pub async fn write(
-    (client, txn): (&Client, &Txn),
-    owner: u64,
-    known_catalog: &CatalogSnapshot,
-    changes: &CatalogChanges,
-    locks: Option<(SessionId, Vec<crate::RelationId>)>,
-) -> SqlResult<Version> {
-    let mut changes = changes.clone();
-    let (session, tables) = locks.unwrap_or_default();
-    let records = tables.iter().map(|table| holders_key(*table));
-    let mut others = Vec::from_iter(catalog_writes(&changes).into_iter().map(|row| row.key));
-    others.push(journal::entry_key(known_catalog.version + 1));
-    others.extend(garbage::note_keys(&changes));
 
-    let is_statistics =
-        |id: &&u32| known_catalog.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
-    let statistics = changes.dropped_objects.iter().filter(is_statistics);
-    let mut statistics = Vec::from_iter(statistics.map(|id| statistics_key(OBJECT_STATISTICS, *id)));
-    let partitioned = changes.dropped.iter().filter(|table| table.family.partitioned_by.is_some());
-    statistics.extend(partitioned.map(|table| statistics_key(PARTITIONED_ROWS, table.id)));
-    others.extend(statistics.iter().cloned());
-    others.extend(changes.ended_values.iter().map(|id| storage_key(SEQUENCE_VALUES, *id)));
 
-    // The version's lock serializes catalog changes, so what is checked below stays true until the commit.
-    let mut stored =
-        lock_and_read(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
-    let newest = decode_version(stored.next().flatten())?;
-
-    for (table, record) in tables.into_iter().zip(stored) {
-        let mut holders = table_locks::decode_holders(record)?;
-        holders.retain(|holder| holder.session != session);
-        table_locks::put(txn, table, &holders)?;
-    }
-
-    if newest == known_catalog.version {
-        changes.rebase(known_catalog);
-        changes.check_conflicts(known_catalog)?;
-    } else {
-        let catalog = catch_up(&client.begin().await?, known_catalog).await?;
-        if catalog.version != newest {
-            return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
-        }
-        changes.rebase(&catalog);
-        changes.check_conflicts(&catalog)?;
-        lock_and_read(txn, vec![journal::entry_key(newest + 1)]).await?;
-    }
-
-    set_counter(txn, CATALOG_VERSION, newest + 1)?;
-    let version = journal::write(txn, newest + 1, catalog_writes(&changes))?;
-    for id in &changes.ended_values {
-        txn.delete(storage_key(SEQUENCE_VALUES, *id))?;
-    }
-    for key in statistics {
-        txn.delete(key)?;
-    }
-    garbage::put(txn, owner, &changes)?;
-    Ok(version)
-}
-
-/// Returns the system table rows to write or delete in order to store `changes`.
-fn catalog_writes(changes: &CatalogChanges) -> Vec<RecordWrite> {
-    let row = |table, id, value| RecordWrite { key: id_key(table, id), value };
-    let protections = changes.protections.iter().map(|(key, change)| RecordWrite {
-        key: protection_key(*key),
-        value: change.after.as_deref().map(record::versioned),
-    });
-    (changes.dropped.iter().map(|table| row(DESCRIPTORS, table.id, None)))
-        .chain(changes.dropped_sequences.iter().map(|id| row(SEQUENCES, *id, None)))
-        .chain(changes.dropped_objects.iter().map(|id| row(OBJECTS, *id, None)))
-        .chain(changes.put_objects.iter().map(|new| row(OBJECTS, new.id, Some(object::encode(new)))))
-        .chain(changes.put.iter().map(|new| row(DESCRIPTORS, new.id, Some(record::encode(new)))))
-        .chain(changes.put_sequences.iter().map(|new| row(SEQUENCES, new.id, Some(record::encode_sequence(new)))))
-        .chain(changes.roles.iter().map(|roles| row(ROLES, ALL_ROLES, Some(role::encode(roles)))))
-        .chain(protections)
-        .collect()
-}
-
-/// Locks `keys`, and returns their newest values.
-async fn lock_and_read(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
-    let lock = RowLock {
-        mode: RowLockMode::Update,
-        on_locked: OnLocked::Wait,
-        absent: true,
-        label: Bytes::from_static(b"a change of the schema"),
-    };
-    Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
-}
 
 /// Returns the key range of all rows and index entries of the table with this storage id.
 pub fn rows_of(storage_id: u64) -> KeyRange {

@@ -23,6 +23,8 @@ use crate::error::SqlResult;
 const VERSION: u8 = 1;
 /// The process id under which a prepared transaction holds its locks. No session has it.
 pub const PREPARED_PID: u32 = 0;
+/// The oid that serializable writers and prepared transactions lock in their database. No relation has it.
+pub const SERIALIZABLE_LOCK: u32 = 24;
 
 /// A transaction that is prepared, is about to be, or has just ended. Its primary key tells which.
 #[derive(Clone, PartialEq, Message)]

@@ -14,7 +14,7 @@ use proto::{
     wire::{DrawId, SequenceRequest},
 };
 
-use super::{COUNTER_ATTEMPTS, SEQUENCE_VALUES, SEQUENCES, commit, corrupt, id_key, rows_of};
+use super::{COUNTER_ATTEMPTS, SEQUENCE_VALUES, SEQUENCES, commit, corrupt, record_key, rows_of};
 use crate::{
     Sequence, SequenceDescriptor,
     descriptor::record,
@@ -32,7 +32,7 @@ pub struct Draw {
 
 /// Returns the key under which a sequence's state is stored. The key is absent until the sequence is first used.
 pub fn value_key(sequence: &SequenceDescriptor) -> Bytes {
-    id_key(SEQUENCE_VALUES, sequence.value_id)
+    super::storage_key(SEQUENCE_VALUES, sequence.value_id)
 }
 
 fn request(sequence: &Sequence, count: u64) -> SequenceRequest {
@@ -41,8 +41,8 @@ fn request(sequence: &Sequence, count: u64) -> SequenceRequest {
 
 /// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `sequence` is newer. Fails with
 /// 42P01 if the sequence was dropped.
-async fn newest_descriptor(txn: &Txn, sequence: &Sequence) -> SqlResult<Sequence> {
-    match txn.get(&id_key(SEQUENCES, sequence.id)).await? {
+async fn newest_descriptor(txn: &Txn, database: u32, sequence: &Sequence) -> SqlResult<Sequence> {
+    match txn.get(&record_key(SEQUENCES, database, sequence.id)).await? {
         Some(bytes) => {
             let stored = record::decode_sequence(&bytes)?;
             Ok(if sequence.version > stored.version { Sequence::clone(sequence) } else { stored })
@@ -78,7 +78,7 @@ pub fn flush_all(client: &Client) -> BoxFuture<'_, SqlResult<()>> {
 }
 
 /// Draws `count` values, or fewer if the sequence's limit comes first. Fails with 2200H if it has reached its limit.
-pub fn draw<'a>(client: &'a Client, sequence: &'a Sequence, count: u64) -> BoxFuture<'a, SqlResult<Draw>> {
+pub fn draw<'a>(client: &'a Client, database: u32, sequence: &'a Sequence, count: u64) -> BoxFuture<'a, SqlResult<Draw>> {
     Box::pin(async move {
         match client.call_sequence(request(sequence, count.max(1))).await? {
             Some(state) if state.count == 0 => Err(sequence.limit_error()),
@@ -86,15 +86,15 @@ pub fn draw<'a>(client: &'a Client, sequence: &'a Sequence, count: u64) -> BoxFu
                 let block = Block { last: state.last_value, increment: sequence.options.increment, count: state.count };
                 Ok(Draw { block, id: state.draw })
             }
-            None => Box::pin(draw_in_transaction(client, sequence, count)).await,
+            None => Box::pin(draw_in_transaction(client, database, sequence, count)).await,
         }
     })
 }
 
-async fn draw_in_transaction(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<Draw> {
+async fn draw_in_transaction(client: &Client, database: u32, sequence: &Sequence, count: u64) -> SqlResult<Draw> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
-        let sequence = newest_descriptor(&txn, sequence).await?;
+        let sequence = newest_descriptor(&txn, database, sequence).await?;
         let (block, value) = sequence.advance(stored_value(&txn, &sequence).await?, count)?;
         txn.put(value_key(&sequence), value.encode())?;
 
@@ -110,14 +110,14 @@ async fn draw_in_transaction(client: &Client, sequence: &Sequence, count: u64) -
 
 /// Gives the last `unused` values of `draw` back; all of them only if a leader has served it. Does nothing if the
 /// sequence has advanced or was altered since.
-pub async fn give_back(client: &Client, sequence: &Sequence, draw: Draw, unused: u64) -> SqlResult<()> {
+pub async fn give_back(client: &Client, database: u32, sequence: &Sequence, draw: Draw, unused: u64) -> SqlResult<()> {
     if draw.id.is_some() {
         client.call_sequence(SequenceRequest { give_back: draw.id, ..request(sequence, unused) }).await?;
         return Ok(());
     }
 
     let txn = client.begin().await?;
-    let is_same = newest_descriptor(&txn, sequence).await?.version == sequence.version;
+    let is_same = newest_descriptor(&txn, database, sequence).await?.version == sequence.version;
     if is_same && stored_value(&txn, sequence).await? == draw.block.end() {
         txn.put(value_key(sequence), draw.block.state_without(unused).encode())?;
         commit(&txn).await?;
@@ -126,10 +126,10 @@ pub async fn give_back(client: &Client, sequence: &Sequence, draw: Draw, unused:
 }
 
 /// Sets the state of a sequence, for `setval`. The new version ends the leader's reserve.
-pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
+pub async fn set_value(client: &Client, database: u32, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
-        let sequence = newest_descriptor(&txn, sequence).await?;
+        let sequence = newest_descriptor(&txn, database, sequence).await?;
         txn.put(value_key(&sequence), Value { last, called }.encode())?;
         match commit(&txn).await {
             Ok(_) => return Ok(()),

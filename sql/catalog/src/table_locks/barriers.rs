@@ -14,6 +14,7 @@ use super::{
     mode::{Mode, Modes},
     record::{Holder, SessionId},
 };
+use crate::RelationId;
 
 /// A SQL node's local copy of the cluster's strong table locks (SHARE UPDATE EXCLUSIVE and above). Each entry, called a
 /// barrier, blocks this node's statements that need a conflicting lock. Keeping a released lock is safe, as it only
@@ -22,9 +23,9 @@ use super::{
 pub struct Barriers {
     /// The number of tables with a strong lock (barrier). It is usually 0, which lets statements skip the mutex.
     count: AtomicUsize,
-    tables: Mutex<BTreeMap<u32, Vec<Holder>>>,
+    tables: Mutex<BTreeMap<RelationId, Vec<Holder>>>,
     /// For each locked table: when a waiting session last polled the stored lock record, and the number of polls.
-    last_polls: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
+    last_polls: Mutex<BTreeMap<RelationId, (kv::Instant, u32)>>,
     release_signal: Notify,
     used_less: Notify,
 }
@@ -32,7 +33,7 @@ pub struct Barriers {
 impl Barriers {
     /// Records the lock modes that a session holds on `table`; an empty set releases its lock. An outdated update, one
     /// whose sequence number (`change_seq`) is lower than the recorded one, is ignored.
-    pub fn set(&self, table: u32, holder: Holder) {
+    pub fn set(&self, table: RelationId, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
         let position = holders.iter().position(|candidate| candidate.session == holder.session);
@@ -57,7 +58,7 @@ impl Barriers {
 
     /// Removes the locks that the holders in `departed` had on `table` from this node's local copy. Call it for holders
     /// that [`Barriers::on`] returned, but that the table's stored lock record no longer lists.
-    pub fn lower(&self, table: u32, departed: &[Holder]) {
+    pub fn lower(&self, table: RelationId, departed: &[Holder]) {
         for holder in departed {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
         }
@@ -65,14 +66,14 @@ impl Barriers {
 
     /// Adds the table locks from the stored `records` to this node's local copy, which may have missed updates. Locks
     /// that are only in the local copy are kept, because they may have been taken after the records were read.
-    pub fn merge(&self, records: BTreeMap<u32, Vec<Holder>>) {
+    pub fn merge(&self, records: BTreeMap<RelationId, Vec<Holder>>) {
         for (table, holders) in records {
             holders.into_iter().for_each(|holder| self.set(table, holder));
         }
     }
 
     /// Returns the sessions that this node knows to hold a strong lock (SHARE UPDATE EXCLUSIVE or above) on `table`.
-    pub fn on(&self, table: u32) -> Vec<Holder> {
+    pub fn on(&self, table: RelationId) -> Vec<Holder> {
         self.tables.lock().get(&table).cloned().unwrap_or_default()
     }
 
@@ -85,7 +86,7 @@ impl Barriers {
     ///
     /// `held_modes` is the set of modes that `session` already holds on the table. Locks that conflict with
     /// `held_modes` are ignored: they are themselves waiting for `session`, so waiting for them would deadlock.
-    pub fn stop(&self, table: u32, mode: Mode, held_modes: Modes, session: SessionId) -> bool {
+    pub fn stop(&self, table: RelationId, mode: Mode, held_modes: Modes, session: SessionId) -> bool {
         if self.are_none() {
             return false;
         }
@@ -101,7 +102,7 @@ impl Barriers {
 
     /// Rate-limits how often sessions that wait for a table lock poll its stored record: once per table and `interval`.
     /// Returns the number of this poll, counted from 1, or `None` if the caller must not poll now.
-    pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
+    pub fn claim_look(&self, table: RelationId, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
 
@@ -143,6 +144,8 @@ impl Barriers {
 mod tests {
     use super::*;
 
+    const TABLE: RelationId = RelationId { database: 5, oid: 100 };
+
     fn holder(pid: u32, change_seq: u64, modes: &[Mode]) -> Holder {
         Holder { session: SessionId { gateway: 1, pid }, change_seq, modes: Modes::of(modes.iter().copied()) }
     }
@@ -151,32 +154,32 @@ mod tests {
     fn a_barrier_stops_others_who_have_nothing_against_it() {
         let barriers = Barriers::default();
         let me = SessionId { gateway: 1, pid: 9 };
-        let stop = |mode, held_modes: &[Mode]| barriers.stop(100, mode, Modes::of(held_modes.iter().copied()), me);
+        let stop = |mode, held_modes: &[Mode]| barriers.stop(TABLE, mode, Modes::of(held_modes.iter().copied()), me);
         assert!(!stop(Mode::RowExclusive, &[]));
-        barriers.set(100, holder(1, 5, &[Mode::Share]));
+        barriers.set(TABLE, holder(1, 5, &[Mode::Share]));
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!stop(Mode::AccessShare, &[]));
 
-        barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
+        barriers.set(TABLE, holder(1, 6, &[Mode::AccessExclusive]));
         // The ACCESS EXCLUSIVE request is waiting for this session's ACCESS SHARE lock. So the session may also take
         // ROW EXCLUSIVE; blocking it would deadlock.
         assert!(!stop(Mode::RowExclusive, &[Mode::AccessShare]));
-        assert!(!barriers.stop(100, Mode::AccessShare, Modes::default(), SessionId { gateway: 1, pid: 1 }));
+        assert!(!barriers.stop(TABLE, Mode::AccessShare, Modes::default(), SessionId { gateway: 1, pid: 1 }));
     }
 
     #[test]
     fn what_comes_too_late_is_ignored() {
         let barriers = Barriers::default();
-        barriers.set(100, holder(1, 5, &[Mode::Share]));
-        barriers.set(100, holder(1, 4, &[]));
-        assert_eq!(barriers.on(100).len(), 1);
+        barriers.set(TABLE, holder(1, 5, &[Mode::Share]));
+        barriers.set(TABLE, holder(1, 4, &[]));
+        assert_eq!(barriers.on(TABLE).len(), 1);
 
-        let seen = barriers.on(100);
-        barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
-        barriers.lower(100, &seen);
-        assert_eq!(barriers.on(100), vec![holder(1, 6, &[Mode::AccessExclusive])]);
+        let seen = barriers.on(TABLE);
+        barriers.set(TABLE, holder(1, 6, &[Mode::AccessExclusive]));
+        barriers.lower(TABLE, &seen);
+        assert_eq!(barriers.on(TABLE), vec![holder(1, 6, &[Mode::AccessExclusive])]);
 
-        barriers.set(100, holder(1, 7, &[]));
+        barriers.set(TABLE, holder(1, 7, &[]));
         assert!(barriers.are_none());
     }
 }

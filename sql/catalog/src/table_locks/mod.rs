@@ -18,10 +18,13 @@ pub use self::{
     mode::{Mode, Modes},
     record::SessionId,
 };
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::{
+    RelationId,
+    error::{SqlError, SqlResult, SqlState},
+};
 
-/// Reads the holders of all strong table locks, by table id.
-pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> {
+/// Reads the holders of all strong table locks.
+pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<RelationId, Vec<Holder>>> {
     let txn = client.begin().await?;
     let mut records = BTreeMap::new();
     let mut scan = txn.scan(ScanOptions { range: record::all_holders(), ..Default::default() });
@@ -39,7 +42,7 @@ pub(super) fn decode_holders(stored: Option<Bytes>) -> SqlResult<Vec<Holder>> {
 }
 
 /// Writes the holders of a table's lock in `txn`. An empty list deletes the record.
-pub fn put(txn: &Txn, table: u32, holders: &[Holder]) -> SqlResult<()> {
+pub fn put(txn: &Txn, table: RelationId, holders: &[Holder]) -> SqlResult<()> {
     let key = record::holders_key(table);
     Ok(if holders.is_empty() { txn.delete(key) } else { txn.put(key, record::encode(holders)) }?)
 }

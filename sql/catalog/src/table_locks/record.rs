@@ -14,9 +14,10 @@ use proto::{
 };
 
 use super::mode::Modes;
+use crate::RelationId;
 
 /// The id of the internal table that stores table locks.
-pub const TABLE: u32 = 10;
+pub const TABLE: u64 = 10;
 /// The index id, within the internal lock table, of the records that list each lock's holders.
 const HOLDERS: u32 = 0;
 /// The index id of the queue keys. A session queues for a table lock by taking a row lock on the table's queue key.
@@ -46,25 +47,25 @@ pub struct Holder {
     pub modes: Modes,
 }
 
-fn key(index: u32, table: u32) -> Bytes {
+fn key(index: u32, table: RelationId) -> Bytes {
     let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, TABLE, index)[..]);
-    key.put_u32(table);
+    key.put_slice(&table.to_be_bytes());
     key.freeze()
 }
 
-fn table_id_from_key(index: u32, key: &[u8]) -> Option<u32> {
-    let table: &[u8; 4] = key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, index)[..])?.try_into().ok()?;
-    debug_assert_eq!(key.len(), PREFIX_LEN + 4);
-    Some(u32::from_be_bytes(*table))
+fn table_id_from_key(index: u32, key: &[u8]) -> Option<RelationId> {
+    let table: &[u8; 8] = key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, index)[..])?.try_into().ok()?;
+    debug_assert_eq!(key.len(), PREFIX_LEN + 8);
+    Some(RelationId::from_be_bytes(*table))
 }
 
 /// Returns the key of the record with the holders of a table's lock.
-pub fn holders_key(table: u32) -> Bytes {
+pub fn holders_key(table: RelationId) -> Bytes {
     key(HOLDERS, table)
 }
 
 /// Returns the table id in a key built by [`holders_key`], or `None` for any other key.
-pub fn table_of_holders(key: &[u8]) -> Option<u32> {
+pub fn table_of_holders(key: &[u8]) -> Option<RelationId> {
     table_id_from_key(HOLDERS, key)
 }
 
@@ -74,12 +75,12 @@ pub fn all_holders() -> KeyRange {
 }
 
 /// Returns the key whose row lock serves as the wait queue for a table's lock.
-pub fn queue_key(table: u32) -> Bytes {
+pub fn queue_key(table: RelationId) -> Bytes {
     key(QUEUES, table)
 }
 
 /// Returns the table id in a key built by [`queue_key`], or `None` for any other key.
-pub fn table_of_queue(key: &[u8]) -> Option<u32> {
+pub fn table_of_queue(key: &[u8]) -> Option<RelationId> {
     table_id_from_key(QUEUES, key)
 }
 
@@ -128,9 +129,10 @@ mod tests {
         assert_eq!(decode(encode(&holders)), Some(holders));
         assert!(decode(Bytes::new()).is_none() && decode(Bytes::from_static(b"\x01abc")).is_none());
 
-        assert_eq!(table_of_queue(&queue_key(100)), Some(100));
-        assert_eq!(table_of_queue(&holders_key(100)), None);
-        assert_eq!(table_of_holders(&holders_key(100)), Some(100));
+        let table = RelationId { database: 5, oid: 100 };
+        assert_eq!(table_of_queue(&queue_key(table)), Some(table));
+        assert_eq!(table_of_queue(&holders_key(table)), None);
+        assert_eq!(table_of_holders(&holders_key(table)), Some(table));
         assert_eq!(table_of_queue(b""), None);
     }
 }

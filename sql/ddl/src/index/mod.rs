@@ -234,6 +234,8 @@ pub async fn create(
     }
 
     let table = pending.catalog.relation(&create.table)?.clone();
+    // No other session writes to a temporary table.
+    let create = &CreateIndex { concurrently: create.concurrently && !table.is_temporary(), ..create.clone() };
     if create.exclusion.is_some() {
         Box::pin(crate::constraint::exclusion::add(gateway, pending, &table, create, transaction)).await?;
         return Ok(None);
@@ -485,8 +487,9 @@ async fn update_definition(
     change: impl Fn(&mut TableDescriptor),
 ) -> SqlResult<(Table, Version)> {
     for _ in 0..CHANGE_ATTEMPTS {
+        let known_catalog = gateway.leased_catalog()?.load_at_cluster_version(id.database).await?;
         let txn = gateway.client().begin().await?;
-        let catalog = store::catch_up(&txn, &*gateway.database_catalog(id.database).await?).await?;
+        let catalog = store::catch_up(&txn, &known_catalog).await?;
         let table = catalog.by_id(id.oid).filter(|table| expected.is_none_or(|version| version == table.version));
         let table =
             table.ok_or_else(|| SqlError::serialization("Another session changed the table at the same time."))?;

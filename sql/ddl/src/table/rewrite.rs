@@ -161,7 +161,7 @@ pub async fn rewrite(
         reader.set_writer_id(txn.writer_id());
     }
 
-    let storage_id = gateway.new_storage_ids(1).await?;
+    let storage_id = gateway.draw_storage_id(&pending.catalog, &old.schema).await?;
     rewrite.new.reset_storage(storage_id);
     rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
     pending.copied.push(old.storage_id);

@@ -89,7 +89,7 @@ pub struct Pools {
     client: kv::Client,
     /// The pool of reserved values of each sequence. The key includes the sequence's version, so that values reserved
     /// before an ALTER SEQUENCE are not used after it.
-    pools: Mutex<LruCache<(u32, u64), Arc<Pool>>>,
+    pools: Mutex<LruCache<(u64, u64), Arc<Pool>>>,
 }
 
 impl Pools {
@@ -98,13 +98,10 @@ impl Pools {
         Pools { client, pools: Mutex::new(LruCache::new(MAX_POOLS)) }
     }
 
-    /// Removes the empty pools of sequences that are not in `catalog`, the newest catalog of all databases. A pool with
-    /// values stays, because its sequence may be new and not yet committed.
-    pub fn evict_dropped(&self, catalog: &CatalogSnapshot) {
-        let live = std::collections::BTreeSet::from_iter(catalog.sequences().map(|sequence| sequence.value_id));
-        let is_obsolete = |((id, _), pool): &(&(u32, u64), &Arc<Pool>)| {
-            !live.contains(id) && Arc::strong_count(pool) == 1 && pool.values.lock().is_empty()
-        };
+    /// Removes the pools that have no values and that no session is using.
+    pub fn evict_empty(&self) {
+        let is_obsolete =
+            |(_, pool): &(&(u64, u64), &Arc<Pool>)| Arc::strong_count(pool) == 1 && pool.values.lock().is_empty();
         let mut pools = self.pools.lock();
         for key in Vec::from_iter(pools.iter().filter(is_obsolete).map(|(key, _)| *key)) {
             pools.pop(&key);
@@ -118,13 +115,13 @@ impl Pools {
     }
 
     /// Returns `count` values, for a statement that needs at least `expected_count` from now on.
-    async fn take(&self, sequence: &Sequence, count: usize, expected_count: u64) -> SqlResult<Vec<i64>> {
+    async fn take(&self, database: u32, sequence: &Sequence, count: usize, expected_count: u64) -> SqlResult<Vec<i64>> {
         let mut values = Vec::with_capacity(count);
 
         // Waiting for another session's request would cost a second round trip.
         if sequence.options.cache == 1 {
             while values.len() < count {
-                values.extend(store::draw(&self.client, sequence, (count - values.len()) as u64).await?.block.values());
+                values.extend(store::draw(&self.client, database, sequence, (count - values.len()) as u64).await?.block.values());
             }
             return Ok(values);
         }
@@ -140,16 +137,16 @@ impl Pools {
 
             let reserve_count = pool.demand.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
             let reserve_count = reserve_count.max(expected_count).next_multiple_of(sequence.options.cache as u64);
-            let block = store::draw(&self.client, sequence, reserve_count.min(MAX_RESERVED)).await?.block;
+            let block = store::draw(&self.client, database, sequence, reserve_count.min(MAX_RESERVED)).await?.block;
             pool.values.lock().extend(block.values());
         }
         Ok(values)
     }
 
-    async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<()> {
+    async fn set(&self, database: u32, sequence: &Sequence, value: i64, called: bool) -> SqlResult<()> {
         let pool = self.pool(sequence);
         let _draw_guard = pool.draw_lock.lock().await;
-        store::set_value(&self.client, sequence, value, called).await?;
+        store::set_value(&self.client, database, sequence, value, called).await?;
         pool.values.lock().clear();
         Ok(())
     }
@@ -158,6 +155,8 @@ impl Pools {
 /// A session's sequence state.
 pub struct Sequences {
     pools: Arc<Pools>,
+    /// The oid of the session's database.
+    database: u32,
     session_values: Mutex<SessionValues>,
     /// Whether the running statement is in a read-only transaction.
     read_only: AtomicBool,
@@ -221,9 +220,10 @@ impl fmt::Debug for Sequences {
 
 impl Sequences {
     /// Creates the sequence state of a new session.
-    pub fn new(pools: Arc<Pools>) -> Self {
+    pub fn new(pools: Arc<Pools>, database: u32) -> Self {
         Sequences {
             pools,
+            database,
             session_values: Mutex::default(),
             read_only: AtomicBool::default(),
             expected_calls: AtomicU64::default(),
@@ -298,7 +298,7 @@ impl Sequences {
         };
 
         if may_draw && sequence.options.cache == 1 {
-            let draw = Box::pin(store::draw(&self.pools.client, sequence, count)).await?;
+            let draw = Box::pin(store::draw(&self.pools.client, self.database, sequence, count)).await?;
             let batch = (Arc::clone(sequence), draw, draw.block.values().collect());
             self.session_values.lock().prefetched.insert(sequence.id, batch);
         }
@@ -350,7 +350,7 @@ impl Sequences {
             values = Box::pin(self.draw_speculatively(sequence, count)).await?;
         } else if values.len() < count {
             let expected_count = self.expected_calls.load(Ordering::Relaxed);
-            values.extend(Box::pin(self.pools.take(sequence, count - values.len(), expected_count)).await?);
+            values.extend(Box::pin(self.pools.take(self.database, sequence, count - values.len(), expected_count)).await?);
         }
 
         if let Some(last) = values.last() {
@@ -405,7 +405,7 @@ impl Sequences {
             for (sequence, draw, values) in ahead.into_values() {
                 if !values.is_empty()
                     && let Err(error) =
-                        Box::pin(store::give_back(&self.pools.client, &sequence, draw, values.len() as u64)).await
+                        Box::pin(store::give_back(&self.pools.client, self.database, &sequence, draw, values.len() as u64)).await
                 {
                     tracing::debug!(sequence = sequence.name, %error, "values were not given back");
                 }
@@ -421,7 +421,7 @@ impl Sequences {
         }
         let sequence = &self.lock(sequence, Mode::AccessShare).await?;
         self.give_back().await;
-        store::current_value(&self.pools.client, sequence).await
+        store::current_value(&self.pools.client, self.database, sequence).await
     }
 
     /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.
@@ -453,7 +453,7 @@ impl Sequences {
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         sequence.check(value)?;
         self.session_values.lock().prefetched.remove(&sequence.id);
-        self.pools.set(sequence, value, called).await?;
+        self.pools.set(self.database, sequence, value, called).await?;
         if called {
             self.session_values.lock().current.values.insert(sequence.id, value);
         }

@@ -54,9 +54,9 @@ use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, LeasedCatalog, SchemaFence,
+    CatalogSnapshot, LeasedCatalog, RelationId, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
-    store::prepared::PREPARED_PID,
+    store::prepared::{PREPARED_PID, PreparedRecord},
     table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
 use futures::future::{BoxFuture, Shared};
@@ -80,11 +80,12 @@ const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
 /// A session's strong table locks: those in modes above ROW EXCLUSIVE, as DDL takes them. Every live node must
-/// acknowledge such a lock.
+/// acknowledge such a lock. A plain oid is one of the session's database.
 pub struct TableLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
     session_id: SessionId,
+    database: u32,
     state: Mutex<State>,
 }
 
@@ -127,13 +128,18 @@ impl TableLockRequest {
 
 impl TableLocks {
     /// Creates the empty lock set of a new session.
-    pub fn new(config: GatewayConfig, catalog: Arc<LeasedCatalog>, me: SessionId) -> Arc<Self> {
-        Arc::new(TableLocks { config, catalog, session_id: me, state: Mutex::default() })
+    pub fn new(config: GatewayConfig, catalog: Arc<LeasedCatalog>, me: SessionId, database: u32) -> Arc<Self> {
+        Arc::new(TableLocks { config, catalog, session_id: me, database, state: Mutex::default() })
     }
 
-    /// Creates the holder that stands for the prepared transaction with this start timestamp.
-    pub(crate) fn of_prepared(config: &GatewayConfig, catalog: &Arc<LeasedCatalog>, start_ts: u64) -> Arc<Self> {
-        Self::new(config.clone(), Arc::clone(catalog), SessionId { gateway: start_ts, pid: PREPARED_PID })
+    /// Creates the holder that stands for a prepared transaction.
+    pub(crate) fn of_prepared(config: &GatewayConfig, catalog: &Arc<LeasedCatalog>, record: &PreparedRecord) -> Arc<Self> {
+        let holder = SessionId { gateway: record.start_ts, pid: PREPARED_PID };
+        Self::new(config.clone(), Arc::clone(catalog), holder, record.database)
+    }
+
+    fn relation(&self, oid: u32) -> RelationId {
+        RelationId { database: self.database, oid }
     }
 
     fn prepared(&self) -> PreparedTransactions<'_> {
@@ -147,9 +153,9 @@ impl TableLocks {
     }
 
     /// Returns the session's id, and the ids of the tables on which its transaction holds DDL locks.
-    pub fn held(&self) -> (SessionId, Vec<u32>) {
+    pub fn held(&self) -> (SessionId, Vec<RelationId>) {
         let tables = BTreeSet::from_iter(self.state.lock().held_locks.iter().map(|(table, _)| *table));
-        (self.session_id, tables.into_iter().collect())
+        (self.session_id, tables.into_iter().map(|table| self.relation(table)).collect())
     }
 
     fn modes(&self, table: u32) -> Modes {
@@ -163,7 +169,7 @@ impl TableLocks {
     }
 
     async fn read_holders_in(&self, txn: Txn, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
-        let (holders, version) = catalog::store::table_lock_holders(&txn, table).await?;
+        let (holders, version) = catalog::store::table_lock_holders(&txn, self.relation(table)).await?;
         self.reach_version(version).await?;
         Ok((txn, holders))
     }
@@ -175,12 +181,15 @@ impl TableLocks {
             self.config.pd.publish_catalog(version, Bytes::new()).await?;
             self.catalog.reached(version).await;
         }
+        if !self.catalog.is_ready(self.database) {
+            self.catalog.load(self.database).await?;
+        }
         Ok(())
     }
 
-    /// This gateway's catalog of all databases.
-    pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
-        self.catalog.current()
+    /// Returns this gateway's newest catalog of the session's database, unless it must be read from storage first.
+    pub(crate) fn catalog(&self) -> Option<Arc<CatalogSnapshot>> {
+        self.catalog.loaded(self.database)
     }
 }
 
@@ -208,7 +217,7 @@ pub fn not_available(table: &str) -> SqlError {
 
 /// Commits the stored list of a table's lock holders. Returns `false` on a write conflict or an unknown outcome; the
 /// caller then retries.
-async fn commit_holders(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
+async fn commit_holders(txn: Txn, table: RelationId, holders: &[Holder]) -> SqlResult<bool> {
     table_locks::put(&txn, table, holders)?;
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(true),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    LeasedCatalog,
+    LeasedCatalog, RelationId,
     error::SqlResult,
     store::{
         self,
@@ -33,7 +33,8 @@ pub struct PreparedTransactions<'a> {
 /// Returns the tables that the transaction has locked in strong modes, and those modes.
 pub(crate) fn strong_locks(record: &PreparedRecord) -> Vec<(u32, Modes)> {
     let strong = |used: &TableUse| Modes::of(Modes::from_bits(used.modes as u8).iter().filter(|mode| mode.is_strong()));
-    record.table_locks.iter().map(|used| (used.table, strong(used))).filter(|(_, modes)| !modes.is_empty()).collect()
+    let locks = record.table_locks.iter().map(|used| (RelationId::from(used.table).oid, strong(used)));
+    locks.filter(|(_, modes)| !modes.is_empty()).collect()
 }
 
 impl PreparedTransactions<'_> {
@@ -62,7 +63,7 @@ impl PreparedTransactions<'_> {
         client.resolve_prepared(&ended_txn, outcome).await?;
 
         let tables = Vec::from_iter(strong_locks(record).into_iter().map(|(table, _)| table));
-        TableLocks::of_prepared(self.config, self.catalog, record.start_ts).release_for_good(tables).await;
+        TableLocks::of_prepared(self.config, self.catalog, record).release_for_good(tables).await;
 
         // The record is deleted last, so that an interrupted cleanup can be repeated. Its slot may have been reused.
         let txn = client.begin().await?;

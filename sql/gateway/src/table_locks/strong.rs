@@ -135,7 +135,7 @@ impl TableLocks {
 
         let mut acquire_guard = AcquireGuard { locks: self, table, acquired: false };
         let (queued, early) = join(
-            txn.lock_rows(&[record::queue_key(table)], &request.row_lock(row_mode)),
+            txn.lock_rows(&[record::queue_key(self.relation(table))], &request.row_lock(row_mode)),
             self.read_holders_in(entering, table),
         )
         .await;
@@ -158,7 +158,8 @@ impl TableLocks {
             other => return Ok(other),
         }
 
-        let conflicts = |used: &TableUse| used.table == table && Modes::from_bits(used.modes as u8).exclude(mode);
+        let relation = u64::from(self.relation(table));
+        let conflicts = |used: &TableUse| used.table == relation && Modes::from_bits(used.modes as u8).exclude(mode);
         let prepared = self.prepared();
         let until = if request.wait { until } else { Some(self.config.clock.now()) };
         match prepared.wait_for_holders(&conflicts, until).await {
@@ -213,7 +214,7 @@ impl TableLocks {
 
             holders.retain(|other| other.session != self.session_id && !dead.contains(other));
             holders.push(me);
-            if commit_holders(txn, table, &holders).await? {
+            if commit_holders(txn, self.relation(table), &holders).await? {
                 self.clean_up_dead_holders(table, dead).await?;
                 return Ok(true);
             }
@@ -325,7 +326,7 @@ impl TableLocks {
         until: Option<Instant>,
     ) -> Result<SqlResult<AckRoundResult>, kv::Error> {
         let clock = &self.config.clock;
-        let key = record::queue_key(table);
+        let key = record::queue_key(self.relation(table));
         let deadlock = async {
             if in_the_way.is_empty() {
                 std::future::pending().await
@@ -359,7 +360,7 @@ impl TableLocks {
         acknowledged: &mut BTreeSet<u64>,
     ) -> SqlResult<AckRoundResult> {
         let request = CallBackRequest {
-            table,
+            table: self.relation(table).into(),
             gateway_id: self.session_id.gateway,
             pid: self.session_id.pid,
             modes: me.modes.bits().into(),
@@ -368,7 +369,7 @@ impl TableLocks {
         };
 
         let local_answer = async {
-            let uses = self.catalog.called_back(table, me, poll_interval).await;
+            let uses = self.catalog.called_back(self.relation(table), me, poll_interval).await;
             GatewayResponse { gateway_id: self.session_id.gateway, uses, ..GatewayResponse::default() }
         };
         let live = self.config.pd.live_gateways();
@@ -398,7 +399,7 @@ impl TableLocks {
             let (txn, mut holders) = self.read_holders(table).await?;
             holders.retain(|other| other.session != me.session);
             holders.push(me);
-            if commit_holders(txn, table, &holders).await? {
+            if commit_holders(txn, self.relation(table), &holders).await? {
                 break;
             }
         }
@@ -423,7 +424,7 @@ impl TableLocks {
     /// keep waiters blocked until [`TableLocks::end`]. Returns `None` if there are no table locks.
     pub fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
         let held_locks = &self.state.lock().held_locks;
-        let queues: Vec<Bytes> = held_locks.iter().map(|(table, _)| record::queue_key(*table)).collect();
+        let queues: Vec<Bytes> = held_locks.iter().map(|(table, _)| record::queue_key(self.relation(*table))).collect();
         if queues.is_empty() {
             return None;
         }
@@ -515,7 +516,7 @@ impl TableLocks {
     }
 
     fn downgrade_barrier(&self, table: u32, holder: Holder) {
-        self.catalog.barriers().set(table, holder);
+        self.catalog.barriers().set(self.relation(table), holder);
         self.broadcast_modes(table, holder);
     }
 
@@ -531,7 +532,7 @@ impl TableLocks {
         if !holder.modes.is_empty() {
             holders.push(holder);
         }
-        commit_holders(txn, table, &holders).await
+        commit_holders(txn, self.relation(table), &holders).await
     }
 
     /// Sends a holder's new lock modes to the other gateways, in the background. A gateway that misses this finds out
@@ -540,6 +541,7 @@ impl TableLocks {
         let client = self.config.client.clone();
         let SessionId { gateway, pid } = holder.session;
         let modes = holder.modes.bits().into();
+        let table = u64::from(self.relation(table));
         let broadcast = async move {
             let message = HandBackRequest { table, gateway_id: gateway, pid, modes, change_seq: holder.change_seq };
             if let Err(error) = client.hand_back(message).await {

@@ -24,7 +24,7 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// A table lock request of a query or DML that is blocked by another session's strong (DDL) lock.
 #[derive(Clone, Copy, Debug)]
 pub struct WeakLockRequest {
-    /// The id of the table's descriptor, not its oid.
+    /// The oid of the table.
     pub table: u32,
     /// The mode that the statement waits for.
     pub mode: Mode,
@@ -40,7 +40,7 @@ impl TableLocks {
             return Ok(!self.is_blocked(request));
         }
 
-        let key = [record::queue_key(request.table)];
+        let key = [record::queue_key(self.relation(request.table))];
         let row_mode =
             if request.mode == Mode::RowExclusive { RowLockMode::NoKeyUpdate } else { RowLockMode::KeyShare };
         let lock = lock_options.row_lock(row_mode);
@@ -61,7 +61,7 @@ impl TableLocks {
     }
 
     fn is_blocked(&self, WeakLockRequest { table, mode, held }: WeakLockRequest) -> bool {
-        self.catalog.barriers().stop(table, mode, held, self.session_id)
+        self.catalog.barriers().stop(self.relation(table), mode, held, self.session_id)
     }
 
     /// Waits until this gateway learns that the blocking DDL lock is released. Also polls the stored list of holders,
@@ -87,7 +87,7 @@ impl TableLocks {
             // Only one waiting session per node polls the table's stored lock holders. The others sleep longer, and
             // take over if that session stops polling.
             pause = IDLE_PAUSE;
-            if let Some(check_count) = barriers.claim_look(request.table, clock.now(), MAX_PAUSE / 2) {
+            if let Some(check_count) = barriers.claim_look(self.relation(request.table), clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
                 self.remove_stale_barriers(request.table, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
             }
@@ -99,7 +99,7 @@ impl TableLocks {
     pub(crate) async fn remove_stale_barriers(&self, table: u32, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
         // a barrier but no holder, and its barrier would be lowered by mistake.
-        let barriers = self.catalog.barriers().on(table);
+        let barriers = self.catalog.barriers().on(self.relation(table));
         let others = barriers.iter().filter(|holder| holder.session != self.session_id);
         let others: Vec<Holder> = others.copied().collect();
         if others.is_empty() {
@@ -116,7 +116,7 @@ impl TableLocks {
             self.read_holders(table).await?;
         }
 
-        self.catalog.barriers().lower(table, &departed);
+        self.catalog.barriers().lower(self.relation(table), &departed);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, TypeRow};
 use rupg_types::oid;
 
-use crate::{extensions::base_type, oids};
+use crate::extensions::base_type;
 
 /// The maximum nesting of rows, arrays and ranges. A row's binary form names the types of its fields, so a client could
 /// nest without end.
@@ -28,10 +28,7 @@ pub(super) fn malformed_error() -> Error {
 
 pub(super) fn layout(type_oid: u32) -> Result<BinaryLayout> {
     let Some(row) = crate::kernel::type_row(type_oid) else {
-        // The row type of a table or a view has the oid after that of its array type.
-        let relation =
-            oids::table_of(type_oid).map(oids::oid_of).or(oids::object_of(type_oid).map(oids::oid_of_relation));
-        let is_array = relation.is_some_and(|relation| type_oid == oids::row_type_array(relation));
+        let is_array = crate::catalog::types::is_array(type_oid);
         return Ok(if is_array { BinaryLayout::Array(oid::RECORD) } else { BinaryLayout::Row });
     };
 

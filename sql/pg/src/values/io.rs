@@ -57,7 +57,7 @@ pub fn check_received(oid: u32, value: &Value) -> Result<()> {
 
 /// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
-    if type_mod < 0 || crate::oids::object_of(oid).is_none() {
+    if type_mod < 0 || !crate::oids::is_user_defined(oid) {
         return Ok(value);
     }
     register_type(oid);

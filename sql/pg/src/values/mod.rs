@@ -3,7 +3,7 @@
 
 mod binary_parts;
 pub(crate) mod builtin;
-pub mod embedded_oids;
+pub mod embedded_roles;
 pub mod embedded_text;
 pub mod exclusion;
 pub mod extents;

@@ -97,8 +97,8 @@ pub async fn purge(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<
     for slot in slots {
         let is_abandoned = slot.is_temporary && holder_liveness(&slot, &sessions).await?.is_gone();
         // A database that `catalog` lacks may also be newer than `catalog`.
-        let is_known = catalog.databases().any(|database| database.id == slot.database);
-        let has_database = is_known || txn.get(&store::id_key(store::OBJECTS, slot.database)).await?.is_some();
+        let is_known = catalog.database_by_id(slot.database).is_some();
+        let has_database = is_known || txn.get(&store::id_key(store::DATABASES, slot.database)).await?.is_some();
         let is_removed = (is_abandoned || !has_database) && remove(client, &slot).await?;
         if !is_removed {
             others.push(slot);

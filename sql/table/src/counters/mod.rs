@@ -15,13 +15,14 @@ mod session;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use catalog::{CatalogSnapshot, RelationId, error::SqlResult};
 use dashmap::DashMap;
+use parking_lot::Mutex;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 
 pub use self::session::{ScanCounter, SessionCounters};
@@ -125,7 +126,7 @@ impl NodeCounters {
     pub fn reset(&self, database: u32, catalog: Option<&CatalogSnapshot>, only: Option<u32>, now_us: u64) {
         let contents = catalog.zip(only).and_then(|(catalog, oid)| Some(catalog.by_id(oid)?.contents_id()));
         let is_meant = |id: u64| only.is_none_or(|oid| id == u64::from(oid)) || contents == Some(id);
-        self.of(database).0.retain(|&(counter, id), value| {
+        self.of(database).values.retain(|&(counter, id), value| {
             if !is_meant(id) {
                 return true;
             }
@@ -135,7 +136,7 @@ impl NodeCounters {
             FUNCTION_COUNTERS.iter().any(|of_function| *of_function as u32 == counter)
         });
         if only.is_none() {
-            self.shared.0.retain(|&(_, id), _| id != u64::from(database));
+            self.shared.values.retain(|&(_, id), _| id != u64::from(database));
         }
 
         let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
@@ -158,58 +159,69 @@ impl NodeCounters {
             self.by_database.remove(database);
         }
         let dropped = BTreeSet::from_iter(dropped.into_iter().map(u64::from));
-        self.shared.0.retain(|(_, id), _| !dropped.contains(id));
+        self.shared.values.retain(|(_, id), _| !dropped.contains(id));
     }
 }
 
 /// The counters of one SQL node in one scope, each under the id of what it counts.
 #[derive(Debug, Default)]
-pub struct Counters(DashMap<(u32, u64), AtomicU64>);
+pub struct Counters {
+    values: DashMap<(u32, u64), AtomicU64>,
+    /// The catalogs with the temporary objects of the database's sessions on this node.
+    session_catalogs: Mutex<Vec<Weak<SessionCatalog>>>,
+}
+
+/// A session's committed catalog, while it has temporary objects.
+type SessionCatalog = Mutex<Option<Arc<CatalogSnapshot>>>;
 
 impl Counters {
     /// Adds to a counter.
     pub fn add(&self, counter: Counter, id: impl Into<u64>, count: u64) {
         let key = (counter as u32, id.into());
         // Only the first count needs the map's write lock.
-        if self.0.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
-            self.0.entry(key).or_default().fetch_add(count, Ordering::Relaxed);
+        if self.values.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
+            self.values.entry(key).or_default().fetch_add(count, Ordering::Relaxed);
         }
     }
 
     /// A counter's value.
     pub fn get(&self, counter: Counter, id: impl Into<u64>) -> u64 {
-        self.0.get(&(counter as u32, id.into())).map_or(0, |value| value.load(Ordering::Relaxed))
+        self.values.get(&(counter as u32, id.into())).map_or(0, |value| value.load(Ordering::Relaxed))
     }
 
     /// Sets a counter to zero.
     pub fn clear(&self, counter: Counter, id: impl Into<u64>) {
-        self.0.remove(&(counter as u32, id.into()));
+        self.values.remove(&(counter as u32, id.into()));
     }
 
     /// All counters, in a fixed order.
     pub fn list(&self) -> Vec<CounterStatus> {
-        let all = BTreeMap::from_iter(self.0.iter().map(|entry| (*entry.key(), entry.load(Ordering::Relaxed))));
+        let all = BTreeMap::from_iter(self.values.iter().map(|entry| (*entry.key(), entry.load(Ordering::Relaxed))));
         all.into_iter().map(|((counter, object_id), value)| CounterStatus { counter, object_id, value }).collect()
     }
 
     /// Returns the oids whose `counter` has reached `least`, in ascending order.
     pub fn oids_from(&self, counter: Counter, least: u64) -> BTreeSet<u32> {
         let reached =
-            self.0.iter().filter(|entry| entry.key().0 == counter as u32 && entry.load(Ordering::Relaxed) >= least);
+            self.values.iter().filter(|entry| entry.key().0 == counter as u32 && entry.load(Ordering::Relaxed) >= least);
         reached.filter_map(|entry| u32::try_from(entry.key().1).ok()).collect()
     }
 
-    /// Removes the counters of dropped objects, so that a later object with the same oid begins at zero. `catalogs`
-    /// have the existing objects. Those in `locked` may be new and not yet committed, so their counters are kept.
-    pub fn prune(&self, catalogs: &[Arc<CatalogSnapshot>], locked: &BTreeSet<u32>) {
+    /// Removes the counters of dropped objects, so that a later object with the same oid begins at zero. `catalog`
+    /// is the database's newest. Those in `locked` may be new and not yet committed, so their counters are kept.
+    pub fn prune(&self, catalog: Arc<CatalogSnapshot>, locked: &BTreeSet<u32>) {
+        let mut catalogs = vec![catalog];
+        let sessions = Vec::from_iter(self.session_catalogs.lock().iter().filter_map(Weak::upgrade));
+        catalogs.extend(sessions.iter().filter_map(|session| session.lock().clone()));
+
         let has_owner = |oid: u32| catalogs.iter().any(|catalog| catalog.owner_of(oid).is_some());
-        let mut objects = BTreeSet::from_iter(self.0.iter().filter_map(|entry| u32::try_from(entry.key().1).ok()));
+        let mut objects = BTreeSet::from_iter(self.values.iter().filter_map(|entry| u32::try_from(entry.key().1).ok()));
         objects.retain(|oid| locked.contains(oid) || has_owner(*oid));
 
         let tables = objects.iter().filter_map(|oid| catalogs.iter().find_map(|catalog| catalog.by_id(*oid)));
         let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
-        self.0.retain(|(_, id), _| contents.contains(id) || u32::try_from(*id).is_ok_and(|oid| objects.contains(&oid)));
-        self.0.shrink_to_fit();
+        self.values.retain(|(_, id), _| contents.contains(id) || u32::try_from(*id).is_ok_and(|oid| objects.contains(&oid)));
+        self.values.shrink_to_fit();
     }
 }
 

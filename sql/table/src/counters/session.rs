@@ -3,16 +3,16 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use catalog::TableDescriptor;
+use catalog::{CatalogSnapshot, TableDescriptor};
 use parking_lot::Mutex;
 use proto::wire::CounterStatus;
 
-use super::{Counter, Counters, NodeCounters};
+use super::{Counter, Counters, NodeCounters, SessionCatalog};
 
 /// The counters of written rows.
 const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Deleted];
@@ -97,6 +97,7 @@ pub struct SessionCounters {
     levels: Mutex<Vec<SubtransactionCounts>>,
     /// The value of `track_counts`.
     tracks_counts: AtomicBool,
+    catalog: OnceLock<Arc<SessionCatalog>>,
 }
 
 impl SessionCounters {
@@ -105,7 +106,20 @@ impl SessionCounters {
         let shared = Arc::clone(node.shared());
         shared.add(Counter::Sessions, database, 1);
         let levels = Mutex::new(vec![SubtransactionCounts::default()]);
-        SessionCounters { node: node.of(database), shared, database, levels, tracks_counts: AtomicBool::new(true) }
+        let tracks_counts = AtomicBool::new(true);
+        SessionCounters { node: node.of(database), shared, database, levels, tracks_counts, catalog: OnceLock::new() }
+    }
+
+    /// Keeps the gateway from pruning the counters of the temporary objects in `catalog`, the session's committed one.
+    pub fn keep_temporary_objects(&self, catalog: &Arc<CatalogSnapshot>) {
+        let slot = self.catalog.get_or_init(|| {
+            let slot = Arc::default();
+            let mut slots = self.node.session_catalogs.lock();
+            slots.retain(|other| other.strong_count() > 0);
+            slots.push(Arc::downgrade(&slot));
+            slot
+        });
+        *slot.lock() = catalog.is_layered().then(|| Arc::clone(catalog));
     }
 
     /// Returns the gateway's counters of the objects in the session's database, for counts outside a transaction.

@@ -169,7 +169,12 @@ pub(super) fn compute_column_stats(
         }
 
         let column_type = column.column_type;
-        let sampled = sample.rows.iter().map(|row| values::value(&row[at], column_type)).collect::<SqlResult<Vec<_>>>();
+        // A long value is never listed. Like a NULL, it takes up its share of the rows.
+        let value_of = |row: &Vec<Datum>| match &row[at] {
+            Datum::Toasted(_) => Ok(Value::Null),
+            datum => values::value(datum, column_type),
+        };
+        let sampled = sample.rows.iter().map(value_of).collect::<SqlResult<Vec<_>>>();
         // A descriptor has the collator only of a column whose keys need it.
         let collator = if is_text_array(column_type.pg_type.oid()) {
             Expression::computed(&quoted(&column.name), table).ok().and_then(|expression| expression.collator())
@@ -180,7 +185,11 @@ pub(super) fn compute_column_stats(
 
         let record =
             sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, column_summary, target));
-        if let Ok(record) = record {
+        if let Ok(mut record) = record {
+            if column_summary.is_none() {
+                let null_count = sample.rows.iter().filter(|row| row[at].is_null()).count();
+                record.distribution.null_share = null_count as f64 / sample.rows.len() as f64;
+            }
             let record = ColumnRecord { number: column.id, inherited: summary.is_none(), ..record };
             records.push(record.with_type_versions(table));
         }
@@ -197,6 +206,11 @@ pub(super) struct IndexAnalysis {
 }
 
 impl IndexAnalysis {
+    /// Returns the predicate and the keys that the analysis evaluates.
+    pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.predicate.iter().chain(self.keys.iter().map(|(key, _, _)| key))
+    }
+
     /// Compiles the valid indexes of `table` that have expressions or a predicate. Without a `default_target`, only the
     /// predicates are evaluated, as by an ANALYZE with a list of columns.
     pub fn of_table(table: &Table, default_target: Option<u32>) -> Vec<Self> {
@@ -319,18 +333,6 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
     });
     txn.put(statistics_key(COLUMN_STATISTICS, new), record::versioned(&TableRecord { columns }))?;
     commit(&txn).await
-}
-
-/// Converts a table's stored records for a copy of its database, in which each oid has become `new_oid(oid)`.
-pub fn renumbered(stored: &[u8], new_oid: &dyn Fn(u32) -> u32) -> SqlResult<Bytes> {
-    let TableRecord { mut columns } = record::record_of(stored)?;
-    columns.retain_mut(|column| {
-        column.index = new_oid(column.index);
-        column.type_oid = new_oid(column.type_oid);
-        column.type_versions.iter_mut().step_by(2).for_each(|oid| *oid = new_oid(*oid as u32).into());
-        column.distribution.renumber_oids(column.type_oid, new_oid).is_some()
-    });
-    Ok(record::versioned(&TableRecord { columns }))
 }
 
 /// Copies the records of tables that get new storage ids, unless [`convert`] has done so. Each of `moves` has the old

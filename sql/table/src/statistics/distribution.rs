@@ -168,14 +168,6 @@ pub struct ElementDistribution {
 }
 
 impl Distribution {
-    /// Replaces the oids within the listed values and elements, for a copy of the database in which the values have the
-    /// type `type_oid`. Returns `None` if a value is not of that type.
-    pub(super) fn renumber_oids(&mut self, type_oid: u32, new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
-        self.values.iter_mut().try_for_each(|value| pg::embedded_oids::renumber(type_oid, value, new_oid))?;
-        let mut elements = self.elements.iter_mut().flat_map(|elements| &mut elements.values);
-        elements.try_for_each(|value| pg::embedded_oids::renumber(element_type(type_oid)?, value, new_oid))
-    }
-
     /// Describes a sample from a table with `rows` rows and `distinct` values, in lists of about `target` values at
     /// most. Leaves `width` and `values` to the caller.
     pub fn new(sample: &RankedValues, rows: f64, distinct: f64, target: u32) -> Self {

@@ -24,6 +24,7 @@ mod analysis;
 pub mod column;
 pub mod distribution;
 pub mod elements;
+mod long_values;
 pub mod multivariate;
 pub mod object;
 pub mod partitioned;
@@ -151,7 +152,8 @@ impl TableStatistics {
         self.summary.analysed_us ^ self.summary.rows.rotate_left(32)
     }
 
-    /// Returns the sample's values of the table's column at position `at`, or `None` if the sample does not decode.
+    /// Returns the sample's values of the table's column at position `at`, or `None` if one is a long value, or the
+    /// sample does not decode.
     pub fn sample_column(&self, table: &Table, at: usize) -> Option<Arc<SampleColumn>> {
         let ColumnDescriptor { id, column_type, .. } = table.columns[at];
         if let Some(cached) = self.decoded_columns.lock().get(&(id, column_type)) {
@@ -536,9 +538,16 @@ impl Statistics {
         column::commit(&txn).await
     }
 
-    /// Draws one sample from the newest committed rows of all `tables`, with the writes of `txn`.
-    async fn sample_tables(&self, tables: &[Table], txn: Option<&kv::Txn>, job: Option<&Job>) -> SqlResult<Sampler> {
-        let reader = match txn.filter(|txn| tables.iter().any(|table| txn.may_have_written(&table.rows()))) {
+    /// Draws one sample from the newest committed rows of all `tables`, with the writes of the analysing transaction.
+    /// They are `analysed_table` or its descendants.
+    async fn sample_tables(
+        &self,
+        analysed_table: &Table,
+        tables: &[Table],
+        options: &AnalyzeOptions,
+        job: Option<&Job>,
+    ) -> SqlResult<Sampler> {
+        let reader = match options.txn.as_ref().filter(|txn| tables.iter().any(|table| txn.may_have_written(&table.rows()))) {
             Some(txn) => txn.at_fresh_snapshot(),
             None => self.client.begin().await?,
         };
@@ -554,6 +563,8 @@ impl Statistics {
                 yield_once().await;
             }
         }
+
+        long_values::fetch_expression_inputs(&mut sampler, &reader, analysed_table, tables, options).await?;
         Ok(sampler)
     }
 
@@ -567,7 +578,7 @@ impl Statistics {
     ) -> SqlResult<ExtendedStatsAnalysis> {
         let family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
         let inherited = if family.len() > 1 {
-            RowSample::new(&self.sample_tables(&family, options.txn.as_ref(), job).await?, table, &family)?
+            RowSample::new(&self.sample_tables(table, &family, options, job).await?, table, &family)?
         } else {
             None
         };
@@ -587,7 +598,7 @@ impl Statistics {
         let database = options.catalog.database_id();
         // The counter is cleared before the scan, so that changes made during the scan count towards the next analysis.
         self.counters.of(database).clear(Counter::Unanalysed, table.id);
-        let sampler = self.sample_tables(std::slice::from_ref(table), options.txn.as_ref(), job).await?;
+        let sampler = self.sample_tables(table, std::slice::from_ref(table), options, job).await?;
         let mut columns = match evaluator {
             Some(evaluator) => compute_index_stats(table, &sampler, options, evaluator)?,
             None => Vec::new(),
@@ -650,7 +661,7 @@ impl Statistics {
                 let locked = uses.iter().map(|used| RelationId::from(used.table));
                 let locked = locked.filter(|table| table.database == database).map(|table| table.oid).collect();
                 let counters = self.counters.of(database);
-                counters.prune(&[current], &locked);
+                counters.prune(current, &locked);
 
                 let changed = counters.oids_from(Counter::Unanalysed, LEAST_CHANGES);
                 candidates.extend(changed.into_iter().map(|oid| RelationId { database, oid }));

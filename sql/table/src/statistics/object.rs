@@ -182,24 +182,6 @@ impl Definition {
         Ok(data)
     }
 
-    /// Converts the `record` of a statistics object for its copy in another database, whose definition this is. Each
-    /// oid has become `new_oid(oid)` there. Returns `None` if the record no longer fits the types of the keys.
-    pub fn renumbered(&self, mut record: ObjectRecord, new_oid: &dyn Fn(u32) -> u32) -> Option<ObjectRecord> {
-        for oid in record.types.iter_mut().step_by(2) {
-            *oid = new_oid(*oid as u32).into();
-        }
-        if record.types != self.types {
-            return None;
-        }
-
-        for data in record.own_stats.iter_mut().chain(&mut record.inherited_stats) {
-            for (distribution, key) in data.keys.iter_mut().zip(&self.keys) {
-                distribution.renumber_oids(key.gives().pg_type.oid(), new_oid)?;
-            }
-        }
-        Some(record)
-    }
-
     /// Decodes the data about the table's own rows, or with `inherited` about those of its descendants too. Returns
     /// `None` if there is none, or if it no longer fits the types of the keys.
     pub fn decode(&self, record: &ObjectRecord, inherited: bool) -> Option<ObjectStatistics> {

@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, RelationId,
     descriptor::record,
     error::SqlResult,
     store::{self, PARTITIONED_ROWS, statistics_key},
 };
-use kv::{Client, ScanOptions};
+use kv::Client;
 use prost::Message;
-use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 /// The stored row count of a partitioned table.
 #[derive(Clone, PartialEq, Message)]
@@ -27,12 +26,11 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
         return Ok(());
     }
 
-    let summaries = super::summaries(client).await?;
     let txn = client.begin().await?;
     for id in tables.iter().copied().filter(|id| catalog.by_id(*id).is_some()) {
-        let members = catalog.visible_descendants(id).into_iter();
-        let rows: u64 = members.filter_map(|member| Some(summaries.get(&member.storage_id)?.rows)).sum();
-        txn.put(statistics_key(PARTITIONED_ROWS, id), record::versioned(&RowCountRecord { rows }))?;
+        let members = Vec::from_iter(catalog.visible_descendants(id).into_iter().map(|member| member.storage_id));
+        let rows: u64 = super::summaries(client, &members).await?.values().map(|summary| summary.rows).sum();
+        txn.put(statistics_key(PARTITIONED_ROWS, catalog.relation_id(id).into()), record::versioned(&RowCountRecord { rows }))?;
     }
 
     match store::commit(&txn).await {
@@ -42,18 +40,9 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
     }
 }
 
-/// Returns the row counts of all analysed partitioned tables, by table id.
-pub async fn row_counts(client: &Client) -> SqlResult<BTreeMap<u32, u64>> {
-    let txn = client.begin().await?;
-    let mut counts = BTreeMap::new();
-    let range = index_range(SQL_KEYSPACE, store::STATISTICS, PARTITIONED_ROWS);
-    let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            let id = key.last_chunk().ok_or_else(|| store::corrupt("the key of a partitioned table's row count"))?;
-            let count: RowCountRecord = record::record_of(&value)?;
-            counts.insert(u32::from_be_bytes(*id), count.rows);
-        }
-    }
-    Ok(counts)
+/// Returns the row counts of those of a database's partitioned `tables` that were analysed, by oid.
+pub async fn row_counts(client: &Client, database: u32, tables: &[u32]) -> SqlResult<BTreeMap<u32, u64>> {
+    let key = |oid: &u32| statistics_key(PARTITIONED_ROWS, RelationId { database, oid: *oid }.into());
+    let records = super::read_records::<RowCountRecord>(client, &Vec::from_iter(tables.iter().map(key))).await?;
+    Ok(tables.iter().zip(records).filter_map(|(oid, record)| Some((*oid, record?.rows))).collect())
 }

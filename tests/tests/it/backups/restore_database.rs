@@ -125,7 +125,7 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_are_renumbered_although_their_type_keeps_its_oid() {
+async fn a_restored_database_keeps_its_oids_beside_namesakes() {
     let first = Cluster::start_ready(1).await;
     let second = Cluster::start_ready(1).await;
     let home = &first.nodes()[0];
@@ -139,8 +139,8 @@ async fn values_are_renumbered_although_their_type_keeps_its_oid() {
     rows(&shop, schema).await;
 
     output(home.command("backup").arg("--to").arg(&place)).unwrap();
-    // The copy's ids begin one later, and have no gap.
-    rows(&open(away, "postgres").await, "CREATE SEQUENCE shift").await;
+    // Other objects of that cluster have the same oids.
+    rows(&open(away, "postgres").await, "CREATE DOMAIN a AS int; CREATE TYPE b AS (t text); CREATE TABLE c (b b)").await;
     restore(away, &place, "shop", "copy").unwrap();
 
     let query = "SELECT concat(pg_typeof(p)::oid, p) FROM t";

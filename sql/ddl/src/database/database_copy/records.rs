@@ -9,6 +9,11 @@ use futures::{
 use kv::{Scan, ScanOptions, Txn};
 use proto::KeyRange;
 
+/// The number of key ranges of a template whose first pages are read at once.
+const SCANS_AHEAD: usize = 16;
+/// The size of one scan response, in bytes.
+const PAGE_BYTES: u64 = 1 << 20;
+
 /// A bounded batch of keys and their values, in key order.
 pub type Records = Vec<(Bytes, Bytes)>;
 
@@ -23,11 +28,29 @@ async fn next_page(mut scan: Scan) -> SqlResult<Option<(Records, Scan)>> {
     Ok(page.map(|page| (page.rows, scan)))
 }
 
+/// Reads the first page of a scan, and returns all its pages.
+async fn started(scan: Scan) -> SqlResult<BoxStream<'static, SqlResult<Records>>> {
+    let Some((first, scan)) = next_page(scan).await? else { return Ok(stream::empty().boxed()) };
+    Ok(stream::iter([Ok(first)]).chain(stream::try_unfold(scan, next_page)).boxed())
+}
+
 impl RecordSource for Txn {
     fn read(&mut self, ranges: Vec<KeyRange>) -> BoxStream<'_, SqlResult<Records>> {
-        let pages = move |range| stream::try_unfold(self.scan(ScanOptions { range, ..Default::default() }), next_page);
-        stream::iter(ranges).flat_map(pages).boxed()
+        let start = move |range| started(self.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() }));
+        stream::iter(ranges).map(start).buffered(SCANS_AHEAD).try_flatten().boxed()
     }
+}
+
+/// Returns sorted, disjoint `ranges` with the adjacent ones joined.
+pub(super) fn joined(ranges: impl Iterator<Item = KeyRange>) -> Vec<KeyRange> {
+    let mut joined: Vec<KeyRange> = Vec::new();
+    for range in ranges {
+        match joined.last_mut() {
+            Some(last) if last.end == range.start => last.end = range.end,
+            _ => joined.push(range),
+        }
+    }
+    joined
 }
 
 /// Hands out the result of [`RecordSource::read`] range by range.

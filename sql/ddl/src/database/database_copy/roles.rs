@@ -3,34 +3,42 @@
 //! A backup may mention a role that does not exist here. That role is created, without a login or any other attribute.
 //! Giving its objects to a superuser instead would make its SECURITY DEFINER functions and its views run as one.
 
-use std::collections::BTreeMap;
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use catalog::{
     Role, Roles,
-    error::SqlResult,
+    error::{SqlError, SqlResult, SqlState},
     role::{acl::Acl, protection::Protection},
-    store,
+    types::{ColumnType, Datum},
 };
+use gateway::Gateway;
+use pg::embedded_roles::{REGROLE, map_roles};
 
-use crate::PendingDdl;
+use super::SourceKind;
+use crate::{PendingDdl, table::rewrite::Mapping};
 
 /// Maps the oids of the original's roles to those of this cluster's roles.
 pub(super) struct RoleMapping<'a> {
     source_roles: &'a Roles,
-    oids: BTreeMap<u32, u32>,
+    /// The original's roles that have another oid or none in this cluster, each with that oid.
+    moved_roles: BTreeMap<u32, Option<u32>>,
     /// The names of the roles that were created for the copy.
     pub created: Vec<String>,
 }
 
 impl<'a> RoleMapping<'a> {
-    pub fn new(original: &'a Roles, current: &Roles) -> Self {
-        let oids = original.iter().filter_map(|role| Some((role.oid, current.named(&role.name)?.oid))).collect();
-        RoleMapping { source_roles: original, oids, created: Vec::new() }
+    pub fn new(original: &'a Roles, current: Arc<Roles>, kind: SourceKind) -> Self {
+        let mut moved_roles = BTreeMap::new();
+        if kind == SourceKind::Backup {
+            let oids = original.iter().map(|role| (role.oid, current.named(&role.name).map(|namesake| namesake.oid)));
+            moved_roles.extend(oids.filter(|(old, new)| Some(*old) != *new));
+        }
+        RoleMapping { source_roles: original, moved_roles, created: Vec::new() }
     }
 
     /// Returns the oid that one of the original's roles has in this cluster, if it exists here.
     pub fn existing(&self, original: u32) -> Option<u32> {
-        self.oids.get(&original).copied()
+        self.moved_roles.get(&original).copied().unwrap_or(Some(original))
     }
 
     /// Like [`RoleMapping::existing`], but leaves any other oid, such as that of PUBLIC, unchanged.
@@ -40,27 +48,59 @@ impl<'a> RoleMapping<'a> {
 
     /// Returns the oids of the original's roles that `is_needed` selects, and that this cluster lacks.
     pub fn missing(&self, is_needed: impl Fn(u32) -> bool) -> Vec<u32> {
-        let all = self.source_roles.all.iter().map(|role| role.oid);
-        all.filter(|oid| self.existing(*oid).is_none() && is_needed(*oid)).collect()
+        let missing = self.moved_roles.iter().filter(|(old, new)| new.is_none() && is_needed(**old));
+        missing.map(|(old, _)| *old).collect()
     }
 
-    /// Returns the original's roles that have another oid or none in this cluster, each with its name and that oid.
-    pub fn changed(&self) -> BTreeMap<u32, (String, Option<u32>)> {
-        let changed = self.source_roles.all.iter().filter(|role| self.existing(role.oid) != Some(role.oid));
-        changed.map(|role| (role.oid, (role.name.clone(), self.existing(role.oid)))).collect()
+    /// Returns whether one of the original's roles has another oid or none in this cluster.
+    pub fn has_moved_roles(&self) -> bool {
+        !self.moved_roles.is_empty()
+    }
+
+    /// Returns the conversion of a column's values to the roles of this cluster. It fails with 42704 for a `regrole`
+    /// whose role this cluster lacks.
+    pub fn value_mapping(&self, column_type: ColumnType) -> Mapping {
+        let named = self.moved_roles.iter().map(|(old, new)| (*old, (self.source_roles.name_of(*old), *new)));
+        let roles = BTreeMap::from_iter(named);
+        Arc::new(move |value: &Datum| {
+            let missing = Cell::new(None);
+            let new_oid = |oid: u32| match roles.get(&oid) {
+                Some((_, Some(new))) => *new,
+                Some((name, None)) => {
+                    missing.set(Some(name.clone()));
+                    oid
+                }
+                None => oid,
+            };
+
+            let new_value = match value {
+                Datum::Oid(oid) if column_type.pg_type.below_domains().oid() == REGROLE => Datum::Oid(new_oid(*oid)),
+                Datum::Other(bytes) => {
+                    let mut bytes = bytes.to_vec();
+                    map_roles(column_type.pg_type.oid(), &mut bytes, &new_oid).ok_or_else(|| {
+                        SqlError::unsupported(format!("the restore of values of type {}", column_type.sql_name()))
+                    })?;
+                    Datum::Other(bytes.into())
+                }
+                other => other.clone(),
+            };
+
+            let Some(name) = missing.take() else { return Ok(new_value) };
+            let message = format!("role \"{name}\", which a stored value names, does not exist: create it first");
+            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+        })
     }
 
     /// Creates the original's roles with these oids, as part of the schema change `pending`.
-    pub async fn create(&mut self, client: &kv::Client, pending: &mut PendingDdl, missing: Vec<u32>) -> SqlResult<()> {
+    pub async fn create(&mut self, gateway: &Gateway, pending: &mut PendingDdl, missing: Vec<u32>) -> SqlResult<()> {
         for original in missing {
             let name = self.source_roles.name_of(original);
             let mut roles = Roles::clone(pending.catalog.roles());
-            let oid = store::allocate_role_oid(client, roles.last_oid).await?;
-            roles.last_oid = oid;
-            roles.all.push(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });
+            let oid = gateway.new_oids(&pending.catalog, 1).await?;
+            roles.put(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });
             crate::access::role::store_roles(pending, roles);
 
-            self.oids.insert(original, oid);
+            self.moved_roles.insert(original, Some(oid));
             self.created.push(name);
         }
         Ok(())

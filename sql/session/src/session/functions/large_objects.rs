@@ -197,13 +197,13 @@ async fn has_largeobject_privilege(access: &mut TransactionAccess<'_>, arguments
 
 /// Returns the large objects of the session's database at the current statement's snapshot.
 pub(crate) async fn large_objects_at_statement_snapshot(access: &mut TransactionAccess<'_>) -> SqlResult<LargeObjects> {
-    Ok(LargeObjects::new(access.txn().await?, access.backend.database.id))
+    Ok(LargeObjects::new(access.txn().await?, access.backend.database.large_objects))
 }
 
 /// Locks an object, which need not exist, and returns a view in which it is up to date. Fails with 40001 if the
 /// transaction keeps a snapshot that is older than the object's last change.
 async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<LargeObjects> {
-    let keys = [large_object::metadata_key(access.backend.database.id, oid)];
+    let keys = [large_object::metadata_key(access.backend.database.large_objects, oid)];
     let lock = access.settings.table_lock_request("a large object").row_lock(kv::RowLockMode::Update);
     let locking_txn = access.kv_txn_for_locks().await?;
     let guard = access.guard();
@@ -217,7 +217,7 @@ async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlR
             return Err(SqlError::serialization(format!("Another transaction changed the large object {oid}.")));
         }
     }
-    Ok(LargeObjects::new(txn, access.backend.database.id))
+    Ok(LargeObjects::new(txn, access.backend.database.large_objects))
 }
 
 /// Returns an object's metadata. Fails with 42704 if it does not exist, and with 42501 without the privileges.
@@ -318,7 +318,7 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
         return Err(invalid_argument_error(format!("invalid flags for opening a large object: {flags}")));
     }
 
-    let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.id);
+    let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.large_objects);
     let privileges = if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT };
     metadata_if_permitted(access, &objects, oid, privileges).await?;
 
@@ -481,7 +481,7 @@ pub(crate) async fn check_no_large_object_dependencies(
 
         let mut lines = Vec::new();
         for database in &databases {
-            let objects = LargeObjects::new(txn.clone(), database.id).list(|metadata| metadata.mentions(role)).await?;
+            let objects = LargeObjects::new(txn.clone(), database.large_objects).list(|metadata| metadata.mentions(role)).await?;
             let line = |(oid, metadata): &(u32, Metadata)| {
                 format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
             };

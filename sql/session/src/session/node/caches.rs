@@ -7,7 +7,6 @@
 //! the entries that nobody uses. An entry that was still valid is built again at its next use.
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -58,16 +57,16 @@ impl SqlNode {
         }
     }
 
-    /// Evicts the cache entries of dropped databases and tables. Entries that hold others go first.
+    /// Evicts the cache entries of dropped tables, and of dropped or unloaded databases. Entries that hold others go first.
     fn evict_dropped_objects(&self) {
         let catalog = self.gateway.known_catalog();
-        let databases = BTreeSet::from_iter(catalog.databases().map(|database| database.id));
-        let is_dropped = |database| !databases.contains(&database);
+        let Ok(leased) = self.gateway.leased_catalog() else { return };
+        self.gateway.node_counters().evict_databases(&|database| catalog.database_by_id(database).is_none());
 
-        self.planner.evict_databases(&is_dropped);
-        self.gateway.seen_catalogs().evict_databases(&is_dropped);
-        table::descriptor_cache::evict_dropped(&catalog);
-        system::cache::evict_unused();
+        let is_unloaded = |database| !leased.is_loaded(database);
+        self.planner.evict_databases(&is_unloaded);
+        self.gateway.seen_catalogs().evict_databases(&is_unloaded);
+        table::descriptor_cache::evict_dropped(leased);
         catalog::user_types::evict_dropped();
     }
 
@@ -75,10 +74,11 @@ impl SqlNode {
     pub fn evict_unused(&self) {
         self.planner.evict_unused();
         self.gateway.seen_catalogs().evict_unused();
-        self.gateway.statistics().evict_dropped(&self.gateway.known_catalog());
+        if let Ok(leased) = self.gateway.leased_catalog() {
+            self.gateway.statistics().evict_dropped(leased);
+        }
         self.gateway.evict_dropped_sequences();
         table::descriptor_cache::evict_unused();
-        system::cache::evict_unused();
         catalog::user_types::evict_dropped();
     }
 }

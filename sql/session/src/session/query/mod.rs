@@ -121,9 +121,10 @@ impl PlanMaker for SessionPlanMaker<'_> {
                 // The planner's callback cannot fail. So it notes its error, which is raised after planning.
                 let versions = RefCell::new(Vec::<(Table, u64)>::new());
                 let failure = RefCell::new(Ok(()));
+                let database = statement.catalog().database_id();
                 let statistics = |table: &Table| {
-                    let load = || host.statement_guard.block_on(gateway.statistics().of_table(table))?;
-                    let statistics = match gateway.statistics().cached(table).map_or_else(load, Ok) {
+                    let load = || host.statement_guard.block_on(gateway.statistics().of_table(database, table))?;
+                    let statistics = match gateway.statistics().cached(database, table).map_or_else(load, Ok) {
                         Ok(statistics) => statistics,
                         Err(error) => {
                             *failure.borrow_mut() = Err(error);
@@ -178,7 +179,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
         self.session
             .gateway
             .statistics()
-            .cached(table)
+            .cached(database, table)
             .map_or(u64::MAX, |cached| cached.map_or(0, |statistics| statistics.version()))
     }
 }
@@ -338,7 +339,7 @@ impl Session {
                 reader.main().read_ts().await?;
             }
             if !plan.scanned_enums.is_empty() {
-                Box::pin(add_enums_to_read_set(reader.main(), &plan.scanned_enums)).await?;
+                Box::pin(add_enums_to_read_set(reader.main(), self.backend.database.id, &plan.scanned_enums)).await?;
             }
 
             // Tables that were rewritten after the snapshot must be read from their old storage.

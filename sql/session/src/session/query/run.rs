@@ -548,7 +548,7 @@ impl Session {
     }
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
-    /// snapshot. Returns `None` for any other plan.
+    /// snapshot. Returns `None` for any other plan, and for a row with a long value, whose chunks need one.
     async fn run_point_get(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
@@ -569,6 +569,9 @@ impl Session {
             }
             let value = run_interruptible(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
             if let Some(value) = value {
+                if read.needs_detoast(&value)? {
+                    return Ok(None);
+                }
                 keyrun::project(read, [(key, &value)], &env, &mut rows)?;
             }
         }
@@ -576,7 +579,7 @@ impl Session {
         // The row may reach the client only if its table's definition was still current after the read.
         self.transaction.check_schema_current(&self.catalog)?;
         if self.settings.parsed.track_counts {
-            self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
+            self.transaction.cumulative.counters.of_database().add(Counter::Scans, key_plan.scanned(), 1);
         }
 
         // No KV transaction has begun, so there is nothing to commit.

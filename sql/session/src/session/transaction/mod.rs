@@ -28,7 +28,6 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     garbage,
     journal::Version,
-    oids,
     planted::Planted,
     store,
     table_locks::SessionId,
@@ -561,7 +560,7 @@ impl Session {
             return Ok(());
         };
 
-        let pending = open.pending.take().map(Arc::unwrap_or_clone);
+        let mut pending = open.pending.take().map(Arc::unwrap_or_clone);
         let explicit = open.explicit;
         // Schema changes need a KV transaction, even if no statement has begun one.
         let txn = match (&open.txn, &pending) {
@@ -586,9 +585,13 @@ impl Session {
         self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
+        let local_changes = pending.as_mut().and_then(|pending| self.take_temporary_changes(&txn, pending));
         let result = self.transaction().commit_kv_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
+                if let Some(changes) = local_changes {
+                    self.commit_temporary_changes(*changes);
+                }
                 self.reset_after_transaction(true);
                 let is_published = match (version, pending) {
                     (Some(version), Some(pending)) => {
@@ -597,10 +600,8 @@ impl Session {
                         Box::pin(wait_for_publication(&self.gateway, &mut self.outbox, publishing, deadline)).await
                     }
                     (None, Some(pending)) => {
-                        // No catalog change was stored. Delete the tables and indexes that were created and discarded
-                        // again.
-                        self.gateway.collect(pending.discarded);
-                        self.gateway.collect_indexes(pending.discarded_indexes);
+                        // The changes concern only this session, or have undone each other.
+                        settle_garbage(&self.gateway, pending);
                         false
                     }
                     (_, None) => false,
@@ -618,6 +619,9 @@ impl Session {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
                 let may_have_committed = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+                if may_have_committed {
+                    self.gateway.settle_temporary_storage(self.backend.pid, |_| true, &[]);
+                }
                 self.clean_up_after_abort(pending.filter(|_| !may_have_committed), queues);
                 Err(error)
             }
@@ -724,6 +728,11 @@ impl Session {
             let values = if committed { &settings.committed } else { &settings.rolled_back };
             let changes = self.settings.restore(values);
             self.outbox.add_parameter_changes(changes);
+        }
+
+        // A commit has already kept the temporary storage that its tables use.
+        if self.name_resolution.has_temporary {
+            self.gateway.settle_temporary_storage(self.backend.pid, |_| false, &[]);
         }
 
         self.transaction.snapshot_catalog = None;
@@ -877,7 +886,12 @@ async fn wait_for_publication(
 async fn publish_schema_change(gateway: Arc<Gateway>, version: Version, pending: PendingDdl) -> SqlResult<()> {
     // After an error a gateway may still use the old catalog, so the dropped data must stay for now.
     gateway.publish(version).await?;
+    settle_garbage(&gateway, pending);
+    Ok(())
+}
 
+/// Schedules the deletion of the data that a committed schema change has dropped, and keeps what it has loaded.
+fn settle_garbage(gateway: &Arc<Gateway>, pending: PendingDdl) {
     // Older snapshots may still read the storage that a rewrite has copied from.
     let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
     gateway.collect_after_snapshots(copied);
@@ -886,5 +900,4 @@ async fn publish_schema_change(gateway: Arc<Gateway>, version: Version, pending:
 
     // The new tables and indexes are in the catalog now, so they are no longer potential garbage.
     gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
-    Ok(())
 }

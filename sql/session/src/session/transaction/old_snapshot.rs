@@ -68,11 +68,12 @@ impl TransactionAccess<'_> {
             }
 
             if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
+                let database = self.backend.database.id;
                 // A slot does not wait for a running rewrite, and its stream never has the rewritten rows.
                 if self.backend.has_slot_snapshot() {
-                    self.guard().run(check_rows_kept(reader.main(), table).boxed()).await?;
+                    self.guard().run(check_rows_kept(reader.main(), database, table).boxed()).await?;
                 }
-                let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
+                let snapshot = self.guard().run(OldSnapshot::of(reader.main(), database, table).boxed()).await?;
                 self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
             }
             self.transaction.register_rewritten_tables(reader);

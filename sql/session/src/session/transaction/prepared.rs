@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use catalog::{
+    RelationId,
     access::denied,
     changes::CatalogChanges,
     descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult, SqlState},
-    store::{PREPARED_TRANSACTIONS, prepared::PreparedRecord},
+    store::prepared::{PreparedRecord, SERIALIZABLE_LOCK},
     table_locks::Mode,
 };
 use gateway::prepared::PrepareError;
@@ -102,7 +103,7 @@ impl Session {
         // writers check their writes against its reads.
         if txn.is_serializable() && txn.write_count() > 0 {
             let request = self.settings.table_lock_request(PREPARE_TAG);
-            self.transaction().lock_table_by_id(PREPARED_TRANSACTIONS, "", Mode::Share, &request).await?;
+            self.transaction().lock_table_by_id(SERIALIZABLE_LOCK, "", Mode::Share, &request).await?;
         }
 
         // The record has all that another session needs to finish the transaction.
@@ -162,7 +163,7 @@ impl Session {
         let changes = self.ensure_open_transaction()?.pending.as_ref().map(|pending| &pending.changes);
         let changes_schema = changes.is_some_and(|changes| !changes.is_empty());
         if changes.is_some_and(has_temporary_object)
-            || uses.iter().filter_map(|used| catalog.by_id(used.table)).any(|table| table.is_temporary())
+            || uses.iter().filter_map(|used| catalog.by_id(RelationId::from(used.table).oid)).any(|table| table.is_temporary())
         {
             let message = "cannot PREPARE a transaction that has operated on temporary objects";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use catalog::{
+    RelationId,
     error::{SqlError, SqlResult, SqlState},
     store,
 };
@@ -49,9 +50,9 @@ impl OpenTransaction {
 
 /// Adds the definitions of these enum types to a serializable transaction's read set. A concurrent ALTER TYPE … ADD
 /// VALUE then counts as a read-write conflict with this transaction.
-pub(crate) async fn add_enums_to_read_set(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
+pub(crate) async fn add_enums_to_read_set(txn: &Txn, database: u32, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
-        let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
+        let keys = ids.iter().map(|id| store::record_key(store::OBJECTS, database, *id)).filter(|key| !txn.has_read(key));
         for key in Vec::from_iter(keys) {
             txn.get(&key).await?;
         }
@@ -91,7 +92,7 @@ impl TransactionAccess<'_> {
         let catalog = self.snapshot();
         let snapshot = txn.first_snapshot();
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);
-        self.transaction.fence.uses().iter().any(|used| is_newer(used.table))
+        self.transaction.fence.uses().iter().any(|used| is_newer(RelationId::from(used.table).oid))
     }
 }
 

@@ -227,7 +227,7 @@ impl TransactionAccess<'_> {
             self.lock_table_by_id(id, name, mode, &lock_request).await?;
         }
 
-        let newest = self.catalog.of(self.backend.database.id);
+        let newest = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
         Ok(ids.iter().all(|id| references.holds_in(&newest, *id)))
     }
 
@@ -248,10 +248,12 @@ impl TransactionAccess<'_> {
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
 
+        // No other session can change a local temporary object, or create one in this session's schema.
+        let layer = &self.name_resolution.temporary_layer;
         let mut objects = Vec::from_iter(&pending.changes.put_objects);
         objects.retain(|new| {
             let old = earlier.as_ref().and_then(|earlier| earlier.catalog.object(new.id));
-            old.is_none_or(|old| !Arc::ptr_eq(old, new))
+            old.is_none_or(|old| !Arc::ptr_eq(old, new)) && !layer.has(new.id)
         });
 
         // `expected` has the old version of each altered or dropped object. The other objects are new, and of those
@@ -260,11 +262,13 @@ impl TransactionAccess<'_> {
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|new| expected.contains_key(&new.id));
         overloads.retain(|new| matches!(new.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
+        overloads.retain(|new| !new.schema.starts_with(catalog::descriptor::TEMPORARY));
 
         let mut keys = BTreeSet::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
         let dropped_earlier = earlier.as_ref().map_or(0, |earlier| earlier.changes.dropped_objects.len());
         let dropped = pending.changes.dropped_objects.get(dropped_earlier..).unwrap_or_default();
-        keys.extend(altered.iter().map(|new| &new.id).chain(dropped).map(|id| store::record_key(store::OBJECTS, database, *id)));
+        let dropped = Vec::from_iter(dropped.iter().copied().filter(|id| !layer.has(*id)));
+        keys.extend(altered.iter().map(|new| &new.id).chain(&dropped).map(|id| store::record_key(store::OBJECTS, database, *id)));
         keys.extend(overloads.iter().map(|new| store::name_key(database, &new.schema, &new.name)));
         if keys.is_empty() {
             return Ok(true);
@@ -309,7 +313,7 @@ impl TransactionAccess<'_> {
         if !mode.is_strong() {
             return self.take_weak_table_lock(table, name, mode, lock_request).await;
         }
-        if fence.held(table).cover(mode) {
+        if fence.held(table).cover(mode) || self.name_resolution.temporary_layer.has(table) {
             return Ok(());
         }
 
@@ -465,7 +469,8 @@ impl TransactionAccess<'_> {
     }
 }
 
-/// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
+/// Returns whether no other session sees the catalog object with this id: this transaction has created it, or it is a
+/// local temporary one.
 pub(crate) fn is_created_by_transaction(catalog: &LeasedCatalog, database: u32, id: u32) -> bool {
     !catalog.of(database).has(id)
 }

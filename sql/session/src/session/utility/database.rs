@@ -92,7 +92,7 @@ impl Session {
 
         // Require that no other session uses the template only if it has tables or sequences to copy. Tools often stay
         // connected to the empty `template1` while they create databases.
-        let template_catalog = self.catalog.of(template.id);
+        let template_catalog = self.gateway.database_catalog(template.id).await?;
         if template_catalog.tables().next().is_some() || template_catalog.sequences().next().is_some() {
             let in_use = |error: SqlError| match error.sqlstate {
                 SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
@@ -103,9 +103,10 @@ impl Session {
             catalog::store::sequence::flush_all(self.gateway.client()).await?;
         }
 
-        let all = self.catalog.current();
+        let known_catalog = self.catalog.load_at_cluster_version(template.id).await?;
         let mut records = self.gateway.client().begin().await?;
-        let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };
+        let catalog = catalog::store::catch_up(&records, &known_catalog).await?;
+        let original = SourceDatabase { catalog: &catalog, database: &template, kind: SourceKind::Template };
         Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
 }

@@ -14,16 +14,24 @@ use catalog::{
 };
 use ddl::database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind};
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
-use proto::KeyRange;
 
 use super::command::SchemaStatement;
 use crate::session::{LocalSession, Session, node::SqlNode};
 
-/// Reads the catalog of all databases from a backup.
-async fn read_backup_catalog(backup: &mut dyn RecordSource) -> SqlResult<CatalogSnapshot> {
-    let range = KeyRange::new(store::rows_of(store::DESCRIPTORS).start, store::rows_of(store::STATISTICS).start);
-    let records: Records = backup.read(vec![range]).try_concat().await?;
-    journal::catalog_of(records.iter().map(|(key, value)| (&key[..], &value[..])))
+/// Reads the catalog of the database `name` from a backup. Fails with 3D000 if there is none.
+async fn read_backup_catalog(backup: &mut dyn RecordSource, name: &str) -> SqlResult<CatalogSnapshot> {
+    let mut tables = store::BACKED_UP;
+    tables.sort_unstable();
+    let records: Records = backup.read(tables.map(store::rows_of).to_vec()).try_concat().await?;
+    let rows = || records.iter().map(|(key, value)| (&key[..], &value[..]));
+
+    let cluster = journal::catalog_of(rows(), catalog::database::NONE)?;
+    let database = cluster.database(name).map_err(|error| {
+        let names = Vec::from_iter(cluster.databases().map(|database| database.name.clone())).join(", ");
+        let message = format!("the backup has no database \"{name}\"");
+        error.with_message(message).with_detail(format!("Its databases are: {names}."))
+    })?;
+    journal::catalog_of(rows(), database.id)
 }
 
 impl Session {
@@ -62,12 +70,8 @@ impl Session {
             return Err(SqlError::new(SqlState::INVALID_NAME, message));
         }
 
-        let all = read_backup_catalog(&mut *backup).await?;
-        let database = all.database(&database).map_err(|error| {
-            let names = Vec::from_iter(all.databases().map(|database| database.name)).join(", ");
-            let message = format!("the backup has no database \"{database}\"");
-            error.with_message(message).with_detail(format!("Its databases are: {names}."))
-        })?;
+        let catalog = read_backup_catalog(&mut *backup, &database).await?;
+        let database = catalog.database(&database)?;
 
         // Once the catalog lease is valid, create an empty database. The copy fills it in the same transaction.
         self.catalog.held().await?;
@@ -84,7 +88,7 @@ impl Session {
         };
         self.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
 
-        let original = SourceDatabase { all: &all, database: &database, kind: SourceKind::Backup };
+        let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Backup };
         self.copy_database(&name, original, &mut *backup).boxed().await
     }
 }

@@ -109,7 +109,7 @@ impl Session {
         let waiter = self.transaction().kv_txn_for_locks().await?;
         let gateway = Arc::clone(&self.gateway);
         let lock_request = self.settings.table_lock_request(sql);
-        self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
+        self.guard().run(gateway.users_ended(self.snapshot().relation_id(parent.id), &waiter, &lock_request)).await?;
         // That transaction served only to wait. Names may have changed meanwhile, so the tables are found by id.
         self.rollback();
 

@@ -346,7 +346,7 @@ fn update_table_descriptor(
     id: u32,
     change: impl FnOnce(&mut TableDescriptor),
 ) -> SqlResult<()> {
-    let base = access.catalog.of(access.backend.database.id);
+    let base = access.name_resolution.committed_catalog(access.catalog.of(access.backend.database.id));
     let mut pending =
         access.get_or_begin_transaction()?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
     // `next` copies the descriptor with its version incremented.

@@ -145,6 +145,8 @@ impl Session {
                 .map(drop);
         }
 
+        // No other session writes to a temporary table.
+        let concurrently = concurrently && self.snapshot().by_id(id).is_none_or(|table| !table.is_temporary());
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
         self.transaction().lock_tables_until_stable(COMMAND_TAG, |_| vec![(id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(id).cloned() else { return Ok(()) };
@@ -162,14 +164,15 @@ impl Session {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
                     let holder = self.transaction().kv_txn_for_locks().await?;
                     let lock_request = self.settings.table_lock_request(COMMAND_TAG);
+                    let database = self.backend.database.id;
                     let guard = self.guard();
                     let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
                     let built = guard
-                        .run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &lock_request))
+                        .run(Rebuild { target, index, evaluator }.concurrently(&gateway, database, &holder, &lock_request))
                         .await;
                     // After a failure, an invalid index returns to the state in which it constrains no write.
                     if built.is_err() && !index.descriptor.public {
-                        abandon_build(&gateway, id, index.descriptor.id).await;
+                        abandon_build(&gateway, catalog::RelationId { database, oid: id }, index.descriptor.id).await;
                     }
                     built?;
                 }
@@ -189,7 +192,7 @@ impl Session {
         let waiter = self.transaction().kv_txn_for_locks().await?;
         let gateway = Arc::clone(&self.gateway);
         let lock_request = self.settings.table_lock_request(COMMAND_TAG);
-        self.guard().run(gateway.users_ended(id, &waiter, &lock_request)).await?;
+        self.guard().run(gateway.users_ended(self.snapshot().relation_id(id), &waiter, &lock_request)).await?;
         // That transaction served only to wait.
         self.rollback();
         Ok(())
@@ -235,7 +238,7 @@ impl Session {
 
         // An invalid index is complete now, so it becomes valid when the transaction commits.
         if !index.public {
-            let base = self.catalog.of(self.backend.database.id);
+            let base = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
             let complete_at = reader.main().read_ts().await?;
             let pending =
                 self.ensure_open_transaction()?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));

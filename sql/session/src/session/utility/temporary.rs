@@ -1,4 +1,5 @@
-//! Cleans up temporary tables: for ON COMMIT and DISCARD TEMP, when their session ends, and when its node has died.
+//! Commits the changes of a session's temporary objects ([`catalog::temporary`]), and cleans them up: for ON COMMIT and
+//! DISCARD TEMP, when their session ends, and when its node has died.
 
 use std::sync::Arc;
 
@@ -8,24 +9,59 @@ use catalog::{
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
-    oids,
     relationships::OnCommit,
     role::POSTGRES_OID,
+    store,
+    summary::Feature,
+    temporary::layer::LayerChanges,
+    user_types,
 };
-use ddl::drop::Request;
+use ddl::{PendingDdl, drop::Request};
 use proto::wire::StoreState;
 
 use super::command::SchemaStatement;
 use crate::session::{Session, node::SqlNode};
 
 impl Session {
+    /// Takes out of a committing transaction's schema changes those that only this session needs to know.
+    pub(crate) fn take_temporary_changes(&self, txn: &kv::Txn, pending: &mut PendingDdl) -> Option<Box<LayerChanges>> {
+        if !self.name_resolution.has_temporary {
+            return None;
+        }
+
+        // A partitioned table's row count is stored by its oid, so it does not go with its storage. If `txn` refuses
+        // the write, its commit fails too.
+        let layer = &self.name_resolution.temporary_layer;
+        for table in pending.changes.dropped.iter().filter(|table| table.family.partitioned_by.is_some()) {
+            if layer.has(table.id) {
+                let relation = pending.catalog.relation_id(table.id);
+                _ = txn.delete(store::statistics_key(store::PARTITIONED_ROWS, relation.into()));
+            }
+        }
+
+        let schema = self.view().temporary_schema();
+        Some(Box::new(layer.split(&mut pending.changes, &pending.catalog, &schema, self.backend.role)))
+    }
+
+    /// Applies the result of [`Self::take_temporary_changes`] after the commit.
+    pub(crate) fn commit_temporary_changes(&mut self, changes: LayerChanges) {
+        let is_used = |id: u64| changes.used_storage_ids.contains(&id);
+        self.gateway.settle_temporary_storage(self.backend.pid, is_used, &changes.dropped_storage_ids);
+        self.name_resolution.temporary_layer.commit(changes);
+
+        let catalog = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
+        self.transaction.cumulative.counters.keep_temporary_objects(&catalog);
+        if !catalog.is_layered() {
+            user_types::learn_temporary(None);
+        }
+    }
+
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
     pub(crate) async fn run_on_commit_actions(&mut self) -> SqlResult<()> {
         let catalog = self.snapshot();
         let schema = self.view().temporary_schema();
-        let tables = |action| {
-            Vec::from_iter(catalog.tables().filter(|table| table.family.on_commit == action && table.schema == schema))
-        };
+        let tables =
+            |action| Vec::from_iter(catalog.tables_with_on_commit(&schema).filter(|table| table.family.on_commit == action));
         let mut emptied = tables(OnCommit::DeleteRows);
         let dropped = tables(OnCommit::Drop);
         emptied.retain(|table| table.family.partitioned_by.is_none());
@@ -65,15 +101,12 @@ impl Session {
             }
         }
 
-        let tables = Vec::from_iter(
-            remaining
-                .iter()
-                .map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
-        );
-        if tables.is_empty() {
+        if self.discard_buffered_rows(&remaining)? {
             return Ok(());
         }
 
+        let target = |table: &&Table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true };
+        let tables = Vec::from_iter(remaining.iter().map(target));
         let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.settings_editor().enter_function_frame(&[], Some(POSTGRES_OID))?;
@@ -82,24 +115,55 @@ impl Session {
         changed.map(drop)
     }
 
+    /// Empties tables that were empty when the transaction began, by leaving their rows out of its commit. Returns
+    /// `false` if rows or index entries have reached the stores, so that the tables need new storage.
+    fn discard_buffered_rows(&mut self, tables: &[&Table]) -> SqlResult<bool> {
+        let open = self.ensure_open_transaction()?;
+        let may_be_loaded = |table: &&Table| {
+            open.pending.as_ref().is_some_and(|pending| {
+                pending.unpublished.contains(&table.storage_id)
+                    || pending.unpublished_indexes.iter().any(|(storage_id, _)| *storage_id == table.storage_id)
+            })
+        };
+        if tables.iter().any(may_be_loaded) {
+            return Ok(false);
+        }
+
+        let Some(txn) = open.txn.clone() else { return Ok(true) };
+        for table in tables {
+            let keys = store::rows_of(table.storage_id);
+            txn.discard_private_writes(&keys);
+            if txn.may_have_written(&keys) {
+                return Ok(false);
+            }
+            self.transaction.cumulative.counters.truncated(table.id);
+        }
+        Ok(true)
+    }
+
     /// Drops all objects in the session's temporary schema.
     pub(crate) async fn drop_temp_objects(&mut self) {
         if self.name_resolution.has_temporary {
+            let schema = self.view().temporary_schema();
+            self.drop_temporary_schema(&schema).await;
+
             // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
-            self.name_resolution.has_temporary = self.transaction.in_block();
-            self.drop_schema_contents(&self.view().temporary_schema()).await;
+            let has_schema = self.snapshot().temporary_schema_records(&schema).next().is_some();
+            self.name_resolution.has_temporary = has_schema || self.transaction.in_block();
         }
     }
 
-    /// Drops all objects in a temporary schema, with what depends on them. A failure is only logged.
-    async fn drop_schema_contents(&mut self, schema: &str) {
+    /// Drops a temporary schema and its objects, with what depends on them. A failure is only logged.
+    async fn drop_temporary_schema(&mut self, schema: &str) {
         let catalog = self.snapshot();
         let single = !self.transaction.in_block();
-        let members = catalog.members_of(schema).into_iter();
-        let request = drop_cascade_request(members.flat_map(|id| catalog.addresses(id).unwrap_or_default()));
-        if request.named.is_empty() {
+        if catalog.temporary_schema_records(schema).next().is_none() {
             return;
         }
+
+        let members = catalog.members_of(schema).into_iter();
+        let mut request = drop_cascade_request(members.flat_map(|id| catalog.addresses(id).unwrap_or_default()));
+        request.temporary_schema = Some(schema.to_owned());
 
         // The cleanup also runs in a read-only transaction, and the client gets none of its notices.
         let notice_count = self.outbox.notice_count();
@@ -115,16 +179,16 @@ impl Session {
 }
 
 impl SqlNode {
-    /// Drops the temporary objects left by sessions whose node has stopped or restarted. Does nothing unless all nodes
-    /// answer, because the sessions of an unreachable node may still be running.
+    /// Drops the published temporary objects left by sessions whose node has stopped or restarted. Does nothing
+    /// unless all nodes answer, because the sessions of an unreachable node may still be running.
     pub(crate) async fn drop_orphaned_temp_objects(self: &Arc<Self>) -> SqlResult<()> {
         let all = self.gateway.known_catalog();
         let mut schemas = Vec::new();
-        for database in all.databases() {
-            let catalog = self.gateway.known_database(database.id);
-            let others = oids::temporary_schemas(&catalog)
-                .into_iter()
-                .filter(|schema| temp_schema_gateway_id(schema) != Some(self.gateway.id()));
+        for database in all.databases_with(Feature::Temporary) {
+            // Leftovers in a database that nobody uses are in nobody's way, and their rows go with their blocks.
+            let Some(catalog) = self.gateway.leased_catalog()?.loaded(database.id) else { continue };
+            let others =
+                catalog.temporary_schemas().filter(|schema| temp_schema_gateway_id(schema) != Some(self.gateway.id()));
             schemas.extend(others.map(|schema| (database.name.clone(), schema.to_owned())));
         }
         if schemas.is_empty() {
@@ -145,7 +209,8 @@ impl SqlNode {
                 .is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id))
             {
                 let mut session = self.superuser_session(&database)?;
-                gateway::thread::drive(async move { session.drop_schema_contents(&schema).await }).await;
+                let types = catalog::user_types::TypeScope::new(session.backend().database.id);
+                gateway::thread::drive(types.run(async move { session.drop_temporary_schema(&schema).await })).await;
             }
         }
         Ok(())

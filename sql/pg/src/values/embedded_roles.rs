@@ -1,27 +1,33 @@
-//! Rewrites the oids embedded in a value's stored form: the types of elements and fields, enum labels, and values of
-//! `regclass` and the other `reg*` types.
+//! Rewrites the values of `regrole` within a value's stored form, for the restore of a database into another cluster.
 
 use rupg_pgcatalog::builtin;
 
-use crate::{extensions::base_type, oids::PG_CATALOG};
+use crate::{extensions::base_type, oids::is_user_defined};
 
 /// The size of one dimension's header (length and lower bound) in an array's binary format.
 const DIMENSION_BYTES: usize = 8;
 
-/// Replaces each oid embedded in `bytes`, the stored form of a value, with `new_oid(oid)`. Used when a database is
-/// copied. `type_oid` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
-/// malformed bytes. Domain constraints are not checked.
-pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
+/// The oid of the type `regrole`.
+pub const REGROLE: u32 = 4096;
+const REGROLE_ARRAY: u32 = 4097;
+
+/// Returns false if no value of the type contains a `regrole`. It looks no type up, so it is true for all users' types.
+pub fn may_contain(type_oid: u32) -> bool {
+    matches!(type_oid, REGROLE | REGROLE_ARRAY) || is_user_defined(type_oid)
+}
+
+/// Replaces each role's oid in `bytes`, the stored form of a value of the type `type_oid`, with `new_oid(oid)`. Returns
+/// `None` for malformed bytes. Domain constraints are not checked.
+pub fn map_roles(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     let row = crate::kernel::type_row(type_oid)?;
     let rest = &mut bytes;
     let element = match row.kind {
         _ if base_type::find_by_oid(type_oid).is_some() => return Some(()),
-        b'd' => return renumber(row.base, rest, new_oid),
-        b'e' => return map_oid(rest, new_oid).map(drop),
+        b'd' => return map_roles(row.base, rest, new_oid),
         b'c' => {
             for _ in 0..map_oid(rest, &|count| count)? {
-                let field = map_oid(rest, new_oid)?;
-                map_item_oids(new_oid(field), rest, new_oid)?;
+                let field = map_oid(rest, &|field_type| field_type)?;
+                map_item_oids(field, rest, new_oid)?;
             }
             return Some(());
         }
@@ -30,11 +36,11 @@ pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u3
         _ if row.category == b'A' => {
             let dimensions = map_oid(rest, &|count| count)?;
             let _flags = map_oid(rest, &|flags| flags)?;
-            map_oid(rest, new_oid)?;
+            let _element = map_oid(rest, &|element| element)?;
             rest.split_off_mut(..DIMENSION_BYTES * dimensions as usize)?;
             row.elem
         }
-        _ if row.namespace == PG_CATALOG && row.name.starts_with("reg") => return map_oid(rest, new_oid).map(drop),
+        _ if type_oid == REGROLE => return map_oid(rest, new_oid).map(drop),
         _ => return Some(()),
     };
 
@@ -52,11 +58,11 @@ fn map_oid(rest: &mut &mut [u8], new: &dyn Fn(u32) -> u32) -> Option<u32> {
     Some(old)
 }
 
-/// Replaces the oids in the array element, row field or range bound at the start of `rest`, and advances past it. The
+/// Replaces the roles in the array element, row field or range bound at the start of `rest`, and advances past it. The
 /// item is prefixed by its length, which is -1 for NULL.
 fn map_item_oids(type_oid: u32, rest: &mut &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     match map_oid(rest, &|length| length)? {
         u32::MAX => Some(()),
-        length => renumber(type_oid, rest.split_off_mut(..length as usize)?, new_oid),
+        length => map_roles(type_oid, rest.split_off_mut(..length as usize)?, new_oid),
     }
 }
