@@ -37,8 +37,8 @@ WARM_UP_RUNS = 6
 SECTION_ROUND_TRIPS = 25
 # A block with more statements is printed only as a whole.
 LISTED_STATEMENTS = 8
-# The layout of keys (proto/src/keyspace.rs), and the oids of tables (sql/pg/src/oids.rs).
-SQL_KEYSPACE, FIRST_TABLE_OID, TABLE_OIDS = 1, 1_000_000, 64
+# The layout of keys (proto/src/keyspace.rs), and the `relfilenode` of the storage id 0.
+SQL_KEYSPACE, FIRST_FILE_NODE = 1, 16_384
 # With this seed, a terminal's first transactions are of all five kinds.
 TPCC_SEED = 1562
 VARIABLE = re.compile(r"(?<!:):([a-z]+)")
@@ -79,7 +79,7 @@ def place_leaders(cluster, options):
         files = session.execute(
             "SELECT relfilenode FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace"
         ).fetchall()
-    tables = [f"{SQL_KEYSPACE:08x}{(file - FIRST_TABLE_OID) // TABLE_OIDS:08x}" for (file,) in files]
+    tables = [f"{SQL_KEYSPACE:04x}{file - FIRST_FILE_NODE:012x}" for (file,) in files]
     borders = sorted(tables + [f"{table}{1:08x}" for table in tables])
     cluster.ctl("region", "split", *(f"--key={border}" for border in borders))
     stores = [cluster.store(node) for node in NODES]

@@ -216,8 +216,9 @@ impl TableDescriptor {
             is_virtual: false,
             ..column.clone()
         };
-        let table =
+        let mut table =
             TableDescriptor::new(self.id, &self.name, self.columns.iter().map(bare).collect(), self.key.clone());
+        table.family.parts = self.family.parts.clone();
         let schema = self.schema.clone();
         let primary_key = self.primary_key.clone();
         TableDescriptor { schema, primary_key, hash_shards: self.hash_shards, ..table }

@@ -39,8 +39,7 @@ impl CatalogSnapshot {
     }
 
     fn stored_locale(&self, database: u32) -> &[String] {
-        let object = self.object(database).filter(|object| object.kind == ObjectKind::Database);
-        object.and_then(|object| object.statements.get(1..)).unwrap_or_default()
+        self.database_by_id(database).map_or(&[], |database| &database.locale)
     }
 
     /// Returns the collation "default" of this catalog's database.

@@ -158,7 +158,7 @@ impl CatalogSnapshot {
             let has_owner = Securable::object(object).is_some_and(|securable| securable.class != Class::Schema);
             object.schema == schema && (has_owner || object.kind == ObjectKind::PublishedSchema)
         };
-        let ids = std::collections::BTreeSet::from_iter(self.ids_in_schema(schema).filter(is_member));
+        let ids = BTreeSet::from_iter(self.ids_in_schema(schema).filter(is_member));
         ids.into_iter().collect()
     }
 
@@ -268,7 +268,6 @@ impl CatalogSnapshot {
             (ObjectKind::View, _) if address.oid == object.part_oid(&Part::Rule) => format!("rule _RETURN on {}", view()),
             (ObjectKind::View, _) if address == Address::relation(object.id) => view(),
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
-            (ObjectKind::Database, _) => format!("database {}", object.name),
             (ObjectKind::EventTrigger, _) => format!("event trigger {}", object.name),
             (ObjectKind::Subscription, _) => format!("subscription {}", object.name),
             (ObjectKind::Publication, _) => format!("publication {}", object.name),

@@ -19,6 +19,7 @@
 //! | [`store::ids`], [`descriptor::parts`] | the oid counter, and the oids of a table's parts |
 //! | [`entity`] | one type for every object or part of one, identified by an [`Address`] |
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
+//! | [`temporary`] | temporary objects, which usually only their session knows, and their storage |
 //! | [`access`] | owners and privileges |
 //! | [`publication`] | the tables that publications include, and the checks of their replica identity |
 //! | [`store::decoding_notes`] | what a transaction tells logical decoding beyond its row versions |

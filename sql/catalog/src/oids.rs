@@ -1,12 +1,10 @@
 //! The oids of built-in objects, which equal PostgreSQL's, and the oids of tables' parts.
 
-use std::collections::BTreeSet;
-
 use pg::ObjectKind;
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
-    descriptor::{PRIMARY_INDEX, TEMPORARY, parts::TablePart},
+    descriptor::{PRIMARY_INDEX, parts::TablePart},
     error::{SqlError, SqlResult, SqlState},
     name::PUBLIC_SCHEMA,
     types::PgType,
@@ -138,26 +136,10 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
     }
 
     // A table that is made only to analyse an expression says `public`, whether there is such a schema or not.
-    if name == PUBLIC_SCHEMA { PUBLIC_NAMESPACE } else { namespace(name).unwrap_or_else(|_| temporary(name)) }
-}
-
-/// The oid of a session's schema for temporary relations.
-pub fn temporary(schema: &str) -> u32 {
-    pg::oids::temporary_schema(schema, false)
-}
-
-/// The oid of the schema for the TOAST tables of a temporary schema's tables.
-pub fn temporary_toast(schema: &str) -> u32 {
-    pg::oids::temporary_schema(schema, true)
-}
-
-/// Returns the temporary schemas that contain objects, plus the session's own.
-pub fn temporary_schemas(snapshot: &CatalogSnapshot) -> BTreeSet<&str> {
-    let tables = snapshot.tables().map(|table| table.schema.as_str());
-    let sequences = snapshot.sequences().map(|sequence| sequence.schema.as_str());
-    let objects = snapshot.objects().map(|object| object.schema.as_str());
-    let all = tables.chain(sequences).chain(objects).chain([&*snapshot.searched().temporary]);
-    all.filter(|schema| schema.starts_with(TEMPORARY)).collect()
+    if name == PUBLIC_SCHEMA {
+        return PUBLIC_NAMESPACE;
+    }
+    namespace(name).ok().or_else(|| snapshot.temporary_schema_oid(name)).unwrap_or(pg::oids::NEW_TEMPORARY_SCHEMA)
 }
 
 /// Returns the name of the system schema with this oid.

@@ -6,7 +6,6 @@ use crate::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::Securable,
     object::properties::{Properties, Subscription},
-    oids,
     role::POSTGRES_OID,
 };
 

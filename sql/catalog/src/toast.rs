@@ -80,8 +80,11 @@ impl<'a> ToastTable<'a> {
     }
 
     /// Returns the oid of the schema.
-    pub fn namespace(self) -> u32 {
-        self.temporary_schema.map_or(oids::TOAST_NAMESPACE, oids::temporary_toast)
+    pub fn namespace(self, catalog: &CatalogSnapshot) -> u32 {
+        if self.temporary_schema.is_none() {
+            return oids::TOAST_NAMESPACE;
+        }
+        catalog.temporary_schema_oid(&self.schema()).unwrap_or(pg::oids::NEW_TEMPORARY_TOAST_SCHEMA)
     }
 }
 

@@ -42,6 +42,8 @@ pub struct Request {
     pub concurrently: bool,
     /// A "skipping" notice for each name that IF EXISTS did not find, or that belongs to the schema `flaredb`.
     pub skipped: Vec<SqlError>,
+    /// The temporary schema that goes too, because `named` has all its members.
+    pub temporary_schema: Option<String>,
 }
 
 impl Request {
@@ -293,6 +295,10 @@ pub async fn run(
     for table in narrowed {
         let scope = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
         Box::pin(crate::object::stored_type::rewrite_row_type_users(scope, pending, &before, table)).await?;
+    }
+
+    if let Some(schema) = &request.temporary_schema {
+        crate::temporary::drop_schema(pending, schema);
     }
     Ok(notices)
 }

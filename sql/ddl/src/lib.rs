@@ -15,6 +15,9 @@
 //! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a new storage id, which is
 //! the prefix of its keys. Its rows are stored under that id at once, and become visible with the new descriptor.
 //!
+//! The changes of temporary objects usually stay in their session, and take neither locks nor a catalog version
+//! ([`catalog::temporary::layer`]).
+//!
 //! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since
 //! (`savepoint`).
 //!
@@ -39,6 +42,7 @@ pub mod replication;
 pub mod savepoint;
 mod scan_job;
 pub mod table;
+pub mod temporary;
 pub mod type_name;
 
 use std::{
@@ -51,6 +55,7 @@ use catalog::{
     access::Securable,
     changes::CatalogChanges,
     role::protection::{Protection, ProtectionChange, ProtectionKey},
+    shared_map::SharedMap,
     user_types,
 };
 use proto::Timestamp;
@@ -85,9 +90,8 @@ pub struct PendingDdl {
     pub loaded_ts: Arc<OnceLock<Timestamp>>,
     /// The generation of the catalog after each [`PendingDdl::put`], in ascending order.
     put_generations: Vec<u64>,
-    created_tables: Vec<u32>,
-    created_sequences: Vec<u32>,
-    created_objects: Vec<u32>,
+    /// The tables, sequences and objects that the transaction has created.
+    created_ids: SharedMap<u32, ()>,
     /// The tables, sequences and objects that were dropped, and whose owners and ACLs are not removed yet.
     dropped_ids: Vec<u32>,
 }
@@ -110,9 +114,7 @@ impl PendingDdl {
             index_ready_ts: BTreeMap::new(),
             loaded_ts: Arc::default(),
             put_generations: Vec::new(),
-            created_tables: Vec::new(),
-            created_sequences: Vec::new(),
-            created_objects: Vec::new(),
+            created_ids: SharedMap::default(),
             dropped_ids: Vec::new(),
         }
     }
@@ -130,9 +132,14 @@ impl PendingDdl {
         self.catalog = Arc::new(catalog);
     }
 
+    /// Returns true if the transaction has created the table, sequence or object with this id.
+    fn has_created(&self, id: u32) -> bool {
+        self.created_ids.get(&id).is_some()
+    }
+
     /// Adds a new table.
     pub fn create(&mut self, table: Table) {
-        self.created_tables.push(table.id);
+        self.created_ids.insert(table.id, ());
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
@@ -162,6 +169,14 @@ impl PendingDdl {
         self.changes.put.retain(|earlier| earlier.id != table.id);
         self.changes.put.push(table);
         self.put_generations.push(pg::Catalog::generation(&*self.catalog));
+    }
+    /// Takes back all changes of a table's descriptor. `committed` is the one that the transaction has first changed.
+    pub(crate) fn revert(&mut self, committed: &Table) {
+        self.changes.put.retain(|table| table.id != committed.id);
+        self.changes.expected.remove(&committed.id);
+        self.changes.base.tables.remove(&committed.id);
+        self.changes.protections.retain(|_, change| change.before != change.after);
+        Arc::make_mut(&mut self.catalog).put(Arc::clone(committed));
     }
     /// The tables that are new or changed since an earlier catalog of the transaction.
     pub fn tables_since(&self, before: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
@@ -201,7 +216,7 @@ impl PendingDdl {
         Arc::make_mut(&mut self.catalog).remove(table.id);
         self.dropped_ids.push(table.id);
         self.changes.put.retain(|earlier| earlier.id != table.id);
-        if !self.created_tables.contains(&table.id) {
+        if !self.has_created(table.id) {
             self.changes.dropped.push(Arc::clone(table));
         }
 
@@ -220,7 +235,7 @@ impl PendingDdl {
 
     /// Adds a new sequence.
     pub fn create_sequence(&mut self, sequence: Sequence) {
-        self.created_sequences.push(sequence.id);
+        self.created_ids.insert(sequence.id, ());
         self.require_schema(&sequence.schema);
         self.require(sequence.owner.map(|owner| owner.table));
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&sequence));
@@ -244,7 +259,7 @@ impl PendingDdl {
         self.changes.put_sequences.retain(|candidate| candidate.id != sequence.id);
         self.changes.ended_values.push(sequence.value_id);
         self.drop_attached_objects(sequence.id);
-        if !self.created_sequences.contains(&sequence.id) {
+        if !self.has_created(sequence.id) {
             self.changes.dropped_sequences.push(sequence.id);
         }
     }
@@ -256,8 +271,8 @@ impl PendingDdl {
     pub fn put_objects(&mut self, objects: impl IntoIterator<Item = Object>) {
         for object in objects {
             match self.catalog.object(object.id) {
-                None => self.created_objects.push(object.id),
-                Some(_) if self.created_objects.contains(&object.id) => {}
+                None => _ = self.created_ids.insert(object.id, ()),
+                Some(_) if self.has_created(object.id) => {}
                 Some(old) => _ = self.changes.expected.entry(old.id).or_insert(old.version),
             }
 
@@ -275,7 +290,7 @@ impl PendingDdl {
         self.dropped_ids.push(id);
 
         self.changes.put_objects.retain(|object| object.id != id);
-        if !self.created_objects.contains(&id) {
+        if !self.has_created(id) {
             self.changes.expected.entry(id).or_insert(old.version);
             self.changes.dropped_objects.push(id);
         }
@@ -314,7 +329,7 @@ impl PendingDdl {
     }
     /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
     fn record_base_descriptor(&mut self, table: u32) {
-        if !self.created_tables.contains(&table)
+        if !self.has_created(table)
             && let Some(descriptor) = self.catalog.by_id(table)
             && let Entry::Vacant(expected) = self.changes.expected.entry(table)
         {

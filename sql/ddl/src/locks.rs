@@ -28,10 +28,9 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
                 locks.lock_for_truncate(target, truncate.cascade);
             }
             if truncate.restart_identity {
-                for sequence in catalog.sequences() {
-                    if sequence.owner.is_some_and(|owner| locks.locks.contains(&(owner.table, Mode::AccessExclusive))) {
-                        locks.lock_sequence(sequence, Mode::AccessExclusive);
-                    }
+                let truncated = locks.locks.iter().filter(|(_, mode)| *mode == Mode::AccessExclusive);
+                for sequence in Vec::from_iter(truncated.flat_map(|(id, _)| catalog.owned_sequences(*id))) {
+                    locks.lock_sequence(sequence, Mode::AccessExclusive);
                 }
             }
         }

@@ -28,8 +28,8 @@ impl PendingDdl {
         for id in required_ids {
             let holder = self.catalog.table_with(id).map_or(id, |table| table.id);
             let is_own = self.changes.expected.contains_key(&holder)
-                || self.created_tables.contains(&holder)
-                || self.created_objects.contains(&id)
+                || self.has_created(holder)
+                || self.has_created(id)
                 || self.changes.put_sequences.iter().any(|sequence| sequence.id == id);
             if !is_own {
                 self.changes.base.references.require(&self.catalog, id);
@@ -60,7 +60,7 @@ impl PendingDdl {
     /// Records that the schema with this name is renamed or dropped. Call it before that.
     pub(crate) fn vacate_schema(&mut self, name: &str) {
         self.require_schema(name);
-        self.changes.base.references.vacate_schema(&self.catalog, name);
+        self.changes.base.references.vacate_schema(name);
     }
 }
 

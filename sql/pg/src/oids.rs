@@ -34,6 +34,10 @@ pub const INFORMATION_SCHEMA: u32 = 13_207;
 pub const INFORMATION_SCHEMA_NAME: &str = "information_schema";
 /// `pg_namespace.oid` of the schema with FlareDB's own views and functions.
 pub const FLAREDB: u32 = 16_099;
+/// The oid of a session's temporary schema until its first member is created, when it draws one of its own.
+pub const NEW_TEMPORARY_SCHEMA: u32 = 16_097;
+/// Like [`NEW_TEMPORARY_SCHEMA`], for the schema of its TOAST tables.
+pub const NEW_TEMPORARY_TOAST_SCHEMA: u32 = 16_098;
 /// `pg_language.oid` of built-in functions.
 pub const INTERNAL: u32 = 12;
 /// `pg_language.oid` of functions in C.
@@ -90,24 +94,6 @@ pub fn provisional() -> u32 {
 /// Returns true for a result of [`provisional`].
 pub fn is_provisional(oid: u32) -> bool {
     PROVISIONAL.contains(&oid)
-}
-
-/// The first oid for temporary schemas. Those of their TOAST schemas follow, and end where the oids of column defaults
-/// begin.
-const FIRST_TEMPORARY: u32 = 3_200_000_000;
-/// The number of oids for temporary schemas.
-const TEMPORARY_ROOM: u32 = 50_000_000;
-
-/// Returns the oid of a session's schema for temporary relations, or with `is_toast` of that for their TOAST tables.
-pub fn temporary_schema(name: &str, is_toast: bool) -> u32 {
-    // The schema name ends with the session's process id.
-    let pid = name.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
-    FIRST_TEMPORARY + pid.unwrap_or(0) % TEMPORARY_ROOM + u32::from(is_toast) * TEMPORARY_ROOM
-}
-
-/// Returns true for the oid of a session's schema for temporary relations.
-pub fn is_temporary_schema(oid: u32) -> bool {
-    (FIRST_TEMPORARY..FIRST_TEMPORARY + TEMPORARY_ROOM).contains(&oid)
 }
 
 /// Returns whether the oid of a relation is that of a system relation.

@@ -14,7 +14,9 @@ use catalog::{
 use pg::Operation;
 use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage as Message, TupleData};
 use table::{
-    codec::{TableCodec, row::StoredValue},
+    codec::{Pointers, TableCodec, row::StoredValue},
+    read::long_values::column_flags,
+    toast::has_pointers,
     expression::{DEFAULT_SETTINGS, Expression},
 };
 
@@ -91,6 +93,16 @@ impl ReplicaIdentity {
     }
 }
 
+/// The long values that the message for a change needs.
+pub(crate) struct WantedValues {
+    /// The table that stores the rows.
+    pub table: Table,
+    /// For each of its columns, whether the old row's value is needed.
+    pub old_columns: Vec<bool>,
+    /// The same for the new row.
+    pub new_columns: Vec<bool>,
+}
+
 /// A table as the consumer's publications present it.
 pub(crate) struct PublishedRelation {
     /// The oid under which changes are sent: the table's own, or that of a partitioned ancestor.
@@ -99,6 +111,7 @@ pub(crate) struct PublishedRelation {
     pub announcements: Vec<SchemaMessages>,
     /// Each operation that is sent, with its row filters. A row must pass one of them, if there are any.
     operations: Vec<(Operation, Vec<Expression>)>,
+    table: Table,
     codec: TableCodec,
     columns: Vec<SentColumn>,
     identity: ReplicaIdentity,
@@ -161,7 +174,8 @@ impl PublishedRelation {
 
         let oid = target.id;
         let codec = TableCodec::new(table);
-        Ok(Some(PublishedRelation { oid, announcements, operations, codec, columns, identity, old_columns }))
+        let table = table.clone();
+        Ok(Some(PublishedRelation { table, oid, announcements, operations, codec, columns, identity, old_columns }))
     }
 
     /// Returns true if a TRUNCATE of the table is sent. That of a partition which is published as its ancestor is not.
@@ -173,35 +187,65 @@ impl PublishedRelation {
         self.operations.iter().find(|(candidate, _)| *candidate == operation).map(|(_, filters)| &filters[..])
     }
 
+    /// Returns the long values that [`Self::message`] needs inline in the rows of `change`; `None` if nothing is sent.
+    pub fn wanted_values(&self, change: &RowChange) -> SqlResult<Option<WantedValues>> {
+        let Some(filters) = self.filters(change.operation()) else { return Ok(None) };
+        let mut new_columns = column_flags(&self.table, filters.iter().flat_map(Expression::columns));
+        if !self.identity.is_full {
+            for at in &self.identity.columns {
+                new_columns[*at] = true;
+            }
+        }
+
+        // A row filter may turn an UPDATE into an INSERT, which has all values.
+        let unchanged_columns = if filters.is_empty() { self.unchanged_columns(change)? } else { Vec::new() };
+        for column in &self.columns {
+            new_columns[column.position] |= !unchanged_columns.contains(&column.position);
+        }
+        Ok(Some(WantedValues { table: self.table.clone(), old_columns: self.old_columns.clone(), new_columns }))
+    }
+
+    /// Returns the positions of the long values that an UPDATE has kept. The new row marks them as unchanged, unless
+    /// the consumer needs them to find the row.
+    fn unchanged_columns(&self, change: &RowChange) -> SqlResult<Vec<usize>> {
+        let (Some((_, old)), Some((_, new))) = (&change.old, &change.new) else { return Ok(Vec::new()) };
+        let old_pointers = Pointers::of_row(old)?;
+        if old_pointers.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let new_pointers = Pointers::of_row(new)?;
+        let is_unchanged = |column: &&SentColumn| {
+            let id = self.table.columns[column.position].id;
+            let is_kept = old_pointers.get(id).is_some_and(|pointer| new_pointers.get(id) == Some(pointer));
+            is_kept && (self.identity.is_full || !column.is_identity)
+        };
+        Ok(self.columns.iter().filter(is_unchanged).map(|column| column.position).collect())
+    }
+
     /// Returns the message for a change of one of the table's rows; `None` if nothing is sent. An UPDATE becomes an
     /// INSERT or a DELETE if only one of its rows passes the row filters.
     pub fn message(&self, change: &RowChange, values: &mut ValueWriter) -> SqlResult<Option<Message>> {
-        let operation = match (&change.old, &change.new) {
-            (None, _) => Operation::Insert,
-            (_, None) => Operation::Delete,
-            _ => Operation::Update,
-        };
-
-        let Some(filters) = self.filters(operation) else { return Ok(None) };
+        let Some(filters) = self.filters(change.operation()) else { return Ok(None) };
         let old = self.decode_and_filter_row(change.old.as_ref(), Some(&self.old_columns), filters)?;
         let new = self.decode_and_filter_row(change.new.as_ref(), None, filters)?;
 
         let relation_id = self.oid;
         let identity = &self.identity;
         Ok(Some(match (old, new) {
-            (None, Some(new)) => Message::Insert { relation_id, tuple: self.tuple(&new, false, values)? },
+            (None, Some(new)) => Message::Insert { relation_id, tuple: self.new_tuple(&new, &[], values)? },
             (Some(old), Some(new)) => {
                 let has_old = identity.is_full || identity.columns.iter().any(|at| !is_identical(&old[*at], &new[*at]));
                 Message::Update {
                     relation_id,
-                    old_tuple: if has_old { Some(self.tuple(&old, true, values)?) } else { None },
-                    new_tuple: self.tuple(&new, false, values)?,
+                    old_tuple: if has_old { Some(self.old_tuple(&old, values)?) } else { None },
+                    new_tuple: self.new_tuple(&new, &self.unchanged_columns(change)?, values)?,
                     key_type: Some(identity.old_tuple_tag()),
                 }
             }
             (Some(old), None) if identity.is_full || !identity.columns.is_empty() => Message::Delete {
                 relation_id,
-                old_tuple: self.tuple(&old, true, values)?,
+                old_tuple: self.old_tuple(&old, values)?,
                 key_type: identity.old_tuple_tag(),
             },
             _ => return Ok(None),
@@ -217,8 +261,13 @@ impl PublishedRelation {
         filters: &[Expression],
     ) -> SqlResult<Option<Vec<Datum>>> {
         let Some((key, value)) = stored else { return Ok(None) };
-        let mut row = vec![Datum::Null; self.old_columns.len()];
-        self.codec.decode_into(key, StoredValue::Shared(value), wanted_columns, &mut row)?;
+        let row = if has_pointers(value) {
+            self.codec.decode_keeping_pointers(key, value)?
+        } else {
+            let mut row = vec![Datum::Null; self.old_columns.len()];
+            self.codec.decode_into(key, StoredValue::Shared(value), wanted_columns, &mut row)?;
+            row
+        };
 
         for filter in filters {
             if matches!(filter.eval(&row, &*DEFAULT_SETTINGS)?, Datum::Bool(true)) {
@@ -228,12 +277,25 @@ impl PublishedRelation {
         Ok(filters.is_empty().then_some(row))
     }
 
-    /// Returns the sent columns of a row. In an old row, those outside the identity are NULL.
-    fn tuple(&self, row: &[Datum], is_old: bool, values: &mut ValueWriter) -> SqlResult<TupleData> {
+    /// Returns the sent columns of an old row. Those outside the identity are NULL.
+    fn old_tuple(&self, row: &[Datum], values: &mut ValueWriter) -> SqlResult<TupleData> {
         let mut tuple = TupleData { columns: Default::default() };
         for column in &self.columns {
-            tuple.columns.push(if is_old && !column.is_identity {
+            tuple.columns.push(if column.is_identity {
+                values.column(&row[column.position], column.column_type)?
+            } else {
                 ColumnData::null()
+            });
+        }
+        Ok(tuple)
+    }
+
+    /// Returns the sent columns of a new row, with a mark in place of those at the positions `unchanged_columns`.
+    fn new_tuple(&self, row: &[Datum], unchanged_columns: &[usize], values: &mut ValueWriter) -> SqlResult<TupleData> {
+        let mut tuple = TupleData { columns: Default::default() };
+        for column in &self.columns {
+            tuple.columns.push(if unchanged_columns.contains(&column.position) {
+                ColumnData::unchanged()
             } else {
                 values.column(&row[column.position], column.column_type)?
             });

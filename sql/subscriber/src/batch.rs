@@ -29,6 +29,9 @@ use planner::triggers::Timing;
 use replication::subscription::stream::RowChange;
 use session::{HostScope, Session, SessionEvaluator};
 use table::{
+    codec::{Pointers, table::is_short},
+    read::long_values::{Detoaster, decode_fetching},
+    toast::has_pointers,
     constraint::{self, ConstraintEnforcer, ConstraintState, Event, EventKind, EventQueue, TriggerEvent},
     counters::Counter,
     reader::Reader,
@@ -130,6 +133,8 @@ pub(crate) struct ApplyBatch<'a> {
     tables: BTreeMap<u32, TableWrites>,
     /// The newest version of each locked row, by key; `None` if there is no such row.
     locked_rows: HashMap<Bytes, Option<Row>>,
+    /// The stored values of those of `locked_rows` that have long values. Only the identity's have been fetched.
+    rows_with_pointers: HashMap<Bytes, Bytes>,
     missing_rows: u64,
 }
 
@@ -163,6 +168,7 @@ impl<'a> ApplyBatch<'a> {
             events,
             tables: BTreeMap::new(),
             locked_rows: HashMap::new(),
+            rows_with_pointers: HashMap::new(),
             missing_rows: 0,
         })
     }
@@ -371,7 +377,8 @@ impl<'a> ApplyBatch<'a> {
                     && let Some(page) = self.guard.block_on(scan.next_page())??
                 {
                     for (key, value) in &page.rows {
-                        let identity = destination.identity(&target.codec.decode(key, value)?, &self.settings)?;
+                        let row = decode_with_identity(txn, destination, (&key[..], value));
+                        let identity = destination.identity(&self.guard.block_on(row)??, &self.settings)?;
                         let candidate = identity.and_then(|identity| candidates.get_mut(&identity));
                         if let Some((_, keys)) = candidate.filter(|(count, keys)| keys.len() < *count) {
                             keys.push(Bytes::copy_from_slice(key));
@@ -414,8 +421,18 @@ impl<'a> ApplyBatch<'a> {
             };
 
             for ((key, destination), value) in group.into_iter().zip(values) {
-                let row = value.map(|value| destination.target.codec.decode(key, &value)).transpose()?;
-                self.locked_rows.insert(key.clone(), row);
+                self.rows_with_pointers.remove(key);
+                let Some(value) = value else {
+                    self.locked_rows.insert(key.clone(), None);
+                    continue;
+                };
+
+                let txn = self.reader.txn(destination.table().storage_id);
+                let row = self.guard.block_on(decode_with_identity(txn, destination, (&key[..], &value)))??;
+                self.locked_rows.insert(key.clone(), Some(row));
+                if has_pointers(&value) {
+                    self.rows_with_pointers.insert(key.clone(), value);
+                }
             }
         }
         Ok(())
@@ -558,12 +575,19 @@ impl<'a> ApplyBatch<'a> {
 
         // A trigger may have written any row, so the cached versions are stale.
         self.locked_rows.clear();
+        let earlier_values = std::mem::take(&mut self.rows_with_pointers);
         let Some(returned) = returned else { return Ok(false) };
-        if let Some((key, old)) = old
-            && !(self.has_row(destination, key)? && self.locked_rows[key].as_ref() == Some(old))
-        {
-            let message = "tuple to be updated was already modified by an operation triggered by the current command";
-            return Err(SqlError::new(SqlState("27000"), message));
+        if let Some((key, old)) = old {
+            let is_unchanged = self.has_row(destination, key)?
+                && match earlier_values.get(key) {
+                    Some(value) => self.rows_with_pointers.get(key) == Some(value),
+                    None => self.locked_rows[key].as_ref() == Some(old),
+                };
+            if !is_unchanged {
+                let message =
+                    "tuple to be updated was already modified by an operation triggered by the current command";
+                return Err(SqlError::new(SqlState("27000"), message));
+            }
         }
 
         if let Some(new) = new {
@@ -638,6 +662,13 @@ impl<'a> ApplyBatch<'a> {
         {
             keys.push(key.clone());
         }
+
+        let txn = self.reader.txn(destination.table().storage_id);
+        let stored_value = if is_short(&row) { None } else { txn.reading_newest().own(&key).flatten() };
+        match stored_value.filter(|value| has_pointers(value)) {
+            Some(value) => self.rows_with_pointers.insert(key.clone(), value),
+            None => self.rows_with_pointers.remove(&key),
+        };
         self.locked_rows.insert(key, Some(row));
         Ok(())
     }
@@ -675,6 +706,35 @@ impl<'a> ApplyBatch<'a> {
         Ok(found)
     }
 
+    /// Returns the pointers of one of the `locked_rows`.
+    fn pointers_of(&self, key: &Bytes) -> SqlResult<Pointers> {
+        self.rows_with_pointers.get(key).map_or(Ok(Pointers::NONE), |value| Pointers::of_row(value))
+    }
+
+    /// Puts into `row`, one of the `locked_rows`, the long values that its update of `assigned_columns` reads, or
+    /// without those its delete.
+    fn fetch_long_values(
+        &self,
+        destination: &Destination,
+        (key, row): (&Bytes, &mut Row),
+        assigned_columns: Option<&[usize]>,
+    ) -> SqlResult<()> {
+        let Some(value) = self.rows_with_pointers.get(key) else { return Ok(()) };
+        let target = &destination.target;
+        let table = destination.table();
+        let mut wanted_columns = target.columns_read_by_write(assigned_columns);
+        for at in identity_columns(destination) {
+            wanted_columns[*at] = true;
+        }
+
+        // Triggers see the whole row.
+        let wanted_columns = destination.triggers.is_none().then_some(&wanted_columns[..]);
+        let detoaster = Detoaster { txn: self.reader.txn(table.storage_id), table, wanted_columns };
+        let value = self.guard.block_on(Box::pin(detoaster.row(value.clone())))??;
+        *row = target.codec.decode_keeping_pointers(key, &value)?;
+        Ok(())
+    }
+
     /// Strengthens the lock of a row whose key goes away, if [`first_lock_mode`] has not been enough for that.
     fn upgrade_row_lock(&mut self, destination: &Arc<Destination>, key: &Bytes) -> SqlResult<()> {
         let is_weak = first_lock_mode(destination.table()) != RowLockMode::KeyWrite
@@ -689,7 +749,13 @@ impl<'a> ApplyBatch<'a> {
         identity: Option<Bytes>,
         values: Vec<Option<Datum>>,
     ) -> SqlResult<()> {
-        let Some((old_key, old)) = self.old_row(destination, identity)? else { return Ok(()) };
+        let Some((old_key, mut old)) = self.old_row(destination, identity)? else { return Ok(()) };
+        let old_pointers = self.pointers_of(&old_key)?;
+        if !old_pointers.is_empty() {
+            let sent_values = values.iter().zip(&destination.positions).filter(|(value, _)| value.is_some());
+            let assigned_columns = Vec::from_iter(sent_values.map(|(_, at)| *at));
+            self.fetch_long_values(destination, (&old_key, &mut old), Some(&assigned_columns))?;
+        }
 
         let target = &destination.target;
         let mut row = old.clone();
@@ -700,6 +766,18 @@ impl<'a> ApplyBatch<'a> {
         }
 
         if mapping.router.is_some() && !target.is_within_bound(&row, &SessionEvaluator::new(self.session))? {
+            // The other partition stores its own copies of the long values.
+            if let Some(value) = self.rows_with_pointers.get(&old_key) {
+                let table = destination.table();
+                let detoaster = Detoaster { txn: self.reader.txn(table.storage_id), table, wanted_columns: None };
+                old = target.codec.decode(&old_key, &self.guard.block_on(Box::pin(detoaster.row(value.clone())))??)?;
+                for (datum, old_datum) in row.iter_mut().zip(&old) {
+                    if matches!(datum, Datum::Toasted(_)) {
+                        datum.clone_from(old_datum);
+                    }
+                }
+            }
+
             let named_row =
                 Vec::from_iter(destination.layout.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
             let other = self.route(mapping, &named_row)?;
@@ -714,7 +792,7 @@ impl<'a> ApplyBatch<'a> {
         target.check_row(&row, &SessionEvaluator::new(self.session))?;
 
         let key = target.codec.key(&row)?;
-        let change = Change { old_key, old, row };
+        let change = Change { old_key, old, row, old_pointers };
         if !destination.table().family.referrers.is_empty() && target.changes_key(&change) {
             self.upgrade_row_lock(destination, &change.old_key)?;
         }
@@ -735,7 +813,8 @@ impl<'a> ApplyBatch<'a> {
     }
 
     fn delete(&mut self, destination: &Arc<Destination>, identity: Option<Bytes>) -> SqlResult<()> {
-        let Some((key, old)) = self.old_row(destination, identity)? else { return Ok(()) };
+        let Some((key, mut old)) = self.old_row(destination, identity)? else { return Ok(()) };
+        self.fetch_long_values(destination, (&key, &mut old), None)?;
         self.delete_locked_row(destination, key, &old, false)
     }
 
@@ -752,10 +831,22 @@ impl<'a> ApplyBatch<'a> {
         }
 
         self.upgrade_row_lock(destination, &key)?;
-        self.with_row_writer(destination, 2, |writer| writer.delete(&key, old, moves))?;
+        let pointers = self.pointers_of(&key)?;
+        self.with_row_writer(destination, 2, |writer| writer.delete(&key, old, &pointers, moves))?;
         self.locked_rows.insert(key, None);
         self.queue_events(destination, constraint::RowChange::Delete(old))
     }
+}
+
+/// Returns the positions of the columns by which the rows of a table are found.
+fn identity_columns(destination: &Destination) -> &[usize] {
+    destination.locator.as_ref().map_or(&[], |locator| &locator.columns)
+}
+
+/// Decodes a stored row, and fetches the long values by which it is found.
+async fn decode_with_identity(txn: &kv::Txn, destination: &Destination, stored_row: (&[u8], &Bytes)) -> SqlResult<Row> {
+    let codec = &destination.target.codec;
+    decode_fetching(txn, destination.table(), codec, stored_row, identity_columns(destination)).await
 }
 
 /// Returns the mode in which the old rows of a table are locked at first. The rows that a foreign key can reference get

@@ -5,7 +5,6 @@ use crate::{
     CatalogSnapshot, SequenceDescriptor, TableDescriptor,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
-    oids,
     role::{
         DATABASE_OWNER, MAINTAIN_ALL, Membership, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA,
         acl::{self, HeldPrivileges, PUBLIC, Privileges},

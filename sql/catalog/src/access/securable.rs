@@ -145,7 +145,6 @@ impl Securable {
             ObjectKind::OperatorClass => Class::OperatorClass,
             ObjectKind::OperatorFamily => Class::OperatorFamily,
             ObjectKind::Schema if !object.is_initial_schema() => Class::Schema,
-            ObjectKind::Database => Class::Database,
             ObjectKind::Extension => Class::Extension,
             ObjectKind::Publication => Class::Publication,
             ObjectKind::EventTrigger => Class::EventTrigger,
@@ -154,7 +153,7 @@ impl Securable {
         };
 
         let schema = Some(object.schema.as_str()).filter(|_| {
-            object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Database | Class::Extension)
+            object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Extension)
         });
         Some(Securable::new(class, object.id, schema, &object.name))
     }
@@ -218,24 +217,33 @@ impl CatalogSnapshot {
     /// Returns the objects that have a stored `Protection` record (owner, ACLs and policies). The candidates are all
     /// databases, and the objects inside the session's database.
     pub fn protected(&self) -> Vec<(Securable, Arc<Protection>)> {
-        let object = |(scope, oid): ProtectionKey| match scope {
-            SHARED => {
-                self.databases().map(|database| Securable::database(&database)).find(|candidate| candidate.oid == oid)
-            }
-            _ => self.securable(oid).filter(|_| scope == self.searched().database),
+        self.protections().iter().filter_map(|(key, _)| self.protected_object(*key)).collect()
+    }
+
+    /// Returns those of [`Self::protected`] whose record mentions a role.
+    pub fn protected_for(&self, role: u32) -> Vec<(Securable, Arc<Protection>)> {
+        if role <= crate::role::LAST_SYSTEM_OID {
+            return self.protected().into_iter().filter(|(_, record)| record.mentions(role)).collect();
+        }
+        self.protections().mentioning(role).filter_map(|key| self.protected_object(key)).collect()
+    }
+
+    fn protected_object(&self, key: ProtectionKey) -> Option<(Securable, Arc<Protection>)> {
+        let object = match key {
+            (SHARED, oid) => Securable::database(self.database_by_id(oid)?),
+            (_, oid) => self.securable(oid)?,
         };
-        let found = self.protections().iter().filter_map(|(key, record)| Some((object(*key)?, record)));
-        found.map(|(object, record)| (object, Arc::clone(record))).collect()
+        Some((object, Arc::clone(self.protections().get(&key)?)))
     }
 
     /// The session's database.
     pub fn own_database(&self) -> Securable {
         let id = self.searched().database;
-        let name = self.databases().find(|database| database.id == id).map(|database| database.name);
+        let name = self.database_by_id(id).map(|database| database.name.clone());
         Securable::new(Class::Database, id, None, &name.unwrap_or_default())
     }
 
-    /// Looks up the object with this oid, or the object that it is a part of. A built-in database is never found,
+    /// Looks up the object with this oid, or the object that it is a part of. A database is never found,
     /// because its oid may also be that of an object of another kind.
     pub fn securable(&self, oid: u32) -> Option<Securable> {
         if let Some(object) = self.object_with(oid) {

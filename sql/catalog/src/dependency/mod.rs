@@ -74,6 +74,19 @@ pub fn with_users(ids: impl IntoIterator<Item = u32>, catalog: &CatalogSnapshot)
     reached
 }
 
+/// Returns `id`, and the ids of the types and tables whose values or rows may contain a value of a type that it defines.
+pub fn containing_types(catalog: &CatalogSnapshot, id: u32) -> BTreeSet<u32> {
+    let mut next = vec![id];
+    let mut reached = BTreeSet::new();
+    while let Some(id) = next.pop() {
+        if reached.insert(id) {
+            next.extend(catalog.attached_to(id).filter(|user| user.kind == pg::ObjectKind::Type).map(|user| user.id));
+            next.extend(catalog.tables_with_column_of(id).map(|table| table.id));
+        }
+    }
+    reached
+}
+
 #[derive(Default)]
 struct DependencySet(BTreeSet<Dependency>);
 

@@ -11,7 +11,6 @@
 //! ```
 
 use std::{
-    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -24,7 +23,7 @@ use pg::{
 use super::tables_using;
 use crate::{
     CatalogSnapshot, oids,
-    snapshot::{schemas::INITIAL_SCHEMA_ID, stored_name},
+    snapshot::schemas::INITIAL_SCHEMA_ID,
 };
 
 /// The properties of a table, index, sequence or object on which the meaning of its dependents rests.
@@ -136,8 +135,7 @@ fn with_containing_types(catalog: &CatalogSnapshot, id: u32) -> BTreeSet<u32> {
     ids
 }
 
-/// Returns the id and the version of each table and object that names `id`, or a type that is built from it. For the
-/// initial schema, `catalog` must be that of one database.
+/// Returns the id and the version of each table and object that names `id`, or a type that is built from it.
 fn dependents_of(catalog: &CatalogSnapshot, id: u32) -> Vec<(u32, u64)> {
     if id == INITIAL_SCHEMA_ID {
         return catalog.initial_schema_users().filter_map(|user| Some((user, version_of(catalog, user)?))).collect();
@@ -154,8 +152,6 @@ fn dependents_of(catalog: &CatalogSnapshot, id: u32) -> Vec<(u32, u64)> {
 /// The committed state that a transaction's definitions, renames and drops rely on.
 #[derive(Clone, Debug, Default)]
 pub struct References {
-    /// The id of the transaction's database.
-    database: u32,
     /// The version and the signature of each thing that a new definition names, by id.
     signatures: BTreeMap<u32, (u64, Arc<Signature>)>,
     /// The name of the initial schema, which has no id, if the transaction relies on it.
@@ -178,7 +174,6 @@ impl References {
         }
 
         if let Some((version, signature)) = version_of(catalog, id).zip(Signature::of(catalog, id)) {
-            self.database = catalog.searched().database;
             self.signatures.insert(id, (version, Arc::new(signature)));
         }
     }
@@ -186,7 +181,6 @@ impl References {
     /// Records that the transaction relies on the name that the initial schema has in `catalog`.
     fn require_initial_schema(&mut self, catalog: &CatalogSnapshot) {
         if self.initial_schema.is_none() {
-            self.database = catalog.searched().database;
             self.initial_schema = catalog.initial_schema().map(str::to_owned);
         }
     }
@@ -214,10 +208,15 @@ impl References {
         self.dependents.insert(id, Arc::new(dependents.collect()));
     }
 
-    /// Records that the transaction renames or drops a schema of `catalog`.
-    pub fn vacate_schema(&mut self, catalog: &CatalogSnapshot, name: &str) {
-        self.database = catalog.searched().database;
+    /// Records that the transaction renames or drops a schema.
+    pub fn vacate_schema(&mut self, name: &str) {
         self.vacated_schemas.insert(name.to_owned());
+    }
+
+    /// Forgets the things for whose id `is_local` holds. No other transaction can change those.
+    pub(crate) fn forget(&mut self, is_local: impl Fn(u32) -> bool) {
+        self.signatures.retain(|id, _| !is_local(*id));
+        self.dependents.retain(|id, _| !is_local(*id));
     }
 
     /// Returns the ids that were [required](Self::require) since `earlier`, a former state of the same transaction.
@@ -233,23 +232,21 @@ impl References {
     }
 
     /// Describes what another transaction has changed under these references, if anything. `newest` is the committed
-    /// catalog of all databases. `written` has the ids that this transaction stores, and `dropped` those that it drops.
+    /// catalog of the database. `written` has the ids that this transaction stores, and `dropped` those that it drops.
     pub(crate) fn conflict(
         &self,
         newest: &CatalogSnapshot,
         written: &BTreeSet<u32>,
         dropped: &BTreeSet<u32>,
     ) -> Option<String> {
-        // Extracting a database costs its size, so it is done only if a version differs.
-        let own_catalog = LazyCell::new(|| newest.of_database(self.database));
         for (id, (version, signature)) in &self.signatures {
-            if version_of(newest, *id) != Some(*version) && !signature.holds_in(&own_catalog, *id) {
+            if version_of(newest, *id) != Some(*version) && !signature.holds_in(newest, *id) {
                 return Some(format!("\"{}\", which a new definition uses,", signature.name));
             }
         }
 
         if let Some(name) = &self.initial_schema
-            && newest.initial_schema_of(self.database) != Some(name.as_str())
+            && newest.initial_schema() != Some(name.as_str())
         {
             return Some(format!("the schema \"{name}\""));
         }
@@ -259,8 +256,7 @@ impl References {
                 dropped.contains(&dependent)
                     || seen_dependents.get(&dependent).is_some_and(|seen| seen.is_none_or(|seen| seen == version))
             };
-            let catalog = if *id == INITIAL_SCHEMA_ID { &*own_catalog } else { newest };
-            if !dependents_of(catalog, *id).into_iter().all(is_handled) {
+            if !dependents_of(newest, *id).into_iter().all(is_handled) {
                 let name = qualified_name(newest, *id).map(|(_, name)| name);
                 let name = name.or(self.initial_schema.as_deref()).unwrap_or_default();
                 return Some(format!("what depends on \"{name}\""));
@@ -268,7 +264,7 @@ impl References {
         }
 
         for name in &self.vacated_schemas {
-            let members = newest.members_of(&stored_name::stored(self.database, name));
+            let members = newest.members_of(name);
             if !members.iter().all(|id| written.contains(id) || dropped.contains(id)) {
                 return Some(format!("the contents of the schema \"{name}\""));
             }

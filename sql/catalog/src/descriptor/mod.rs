@@ -392,7 +392,7 @@ impl TableDescriptor {
     pub fn new(id: u32, name: impl Into<String>, columns: Vec<ColumnDescriptor>, key: Vec<usize>) -> TableDescriptor {
         TableDescriptor {
             id,
-            storage_id: id,
+            storage_id: id.into(),
             schema: PUBLIC_SCHEMA.into(),
             name: name.into(),
             version: 1,

@@ -107,6 +107,8 @@ impl TablePart {
 }
 
 impl TableDescriptor {
+    /// The id of a table that only serves to analyse an expression, or that has not drawn its oids yet.
+    pub const UNSTORED_ID: u32 = pg::oids::UNSTORED_TABLE_PARTS - 1;
     /// The number of oids that a new table needs for itself and its permanent parts.
     pub const OWN_OIDS: u32 = 1 + PERMANENT_PARTS.len() as u32;
 

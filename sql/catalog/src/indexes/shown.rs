@@ -14,7 +14,6 @@ use crate::{
     descriptor::ExpressionIndex,
     error::{SqlError, SqlResult},
     name::quoted,
-    oids,
 };
 
 /// The parts of the definition of an index.

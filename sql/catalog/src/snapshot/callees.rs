@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use pg::{ObjectKind, aliases, oids};
+use pg::{ObjectKind, aliases};
 
 use crate::{CatalogSnapshot, ReferencedRoutines, TableDescriptor, object::Object};
 

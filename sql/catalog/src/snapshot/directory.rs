@@ -10,7 +10,7 @@ use std::{
 
 use pg::{ObjectKind, hash::FastHasher};
 
-use crate::{ObjectDescriptor, SequenceDescriptor, TableDescriptor, descriptor::TEMPORARY, shared_map::SharedMap};
+use crate::{ObjectDescriptor, SequenceDescriptor, TableDescriptor, relationships::OnCommit, shared_map::SharedMap};
 
 /// A key of the in-memory index that finds descriptors by name, kind or dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,10 +26,18 @@ pub(crate) enum DirectoryKey {
     Kind(u8),
     /// Looks up the types of extensions, which come with operators and casts.
     ExtensionTypes,
+    /// Looks up the tables with a partition that is being detached.
+    DetachPending,
+    /// Looks up the table with this storage id.
+    Storage(u64),
+    /// Looks up the tables with a TTL expression of their own.
+    Ttl,
+    /// Looks up the tables with a placement parameter of their own.
+    Placement,
     /// Looks up the objects that belong to the extension with this id.
     OfExtension(u32),
-    /// Looks up the members of the temporary schema with this oid.
-    Temporary(u32),
+    /// Looks up the tables with an ON COMMIT action, by the hash of their schema's name.
+    OnCommit(u64),
     /// Looks up the tables with a column of the user-defined type with this oid.
     ColumnOf(u32),
     /// Looks up the descriptors that depend on the table, sequence or object with this id.
@@ -62,8 +70,11 @@ impl DirectoryKey {
         DirectoryKey::Qualified(hasher.finish())
     }
 
-    fn temporary(schema: &str) -> Option<Self> {
-        schema.starts_with(TEMPORARY).then(|| DirectoryKey::Temporary(pg::oids::temporary_schema(schema, false)))
+    /// Returns the lookup key for a temporary schema's tables with an ON COMMIT action.
+    pub(crate) fn on_commit(schema: &str) -> Self {
+        let mut hasher = FastHasher::default();
+        hasher.write(schema.as_bytes());
+        DirectoryKey::OnCommit(hasher.finish())
     }
 
     /// Returns the lookup key for the members of a schema. `None` stands for an unknown schema.
@@ -79,7 +90,6 @@ impl DirectoryKey {
         [Self::name(name), Self::qualified(Some(schema), name), Self::schema(Some(schema))]
             .into_iter()
             .chain(sequence.owner.map(|owner| DirectoryKey::OwnedBy(owner.table)))
-            .chain(Self::temporary(schema))
     }
 
     pub(crate) fn kind(kind: ObjectKind) -> Self {
@@ -100,9 +110,11 @@ impl DirectoryKey {
             .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
             .chain([Self::schema(Some(&table.schema))])
             .chain(table.user_defined_types().map(DirectoryKey::ColumnOf))
+            .chain([DirectoryKey::Storage(table.storage_id)])
+            .chain(table.family.detach_pending.map(|_| DirectoryKey::DetachPending))
             .chain(table.referenced_oids().map(DirectoryKey::TablesUsing))
             .chain((!table.family.callable.objects().is_empty()).then_some(DirectoryKey::Callers))
-            .chain(Self::temporary(&table.schema))
+            .chain((table.family.on_commit != OnCommit::PreserveRows).then(|| Self::on_commit(&table.schema)))
     }
 
     pub(crate) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {
@@ -123,7 +135,6 @@ impl DirectoryKey {
             .chain(has_multirange.then(|| Self::schema(None)))
             .chain(object.is_initial_schema().then_some(DirectoryKey::InitialSchema))
             .chain(is_extension_type.then_some(DirectoryKey::ExtensionTypes))
-            .chain(Self::temporary(&object.schema))
     }
 }
 

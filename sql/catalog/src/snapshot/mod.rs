@@ -1,5 +1,5 @@
-//! `CatalogSnapshot`: the definitions of all tables and other objects as of one catalog version. Pure logic, without
-//! I/O.
+//! `CatalogSnapshot`: the tables and other objects of one database as of one catalog version, with the *cluster part*
+//! that all databases share: roles, databases and their privileges. Pure logic, without I/O.
 
 pub(crate) mod callees;
 pub mod directory;
@@ -12,7 +12,6 @@ pub mod partition_constraint;
 pub mod placement;
 pub mod schemas;
 pub(crate) mod slots;
-pub(crate) mod stored_name;
 pub(crate) mod usage;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
@@ -25,6 +24,8 @@ use self::{
     slots::DefinitionCache,
 };
 use crate::{
+    database::{Database, Databases, FIRST},
+    summary::{Summaries, Summary},
     descriptor::{
         Table, TableDescriptor,
         callable::ReferencedRoutines,
@@ -37,15 +38,13 @@ use crate::{
     role::{
         POSTGRES_OID, Roles,
         protection::{Policy, Protection, ProtectionKey, Protections},
+        records::{RoleKey, RoleRecord},
     },
     sequence::Sequence,
     shared_map::SharedMap,
     snapshot::callees::is_callable,
     table_locks::{Mode, Modes},
 };
-
-/// The id of the database `postgres`.
-pub const FIRST: u32 = 0;
 
 /// A decoded catalog record.
 #[derive(Clone, Debug)]
@@ -55,8 +54,23 @@ pub(crate) enum Record {
     Object(Object),
     /// The table, sequence or object with this id was dropped.
     Dropped(u32),
+    /// All roles, as a transaction has edited them.
     Roles(Arc<Roles>),
+    /// A stored record of the roles.
+    Role(RoleKey, Option<Arc<RoleRecord>>),
     Protection(ProtectionKey, Option<Arc<Protection>>),
+    Database(u32, Option<Database>),
+    Summary(u32, Option<Arc<Summary>>),
+    /// The number of objects in a database whose owner, ACLs or policies name a role.
+    MentionCount { role: u32, database: u32, count: u64 },
+}
+
+/// The cluster part of a snapshot, apart from the privileges on databases.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterPart {
+    roles: Arc<Roles>,
+    pub databases: Databases,
+    pub summaries: Summaries,
 }
 
 impl CatalogSnapshot {
@@ -68,6 +82,12 @@ impl CatalogSnapshot {
             Record::Dropped(id) => drop((self.remove(id), self.remove_sequence(id), self.remove_object(id))),
             Record::Roles(roles) => self.set_roles(roles),
             Record::Protection(key, protection) => self.put_protection(key, protection),
+            Record::Role(key, record) => Arc::make_mut(&mut Arc::make_mut(&mut self.cluster).roles).apply(key, record),
+            Record::Database(id, database) => self.put_database(id, database),
+            Record::Summary(id, summary) => Arc::make_mut(&mut self.cluster).summaries.put(id, summary),
+            Record::MentionCount { role, database, count } => {
+                Arc::make_mut(&mut self.cluster).summaries.put_mention_count(role, database, count);
+            }
         }
     }
 }
@@ -165,13 +185,17 @@ impl SearchPathAndRole {
     }
 }
 
-/// All descriptors as of one catalog version. Statements are planned against an immutable snapshot. Cloning is O(1).
+/// One database as of one catalog version. Statements are planned against an immutable snapshot. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct CatalogSnapshot {
-    /// The catalog's version; plans are cached under it.
+    /// A catalog version at which the snapshot is complete; plans are cached under it. On a gateway it changes only with
+    /// the database or the cluster part.
     pub version: u64,
     /// The snapshot has a transaction's uncommitted changes, so plans made against it are not shared.
     pub private: bool,
+    /// If the snapshot has a session's [local temporary objects](crate::temporary::layer): a number that no other
+    /// snapshot has.
+    pub(crate) layer_version: Option<u64>,
     tables: SharedMap<Arc<(String, String)>, Table>,
     by_id: SharedMap<u32, Table>,
     sequences: SharedMap<u32, Sequence>,
@@ -179,8 +203,7 @@ pub struct CatalogSnapshot {
     pub(crate) directory: Directory,
     /// The typed forms of the descriptors.
     pub(crate) definitions: DefinitionCache,
-    roles: Arc<Roles>,
-    role_names: RoleNames,
+    pub(crate) cluster: Arc<ClusterPart>,
     protections: Protections,
     /// The session's database, search path and user.
     name_context: SearchPathAndRole,
@@ -190,13 +213,33 @@ pub struct CatalogSnapshot {
 /// When this SQL node has learned of the changes to tables.
 #[derive(Clone, Debug, Default)]
 struct SchemaTimeline {
-    /// The timestamp at which this SQL node first loaded the catalog. It has observed every catalog change since then.
+    /// This SQL node has observed every change of the database since this timestamp.
     known_from: Timestamp,
     /// For each table that was created, or had a partition attached or detached: the timestamp at which this SQL node
     /// learned of that.
     made_by: SharedMap<u32, Timestamp>,
-    /// By table id: when each table's schema changed. Covers only the changes since this SQL node started.
+    /// By table id: when each table's schema changed. Covers only the changes since `known_from`.
     histories: SharedMap<u32, TableHistory>,
+}
+
+impl SchemaTimeline {
+    /// Records that a table has changed from `old` to `new` at `ts`.
+    fn record(&mut self, old: &Table, new: &Table, ts: Timestamp) {
+        let id = new.id;
+        if !old.family.has_same_children(&new.family) {
+            self.made_by.insert(id, ts);
+        }
+        if has_new_not_null(old, new) {
+            let history = self.histories.get(&id).cloned().unwrap_or_default();
+            self.histories.insert(id, TableHistory { not_null_at: ts, ..history });
+        }
+
+        if Change::between(old, new) == Change::Rows || new.has_index_beyond(old) {
+            let mut history = TableHistory { changed_at: ts, ..self.histories.get(&id).cloned().unwrap_or_default() };
+            history.record(old, new, ts);
+            self.histories.insert(id, history);
+        }
+    }
 }
 
 impl CatalogSnapshot {
@@ -208,21 +251,27 @@ impl CatalogSnapshot {
         }
         snapshot
     }
-    /// Copies the cluster-wide parts, such as the version, roles and privileges, from the catalog of all databases.
-    pub(crate) fn copy_cluster_state(&mut self, all: &CatalogSnapshot) {
-        let CatalogSnapshot {
-            tables, by_id, sequences, objects, directory, definitions, name_context: searched, ..
-        } = std::mem::take(self);
-        *self = CatalogSnapshot {
-            tables,
-            by_id,
-            sequences,
-            objects,
-            directory,
-            definitions,
-            name_context: searched,
-            ..all.clone()
-        };
+    /// Returns the snapshot of a database without any object, with the cluster part and the version of this one.
+    pub fn empty_database(&self, database: u32) -> Self {
+        let mut empty = CatalogSnapshot { version: self.version, ..CatalogSnapshot::default() };
+        empty.name_context.database = database;
+        empty.copy_cluster_part(self);
+        // What is cached by generation must not be shared with another empty database, which may have another locale.
+        empty.definitions.advance(false);
+        empty
+    }
+    /// Replaces the cluster part with that of `other`.
+    pub(crate) fn copy_cluster_part(&mut self, other: &CatalogSnapshot) {
+        self.cluster = Arc::clone(&other.cluster);
+        self.protections.copy_shared(&other.protections);
+    }
+    /// Returns the id of the snapshot's database; [`crate::database::NONE`] if it has only the cluster part.
+    pub fn database_id(&self) -> u32 {
+        self.name_context.database
+    }
+    /// Counts the tables, sequences and objects.
+    pub(crate) fn descriptor_count(&self) -> usize {
+        self.by_id.len() + self.sequences.len() + self.objects.len()
     }
 
     /// Returns true if a table, a sequence or an object has this id.
@@ -270,7 +319,11 @@ impl CatalogSnapshot {
     /// Returns the version under which plans are cached: normally the catalog version. With uncommitted DDL it is
     /// `u64::MAX`, so that the transaction's plans are not mistaken for plans of the committed catalog.
     pub fn plan_version(&self) -> u64 {
-        if self.private { u64::MAX } else { self.version }
+        if self.private { u64::MAX } else { self.layer_version.unwrap_or(self.version) }
+    }
+    /// Returns true if the snapshot has temporary objects that only one session knows.
+    pub fn is_layered(&self) -> bool {
+        self.layer_version.is_some()
     }
     /// Looks up a table by schema and name.
     pub fn table(&self, schema: &str, name: &str) -> Option<&Table> {
@@ -384,18 +437,17 @@ impl CatalogSnapshot {
     }
     /// Returns all roles.
     pub fn roles(&self) -> &Arc<Roles> {
-        &self.roles
+        &self.cluster.roles
     }
     /// Replaces all roles.
     pub fn set_roles(&mut self, roles: Arc<Roles>) {
-        self.role_names = RoleNames::new(roles.all.iter().map(|role| (role.oid, role.name.as_str())));
-        self.roles = roles;
+        Arc::make_mut(&mut self.cluster).roles = roles;
     }
     /// Returns the role names, in the form that the SQL analyser and evaluator (crate `pg`) use.
     pub fn names_of_roles(&self) -> &RoleNames {
-        &self.role_names
+        self.roles().names()
     }
-    /// Returns the stored owner, ACL and policy records of all databases.
+    /// Returns the stored owner, ACL and policy records of the database's objects, and of all databases.
     pub fn protections(&self) -> &Protections {
         &self.protections
     }
@@ -404,10 +456,7 @@ impl CatalogSnapshot {
         if key.0 == self.database_id() {
             self.list_policies(key.1, protection.as_deref());
         }
-        match protection {
-            Some(protection) => self.protections.insert(key, protection),
-            None => self.protections.remove(&key),
-        };
+        self.protections.put(key, protection);
     }
     /// The policies of the table with this id.
     pub fn policies_of(&self, table: u32) -> &[Policy] {
@@ -710,59 +759,36 @@ impl CatalogSnapshot {
         }
         Some(table)
     }
+    /// Returns how the table with this id has changed since `older`, if that may affect a running transaction.
+    pub(crate) fn change_since(&self, older: &CatalogSnapshot, id: u32) -> Option<Change> {
+        let old = older.by_id(id)?;
+        let Some(new) = self.by_id(id) else { return Some(Change::Rows) };
+        Some(Change::between(old, new)).filter(|change| old.version != new.version && *change != Change::Nothing)
+    }
+
+    /// Starts the tables' change history: the database has not changed since `ts`.
+    pub(crate) fn start_history(&mut self, ts: Timestamp) {
+        self.timeline = SchemaTimeline { known_from: ts, ..SchemaTimeline::default() };
+    }
+
     /// Makes this snapshot the successor of `older`. Copies the tables' change history from `older`, and records the
-    /// differences between the two snapshots as changes at `ts`. Returns the changed and dropped tables.
+    /// differences between the two snapshots as changes at `ts`.
     ///
     /// `touched` lists the ids of all tables that may differ. The history determines the earliest timestamp at which a
     /// rewritten table or a new index can be read.
-    pub(crate) fn record_changes_since(
-        &mut self,
-        older: &CatalogSnapshot,
-        touched: Vec<u32>,
-        ts: Timestamp,
-    ) -> Vec<(u32, Change)> {
-        self.timeline.known_from =
-            if older.timeline.known_from == Timestamp::ZERO { ts } else { older.timeline.known_from };
-        self.timeline.made_by = older.timeline.made_by.clone();
-        self.timeline.histories = older.timeline.histories.clone();
-
-        let mut changed = Vec::new();
+    pub(crate) fn record_changes_since(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) {
+        self.timeline = older.timeline.clone();
         for id in BTreeSet::from_iter(touched) {
-            let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
-                (Some(old), Some(new)) if old.version != new.version => {
-                    if !old.family.has_same_children(&new.family) {
-                        self.timeline.made_by.insert(id, ts);
-                    }
-                    if has_new_not_null(old, new) {
-                        let history = self.timeline.histories.get(&id).cloned().unwrap_or_default();
-                        self.timeline.histories.insert(id, TableHistory { not_null_at: ts, ..history });
-                    }
-                    (Change::between(old, new), new.has_index_beyond(old))
-                }
+            match (older.by_id.get(&id), self.by_id.get(&id)) {
+                (Some(old), Some(new)) if old.version != new.version => self.timeline.record(old, new, ts),
                 (Some(_), None) => {
                     self.timeline.made_by.remove(&id);
                     self.timeline.histories.remove(&id);
-                    changed.push((id, Change::Rows));
-                    continue;
                 }
-                (None, Some(_)) => {
-                    self.timeline.made_by.insert(id, ts);
-                    continue;
-                }
-                _ => continue,
-            };
-
-            if change == Change::Rows || is_indexed {
-                let mut history =
-                    TableHistory { changed_at: ts, ..self.timeline.histories.get(&id).cloned().unwrap_or_default() };
-                if let (Some(old), Some(new)) = (older.by_id.get(&id), self.by_id.get(&id)) {
-                    history.record(old, new, ts);
-                }
-                self.timeline.histories.insert(id, history);
+                (None, Some(_)) => _ = self.timeline.made_by.insert(id, ts),
+                _ => {}
             }
-            changed.push((id, change));
         }
-        changed
     }
 
     /// Records that an index of a table is complete from `ts` on.
@@ -802,9 +828,13 @@ impl CatalogSnapshot {
         }
     }
     /// Returns true if the rows of `tables` can be read at `ts` with their current descriptors. Always false if this
-    /// SQL node first loaded the catalog after `ts`, because it cannot know of earlier changes.
+    /// SQL node has not followed the database's changes since `ts`.
     pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
-        let existed = |table: &u32| self.timeline.made_by.get(table).is_none_or(|created_ts| *created_ts <= ts);
+        // The changes of a temporary table may have no catalog version, and so are not recorded.
+        let existed = |table: &u32| {
+            self.by_id(*table).is_none_or(|table| !table.is_temporary())
+                && self.timeline.made_by.get(table).is_none_or(|created_ts| *created_ts <= ts)
+        };
         self.timeline.known_from <= ts
             && tables.iter().all(|(table, _)| existed(table) && self.usable_from(*table) <= ts)
     }
@@ -896,7 +926,8 @@ mod tests {
             catalog
         };
 
-        let first = follow(1, &CatalogSnapshot::default(), vec![table(1, 1), table(2, 1)], 100);
+        let mut first = CatalogSnapshot::new(1, vec![table(1, 1), table(2, 1)]);
+        first.start_history(Timestamp(100));
         let second = follow(2, &first, vec![table(1, 2), table(2, 1), table(3, 1)], 200);
         let third = follow(3, &second, vec![table(1, 2), table(2, 1), table(3, 1)], 300);
 

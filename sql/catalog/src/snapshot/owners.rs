@@ -27,9 +27,19 @@ impl CatalogSnapshot {
         self.by_id(oid).or_else(|| self.by_id(self.owner_of(oid)?))
     }
 
-    /// Returns the object that has this oid, itself or as a part.
+    /// Returns the table whose keys begin with this storage id.
+    pub fn table_with_storage(&self, storage_id: u64) -> Option<&Table> {
+        self.directory.ids_for_key(DirectoryKey::Storage(storage_id)).find_map(|id| self.by_id(id))
+    }
+
+    /// Returns the object that has this oid, itself or as a part. A partition's copy of a trigger counts as a part of
+    /// the trigger.
     pub fn object_with(&self, oid: u32) -> Option<&Object> {
-        self.object(self.owner_of(oid)?)
+        let owner = self.owner_of(oid)?;
+        match self.by_id(owner).and_then(|table| table.part_with(oid)) {
+            Some(TablePart::TriggerCopy(trigger) | TablePart::TriggerCopyConstraint(trigger)) => self.object(trigger),
+            _ => self.object(owner),
+        }
     }
 
     /// Returns the table whose row type, or the array type of that, has this oid.
@@ -75,6 +85,11 @@ impl CatalogSnapshot {
 
         let ids = BTreeSet::from_iter(oids.into_iter().flat_map(|oid| self.directory.ids_for_key(key(oid))));
         ids.into_iter().filter_map(|id| self.by_id(id))
+    }
+
+    /// Returns the ids of the partitions that DETACH PARTITION CONCURRENTLY has begun to detach.
+    pub fn pending_detaches(&self) -> impl Iterator<Item = u32> {
+        self.directory.ids_for_key(DirectoryKey::DetachPending).filter_map(|id| self.by_id(id)?.family.detach_pending)
     }
 
     /// Returns the parts that a table must have: [its own](TableDescriptor::required_parts), and for a partition the

@@ -20,16 +20,21 @@ use crate::{
     CatalogSnapshot,
     changes::CatalogChanges,
     error::SqlResult,
-    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, id_key, load, number},
+    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, storage_key, number},
+    temporary::storage,
 };
 
 /// A range of keys that is no longer used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Garbage {
     /// All rows and index entries of a dropped table, by its storage id (key prefix).
-    Storage(u32),
+    Storage(u64),
     /// The entries of a dropped index of a table that still exists: storage id, index id.
-    Index(u32, u32),
+    Index(u64, u32),
+    /// A whole [block of temporary storage](crate::temporary::storage), by its first storage id.
+    TemporaryBlock(u64),
+    /// The temporary storage ids from the first up to, but without, the second. Their note is that of their block.
+    TemporaryIds(u64, u64),
 }
 
 impl Garbage {
@@ -38,30 +43,54 @@ impl Garbage {
         match self {
             Garbage::Storage(storage_id) => table_range(SQL_KEYSPACE, storage_id),
             Garbage::Index(storage_id, index) => index_range(SQL_KEYSPACE, storage_id, index),
+            Garbage::TemporaryBlock(first_id) => storage::rows_of(first_id..first_id + storage::BLOCK_SIZE),
+            Garbage::TemporaryIds(start, end) => storage::rows_of(start..end),
+        }
+    }
+
+    /// Returns true if the keys lie in a block of temporary storage, whose note covers them.
+    pub fn is_temporary(self) -> bool {
+        match self {
+            Garbage::Storage(storage_id) | Garbage::Index(storage_id, _) => storage::is_temporary_storage(storage_id),
+            Garbage::TemporaryBlock(_) | Garbage::TemporaryIds(..) => true,
         }
     }
 
     fn record_key(self) -> Bytes {
         match self {
-            Garbage::Storage(storage_id) => id_key(GARBAGE, storage_id),
+            Garbage::Storage(storage_id) | Garbage::TemporaryBlock(storage_id) => storage_key(GARBAGE, storage_id),
+            Garbage::TemporaryIds(start, _) => storage_key(GARBAGE, start - start % storage::BLOCK_SIZE),
             Garbage::Index(storage_id, index) => {
-                let mut key = BytesMut::from(&id_key(DROPPED_INDEXES, storage_id)[..]);
+                let mut key = BytesMut::from(&storage_key(DROPPED_INDEXES, storage_id)[..]);
                 key.put_u32(index);
                 key.freeze()
             }
         }
     }
 
+    /// Like [`Self::is_published`], for the tables of all databases that `txn` sees.
+    pub async fn is_stored(self, txn: &Txn) -> SqlResult<bool> {
+        let (Garbage::Storage(storage_id) | Garbage::Index(storage_id, _)) = self else { return Ok(false) };
+        let tables = super::tables_by_storage(txn, &[storage_id]).await?;
+        Ok(tables.values().any(|(_, table)| self.is_part_of(table)))
+    }
+
     /// Returns true if a table in `catalog` uses this storage id or index, so that its data must not be deleted.
     pub fn is_published(self, catalog: &CatalogSnapshot) -> bool {
-        catalog.tables().any(|table| match self {
+        let (Garbage::Storage(storage_id) | Garbage::Index(storage_id, _)) = self else { return false };
+        catalog.table_with_storage(storage_id).is_some_and(|table| self.is_part_of(table))
+    }
+
+    fn is_part_of(self, table: &crate::TableDescriptor) -> bool {
+        match self {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
             Garbage::Index(storage_id, index) => {
                 let mut ids = table.indexes.iter().map(|index| index.id);
                 let mut on_expressions = table.expression_indexes.iter().map(|index| index.id);
                 table.storage_id == storage_id && (ids.any(|id| id == index) || on_expressions.any(|id| id == index))
             }
-        })
+            Garbage::TemporaryBlock(_) | Garbage::TemporaryIds(..) => false,
+        }
     }
 }
 
@@ -70,7 +99,7 @@ impl Garbage {
 /// The old data is kept for a while for older snapshots. The sentinel is deleted before it, so a reader that still
 /// finds the sentinel after its scan has missed no rows. It has the last index id, which no index gets, because no key
 /// may be a prefix of another one.
-pub fn sentinel_key(storage_id: u32) -> Bytes {
+pub fn sentinel_key(storage_id: u64) -> Bytes {
     index_prefix(SQL_KEYSPACE, storage_id, u32::MAX)
 }
 
@@ -83,7 +112,7 @@ pub struct GarbageRecord {
     pub owner: u64,
 }
 
-fn put_record(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
+pub(crate) fn put_record(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
     Ok(txn.put(garbage.record_key(), owner.to_be_bytes().to_vec())?)
 }
 
@@ -136,12 +165,14 @@ pub async fn notes(txn: &Txn) -> SqlResult<Vec<GarbageRecord>> {
     Ok(records)
 }
 
-fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
+fn decode(table: u64, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     const WHAT: &str = "a garbage record";
-    let id = |bytes: &[u8]| Ok::<_, crate::error::SqlError>(u32::from_be_bytes(number(bytes, WHAT)?));
-    let garbage = match (table, ids.split_at_checked(4)) {
-        (GARBAGE, Some((storage_id, []))) => Garbage::Storage(id(storage_id)?),
-        (DROPPED_INDEXES, Some((storage_id, index))) => Garbage::Index(id(storage_id)?, id(index)?),
+    let (storage_id, rest) = ids.split_first_chunk().ok_or_else(|| corrupt(WHAT))?;
+    let storage_id = u64::from_be_bytes(*storage_id);
+    let garbage = match (table, rest) {
+        (GARBAGE, []) if storage::is_temporary_storage(storage_id) => Garbage::TemporaryBlock(storage_id),
+        (GARBAGE, []) => Garbage::Storage(storage_id),
+        (DROPPED_INDEXES, index) => Garbage::Index(storage_id, u32::from_be_bytes(number(index, WHAT)?)),
         _ => return Err(corrupt(WHAT)),
     };
     Ok(GarbageRecord { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
@@ -179,7 +210,15 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
 /// Deletes the records of the pending deletions in `batch`, and the statistics of their tables. Then commits `txn`.
 async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
+        if let Garbage::TemporaryIds(start, end) = *garbage {
+            storage::delete_records(txn, start..end).await?;
+            continue;
+        }
+
         txn.delete(garbage.record_key())?;
+        if let Garbage::TemporaryBlock(first_id) = *garbage {
+            storage::delete_records(txn, first_id..first_id + storage::BLOCK_SIZE).await?;
+        }
         if let Garbage::Storage(storage_id) = *garbage {
             for index in [crate::store::SUMMARIES, crate::store::SAMPLES, crate::store::COLUMN_STATISTICS] {
                 txn.delete(crate::store::statistics_key(index, storage_id))?;
@@ -194,7 +233,6 @@ async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
 /// table or index is in the catalog after all, its pending deletion is cancelled instead.
 pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlResult<()> {
     let reader = client.begin().await?;
-    let catalog = load(&reader).await?;
     for note in notes(&reader).await?.into_iter().filter(|note| dead_gateways.contains(&note.owner)) {
         let txn = client.begin().await?;
         let key = note.garbage.record_key();
@@ -207,7 +245,7 @@ pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlRes
         };
         let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
 
-        if exists && note.garbage.is_published(&catalog) {
+        if exists && note.garbage.is_stored(&reader).await? {
             txn.delete(key)?;
             commit(&txn).await?;
         } else if exists {

@@ -77,9 +77,7 @@ fn authorize_truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement:
     {
         catalog.check_columns(table, &[], acl::TRUNCATE)?;
         if truncate.restart_identity {
-            let owned_sequences =
-                catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|column| column.table == table.id));
-            for sequence in owned_sequences {
+            for sequence in catalog.owned_sequences(table.id) {
                 catalog.check_owner(&Securable::sequence(sequence))?;
             }
         }

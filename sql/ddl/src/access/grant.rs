@@ -70,9 +70,7 @@ pub fn resolve(
         }
         ObjectName::AllIn(schema) => {
             catalog.check(&catalog.securable_schema(schema)?, acl::USAGE)?;
-            let tables = catalog.tables().map(|table| Securable::table(table));
-            let sequences = catalog.sequences().map(|sequence| Securable::sequence(sequence));
-            let all = tables.chain(sequences).chain(catalog.objects().filter_map(|object| Securable::object(object)));
+            let all = catalog.members_of(schema).into_iter().filter_map(|id| catalog.securable(id));
 
             let is_meant = |securable: &Securable| match class {
                 Class::Function => matches!(securable.class, Class::Function | Class::Aggregate),

@@ -5,7 +5,6 @@ use catalog::{
     CatalogSnapshot,
     access::denied,
     error::{SqlError, SqlResult},
-    oids,
     role::acl,
 };
 use pg::ast::Node;

@@ -13,7 +13,7 @@ use catalog::{
 use pg::{
     ObjectKind,
     catalog::{Catalog, Type},
-    oids::{definer_of_type, object_of},
+    oids::is_user_defined,
 };
 use table::expression::Check;
 
@@ -34,8 +34,11 @@ pub fn find_type<'a>(catalog: &'a CatalogSnapshot, type_name: &pg::TableName) ->
 /// Returns the table and position of each column whose type is, or is built from, the type with this object id,
 /// or the row type of the table with this id.
 pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Table, usize)> {
-    catalog.tables().flat_map(move |table| {
-        let has_type = move |oid: u32| definer_of_type(oid).is_some() && catalog.parts_of_type(oid).contains(&id);
+    let types = catalog::dependency::containing_types(catalog, id);
+    let tables = types.into_iter().flat_map(|definer| catalog.tables_with_column_of(definer));
+    let by_name = std::collections::BTreeMap::from_iter(tables.map(|table| ((&table.schema, &table.name), table)));
+    by_name.into_values().flat_map(move |table| {
+        let has_type = move |oid: u32| is_user_defined(oid) && catalog.parts_of_type(oid).contains(&id);
         table
             .visible()
             .filter(move |(_, column)| has_type(column.column_type.pg_type.oid()))
@@ -47,7 +50,7 @@ pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Tab
 fn column_has_domain(catalog: &CatalogSnapshot, table: &Table, at: usize, id: u32) -> bool {
     let row = catalog.type_of(table.columns[at].column_type.pg_type.oid());
     let bases = std::iter::successors(row, |row| catalog.type_of(row.domain()?.base));
-    bases.take_while(|row| row.domain().is_some()).any(|row| object_of(row.oid) == Some(id))
+    bases.take_while(|row| row.domain().is_some()).any(|row| row.oid == id)
 }
 
 /// Returns the table locks of ALTER DOMAIN. Only the validation of a constraint blocks writers.
@@ -60,7 +63,7 @@ pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
 /// Runs ALTER DOMAIN, adding its changes to `pending`. Returns the notice for the client, if any.
 pub async fn alter(scope: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let before = Arc::clone(&pending.catalog);
-    let notice = object::apply(pending, &alter.parsed, 0, scope.session_snapshot)?.pop();
+    let notice = object::apply(scope.gateway, pending, &alter.parsed, 0, scope.session_snapshot).await?.pop();
 
     let Some(object) = find(&before, alter).filter(|_| alter.validates) else { return Ok(notice) };
     let old = before.definition_of(object.id)?;

@@ -32,7 +32,7 @@ use gateway::Gateway;
 use pg::{
     ObjectKind, ParsedStatement, SessionSnapshot,
     ast::{Node, ObjectType},
-    catalog::{Catalog, Definition, Function, MemoryCatalog, PG_OPERATOR, Relation, Schema, Type, with_current},
+    catalog::{Catalog, Definition, Function, MemoryCatalog, PG_OPERATOR, PartOids, Relation, Schema, with_current},
     oids,
 };
 
@@ -74,7 +74,7 @@ pub async fn run(
 
     operator_class::authorize(&pending.catalog, parsed.node())?;
     // An operator class may come with a new family.
-    let id = gateway.new_ids(1 + u32::from(matches!(parsed.node(), Node::CreateOpClassStmt(_)))).await?;
+    let id = gateway.new_oids(&pending.catalog, 1 + u32::from(matches!(parsed.node(), Node::CreateOpClassStmt(_)))).await?;
     if let Some((commented, text)) = analyzer::ddl::comment::CommentTarget::of(parsed)
         && let Some(target) = comment::find(&pending.catalog, &commented)?
     {
@@ -86,7 +86,7 @@ pub async fn run(
     {
         return schema::rename_initial(pending, id, rename.newname.as_deref().unwrap_or_default()).map(|()| Vec::new());
     }
-    apply(pending, parsed, id, session_snapshot)
+    apply(gateway, pending, parsed, id, session_snapshot).await
 }
 
 /// Returns a catalog in which `definitions` take the place of those in `base`.
@@ -99,7 +99,8 @@ pub(crate) fn overlay<'a>(
 }
 
 /// Runs a CREATE, ALTER or COMMENT of the analyser. A new object gets the id `id`. Returns the notices.
-pub(crate) fn apply(
+pub(crate) async fn apply(
+    gateway: &Gateway,
     pending: &mut PendingDdl,
     parsed: &ParsedStatement,
     id: u32,
@@ -121,8 +122,9 @@ pub(crate) fn apply(
             notices.extend(warnings.map_err(|error| SqlError::located(error, sql))?);
         }
 
-        let stored = stored_form(definition, if parsed.renames() { &old } else { &new }, &new)?;
+        let mut stored = stored_form(definition, if parsed.renames() { &old } else { &new }, &new)?;
         authorize::definition(&before, definition, &stored.object)?;
+        draw_oids(gateway, &before, &mut stored.object.parts).await?;
         objects.push(match before.object(definition.id) {
             Some(object) => altered(&before, object, stored, parsed, session)?,
             None => created(&before, definition.id, stored, session)?,
@@ -144,6 +146,15 @@ pub(crate) fn apply(
         None => notice(message),
     };
     Ok(notices.into_iter().map(located).collect())
+}
+
+/// Replaces the provisional oids of an object's parts with real ones.
+async fn draw_oids(gateway: &Gateway, catalog: &CatalogSnapshot, parts: &mut PartOids) -> SqlResult<()> {
+    let count = parts.oids_needed();
+    if count > 0 {
+        parts.assign(gateway.new_oids(catalog, count).await?);
+    }
+    Ok(())
 }
 
 /// Generates the statements of a definition. Its expressions are analysed in `old`, and written with the names of `new`.
@@ -223,12 +234,12 @@ fn settle(
             reshaped.push(id);
         }
         // The labels of a type that this transaction has created are usable at once, as a rollback drops the type too.
-        if !pending.created_objects.contains(&id) {
-            let labels = |definition: &Definition| {
-                let labels = definition.all::<Type>().filter_map(|row| row.labels()).flatten();
-                BTreeSet::from_iter(labels.map(|label| label.oid))
+        if !pending.has_created(id) {
+            let labels = |catalog: &CatalogSnapshot| {
+                let labels = catalog.object(id).into_iter().flat_map(|object| object.parts.labels());
+                BTreeSet::from_iter(labels.map(|(_, oid)| oid))
             };
-            for oid in labels(definition).difference(&labels(&old)) {
+            for oid in labels(&pending.catalog).difference(&labels(before)) {
                 catalog::user_types::add_uncommitted_label(*oid);
             }
         }
@@ -261,8 +272,6 @@ fn settle(
 
 /// Removes attributes of composite types, constraints of domains, members of operator families, and operators. A
 /// removed operator is also cleared from the COMMUTATOR and NEGATOR of others. Returns the ids of the changed objects.
-///
-/// The parts are removed at once, because each new version of an object numbers its parts anew.
 pub(crate) fn remove_parts(
     pending: &mut PendingDdl,
     parts: &[Address],
@@ -295,15 +304,8 @@ pub(crate) fn remove_parts(
 /// Fails with 0A000 if an object depends on itself, because it could not be created again from its statements.
 fn check_apart(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
     let Some(object) = catalog.object(id) else { return Ok(()) };
-    let mut next = object.objects.clone();
-    let mut seen = BTreeSet::new();
-    while let Some(used) = next.pop() {
-        if used == id {
-            return Err(SqlError::unsupported(format!("{}, which is made of itself,", object.name)));
-        }
-        if seen.insert(used) {
-            next.extend(catalog.object(used).into_iter().flat_map(|used| &used.objects));
-        }
+    if catalog.depends_on(id, id) {
+        return Err(SqlError::unsupported(format!("{}, which is made of itself,", object.name)));
     }
     Ok(())
 }

@@ -39,7 +39,7 @@ pub async fn create(
         sequence.owner = Some(resolve_owned_by(&pending.catalog, column, &sequence.schema)?);
     }
 
-    sequence.id = gateway.new_ids(1).await?;
+    sequence.id = gateway.new_oids(&pending.catalog, 1).await?;
     sequence.value_id = sequence.id;
     pending.create_sequence(Arc::new(sequence));
     Ok(None)
@@ -206,7 +206,7 @@ pub async fn set_options(
     store::sequence::flush(gateway.client(), old).await?;
     let value = store::sequence::current_value(gateway.client(), old).await?;
     match options.restart {
-        Some(to) => restart(gateway, &mut new, to).await?,
+        Some(to) => restart(gateway, &pending.catalog, &mut new, to).await?,
         None => check_options(new.options, value.last, new.pg_type)?,
     }
     check_options(new.options, new.first, new.pg_type)?;
@@ -234,7 +234,7 @@ pub fn set_unlogged(pending: &mut PendingDdl, old: &Sequence, unlogged: Option<b
 /// Makes the sequences that a table owns logged or unlogged as the table is.
 pub fn follow_persistence(pending: &mut PendingDdl, table: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == table));
+    let owned = catalog.owned_sequences(table);
     owned.filter(|sequence| sequence.unlogged.is_some()).try_for_each(|old| set_unlogged(pending, old, None))
 }
 
@@ -301,9 +301,14 @@ pub fn apply_alter_options(
 }
 
 /// Restarts a sequence at `to`, or else at its START value.
-async fn restart(gateway: &Gateway, sequence: &mut SequenceDescriptor, to: Option<i64>) -> SqlResult<()> {
+async fn restart(
+    gateway: &Gateway,
+    catalog: &CatalogSnapshot,
+    sequence: &mut SequenceDescriptor,
+    to: Option<i64>,
+) -> SqlResult<()> {
     sequence.first = to.unwrap_or(sequence.options.start);
-    sequence.value_id = gateway.new_ids(1).await?;
+    sequence.value_id = gateway.draw_storage_id(catalog, &sequence.schema).await?;
     Ok(())
 }
 
@@ -312,7 +317,7 @@ pub async fn restart_owned(gateway: &Gateway, pending: &mut PendingDdl, table: u
     for old in pending.owned_sequences(table) {
         let mut new = (*old).clone();
         new.version += 1;
-        restart(gateway, &mut new, None).await?;
+        restart(gateway, &pending.catalog, &mut new, None).await?;
         pending.put_sequence(&old, Arc::new(new));
     }
     Ok(())

@@ -11,7 +11,6 @@ use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
-    oids,
 };
 use gateway::Gateway;
 

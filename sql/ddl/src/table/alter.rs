@@ -325,7 +325,8 @@ impl AlterScope<'_> {
             DefaultSequence::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
             DefaultSequence::New(options) => {
                 let id = self.gateway.new_oids(&pending.catalog, 1).await?;
-                let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, id, &[])?;
+                let value_id = self.gateway.draw_storage_id(&pending.catalog, &table.schema).await?;
+                let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, (id, value_id), &[])?;
                 if table.columns[at].identity.is_none() {
                     table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
                 }
@@ -786,11 +787,7 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
         return Ok(());
     }
 
-    let sequences = pending
-        .catalog
-        .sequences()
-        .filter(|sequence| sequence.owner.is_some_and(|sequence_owner| sequence_owner.table == table.id));
-    let sequences: Vec<_> = sequences.cloned().collect();
+    let sequences = pending.owned_sequences(table.id);
     let indexes =
         table.indexes.iter().map(|index| &index.name).chain(table.expression_indexes.iter().map(|index| &index.name));
     let names =

@@ -149,14 +149,15 @@ async fn build_descriptor(
     let first_oid = gateway.new_oids(catalog, TableDescriptor::OWN_OIDS + member_count).await?;
     table.set_own_oids(first_oid);
     let mut id = first_oid + TableDescriptor::OWN_OIDS - 1;
-    table.storage_id = id;
+    table.storage_id = gateway.draw_storage_id(catalog, &table.schema).await?;
 
     for (at, draws) in draws {
         let sequence = match draws {
             DefaultSequence::Named(name) => named_sequence(catalog, &name)?,
             DefaultSequence::New(options) => {
                 id += 1;
-                let sequence = owned_sequence(catalog, &table, at, &options, id, &names)?;
+                let value_id = gateway.draw_storage_id(catalog, &table.schema).await?;
+                let sequence = owned_sequence(catalog, &table, at, &options, (id, value_id), &names)?;
                 names.push(sequence.name.clone());
                 if table.columns[at].identity.is_none() {
                     table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
@@ -207,7 +208,7 @@ pub(crate) fn owned_sequence(
     table: &TableDescriptor,
     at: usize,
     options: &SequenceOptions,
-    id: u32,
+    (id, value_id): (u32, u64),
     taken_names: &[String],
 ) -> SqlResult<SequenceDescriptor> {
     let column = &table.columns[at];
@@ -229,7 +230,7 @@ pub(crate) fn owned_sequence(
     };
 
     sequence.id = id;
-    sequence.value_id = id;
+    sequence.value_id = value_id;
     sequence.owner = Some(Owner { table: table.id, column: column.id });
     Ok(sequence)
 }
@@ -321,7 +322,7 @@ fn build_definition(
     let (primary_key, key, beside) = choose_row_key(key, &name, &mut columns);
     uniques.splice(0..0, beside);
 
-    let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
+    let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, name, columns, key) };
     super::hint::of_primary_key(&mut table, &included, &hints);
     Ok(TableDefinition { table, sequence_defaults: draws, uniques, checks, foreign_keys: references })
 }

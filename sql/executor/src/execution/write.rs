@@ -247,7 +247,7 @@ impl Execution<'_> {
 fn spill_error_to_sql(state: &ConstraintState, error: kv::Error) -> SqlError {
     if let kv::Error::AlreadyExists { key } = &error
         && let Some((_, storage_id, ..)) = proto::keyspace::split_prefix(key)
-        && let Some(table) = state.catalog.tables().find(|table| table.storage_id == storage_id)
+        && let Some(table) = state.catalog.table_with_storage(storage_id)
     {
         return Target::of(table).duplicate_key(key);
     }

@@ -106,9 +106,8 @@ pub async fn region_lines(
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(vec!["No keys".to_owned()]) };
 
     let storage_id = split_prefix(&first.start).map(|(_, storage_id, ..)| storage_id);
-    let is_forbidden = catalog
-        .tables()
-        .any(|table| Some(table.storage_id) == storage_id && !is_readable(catalog, table, &first.start));
+    let table = storage_id.and_then(|id| catalog.table_with_storage(id));
+    let is_forbidden = table.is_some_and(|table| !is_readable(catalog, table, &first.start));
     if is_forbidden {
         return Ok(Vec::new());
     }

@@ -21,6 +21,7 @@ pub(crate) mod execution_state;
 pub mod explain;
 mod hint;
 mod identity;
+mod long_values;
 pub mod returning;
 pub mod run;
 pub mod stored;
@@ -206,6 +207,8 @@ pub struct ModifyPlan {
     pub selection: Selection,
     /// The SET list as (column position, expression); `None` for DELETE.
     pub assignments: Option<Vec<(usize, Scalar)>>,
+    /// For each column of the table, whether the statement or its write reads the old value.
+    pub needed_columns: Vec<bool>,
     /// The compiled RETURNING list, if the statement has one.
     pub returning: Option<Projection>,
 }

@@ -243,7 +243,7 @@ impl StatementPlan {
     /// Returns whether the plan is still valid for `catalog` and its user.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
         let is_same_catalog_and_user =
-            self.version == catalog.version && !catalog.private && self.actor == catalog.searched().actor;
+            self.version == catalog.plan_version() && !catalog.private && self.actor == catalog.searched().actor;
         is_same_catalog_and_user || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
     }
 

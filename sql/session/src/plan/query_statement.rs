@@ -6,7 +6,6 @@ use analyzer::Lookups;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
-    oids,
     table_locks::Mode,
     types::{ColumnType, Datum, PgType, values},
     user_types,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use analyzer::ddl::CreateTable;
 use catalog::{
     CatalogSnapshot,
-    descriptor::TEMPORARY,
     error::{SqlError, SqlResult},
     name::{INFORMATION_SCHEMA, PG_CATALOG, RelationName},
     role::acl,
     snapshot::{SearchPathAndRole, SessionRoles},
+    temporary::layer::TemporaryLayer,
     types::{Datum, FormatSettings, PgType, values},
 };
 use gateway::cancel::StatementGuard;
@@ -30,8 +30,21 @@ pub(crate) struct NameResolution {
     cached_session_catalogs: Mutex<Vec<CachedSessionCatalog>>,
     /// Whether the session has created temporary objects.
     pub has_temporary: bool,
+    /// The committed temporary objects that only this session knows.
+    pub temporary_layer: TemporaryLayer,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     pub schema_changes: u64,
+}
+
+impl NameResolution {
+    /// Returns `base`, the newest snapshot of the session's database, with the session's temporary objects.
+    pub(crate) fn committed_catalog(&self, base: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+        let catalog = self.temporary_layer.over(base);
+        if catalog.is_layered() {
+            catalog::user_types::learn_temporary(Some(&*catalog));
+        }
+        catalog
+    }
 }
 
 struct CachedSessionCatalog {
@@ -48,7 +61,7 @@ struct CachedSessionCatalog {
 impl SessionView<'_> {
     /// The schema of the session's temporary tables.
     pub(crate) fn temporary_schema(&self) -> String {
-        format!("{TEMPORARY}{}_{}", self.gateway.id(), self.backend.pid)
+        self.gateway.temporary_schema(self.backend.pid)
     }
 
     /// Returns the session's effective search path and user. The temporary schema is included once the session has
@@ -85,8 +98,7 @@ impl SessionView<'_> {
 
         // A partition whose DETACH began after the transaction's snapshot is still a partition for it.
         let snapshot_partitions = self.transaction.catalog_at_snapshot(catalog).map_or_else(Vec::new, |older| {
-            let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
-            pending.filter(|id| !older.is_detach_pending(*id)).collect()
+            catalog.pending_detaches().filter(|id| !older.is_detach_pending(*id)).collect()
         });
 
         SearchPathAndRole {
@@ -207,7 +219,8 @@ impl SessionView<'_> {
         {
             return self.catalog_as_seen_by_session(Arc::clone(&pending.catalog));
         }
-        self.catalog_as_seen_by_session(self.catalog.of(self.backend.database.id))
+        let base = self.catalog.of(self.backend.database.id);
+        self.catalog_as_seen_by_session(self.name_resolution.committed_catalog(base))
     }
 
     /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
@@ -269,7 +282,7 @@ impl SessionView<'_> {
     pub fn to_sql_error(&self, error: kv::Error) -> SqlError {
         if let kv::Error::AlreadyExists { key } = &error
             && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
-            && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
+            && let Some(table) = self.snapshot().table_with_storage(storage_id)
         {
             return Target::new(Arc::clone(table)).duplicate_key(key);
         }

@@ -13,9 +13,9 @@ const CYCLE: u64 = 1 << 32;
 /// Creates one of most kinds of objects and parts in the schema that comes first on the search path.
 const OBJECTS: &str = "
     CREATE TYPE mood AS ENUM ('sad', 'glad');
-    CREATE TABLE parent (id int PRIMARY KEY, code int, UNIQUE (id, code) DEFERRABLE) PARTITION BY HASH (id);
+    CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY HASH (id);
     CREATE TABLE orders (id serial PRIMARY KEY, state text NOT NULL DEFAULT 'new' CHECK (state <> ''), feeling mood,
-        parent int REFERENCES parent);
+        code int UNIQUE DEFERRABLE, parent int REFERENCES parent);
     CREATE TABLE part PARTITION OF parent FOR VALUES WITH (MODULUS 1, REMAINDER 0);
     CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
     CREATE TRIGGER keep BEFORE INSERT ON parent FOR EACH ROW EXECUTE FUNCTION keep();
@@ -103,7 +103,7 @@ async fn objects_and_databases_work_at_any_age() {
         run(&mut session, &format!("CREATE DATABASE bob{age} OWNER bob")).await;
         run(&mut session, "SET ROLE bob").await;
         let error = rows(&mut session, &format!("DROP DATABASE ann{age}")).await.expect_err("bob is not the owner");
-        assert_eq!(error.code, catalog::error::SqlState::INSUFFICIENT_PRIVILEGE);
+        assert_eq!(error.sqlstate, catalog::error::SqlState::INSUFFICIENT_PRIVILEGE);
         run(&mut session, "RESET ROLE").await;
     }
 }

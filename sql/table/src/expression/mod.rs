@@ -301,7 +301,7 @@ impl Expression {
         let cast = Analyzer::new(&shared, &session).coerce(operand, to.pg_type.oid(), to.type_mod, context, None)?;
         let Some(cast) = cast else { return Ok(None) };
 
-        let table = TableDescriptor::new(0, "cast", vec![ColumnDescriptor::new(1, "operand", from)], Vec::new());
+        let table = TableDescriptor::new(TableDescriptor::UNSTORED_ID, "cast", vec![ColumnDescriptor::new(1, "operand", from)], Vec::new());
         let result = ColumnDescriptor::new(1, "result", stored_type);
         Self::new((Arc::clone(&shared), cast), &table.family.callable, Some(&table), Some(&result)).map(Some)
     }

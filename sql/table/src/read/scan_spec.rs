@@ -20,8 +20,8 @@ pub struct ScanSpec {
     #[prost(uint32, tag = "1")]
     version: u32,
     /// The table's storage id, which is part of its key prefix.
-    #[prost(uint32, tag = "2")]
-    storage_id: u32,
+    #[prost(uint64, tag = "2")]
+    storage_id: u64,
     /// All columns of the table.
     #[prost(message, repeated, tag = "3")]
     columns: Vec<SpecColumn>,
@@ -93,13 +93,19 @@ impl ScanSpec {
     /// Builds the decoder layout and Arrow schema for the requested columns. Returns an error message if the spec is
     /// invalid.
     pub fn shape(self) -> Result<RowShape, String> {
+        let (table, wanted_columns) = self.into_table()?;
+        Ok(RowShape::new(&table, wanted_columns))
+    }
+
+    /// Returns the described table, and the positions of the requested columns. Fails like [`ScanSpec::shape`].
+    pub fn into_table(self) -> Result<(TableDescriptor, Vec<usize>), String> {
         if self.version != SPEC_VERSION {
             return Err(format!("scan spec version {} is not known here", self.version));
         }
 
         let column = |column: SpecColumn| {
             let pg_type =
-                PgType::of_column(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
+                PgType::from_oid(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
             Ok(ColumnDescriptor {
                 nullable: column.nullable,
                 missing: column.missing_value,
@@ -122,7 +128,8 @@ impl ScanSpec {
         let wanted_columns = self.wanted.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
 
         let hash_shards = u8::try_from(self.hash_shards).map_err(|_| "a scan spec has too many shards")?;
-        let table = TableDescriptor { hash_shards, ..TableDescriptor::new(self.storage_id, "", columns, key) };
-        Ok(RowShape::new(&table, wanted_columns))
+        let table = TableDescriptor::new(TableDescriptor::UNSTORED_ID, "", columns, key);
+        let table = TableDescriptor { hash_shards, storage_id: self.storage_id, ..table };
+        Ok((table, wanted_columns))
     }
 }

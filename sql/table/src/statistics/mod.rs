@@ -197,7 +197,7 @@ impl TableStatistics {
 }
 
 /// The statistics of a statement's tables, by storage id.
-pub type StatementStatistics = BTreeMap<u32, Arc<TableStatistics>>;
+pub type StatementStatistics = BTreeMap<u64, Arc<TableStatistics>>;
 
 struct CacheEntry {
     table: RelationId,
@@ -223,7 +223,7 @@ impl CacheEntry {
 
 struct Cache {
     /// The cached statistics, by the table's storage id.
-    entries: LruCache<u32, CacheEntry>,
+    entries: LruCache<u64, CacheEntry>,
     bytes: usize,
 }
 

@@ -7,7 +7,6 @@ use analyzer::{Analyzer, CopyFrom};
 use catalog::{
     Table,
     error::{SqlError, SqlResult, SqlState},
-    oids,
     types::{Datum, FormatSettings, values},
 };
 use copy_format::CopyStatement;

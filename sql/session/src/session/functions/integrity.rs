@@ -147,10 +147,9 @@ impl SqlNode {
 
             let mut response = CheckTablesResponse::default();
             for database in databases {
-                self.superuser_session(&database)?
-                    .check_database_integrity(&request.table, &mut response)
-                    .boxed()
-                    .await?;
+                let mut session = self.superuser_session(&database)?;
+                let types = catalog::user_types::TypeScope::new(session.backend().database.id);
+                types.run(session.check_database_integrity(&request.table, &mut response).boxed()).await?;
             }
             Ok(response)
         })

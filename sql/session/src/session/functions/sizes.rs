@@ -72,9 +72,9 @@ fn relation_key_ranges(
         ids.find(|id| *id == oid).map(|id| entries(table, id))
     };
 
-    let (main_ranges, indexes) = match catalog.tables().find(|table| table.id == oid) {
+    let (main_ranges, indexes) = match catalog.by_id(oid) {
         Some(table) => (vec![table.rows()], table.stored_indexes().map(|(id, _)| entries(table, id)).collect()),
-        None => (Vec::from_iter(catalog.tables().find_map(of_index)), Vec::new()),
+        None => (Vec::from_iter(catalog.table_with(oid).and_then(of_index)), Vec::new()),
     };
     if main_ranges.is_empty() && !is_relation_without_storage(catalog, oid) {
         return Ok(None);
@@ -98,9 +98,12 @@ fn is_relation_without_storage(catalog: &CatalogSnapshot, oid: u32) -> bool {
     pg::relations::all().iter().any(|relation| relation.oid == oid)
         || catalog::cluster::is_own_view(oid)
         || system::table_of_internal_relation(catalog, oid).is_some()
-        || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
-        || catalog.sequences().any(|sequence| sequence.id == oid)
-        || catalog.objects().any(|object| object.id == oid)
+        || catalog.table_with(oid).is_some_and(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
+        || catalog.sequence(oid).is_some()
+        || catalog.object(oid).is_some_and(|object| {
+            matches!(object.kind, pg::ObjectKind::View | pg::ObjectKind::Query)
+                || pg::Catalog::relation(catalog, oid).is_some()
+        })
 }
 
 /// Returns the key ranges of all tables of a database; `None` for an unknown oid. Fails with 42501 without CONNECT.

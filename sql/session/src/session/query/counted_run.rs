@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use catalog::oids;
 use executor::plan_cache::CachedPlan;
 use gateway::statement_statistics::{Run, StatementKey};
 use kv::critical_path::PathMark;

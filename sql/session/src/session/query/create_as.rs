@@ -249,7 +249,7 @@ pub(crate) fn grant_owner_write_privileges(
     access: &mut TransactionAccess<'_>,
     name: &RelationName,
 ) -> SqlResult<Option<(Securable, Protection)>> {
-    const PRIVILEGES_TO_POPULATE_TABLE: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
+    const PRIVILEGES_TO_POPULATE_TABLE: acl::Privileges = acl::SELECT | acl::INSERT | acl::DELETE | acl::MAINTAIN;
     let catalog = access.snapshot();
     let table = Securable::table(catalog.relation(name)?);
     let protection = Protection::clone(&catalog.protection(&table));

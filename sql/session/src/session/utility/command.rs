@@ -79,7 +79,7 @@ impl SchemaStatement<'_> {
                 catalog.relation(name).map_or(Ok(()), |view| catalog.check_maintain(&Securable::table(view)))
             }
             // The first step of REFRESH has checked the privilege.
-            Self::Materialized(Change::Close { .. }) => Ok(()),
+            Self::Materialized(Change::Close { .. } | Change::Restore(_)) => Ok(()),
             Self::Database(statement) => authorize::database(catalog, statement),
             // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
@@ -106,6 +106,7 @@ pub(crate) async fn update_dependent_objects(
     comment::settle(before, pending);
     ddl::table::statistics::settle(before, pending)?;
     publication::settle(before, pending)?;
+    ddl::temporary::settle(gateway, before, pending).await?;
     // Column statistics are stored by storage id, so they must follow a table that has got new storage.
     let moves = ddl::table::statistics::storage_moves(before, pending);
     table::statistics::column::copy(gateway.client(), &moves).await
@@ -194,7 +195,7 @@ impl Session {
         // catalog.
         let txn = self.ensure_open_transaction()?.txn.clone();
         self.transaction().rebase_schema_changes();
-        let base = self.catalog.of(self.backend.database.id);
+        let base = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
                 && self.ensure_open_transaction()?.first_snapshot != FirstSnapshot::AtFirstRead;

@@ -11,7 +11,6 @@ use analyzer::ddl::{CommandSubject, CreateIndex, Ddl, DdlCommand, DdlEvent, Util
 use catalog::{
     Address,
     error::{SqlError, SqlResult, SqlState},
-    oids,
     types::Datum,
 };
 use ddl::{

@@ -8,7 +8,6 @@ use catalog::{
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
     object::properties::Subscription,
-    oids,
     subscription::origin_name,
     types::Datum,
 };

@@ -20,7 +20,6 @@ use catalog::{
     CatalogSnapshot, TableDescriptor,
     changes::CatalogChanges,
     error::{SqlError, SqlResult},
-    oids,
     table_locks::Mode,
 };
 use ddl::{
