@@ -30,7 +30,7 @@ use futures::FutureExt;
 use proto::Timestamp;
 use table::write::Isolation;
 
-use crate::{Gateway, backup_hold as hold, config::GatewayConfig};
+use crate::{Gateway, backup_hold as hold, config::GatewayConfig, temporary::TemporaryStorage};
 
 /// The delay before the keys of a dropped table or index are deleted. For up to [`kv::COMMIT_MEMORY`], a KV client may
 /// still read them to find out whether its commit succeeded. Three seconds are added for clock drift and slow requests.
@@ -53,6 +53,7 @@ pub struct GarbageQueue {
     /// timestamp after its drop.
     entries: VecDeque<(kv::Instant, Timestamp, Garbage)>,
     has_worker: bool,
+    pub(crate) temporary: TemporaryStorage,
 }
 
 impl GarbageQueue {
@@ -127,21 +128,21 @@ impl Gateway {
     /// Writes a cleanup record for a table or index that is about to be bulk-loaded. If the DDL never commits, the
     /// record makes sure that the loaded keys are deleted.
     pub async fn note_garbage(&self, filled: Garbage) -> SqlResult<()> {
-        if !self.garbage().unpublished.contains(&filled) {
+        if !filled.is_temporary() && !self.garbage().unpublished.contains(&filled) {
             garbage::note(self.client(), self.id(), filled).await?;
-            self.garbage().unpublished.insert(filled);
         }
+        self.garbage().unpublished.insert(filled);
         Ok(())
     }
 
     /// Cancels the cleanup of bulk-loaded tables and indexes, because their DDL has committed and their data must be
     /// kept. The stored cleanup records are removed in the background.
-    pub fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
+    pub fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u64>, indexes: Vec<(u64, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
         let mut published = Vec::new();
         for id in storage.chain(indexes) {
-            if self.garbage().unpublished.remove(&id) {
+            if self.garbage().unpublished.remove(&id) && !id.is_temporary() {
                 published.push(id);
             }
         }
@@ -161,13 +162,13 @@ impl Gateway {
     }
 
     /// Deletes, in the background, all keys under these storage ids (key prefixes), which no table uses any more.
-    pub fn collect(self: &Arc<Self>, storage_ids: Vec<u32>) {
+    pub fn collect(self: &Arc<Self>, storage_ids: Vec<u64>) {
         self.schedule_deletion(storage_ids.into_iter().map(Garbage::Storage).collect());
     }
 
     /// Deletes all keys under these storage ids (key prefixes of tables) in the background, once no older snapshot that
     /// could read them is open.
-    pub fn collect_after_snapshots(self: &Arc<Self>, storage_ids: Vec<u32>) {
+    pub fn collect_after_snapshots(self: &Arc<Self>, storage_ids: Vec<u64>) {
         if storage_ids.is_empty() {
             return;
         }
@@ -188,18 +189,21 @@ impl Gateway {
     }
 
     /// Deletes the entries of dropped indexes in the background. Each index is given as (table's storage id, index id).
-    pub fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u32, u32)>) {
+    pub fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u64, u32)>) {
         self.schedule_deletion(
             indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect(),
         );
     }
 
-    fn schedule_deletion(self: &Arc<Self>, all: Vec<Garbage>) {
-        if all.is_empty() {
-            return;
-        }
+    pub(crate) fn schedule_deletion(self: &Arc<Self>, mut all: Vec<Garbage>) {
         for garbage in &all {
             self.garbage().unpublished.remove(garbage);
+        }
+
+        // Temporary tables are deleted many at a time, once their sessions have released them.
+        all.retain(|garbage| !(matches!(garbage, Garbage::Storage(_)) && garbage.is_temporary()));
+        if all.is_empty() {
+            return;
         }
         self.config().spawn.spawn_bulk(enqueue(Arc::downgrade(self), self.config().clone(), all).boxed());
     }

@@ -20,7 +20,7 @@ impl Default for SeenCatalogs {
 
 impl SeenCatalogs {
     /// Returns `catalog` as it looks with the search path and role of `searched`. The result is shared with other
-    /// sessions, unless it is private to a transaction or depends on its snapshot.
+    /// sessions, unless it is private to a session or a transaction, or depends on its snapshot.
     pub fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: SearchPathAndRole) -> Arc<CatalogSnapshot> {
         if *catalog.searched() == searched {
             return Arc::clone(catalog);
@@ -30,6 +30,10 @@ impl SeenCatalogs {
             let mut view = catalog.seen_from(searched);
             view.private = true;
             return Arc::new(view);
+        }
+
+        if catalog.is_layered() {
+            return Arc::new(catalog.seen_from(searched));
         }
 
         if let Some(cached) = self.0.lock().get(&searched).filter(|cached| cached.version == catalog.version) {

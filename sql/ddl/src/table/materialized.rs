@@ -43,6 +43,8 @@ pub enum Change<'a> {
         /// Whether the view is populated; false for WITH NO DATA.
         populated: bool,
     },
+    /// Ends REFRESH CONCURRENTLY, which has changed only rows. The table is the view before it was opened.
+    Restore(&'a Table),
 }
 
 /// Returns the table locks needed for a step of CREATE or REFRESH MATERIALIZED VIEW.
@@ -65,13 +67,14 @@ pub async fn run(
             let mut new = foreign_key::next(&table);
             new.family.materialized = None;
             if *anew {
-                new.truncate(gateway.new_ids(1).await?);
+                new.truncate(gateway.new_storage_ids(1).await?);
                 pending.replace_storage(table.storage_id, Arc::new(new));
             } else {
                 pending.put(Arc::new(new));
             }
             Ok(Vec::new())
         }
+        Change::Restore(view) => restore(pending, view).map(|()| Vec::new()),
         Change::Close { name, query, populated } => {
             let table = Arc::clone(pending.catalog.relation(name)?);
             let mut new = foreign_key::next(&table);
@@ -88,6 +91,22 @@ pub async fn run(
             }
         }
     }
+}
+
+/// Makes an opened table the materialized view `view` again. The catalog stays as it was, unless the transaction has
+/// changed the view in another way too.
+fn restore(pending: &mut PendingDdl, view: &Table) -> SqlResult<()> {
+    let opened = pending.catalog.by_id(view.id).cloned().ok_or_else(|| SqlError::undefined_table(&view.name))?;
+    let is_committed = pending.changes.expected.get(&view.id) == Some(&view.version);
+    if is_committed && opened.version == view.version + 1 {
+        pending.revert(view);
+        return Ok(());
+    }
+
+    let mut new = foreign_key::next(&opened);
+    new.family.materialized = view.family.materialized;
+    pending.put(Arc::new(new));
+    Ok(())
 }
 
 /// Stores a materialized view's query as a hidden view. `query` is the rest of the statement after the view's name, in

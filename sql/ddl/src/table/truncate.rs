@@ -47,7 +47,7 @@ pub async fn truncate(
 
     for table in tables {
         let mut new = foreign_key::next(&table);
-        new.truncate(gateway.new_ids(1).await?);
+        new.truncate(gateway.draw_storage_id(&pending.catalog, &table.schema).await?);
         // An invalid index is complete for an empty table. As in PostgreSQL, a unique one still needs REINDEX.
         let plain = table.indexes.iter().map(|index| (index.id, index.public || index.unique));
         let computed = table.expression_indexes.iter().map(|index| (index.id, index.public || index.unique));

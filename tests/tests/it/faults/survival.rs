@@ -226,7 +226,8 @@ async fn temporary_tables_end_with_their_process() {
     const COUNT: &str = "SELECT count(*) FROM pg_class WHERE relname = 'scratch'";
     let mut cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.expect("the node serves");
-    client.batch_execute("CREATE TEMP TABLE scratch (id serial)").await.expect("the table is made");
+    // The column's type makes the table known to the cluster.
+    client.batch_execute("CREATE DOMAIN d AS int; CREATE TEMP TABLE scratch (id serial, value d)").await.expect("the table is made");
     assert_eq!(tests::cluster::rows(&client, COUNT).await, "1");
     cluster.kill(0);
     cluster.start(0);

@@ -1,10 +1,12 @@
-//! CREATE and REFRESH MATERIALIZED VIEW. Each runs in one transaction, and fills the view with an ordinary INSERT.
+//! CREATE and REFRESH MATERIALIZED VIEW. Each runs in one transaction, and writes the view with ordinary DML.
 
 use analyzer::ddl::{CreateTableAs, Refresh};
 use catalog::{
+    Table,
     access::Securable,
+    descriptor::IndexDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    name::RelationName,
+    name::{RelationName, quoted},
 };
 use ddl::table::materialized::{self, Change};
 use futures::future::BoxFuture;
@@ -102,21 +104,13 @@ impl Session {
         }
     }
 
-    /// Replaces a materialized view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, two identical rows without NULLs
-    /// fail with 21000 rather than as a unique violation.
-    fn refresh_rows_concurrently(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
-        self.query_first_value(&format!("DELETE FROM {view}"))?;
-        let violation = match self.query_first_value(&format!("INSERT INTO {view} {query}")) {
-            Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => error,
-            other => return other.map(drop),
-        };
+    /// Deletes and inserts the rows in which a materialized view differs from `query`, for REFRESH CONCURRENTLY. As in
+    /// PostgreSQL, two identical rows without NULLs fail with 21000 rather than as a unique violation.
+    fn refresh_rows_concurrently(&mut self, view: &Table, key: &IndexDescriptor, query: &str) -> SqlResult<()> {
+        let is_text_exact = self.settings.show("extra_float_digits")?.parse::<i32>().is_ok_and(|digits| digits > 0);
+        let statement = difference_statement(view, key, query, is_text_exact);
+        let Some(Value::Text(row)) = self.query_first_value(&statement)? else { return Ok(()) };
 
-        // This query runs as the view's owner, so no name may depend on the caller's search path.
-        let duplicates_query = format!(
-            "SELECT ROW(r.*)::pg_catalog.text FROM ({query}) r WHERE ROW(r.*) IS NOT NULL \
-             GROUP BY 1 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1"
-        );
-        let Some(Value::Text(row)) = self.query_first_value(&duplicates_query)? else { return Err(violation) };
         let message = format!(
             "new data for materialized view \"{}\" contains duplicate rows without any null columns",
             view.name
@@ -142,6 +136,7 @@ impl Session {
         })?;
         let shown = RelationName::qualified(&table.schema, &table.name);
 
+        let key = table.public_indexes().find(|index| index.unique).filter(|_| concurrently);
         if concurrently {
             if !with_data {
                 let message = "CONCURRENTLY and WITH NO DATA options cannot be used together";
@@ -151,7 +146,7 @@ impl Session {
                 let message = "CONCURRENTLY cannot be used when the materialized view is not populated";
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            if !table.public_indexes().any(|index| index.unique) {
+            if key.is_none() {
                 let message =
                     format!("cannot refresh materialized view \"{}.{}\" concurrently", table.schema, table.name);
                 let hint =
@@ -175,8 +170,8 @@ impl Session {
         let deferred = self.ensure_open_transaction()?.deferred.lock().count();
         let depth =
             self.settings_editor().enter_security_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
-        let filled = if concurrently {
-            self.refresh_rows_concurrently(&shown, &query).map(|()| 0)
+        let filled = if let Some(key) = key {
+            self.refresh_rows_concurrently(&table, key, &query).map(|()| 0)
         } else if with_data {
             self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], Arguments::default())
                 .await
@@ -197,14 +192,50 @@ impl Session {
         set_table_access_control(&mut self.transaction(), original_protection)?;
 
         // The view's query may have dropped the unique index that CONCURRENTLY requires.
-        let has_key = |view: &catalog::Table| view.indexes.iter().any(|index| index.unique);
+        let has_key = |view: &Table| view.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
             let message = format!("could not find suitable unique index on materialized view \"{}\"", table.name);
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
 
-        let change = Change::Close { name: &shown, query: None, populated: with_data };
+        let change = if concurrently {
+            Change::Restore(&table)
+        } else {
+            Change::Close { name: &shown, query: None, populated: with_data }
+        };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         Ok(count)
     }
+}
+
+/// Returns the statement that makes the rows of `view` those of `query`, which it runs once. If `query` has two identical
+/// rows without NULLs, the statement writes nothing and returns that row.
+///
+/// Rows are compared as text, because some types have no equality, and equal values such as 1.0 and 1.00 may differ. An
+/// old row stays only if it has no NULL in the unique index `key`, so that it stands for one new row. None stays unless
+/// `is_text_exact`, which says that the session prints all digits of floating-point numbers.
+///
+/// The statement runs as the view's owner, so no name in it may depend on the search path.
+fn difference_statement(view: &Table, key: &IndexDescriptor, query: &str, is_text_exact: bool) -> String {
+    let name = RelationName::qualified(&view.schema, &view.name);
+    let key_columns = key.columns.iter().map(|column| format!("new_row.{}", quoted(&view.columns[column.at].name)));
+    let new_key = Vec::from_iter(key_columns).join(", ");
+    let is_same = format!(
+        "ROW(old_row.*)::pg_catalog.text OPERATOR(pg_catalog.=) ROW(new_row.*)::pg_catalog.text \
+         AND pg_catalog.num_nulls({new_key}) OPERATOR(pg_catalog.=) 0 AND {is_text_exact}"
+    );
+
+    // Counting the deleted rows makes the DELETE end before the first row is inserted under one of their keys.
+    format!(
+        "WITH new_rows AS MATERIALIZED ({query}), \
+         duplicate AS MATERIALIZED (SELECT ROW(new_row.*)::pg_catalog.text AS image FROM new_rows new_row \
+             WHERE ROW(new_row.*) IS NOT NULL GROUP BY 1, {new_key} \
+             HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1 LIMIT 1), \
+         deleted AS (DELETE FROM {name} old_row WHERE NOT EXISTS (TABLE duplicate) \
+             AND NOT EXISTS (SELECT FROM new_rows new_row WHERE {is_same}) RETURNING 1), \
+         inserted AS (INSERT INTO {name} SELECT * FROM new_rows new_row WHERE NOT EXISTS (TABLE duplicate) \
+             AND (SELECT pg_catalog.count(*) FROM deleted) OPERATOR(pg_catalog.>=) 0 \
+             AND NOT EXISTS (SELECT FROM {name} old_row WHERE {is_same}) RETURNING 1) \
+         SELECT (TABLE duplicate), (SELECT pg_catalog.count(*) FROM inserted)"
+    )
 }

@@ -60,8 +60,9 @@ impl Session {
     pub(crate) async fn run_on_commit_actions(&mut self) -> SqlResult<()> {
         let catalog = self.snapshot();
         let schema = self.view().temporary_schema();
-        let tables =
-            |action| Vec::from_iter(catalog.tables_with_on_commit(&schema).filter(|table| table.family.on_commit == action));
+        let tables = |action| {
+            Vec::from_iter(catalog.tables_with_on_commit(&schema).filter(|table| table.family.on_commit == action))
+        };
         let mut emptied = tables(OnCommit::DeleteRows);
         let dropped = tables(OnCommit::Drop);
         emptied.retain(|table| table.family.partitioned_by.is_none());
