@@ -14,6 +14,8 @@ use catalog::{
     store::decoding_notes::{self, Note},
 };
 use kv::mvcc::history;
+use pg::Operation;
+use table::toast::has_pointers;
 
 /// One write of a row, or a note.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +39,27 @@ pub struct RowChange {
     pub old: Option<(Bytes, Bytes)>,
     /// The row's key and value after the change; `None` for a DELETE.
     pub new: Option<(Bytes, Bytes)>,
+}
+
+impl RowChange {
+    pub(crate) fn operation(&self) -> Operation {
+        match (&self.old, &self.new) {
+            (None, _) => Operation::Insert,
+            (_, None) => Operation::Delete,
+            _ => Operation::Update,
+        }
+    }
+
+    /// Returns whether the old or the new row has a long value.
+    pub(crate) fn has_long_values(&self) -> bool {
+        self.old.iter().chain(&self.new).any(|(_, value)| has_pointers(value))
+    }
+
+    /// Returns the storage id of the row's table.
+    pub(crate) fn storage_id(&self) -> Option<u64> {
+        let (key, _) = self.new.as_ref().or(self.old.as_ref())?;
+        proto::keyspace::split_prefix(key).map(|(_, storage_id, ..)| storage_id)
+    }
 }
 
 /// One step of a transaction.

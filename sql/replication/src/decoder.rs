@@ -1,4 +1,7 @@
 //! Drives the decoding: reads step after step, and gives each transaction its positions and its catalog.
+//!
+//! The feed has rows with pointers. Their long values are fetched at the commit's timestamp, one row at a time, and only
+//! if they are sent or tested.
 
 use std::time::Duration;
 
@@ -6,12 +9,18 @@ use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use kv::{Client, Clock};
 use proto::Timestamp;
+use table::{
+    memory,
+    read::long_values::memory_for,
+    toast::{detoast_change, detoasted_len},
+};
 
 use crate::{
-    changes::{Assembler, Event},
+    changes::{Assembler, Event, RowChange},
     lsn::{Lsn, LsnAllocator, last_ts_before_ms},
     options::OutputOptions,
     pgoutput::{Encoder, Output},
+    relation::WantedValues,
     sorted_writes::SortedWrite,
     step::{ChangeSource, DecodingStep, FeedCursor},
     values::OutputSettings,
@@ -37,6 +46,21 @@ pub async fn closed_timestamp(client: &Client, clock: &dyn Clock) -> SqlResult<T
             return Ok(closed);
         }
     }
+}
+
+/// Puts the wanted long values into the rows of a change that was committed at `commit_ts`.
+async fn fetch_long_values(
+    client: &Client,
+    commit_ts: Timestamp,
+    change: &mut RowChange,
+    WantedValues { table, old_columns, new_columns }: &WantedValues,
+) -> SqlResult<()> {
+    for (row, wanted_columns) in [(&mut change.old, old_columns), (&mut change.new, new_columns)] {
+        let Some((_, value)) = row else { continue };
+        memory::check_room(memory_for(detoasted_len(table, value, Some(wanted_columns))?))?;
+        *value = detoast_change(client, commit_ts, table, value.clone(), Some(wanted_columns)).await?;
+    }
+    Ok(())
 }
 
 /// Produces the messages of `pgoutput` for the commits of one database, in commit order.
@@ -122,10 +146,10 @@ impl Decoder {
 
             for _ in 0..BATCH_WRITES {
                 let until = step.until;
-                match step.writes.read()?.filter(|sorted| sorted.commit.commit_ts <= until) {
-                    Some(sorted) => self.decode(sorted, &mut step)?,
-                    None => return Ok(self.finish(step, reaches_present)),
-                }
+                let Some(sorted) = step.writes.read()?.filter(|sorted| sorted.commit.commit_ts <= until) else {
+                    return Ok(self.finish(step, reaches_present));
+                };
+                self.decode(sorted, &mut step).await?;
                 if self.encoder.pending_bytes() >= BATCH_BYTES {
                     break;
                 }
@@ -136,7 +160,7 @@ impl Decoder {
         })
     }
 
-    fn decode(&mut self, sorted: SortedWrite, step: &mut DecodingStep) -> SqlResult<()> {
+    async fn decode(&mut self, sorted: SortedWrite, step: &mut DecodingStep) -> SqlResult<()> {
         let SortedWrite { commit, remaining, write } = sorted;
         let transaction = match &mut self.transaction {
             Some(transaction) => transaction,
@@ -160,7 +184,13 @@ impl Decoder {
             }
         }
 
-        for event in self.events.drain(..) {
+        for mut event in self.events.drain(..) {
+            if let Event::Row(change) = &mut event
+                && change.has_long_values()
+                && let Some(wanted_values) = self.encoder.wanted_values(change)?
+            {
+                fetch_long_values(&self.source.client, commit.commit_ts, change, &wanted_values).await?;
+            }
             transaction.has_own_catalog |= matches!(event, Event::Definitions(_));
             self.encoder.encode(event)?;
         }

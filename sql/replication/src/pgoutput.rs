@@ -7,17 +7,16 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use bytes::{Bytes, BytesMut};
 use catalog::{
-    CatalogSnapshot, error::SqlResult, store::decoding_notes, types::values::EPOCH_US, user_types::PastTypes,
+    CatalogSnapshot, error::SqlResult, store::decoding_notes, types::values::EPOCH_US, user_types::TypeScope,
 };
 use pg_walstream::LogicalReplicationMessage as Message;
-use proto::keyspace::split_prefix;
 use table::codec::Xmin;
 
 use crate::{
     changes::{Event, RowChange},
     lsn::{Lsn, TransactionPositions},
     options::OutputOptions,
-    relation::{PublishedRelation, SchemaMessages},
+    relation::{PublishedRelation, SchemaMessages, WantedValues},
     sorted_writes::{CommitId, shared_copy},
     values::{OutputSettings, ValueWriter},
 };
@@ -51,7 +50,7 @@ pub enum Output {
 pub(crate) struct Encoder {
     relations: RelationCache,
     /// The user-defined types of the present catalog, once a change has needed them.
-    types: Option<PastTypes>,
+    types: Option<TypeScope>,
     values: ValueWriter,
     sends_messages: bool,
     stream: MessageStream,
@@ -99,11 +98,20 @@ impl Encoder {
         };
     }
 
+    /// Returns the long values that [`Encoder::encode`] needs inline in the rows of `change`; `None` if it is not sent.
+    pub fn wanted_values(&mut self, change: &RowChange) -> SqlResult<Option<WantedValues>> {
+        let Some(storage_id) = change.storage_id() else { return Ok(None) };
+        self.types().scope(|| match self.relations.get(storage_id, &self.values.settings)? {
+            Some(cached) => cached.relation.wanted_values(change),
+            None => Ok(None),
+        })
+    }
+
     /// Encodes the transaction's next event. Each takes a position, whether or not it is sent.
     pub fn encode(&mut self, event: Event) -> SqlResult<()> {
         match event {
-            Event::Row(change) => self.types().scope(|| self.encode_row(&change))?,
-            Event::Truncate(truncation) => self.types().scope(|| self.encode_truncate(&truncation))?,
+            Event::Row(change) => self.types().call(|| self.encode_row(&change))?,
+            Event::Truncate(truncation) => self.types().call(|| self.encode_truncate(&truncation))?,
             Event::Message(message) if self.sends_messages => self.message(message)?,
             Event::Message(_) => {}
             Event::Definitions(definitions) => {
@@ -136,13 +144,12 @@ impl Encoder {
         std::mem::take(&mut self.stream.pending)
     }
 
-    fn types(&mut self) -> PastTypes {
-        self.types.get_or_insert_with(|| PastTypes::new(&self.relations.catalog)).clone()
+    fn types(&mut self) -> TypeScope {
+        self.types.get_or_insert_with(|| TypeScope::of_past(&self.relations.catalog)).clone()
     }
 
     fn encode_row(&mut self, change: &RowChange) -> SqlResult<()> {
-        let prefix = change.new.as_ref().or(change.old.as_ref()).and_then(|(key, _)| split_prefix(key));
-        let Some((_, storage_id, ..)) = prefix else { return Ok(()) };
+        let Some(storage_id) = change.storage_id() else { return Ok(()) };
         let Some(cached) = self.relations.get(storage_id, &self.values.settings)? else { return Ok(()) };
         if let Some(message) = &cached.relation.message(change, &mut self.values)? {
             self.stream.push_schema_messages(cached);
@@ -191,7 +198,7 @@ struct RelationCache {
     catalog: CatalogSnapshot,
     publications: Vec<String>,
     /// By storage id; `None` for a table that is not sent.
-    by_storage: BTreeMap<u32, Option<CachedRelation>>,
+    by_storage: BTreeMap<u64, Option<CachedRelation>>,
 }
 
 struct CachedRelation {
@@ -201,7 +208,7 @@ struct CachedRelation {
 }
 
 impl RelationCache {
-    fn get(&mut self, storage_id: u32, settings: &OutputSettings) -> SqlResult<Option<&mut CachedRelation>> {
+    fn get(&mut self, storage_id: u64, settings: &OutputSettings) -> SqlResult<Option<&mut CachedRelation>> {
         let cached = match self.by_storage.entry(storage_id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(place) => {

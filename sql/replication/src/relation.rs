@@ -15,9 +15,9 @@ use pg::Operation;
 use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage as Message, TupleData};
 use table::{
     codec::{Pointers, TableCodec, row::StoredValue},
+    expression::{DEFAULT_SETTINGS, Expression},
     read::long_values::column_flags,
     toast::has_pointers,
-    expression::{DEFAULT_SETTINGS, Expression},
 };
 
 use crate::{

@@ -67,6 +67,7 @@ impl ValueWriter {
         let pg_type = column_type.pg_type;
         let bytes: &[u8] = match datum {
             Datum::Null => return Ok(ColumnData::null()),
+            Datum::Toasted(_) => return Err(SqlError::internal("a long value was to be sent before it was fetched")),
             Datum::Text(text) if pg_type != PgType::Bpchar => text.as_bytes(),
             _ if self.is_binary => {
                 self.binary.clear();

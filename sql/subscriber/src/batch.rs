@@ -30,11 +30,11 @@ use replication::subscription::stream::RowChange;
 use session::{HostScope, Session, SessionEvaluator};
 use table::{
     codec::{Pointers, table::is_short},
-    read::long_values::{Detoaster, decode_fetching},
-    toast::has_pointers,
     constraint::{self, ConstraintEnforcer, ConstraintState, Event, EventKind, EventQueue, TriggerEvent},
     counters::Counter,
+    read::long_values::{Detoaster, decode_fetching},
     reader::Reader,
+    toast::has_pointers,
     write::{ConflictCheck, PendingKeys, RowWriter, recorder::record_updates, target::Change},
 };
 

@@ -24,8 +24,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
-    RelationId,
-    TableDescriptor,
+    RelationId, TableDescriptor,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult},
     garbage, store,
@@ -35,7 +34,10 @@ use kv::{Client, ScanOptions, SubstituteSnapshot, Txn};
 use pg::Value;
 use proto::{KeyRange, Timestamp};
 
-use crate::{codec::TableCodec, read::long_values::{Detoaster, column_flags}};
+use crate::{
+    codec::TableCodec,
+    read::long_values::{Detoaster, column_flags},
+};
 
 /// Number of hash buckets for comparing a table's rows before and after a rewrite. The buckets take 4 MiB in total. All
 /// rows of a bucket that differs are loaded into memory, so more buckets mean fewer loaded rows.

@@ -22,6 +22,7 @@ use datafusion_proto::{
 };
 use prost::Message;
 use proto::{Timestamp, wire};
+use table::read::rows::RowShape;
 
 use crate::{
     binder::wire as functions,
@@ -172,7 +173,8 @@ impl PlanCodec {
     }
 
     fn decode_scan(&self, message: ScanMessage, task: &TaskContext) -> Result<RegionScan> {
-        let (rows, _) = decode_spec(&message.spec)?;
+        let (table, positions) = decode_spec(&message.spec)?;
+        let rows = RowShape::new(&table, positions);
         let fields = rows.schema().fields().iter().zip(message.column_names);
         let schema =
             Arc::new(Schema::new(Vec::from_iter(fields.map(|(field, name)| (**field).clone().with_name(name)))));
@@ -247,6 +249,11 @@ impl PhysicalExtensionCodec for PlanCodec {
             return not_impl_err!("the operator {} on other nodes", node.name());
         }
 
+        // Another node does not know the session's user-defined types.
+        if export.iter().flat_map(|export| &export.type_oids).any(|oid| pg::oids::is_user_defined(*oid)) {
+            return not_impl_err!("the export of a user-defined type on other nodes");
+        }
+
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
         bytes.extend(OperatorMessage { scan, export, join_can_spill, is_probe_slicer, barrier }.encode_to_vec());
         Ok(())
@@ -262,7 +269,7 @@ impl PhysicalExtensionCodec for PlanCodec {
         match (OperatorMessage::decode(bytes).map_err(|_| malformed_error())?, inputs) {
             (OperatorMessage { scan: Some(scan), .. }, []) => Ok(Arc::new(self.decode_scan(scan, task)?)),
             (OperatorMessage { export: Some(ExportMessage { spec, type_oids, type_mods }), .. }, [input]) => {
-                let column = |(oid, type_mod)| Some(ColumnType { pg_type: PgType::of_column(oid)?, type_mod });
+                let column = |(oid, type_mod)| Some(ColumnType { pg_type: PgType::from_oid(oid)?, type_mod });
                 let types = type_oids.into_iter().zip(type_mods).map(column).collect::<Option<_>>();
                 Ok(Arc::new(ParquetExport::new(Arc::clone(input), spec, types.ok_or_else(malformed_error)?)?))
             }

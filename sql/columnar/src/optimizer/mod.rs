@@ -42,6 +42,8 @@ use crate::{
 /// The widest rows that are joined, in bytes. A join copies a row for each match, thousands at a time, and no memory pool
 /// counts those copies.
 const MOST_JOINED_ROW_BYTES: u64 = 2048;
+/// The widest rows that are sorted, grouped or exchanged, in bytes. Those operators gather thousands of rows for a batch.
+const MOST_GATHERED_ROW_BYTES: u64 = 32 << 10;
 
 /// Returns whether the plan only filters and projects the rows of one table, or of its partitions.
 pub fn is_plain_scan(plan: &LogicalPlan) -> bool {
@@ -61,8 +63,11 @@ fn optimize(plan: LogicalPlan, shared_plans: &mut SharedPlans) -> Result<Logical
     let plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;
     let plan = columns::prune(plan)?;
 
+    if !is_plain_scan(&plan) && has_wide_scan(&plan, MOST_GATHERED_ROW_BYTES)? {
+        return not_impl_err!("a query of long values, over columns,");
+    }
     plan.apply(|node| {
-        if matches!(node, LogicalPlan::Join(_)) && has_wide_scan(node)? {
+        if matches!(node, LogicalPlan::Join(_)) && has_wide_scan(node, MOST_JOINED_ROW_BYTES)? {
             return not_impl_err!("a join of very wide rows, over columns,");
         }
         Ok(TreeNodeRecursion::Continue)
@@ -91,11 +96,11 @@ fn optimize_operands(node: LogicalPlan, shared_plans: &mut SharedPlans) -> Resul
     })
 }
 
-/// Returns whether `plan`, or a WITH query that it reads, scans rows that are too wide for a join.
-fn has_wide_scan(plan: &LogicalPlan) -> Result<bool> {
+/// Returns whether `plan`, or a WITH query that it reads, scans rows of more than `max_row_bytes` on average.
+fn has_wide_scan(plan: &LogicalPlan, max_row_bytes: u64) -> Result<bool> {
     plan.exists(|node| match (node, Subplan::of(node)) {
-        (LogicalPlan::TableScan(scan), _) => Ok(estimate::row_bytes(scan) > MOST_JOINED_ROW_BYTES),
-        (_, Some(Subplan { source: SubplanSource::Shared(query), .. })) => has_wide_scan(query),
+        (LogicalPlan::TableScan(scan), _) => Ok(estimate::row_bytes(scan) > max_row_bytes),
+        (_, Some(Subplan { source: SubplanSource::Shared(query), .. })) => has_wide_scan(query, max_row_bytes),
         _ => Ok(false),
     })
 }

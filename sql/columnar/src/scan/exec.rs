@@ -8,7 +8,7 @@ use arrow::{
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use bytes::Bytes;
-use catalog::{Table, error::SqlError, oids};
+use catalog::{Table, TableDescriptor, error::SqlError, oids};
 use datafusion::{
     common::{DataFusionError, Result, tree_node::TreeNodeRecursion},
     execution::{SendableRecordBatchStream, TaskContext},
@@ -28,7 +28,11 @@ use proto::{KeyRange, StoreId};
 use table::{
     codec::row::StoredValue,
     counters::Counter,
-    read::{rows::RowShape, scan_spec::ScanSpec},
+    read::{
+        long_values::{Detoaster, column_flags},
+        rows::RowShape,
+        scan_spec::ScanSpec,
+    },
     reader::Reader,
 };
 
@@ -287,23 +291,33 @@ type NumberedPage = (ScanChunk, usize, i64);
 struct PartitionReader {
     scan: RegionScan,
     txn: kv::Txn,
+    table: TableDescriptor,
+    /// For each column of `table`, whether the scan reads it.
+    wanted_columns: Vec<bool>,
     row_shape: Arc<RowShape>,
     intervals: Vec<proto::wire::Interval>,
 }
 
-/// Returns the decoder of the rows that an encoded [`ScanSpec`] describes, and the ids of its columns.
-pub fn decode_spec(spec: &Bytes) -> Result<(RowShape, Vec<u32>)> {
+/// Returns the table that an encoded [`ScanSpec`] describes, and the positions of the columns to read.
+pub fn decode_spec(spec: &Bytes) -> Result<(TableDescriptor, Vec<usize>)> {
     let spec = ScanSpec::decode(spec.clone()).map_err(|error| DataFusionError::External(error.into()))?;
-    let ids = spec.wanted_ids().collect();
-    Ok((spec.shape().map_err(DataFusionError::Internal)?, ids))
+    spec.into_table().map_err(DataFusionError::Internal)
 }
 
 impl PartitionReader {
     fn new(scan: &RegionScan) -> Result<Self> {
-        let (row_shape, column_ids) = decode_spec(&scan.shape.spec)?;
+        let (table, positions) = decode_spec(&scan.shape.spec)?;
+        let column_ids = Vec::from_iter(positions.iter().map(|at| table.columns[*at].id));
+        let wanted_columns = column_flags(&table, positions.iter().copied());
+        let row_shape = Arc::new(RowShape::new(&table, positions));
+
         let txn = scan.txn.counting(&scan.round_trips);
         let intervals = scan.shape.predicate.intervals(&column_ids);
-        Ok(PartitionReader { scan: scan.clone(), txn, row_shape: Arc::new(row_shape), intervals })
+        Ok(PartitionReader { scan: scan.clone(), txn, table, wanted_columns, row_shape, intervals })
+    }
+
+    fn detoaster(&self) -> Detoaster<'_> {
+        Detoaster { txn: &self.txn, table: &self.table, wanted_columns: Some(&self.wanted_columns) }
     }
 
     fn page_of_rows<'a>(
@@ -320,12 +334,18 @@ impl PartitionReader {
     }
 
     fn read_points(self: Arc<Self>, keys: &[Bytes]) -> impl Stream<Item = Result<NumberedPage>> + Send + use<> {
-        stream::iter(Vec::from_iter(keys.chunks(POINTS_PER_BATCH).map(<[Bytes]>::to_vec))).then(move |keys| {
-            let reader = Arc::clone(&self);
-            async move {
+        let key_batches = Vec::from_iter(keys.chunks(POINTS_PER_BATCH).map(<[Bytes]>::to_vec)).into_iter();
+        let start = (key_batches, Vec::<(Bytes, Bytes)>::new(), self);
+        stream::try_unfold(start, |(mut key_batches, mut pending_rows, reader)| async move {
+            if pending_rows.is_empty() {
+                let Some(keys) = key_batches.next() else { return Ok(None) };
                 let values = reader.txn.get_many(&keys).await.map_err(|error| external(SqlError::from(error)))?;
-                reader.page_of_rows(keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?))), 0)
+                pending_rows.extend(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))));
             }
+
+            let rows = reader.detoaster().batch(&mut pending_rows).await.map_err(external)?;
+            let page = reader.page_of_rows(rows.iter().map(|(key, value)| (key, value)), 0)?;
+            Ok(Some((page, (key_batches, pending_rows, reader))))
         })
     }
 
@@ -342,13 +362,13 @@ impl PartitionReader {
             ..Default::default()
         });
 
-        stream::try_unfold((scan, self), move |(mut scan, reader)| async move {
-            let page = match scan.next_page().await.map_err(|error| external(SqlError::from(error)))? {
+        stream::try_unfold((scan, Vec::new(), self), move |(mut scan, mut pending_rows, reader)| async move {
+            let page = match reader.detoaster().next_page(&mut scan, &mut pending_rows).await.map_err(external)? {
                 None => return Ok(None),
                 Some(kv::Page { chunk: Some(chunk), row_count, .. }) => (chunk, row_count as usize, number),
                 Some(page) => reader.page_of_rows(page.rows.iter().map(|(key, value)| (key, value)), number)?,
             };
-            Ok(Some((page, (scan, reader))))
+            Ok(Some((page, (scan, pending_rows, reader))))
         })
     }
 

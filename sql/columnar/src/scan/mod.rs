@@ -10,7 +10,8 @@
 //!
 //! [`RegionTable`] represents the table at planning time, and [`exec::RegionScan`] is the leaf of the physical plan.
 //! [`store::RowScan`] runs on the stores. A key range in which the transaction has uncommitted writes is decoded by the
-//! scan instead, so that it sees those writes.
+//! scan instead, so that it sees those writes. So is a page with a long value in a scanned column, whose chunks may lie
+//! in another region: the store returns its rows, and the scan fetches the values in batches of bounded size.
 //!
 //! Only conditions on the primary key become key [`bounds`]. If another index is cheaper, the planner uses the row
 //! executor.
@@ -129,7 +130,7 @@ impl TableProvider for RegionTable {
         let bounds = bounds::CompiledBounds::new(&filters, &self.renamed_table, state)?;
         let mut shape = self.shape(state, projection, &filters)?;
         shape.limit = limit.filter(|_| shape.predicate.is_empty());
-        shape.counted_table = bounds.is_all().then(|| oids::of(table.id));
+        shape.counted_table = bounds.is_all().then(|| table.id);
 
         let txn = reader.txn(table.storage_id).clone();
         let mut parts = Vec::new();

@@ -15,6 +15,8 @@ use pg::tree::{LockStrength, WaitPolicy};
 use planner::plan::{LockReadAhead, LockRows, LockedTable};
 use table::{
     dead_rows::is_dead,
+    read::long_values::Detoaster,
+    toast::has_pointers,
     write::locking::{RowVersion, concurrent_change, known_version, lock_error},
 };
 
@@ -252,7 +254,12 @@ impl LockRowsState {
             match version {
                 RowVersion::Unchanged => {}
                 RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
-                RowVersion::Updated(key, value) => {
+                RowVersion::Updated(key, mut value) => {
+                    if lock.mode == RowLockMode::KeyShare && has_pointers(&value) {
+                        let txn = session.reader.txn(member.storage_id);
+                        let detoaster = Detoaster { txn, table: member, wanted_columns: None };
+                        value = execution.wait(Box::pin(detoaster.key_shared_row(&key)))?;
+                    }
                     self.input_buffer.replace(&node.input, &table.row, member, &key, &value, execution)?;
                     has_changed = true;
                 }

@@ -13,6 +13,7 @@ use pg::{Value, eval};
 use planner::plan::{ColumnId, Node, RecheckStep, RowIdentity, ScanColumn};
 use table::{
     codec::locator::Locator,
+    read::long_values::decode_fetching,
     write::{Target, locking::concurrent_change},
 };
 
@@ -155,14 +156,22 @@ impl RowBuffer {
         self.last_input_row.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
 
         let target = Target::of(member);
-        let row = target.codec.decode(key, value)?;
+        let read_columns = || identity.columns.iter().filter(|(register, _)| input.output.contains(register));
+        // A partition may order its columns differently, so they are matched by name.
+        let position_in_member = |column: &ScanColumn| match column {
+            ScanColumn::Column(position) => member.position(&identity.table.columns[*position].name),
+            _ => None,
+        };
+        let positions = Vec::from_iter(read_columns().filter_map(|(_, column)| position_in_member(column)));
+        let txn = execution.state.reader.txn(member.storage_id);
+        let row = execution.wait(decode_fetching(txn, member, &target.codec, (&key[..], value), &positions))?;
+
         let mut keeps_ctid = false;
         let mut has_changed = false;
-        for (register, column) in identity.columns.iter().filter(|(register, _)| input.output.contains(register)) {
+        for (register, column) in read_columns() {
             let value = match column {
-                ScanColumn::Column(position) => {
-                    // A partition may order its columns differently, so they are matched by name.
-                    let Some(position) = member.position(&identity.table.columns[*position].name) else { continue };
+                ScanColumn::Column(_) => {
+                    let Some(position) = position_in_member(column) else { continue };
                     values::value(&row[position], member.columns[position].column_type)?
                 }
                 ScanColumn::Ctid => Locator::of(member, &target.codec, key, value)?.value(),

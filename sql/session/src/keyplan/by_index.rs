@@ -105,6 +105,8 @@ pub struct IndexRead {
     entry_source: IndexEntrySource,
     /// Keys of rows that have not been fetched.
     unfetched_row_keys: VecDeque<Bytes>,
+    /// The stored rows that have been fetched, but whose long values have not.
+    pending_rows: Vec<(Bytes, Bytes)>,
     /// The remaining LIMIT; `None` if there is none.
     remaining_limit: Option<usize>,
     params: Vec<Datum>,
@@ -149,6 +151,7 @@ impl IndexRead {
             txn,
             entry_source: entries,
             unfetched_row_keys: VecDeque::new(),
+            pending_rows: Vec::new(),
             remaining_limit,
             params: state.params.to_vec(),
             now_us: state.now_us,
@@ -161,10 +164,29 @@ impl IndexRead {
         if matches!(&*self.plan, KeyPlan::Read(read) if read.is_index_only) {
             return self.next_index_only_batch().await;
         }
-        // Stop at the LIMIT. Otherwise read more index entries once the rows of the earlier ones are all fetched.
-        if self.remaining_limit == Some(0) || (self.unfetched_row_keys.is_empty() && !self.read_more_row_keys().await?)
-        {
+        if self.remaining_limit == Some(0) || (self.pending_rows.is_empty() && !self.read_more_rows().await?) {
             return Ok(None);
+        }
+
+        let (read, _) = as_index_read_plan(&self.plan)?;
+        let stored_rows = read.selector().next_batch(&self.txn, &mut self.pending_rows).await?;
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
+        let mut rows = Rows::default();
+        for (key, value) in &stored_rows {
+            if self.remaining_limit.is_some_and(|left| rows.count == left) {
+                break;
+            }
+            project(read, [(key, value)], &env, &mut rows)?;
+        }
+
+        self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
+        Ok(Some(rows))
+    }
+
+    /// Reads the rows of the next index entries into `pending_rows`. Returns `false` if there are no more.
+    async fn read_more_rows(&mut self) -> SqlResult<bool> {
+        if self.unfetched_row_keys.is_empty() && !self.read_more_row_keys().await? {
+            return Ok(false);
         }
 
         let count = fetch_batch_size(self.remaining_limit);
@@ -175,15 +197,9 @@ impl IndexRead {
             many => self.txn.get_many(many).await?,
         };
 
-        let (read, _) = as_index_read_plan(&self.plan)?;
-        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
-        let mut rows = Rows::default();
-        for (key, value) in keys.iter().zip(stored_rows) {
-            if self.remaining_limit.is_some_and(|left| rows.count == left) {
-                break;
-            }
+        for (key, value) in keys.into_iter().zip(stored_rows) {
             match value {
-                Some(value) => project(read, [(key, &value)], &env, &mut rows)?,
+                Some(value) => self.pending_rows.push((key, value)),
                 // If this transaction has written anything, it may have deleted the row after its index entry was read.
                 // That is not corruption.
                 None if self.txn.write_count() > 0 => {}
@@ -191,8 +207,14 @@ impl IndexRead {
             }
         }
 
-        self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
-        Ok(Some(rows))
+        // Spare rows would cost their long values.
+        let (read, _) = as_index_read_plan(&self.plan)?;
+        if let Some(left) = self.remaining_limit.filter(|_| read.selection.filter.is_none()) {
+            self.pending_rows.truncate(left);
+        }
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
+        read.selector().discard_rejected_rows(&mut self.pending_rows, &env);
+        Ok(true)
     }
 
     /// Computes the next batch of rows of an index-only scan; `None` at the end.

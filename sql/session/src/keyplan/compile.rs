@@ -594,8 +594,30 @@ fn compile_update_or_delete(
         None => None,
     };
     let params = compiler.params.finish()?;
-    let plan = ModifyPlan { target: Target::new(table.clone()), selection, assignments, returning };
+    let target = Target::new(table.clone());
+    let needed_columns = columns_read_by_change(&target, &selection, assignments.as_deref(), returning.as_ref());
+    let plan = ModifyPlan { target, selection, assignments, needed_columns, returning };
     Ok(CompiledPlan { plan: KeyPlan::Modify(plan), params })
+}
+
+/// Returns for each column whether an UPDATE, or without `assignments` a DELETE, reads its old value.
+fn columns_read_by_change(
+    target: &Target,
+    selection: &Selection,
+    assignments: Option<&[(usize, Scalar)]>,
+    returning: Option<&Projection>,
+) -> Vec<bool> {
+    let assigned_columns = assignments.map(|assignments| Vec::from_iter(assignments.iter().map(|(at, _)| *at)));
+    let mut needed_columns = target.columns_read_by_write(assigned_columns.as_deref());
+
+    let new_values = assignments.into_iter().flatten().map(|(_, scalar)| scalar);
+    for scalar in new_values.chain(&selection.filter) {
+        mark(scalar, &mut needed_columns);
+    }
+    if let Some(returning) = returning {
+        returning.mark_columns(&mut needed_columns);
+    }
+    needed_columns
 }
 
 /// Returns whether a key plan can lock or change the selected rows; otherwise the executor must. A lookup of several

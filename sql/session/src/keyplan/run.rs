@@ -28,6 +28,7 @@ use super::{
     by_index::{self, IndexRead, index_scan_range},
     execution_state::ExecutionState,
     hint::HintedLookup,
+    long_values::{DecodedRow, RowSelector},
     returning::Projection,
     stored::StoredRows,
 };
@@ -45,7 +46,7 @@ pub struct Rows {
 pub enum Read {
     /// All result rows of a read by point lookups.
     Rows(Rows),
-    /// A scan of a primary key range.
+    /// A scan of a primary key range, or the rows of point lookups if they have long values.
     Range(Box<RangeScan>),
     /// A read through a secondary index.
     Index(Box<IndexRead>),
@@ -183,7 +184,7 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
     let needs_snapshot = read.selection.index.is_some() || (read.lock.is_some() && read.selection.filter.is_some());
     if needs_snapshot
         && limit != Some(0)
-        && let Some(lookup) = HintedLookup::new(&read.target, &read.selection, state)
+        && let Some(lookup) = HintedLookup::new(read.selector(), state)
         && let Some(row) = Box::pin(read_via_replica_guess(read, lookup)).await?
     {
         return eval_returning(Some(&read.projection), &[row], state).map(Read::Rows);
@@ -209,6 +210,10 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
                 many => txn.get_many(many).await?,
             };
 
+            if values.iter().flatten().any(|value| !matches!(read.needs_detoast(value), Ok(false))) {
+                return Box::pin(stream_long_rows(plan, state, txn, keys, values)).await;
+            }
+
             let mut rows = Rows::default();
             let stored_rows = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
             project(read, stored_rows, &env, &mut rows)?;
@@ -222,20 +227,34 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
             // To a scan, a limit of 0 means no limit.
             let options =
                 ScanOptions { range, limit: limit.unwrap_or(0), reverse: read.reverse, ..ScanOptions::default() };
-            Ok(Read::Range(Box::new(RangeScan {
-                plan: Arc::clone(plan),
-                scan: txn.scan(options),
-                params: state.params.to_vec(),
-                now_us: state.now_us,
-                format_settings: state.settings.clone(),
-            })))
+            let mut range_scan = RangeScan::new(plan, state, txn);
+            range_scan.scan = Some(range_scan.txn.scan(options));
+            Ok(Read::Range(range_scan))
         }
     }
 }
 
+/// Returns the rows of point lookups as a stream, which fetches their long values in batches.
+async fn stream_long_rows(
+    plan: &Arc<KeyPlan>,
+    state: &ExecutionState<'_>,
+    txn: &Txn,
+    keys: Vec<Bytes>,
+    mut values: Vec<Option<Bytes>>,
+) -> SqlResult<Read> {
+    // A version that was read without a snapshot may lose its chunks at any moment.
+    if txn.read_ts_taken().is_none() {
+        values = txn.get_many(&keys).await?;
+    }
+
+    let mut range_scan = RangeScan::new(plan, state, txn);
+    range_scan.queue_rows(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect());
+    Ok(Read::Range(range_scan))
+}
+
 async fn read_via_replica_guess(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let Some(clause) = &plan.lock else { return lookup.read_row_guessed_from_replica().await };
-    Ok(lookup.lock_row_guessed_from_replica(|_, _| Some(clause.mode)).await?.map(|(_, row)| row))
+    Ok(lookup.lock_row_guessed_from_replica(|_| Some(clause.mode)).await?.map(|row| row.datums))
 }
 
 /// Locks the rows under `keys` and returns their projections, for SELECT … FOR UPDATE and the like.
@@ -253,8 +272,7 @@ async fn select_locking_rows(
         Ok(keys.into_iter().zip(rows).collect())
     };
     let locked_rows = lock_rows(
-        &plan.target,
-        &plan.selection,
+        plan.selector(),
         state,
         txn,
         keys,
@@ -264,8 +282,8 @@ async fn select_locking_rows(
     .await?;
 
     let mut rows = Rows { count: locked_rows.len(), datums: Vec::new() };
-    for (_, row) in &locked_rows {
-        plan.projection.eval(&state.env(row), &mut rows.datums)?;
+    for row in &locked_rows {
+        plan.projection.eval(&state.env(&row.datums), &mut rows.datums)?;
     }
     Ok(rows)
 }
@@ -281,27 +299,58 @@ pub enum RangePage {
 /// A range scan in progress.
 pub struct RangeScan {
     plan: Arc<KeyPlan>,
-    scan: Scan,
+    txn: Txn,
+    /// `None` if `pending_rows` are all the rows.
+    scan: Option<Scan>,
+    /// The stored rows that have been read, but whose long values have not.
+    pending_rows: Vec<(Bytes, Bytes)>,
     params: Vec<Datum>,
     now_us: i64,
     format_settings: FormatSettings,
 }
 
 impl RangeScan {
+    /// Creates a scan without rows.
+    fn new(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>, txn: &Txn) -> Box<Self> {
+        Box::new(RangeScan {
+            plan: Arc::clone(plan),
+            // The transaction may delete a row's long values between two fetches from this portal.
+            txn: txn.as_statement(),
+            scan: None,
+            pending_rows: Vec::new(),
+            params: state.params.to_vec(),
+            now_us: state.now_us,
+            format_settings: state.settings.clone(),
+        })
+    }
+
+    fn queue_rows(&mut self, mut rows: Vec<(Bytes, Bytes)>) {
+        if let KeyPlan::Read(plan) = &*self.plan {
+            let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
+            plan.selector().discard_rejected_rows(&mut rows, &env);
+        }
+        self.pending_rows = rows;
+    }
+
     /// Returns the next batch of the scan's rows; `None` at the end of the range.
     pub async fn next(&mut self) -> SqlResult<Option<RangePage>> {
-        let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+        if self.pending_rows.is_empty() {
+            let Some(scan) = &mut self.scan else { return Ok(None) };
+            let Some(page) = scan.next_page().await? else { return Ok(None) };
+            self.queue_rows(page.rows);
+        }
         let KeyPlan::Read(plan) = &*self.plan else { return Ok(None) };
+        let stored_rows = plan.selector().next_batch(&self.txn, &mut self.pending_rows).await?;
 
         // Plain columns without a filter need no evaluation, so their rows stay undecoded until they are sent.
         if let Some(columns) = plan.projection.plain_columns().filter(|_| plan.selection.filter.is_none()) {
-            let rows = StoredRows::new(Arc::clone(&self.plan), columns.collect(), page.rows);
+            let rows = StoredRows::new(Arc::clone(&self.plan), columns.collect(), stored_rows);
             return Ok(Some(RangePage::Stored(rows)));
         }
 
         let mut rows = Rows::default();
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
-        project(plan, page.rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
+        project(plan, stored_rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
         Ok(Some(RangePage::Computed(rows)))
     }
 }
@@ -381,14 +430,12 @@ async fn run_update_or_delete(plan: &ModifyPlan, state: &ExecutionState<'_>) -> 
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
-fn compute_row_changes(
-    plan: &ModifyPlan,
-    state: &ExecutionState<'_>,
-    rows: Vec<(Bytes, Vec<Datum>)>,
-) -> SqlResult<Vec<Change>> {
+fn compute_row_changes(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<DecodedRow>) -> SqlResult<Vec<Change>> {
     let txn = state.reader.txn(plan.target.table.storage_id);
-    let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
-        let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
+    let change = |DecodedRow { key: old_key, datums: mut row, pointers: old_pointers }| {
+        let Some(assignments) = &plan.assignments else {
+            return Ok(Change { old_key, old: Vec::new(), row, old_pointers });
+        };
 
         // Keep the old values that the write needs later, before the assignments overwrite them.
         let old = plan.target.kept(txn, &row);
@@ -399,7 +446,7 @@ fn compute_row_changes(
         for ((at, _), value) in assignments.iter().zip(values) {
             row[*at] = value;
         }
-        Ok(Change { old_key, old, row })
+        Ok(Change { old_key, old, row, old_pointers })
     };
     rows.into_iter().map(change).collect()
 }
@@ -413,11 +460,7 @@ pub(super) fn assigns_key_column(plan: &ModifyPlan) -> bool {
 
 /// Returns the mode in which an UPDATE or DELETE locks `rows`. They matter only to an UPDATE of a key column, which
 /// needs a stronger lock if the value really changes.
-fn write_lock_mode(
-    plan: &ModifyPlan,
-    state: &ExecutionState<'_>,
-    rows: Vec<(Bytes, Vec<Datum>)>,
-) -> SqlResult<RowLockMode> {
+fn write_lock_mode(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<DecodedRow>) -> SqlResult<RowLockMode> {
     if !assigns_key_column(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
@@ -426,11 +469,7 @@ fn write_lock_mode(
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
 /// its row speculatively.
-async fn rows_to_change(
-    plan: &ModifyPlan,
-    state: &ExecutionState<'_>,
-    txn: &Txn,
-) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
+async fn rows_to_change(plan: &ModifyPlan, state: &ExecutionState<'_>, txn: &Txn) -> SqlResult<Vec<DecodedRow>> {
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
     };
@@ -438,18 +477,17 @@ async fn rows_to_change(
     // A statement that would first read its row at a snapshot may lock it in one round trip instead. For that it
     // guesses the row from a hint: this node's own, possibly stale, replica.
     if (plan.selection.filter.is_some() || assigns_key_column(plan))
-        && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, state)
-        && let Some(row) = Box::pin(lookup.lock_row_guessed_from_replica(|key, row| {
-            write_lock_mode(plan, state, vec![(key.clone(), row.to_vec())]).ok()
-        }))
-        .await?
+        && let Some(lookup) = HintedLookup::new(plan.selector(), state)
+        && let Some(row) =
+            Box::pin(lookup.lock_row_guessed_from_replica(|row| write_lock_mode(plan, state, vec![row.clone()]).ok()))
+                .await?
     {
         return Ok(vec![row]);
     }
 
     let keys = resolve_primary_keys(points, &plan.selection, &plan.target, txn, &state.env(&[])).await?;
     let Some(locking) = state.locking(plan.target.table.storage_id) else {
-        return read_rows_at_snapshot(&plan.target, &plan.selection, state, txn, keys).await;
+        return read_rows_at_snapshot(plan.selector(), state, txn, keys).await;
     };
 
     // Try to read the row from a local follower without locking it; the commit then verifies that it was current. Do
@@ -459,12 +497,12 @@ async fn rows_to_change(
         && !assigns_key_column(plan)
         && let Some(value) = Box::pin(txn.get_speculative(key)).await
     {
-        return Ok(vec![(key.clone(), plan.target.codec.decode(key, &value)?)]);
+        return Ok(vec![plan.selector().fetch(txn, key.clone(), value).await?]);
     }
 
     // The lock mode for an assignment to a key column depends on whether the value changes, so read the rows first.
     let visible_rows = if assigns_key_column(plan) {
-        Box::pin(read_rows_at_snapshot(&plan.target, &plan.selection, state, txn, keys.clone())).await?
+        Box::pin(read_rows_at_snapshot(plan.selector(), state, txn, keys.clone())).await?
     } else {
         Vec::new()
     };
@@ -478,16 +516,7 @@ async fn rows_to_change(
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
-    lock_rows(
-        &plan.target,
-        &plan.selection,
-        state,
-        txn,
-        keys,
-        RowLockOptions { mode, wait_policy: OnLocked::Wait },
-        lock,
-    )
-    .await
+    lock_rows(plan.selector(), state, txn, keys, RowLockOptions { mode, wait_policy: OnLocked::Wait }, lock).await
 }
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
@@ -527,7 +556,7 @@ async fn check_constraints_then_wait_for_locks(
         Err(blocked_key) => blocked_key,
     };
 
-    let visible_rows = read_rows_at_snapshot(&plan.target, &plan.selection, state, txn, keys.to_vec()).await?;
+    let visible_rows = read_rows_at_snapshot(plan.selector(), state, txn, keys.to_vec()).await?;
     // Check only the rows up to the blocked one, which a row-by-row UPDATE would have reached before its wait.
     for change in compute_row_changes(plan, state, visible_rows)?.iter().filter(|change| change.old_key <= blocked_key)
     {
@@ -538,12 +567,11 @@ async fn check_constraints_then_wait_for_locks(
 
 /// Returns the rows under `keys` that the snapshot sees and that pass the WHERE filter.
 async fn read_rows_at_snapshot(
-    target: &Target,
-    selection: &Selection,
+    selector: RowSelector<'_>,
     state: &ExecutionState<'_>,
     txn: &Txn,
     keys: Vec<Bytes>,
-) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
+) -> SqlResult<Vec<DecodedRow>> {
     let values = match keys.as_slice() {
         [] => Vec::new(),
         [one] => vec![txn.get(one).await?],
@@ -553,9 +581,9 @@ async fn read_rows_at_snapshot(
     let mut rows = Vec::with_capacity(keys.len());
     for (key, value) in keys.into_iter().zip(values) {
         let Some(value) = value else { continue };
-        let row = target.codec.decode(&key, &value)?;
-        if passes_filter(selection, &state.env(&row))? {
-            rows.push((key, row));
+        let row = selector.fetch(txn, key, value).await?;
+        if passes_filter(selector.selection, &state.env(&row.datums))? {
+            rows.push(row);
         }
     }
     Ok(rows)
@@ -572,21 +600,21 @@ struct RowLockOptions {
 /// With a filter, or under REPEATABLE READ or SERIALIZABLE, the rows are first read at the snapshot. Only those that
 /// match there are locked, so the others cause no lock wait.
 async fn lock_rows<L>(
-    target: &Target,
-    selection: &Selection,
+    selector: RowSelector<'_>,
     state: &ExecutionState<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
     RowLockOptions { mode, wait_policy: on_locked }: RowLockOptions,
     lock: impl FnOnce(Vec<Bytes>) -> L,
-) -> SqlResult<Vec<(Bytes, Vec<Datum>)>>
+) -> SqlResult<Vec<DecodedRow>>
 where
     L: Future<Output = SqlResult<Vec<(Bytes, LockedRow)>>>,
 {
+    let RowSelector { target, selection, .. } = selector;
     let keeps_snapshot = state.locking.as_ref().is_some_and(|locking| locking.isolation.keeps_snapshot());
     if keeps_snapshot || selection.filter.is_some() {
-        let visible_rows = read_rows_at_snapshot(target, selection, state, txn, keys).await?;
-        keys = visible_rows.into_iter().map(|(key, _)| key).collect();
+        let visible_rows = read_rows_at_snapshot(selector, state, txn, keys).await?;
+        keys = visible_rows.into_iter().map(|row| row.key).collect();
     }
 
     if keys.is_empty() {
@@ -599,7 +627,7 @@ where
 
     // Note which locks the transaction has now, so that unlocking below releases only those taken here.
     let place = txn.lock_place();
-    let mut rows = Vec::<(Bytes, _)>::with_capacity(keys.len());
+    let mut rows = Vec::<DecodedRow>::with_capacity(keys.len());
     let mut keys_to_unlock = Vec::new();
     for (requested_key, mut locked) in lock(keys).await? {
         let mut key = requested_key.clone();
@@ -617,19 +645,23 @@ where
             }
         }
 
-        let Some(value) = locked.value.filter(|_| !locked.skipped) else { continue };
-        let row = target.codec.decode(&key, &value)?;
+        let Some(mut value) = locked.value.filter(|_| !locked.skipped) else { continue };
+        if mode == RowLockMode::KeyShare && !keeps_snapshot && selector.needs_detoast(&value)? {
+            value = Box::pin(selector.detoaster(txn).key_shared_row(&key)).await?;
+        }
+        let row = selector.fetch(txn, key, value).await?;
         // Recheck the WHERE clause on the locked row. The filter lacks the conditions on the primary key, so for a
         // lookup by primary key also check that the key is unchanged.
-        if (selection.index.is_some() || key == requested_key) && passes_filter(selection, &state.env(&row))? {
-            rows.push((key, row))
+        if (selection.index.is_some() || row.key == requested_key) && passes_filter(selection, &state.env(&row.datums))?
+        {
+            rows.push(row)
         } else {
-            keys_to_unlock.push(key)
+            keys_to_unlock.push(row.key)
         }
     }
 
     // A returned row may have moved to one of these keys, and must stay locked.
-    keys_to_unlock.retain(|key| rows.iter().all(|(locked_key, _)| locked_key != key));
+    keys_to_unlock.retain(|key| rows.iter().all(|row| row.key != *key));
     if !keys_to_unlock.is_empty() {
         txn.unlock_rows(&keys_to_unlock, place);
     }

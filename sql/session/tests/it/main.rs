@@ -2,6 +2,7 @@
 //! query engine.
 
 mod as_of;
+mod databases;
 mod extended;
 mod foreign_keys;
 mod functions;
@@ -27,6 +28,7 @@ mod supervisor;
 mod support;
 mod system_tables;
 mod temporary;
+mod toast_reads;
 mod toast_writes;
 mod unreadable;
 mod write_paths;

@@ -144,6 +144,11 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
     pg::interrupt::checked(check, compute)
 }
 
+/// Fails with 53200 if allocating `bytes` at once would take the process beyond its limit. Never waits for memory.
+pub fn check_room(bytes: usize) -> SqlResult<()> {
+    Account::default().check(bytes)
+}
+
 /// Tracks the memory growth of a session's transaction and of its running statement. One thread uses it at a time.
 #[derive(Debug, Default)]
 pub struct Account {

@@ -131,6 +131,14 @@ impl IndexCursor {
         if self.pages.is_empty() && self.ranges.is_empty() && self.keys.is_empty() { Step::End } else { Step::Pending }
     }
 
+    /// Returns the buffered rows that the next calls of [`IndexCursor::step`] will return, or the first of them.
+    pub fn upcoming_rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let by_key = self.rows[self.returned_count..].iter().map(|(key, value)| (&key[..], &value[..]));
+        let page = self.pages.front().filter(|_| !self.fetches_rows);
+        let mut offset = self.offset;
+        by_key.chain(std::iter::from_fn(move || page?.rows.read(&mut offset)))
+    }
+
     /// Returns true if the next index entry is already buffered. First discards the responses of ranges that were read
     /// to their end.
     #[inline]

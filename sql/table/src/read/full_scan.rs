@@ -9,6 +9,7 @@
 use std::{any::Any, sync::Arc};
 
 use arrow::array::ArrayRef;
+use bytes::Bytes;
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
@@ -17,7 +18,7 @@ use catalog::{
 use kv::{Page, Scan, ScanOptions, Txn};
 use proto::KeyRange;
 
-use super::{bounds::prefix_end, scan_spec::ScanSpec};
+use super::{bounds::prefix_end, long_values::Detoaster, scan_spec::ScanSpec};
 use crate::{
     codec::{IndexCodec, TableCodec, row::StoredValue},
     expression::Evaluator,
@@ -50,6 +51,8 @@ pub struct FullScan {
     rows_before_blocks: Option<u64>,
     scan: Scan,
     batch: Page,
+    /// The rows that have been read, but whose long values have not.
+    pending_rows: Vec<(Bytes, Bytes)>,
 }
 
 fn suits_blocks(table: &Table, columns: &[usize]) -> bool {
@@ -79,6 +82,7 @@ impl FullScan {
             rows_before_blocks: uses_blocks.then_some(limit),
             scan: txn.scan(ScanOptions { range: table.rows(), limit, ..Default::default() }).untracked(),
             batch: Page::default(),
+            pending_rows: Vec::new(),
         }
     }
 
@@ -94,7 +98,8 @@ impl FullScan {
             self.scan = self.txn.scan(ScanOptions { range, pushdown, ..Default::default() }).untracked();
         }
 
-        let Some(batch) = self.scan.next_page().await? else { return Ok(None) };
+        let detoaster = Detoaster { txn: &self.txn, table: &self.table, wanted_columns: Some(&self.wanted_columns) };
+        let Some(batch) = detoaster.next_page(&mut self.scan, &mut self.pending_rows).await? else { return Ok(None) };
         self.rows_before_blocks = self.rows_before_blocks.map(|rows| rows.saturating_sub(batch.row_count));
         self.batch = batch;
         Ok(Some(self.batch.row_count as usize))

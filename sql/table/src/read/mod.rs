@@ -5,6 +5,7 @@ pub mod bounds;
 pub mod cursor;
 pub mod full_scan;
 pub mod key_filter;
+pub mod long_values;
 pub mod rows;
 pub mod scan_spec;
 mod shard_merge;

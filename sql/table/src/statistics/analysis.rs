@@ -101,7 +101,7 @@ impl RowSample {
             let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
             let first = sampled_rows.partition_point(|(key, _)| **key < range.start[..]);
             for &(key, value) in sampled_rows[first..].iter().take_while(|(key, _)| range.contains(key)) {
-                let row = codec.decode(key, value)?;
+                let row = codec.decode_keeping_pointers(key, value)?;
                 rows.push(positions.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect());
             }
         }
@@ -123,7 +123,7 @@ impl RowSample {
             let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
             let is_kept = |at: usize| ((at + 1) as f64 * kept_share).ceil() > (at as f64 * kept_share).ceil();
             for (_, (key, value)) in sample.rows().enumerate().filter(|(at, _)| is_kept(*at)) {
-                let row = codec.decode(key, &sample.bytes().slice_ref(value))?;
+                let row = codec.decode_keeping_pointers(key, &sample.bytes().slice_ref(value))?;
                 rows.push(positions.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect());
             }
         }

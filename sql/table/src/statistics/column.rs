@@ -317,7 +317,7 @@ pub(super) async fn commit(txn: &Txn) -> SqlResult<()> {
 
 /// Copies the records of the table `old` to the storage id `new`, and converts their values. Each of `conversions`
 /// comes with the oid of the type whose values it takes.
-pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32, Conversion)]) -> SqlResult<()> {
+pub async fn convert(client: &Client, old: &Table, new: u64, conversions: &[(u32, Conversion)]) -> SqlResult<()> {
     if conversions.is_empty() {
         return Ok(());
     }
@@ -337,12 +337,12 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
 
 /// Copies the records of tables that get new storage ids, unless [`convert`] has done so. Each of `moves` has the old
 /// id and the new one.
-pub async fn copy(client: &Client, moves: &[(u32, u32)]) -> SqlResult<()> {
+pub async fn copy(client: &Client, moves: &[(u64, u64)]) -> SqlResult<()> {
     if moves.is_empty() {
         return Ok(());
     }
 
-    let (old_ids, new_ids): (Vec<u32>, Vec<u32>) = moves.iter().copied().unzip();
+    let (old_ids, new_ids): (Vec<u64>, Vec<u64>) = moves.iter().copied().unzip();
     let keys = Vec::from_iter(old_ids.iter().chain(&new_ids).map(|id| statistics_key(COLUMN_STATISTICS, *id)));
     let stored = client.begin().await?.get_many(&keys).await?;
 

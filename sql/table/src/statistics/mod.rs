@@ -547,10 +547,11 @@ impl Statistics {
         options: &AnalyzeOptions,
         job: Option<&Job>,
     ) -> SqlResult<Sampler> {
-        let reader = match options.txn.as_ref().filter(|txn| tables.iter().any(|table| txn.may_have_written(&table.rows()))) {
-            Some(txn) => txn.at_fresh_snapshot(),
-            None => self.client.begin().await?,
-        };
+        let reader =
+            match options.txn.as_ref().filter(|txn| tables.iter().any(|table| txn.may_have_written(&table.rows()))) {
+                Some(txn) => txn.at_fresh_snapshot(),
+                None => self.client.begin().await?,
+            };
 
         let mut sampler = Sampler::default();
         for table in tables {
@@ -631,7 +632,10 @@ impl Statistics {
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
         for (id, data) in &records {
-            txn.put(statistics_key(OBJECT_STATISTICS, options.catalog.relation_id(*id).into()), record::versioned(data))?;
+            txn.put(
+                statistics_key(OBJECT_STATISTICS, options.catalog.relation_id(*id).into()),
+                record::versioned(data),
+            )?;
         }
         column::commit(&txn).await?;
 
@@ -677,7 +681,12 @@ impl Statistics {
         }
     }
 
-    async fn analyze_if_stale(self: &Arc<Self>, id: RelationId, changes: u64, catalog: &LeasedCatalog) -> SqlResult<()> {
+    async fn analyze_if_stale(
+        self: &Arc<Self>,
+        id: RelationId,
+        changes: u64,
+        catalog: &LeasedCatalog,
+    ) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
         let Some(home) = catalog.loaded(id.database) else { return Ok(()) };
         let Some(table) = home.by_id(id.oid).cloned() else { return Ok(()) };

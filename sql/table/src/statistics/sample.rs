@@ -1,6 +1,9 @@
 //! Draws a sample of rows in one pass, and computes column estimates from it. Pure logic, without I/O.
 //!
 //! The sample consists of the rows whose keys have the smallest hashes, so equal tables give equal statistics.
+//!
+//! Sampled rows keep their pointers to long values. As in PostgreSQL, such values count as distinct and are never
+//! listed. Only those that an index's expression or a statistics object reads are fetched.
 
 use std::{
     collections::{BinaryHeap, HashMap},
@@ -13,12 +16,15 @@ use kv::{SortedRun, SortedRunBuilder};
 use prost::Message;
 
 use super::distribution::estimate_ndistinct;
-use crate::codec::{TableCodec, table::alone};
+use crate::{
+    codec::{Pointers, TableCodec, table::alone},
+    toast::has_pointers,
+};
 
 /// Number of rows sampled to estimate distinct values: PostgreSQL's default.
 const DRAWN_ROWS: usize = 30_000;
 /// Maximum total size of the sampled rows, in bytes.
-const DRAWN_BYTES: usize = 16 << 20;
+pub(super) const DRAWN_BYTES: usize = 16 << 20;
 /// Number of sample rows that are stored for the planner, which decodes them for every plan.
 const STORED_ROWS: usize = 1_000;
 /// Maximum total size of the stored sample, in bytes.
@@ -72,7 +78,7 @@ pub struct ColumnSummary {
     /// The estimated number of distinct values of the column in the whole table, not counting NULL.
     #[prost(double, tag = "2")]
     pub distinct: f64,
-    /// The average stored size of the column's values, in bytes.
+    /// The average size of the column's values without compression, in bytes.
     #[prost(uint32, tag = "3")]
     pub width: u32,
     /// The probability that two different rows have the same value, other than NULL. Unlike `1 / distinct`, it shows a
@@ -89,6 +95,8 @@ pub struct Sampler {
     drawn_bytes: usize,
     /// The smallest key hash that has been dropped from the sample. Rows with this or a greater hash are skipped.
     hash_cutoff: Option<u64>,
+    /// The part of the sample over which expressions are computed, if it has long values that they read.
+    pub(super) detoasted_rows: Option<Vec<(Vec<u8>, Bytes)>>,
 }
 
 fn hash(bytes: &[u8]) -> u64 {
@@ -117,9 +125,24 @@ impl Sampler {
         self.summary.rows
     }
 
-    /// Returns the keys and values of the sampled rows, ordered by key.
+    /// Returns whether a sampled row has a long value.
+    pub(super) fn has_long_values(&self) -> bool {
+        self.sampled_rows.iter().any(|(_, _, value)| has_pointers(value))
+    }
+
+    /// Returns the keys and values of the sampled rows in an order in which the first rows are a sample too.
+    pub(super) fn rows_by_hash(&self) -> Vec<(&[u8], &Bytes)> {
+        let mut rows = Vec::from_iter(&self.sampled_rows);
+        rows.sort_unstable();
+        rows.into_iter().map(|(_, key, value)| (&key[..], value)).collect()
+    }
+
+    /// Returns the keys and values of the rows over which expressions are computed, ordered by key.
     pub(super) fn rows(&self) -> Vec<(&[u8], &Bytes)> {
-        let mut rows = Vec::from_iter(self.sampled_rows.iter().map(|(_, key, value)| (&key[..], value)));
+        let mut rows = match &self.detoasted_rows {
+            Some(rows) => Vec::from_iter(rows.iter().map(|(key, value)| (&key[..], value))),
+            None => Vec::from_iter(self.sampled_rows.iter().map(|(_, key, value)| (&key[..], value))),
+        };
         rows.sort_unstable_by_key(|(key, _)| *key);
         rows
     }
@@ -140,13 +163,14 @@ impl Sampler {
         let codec = TableCodec::new(table);
         let mut tallies = vec![(HashMap::<u64, usize>::new(), 0); table.columns.len()];
         for (_, key, value) in &self.sampled_rows {
-            let row = codec.decode(key, value)?;
+            let row = codec.decode_keeping_pointers(key, value)?;
+            let pointers = Pointers::of_row(value)?;
             for ((datum, column), (counts, bytes)) in
                 row.iter().zip(&table.columns).zip(&mut tallies).filter(|((datum, _), _)| !datum.is_null())
             {
                 let stored = alone(column, datum);
                 *counts.entry(hash(&stored)).or_default() += 1;
-                *bytes += stored.len() - FRAME_BYTES;
+                *bytes += pointers.get(column.id).map_or(stored.len() - FRAME_BYTES, |pointer| pointer.size as usize);
             }
         }
 

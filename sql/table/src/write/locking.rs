@@ -19,7 +19,7 @@ use catalog::{
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, Txn};
 use proto::Timestamp;
 
-use crate::codec::TableCodec;
+use crate::{codec::TableCodec, read::long_values::decode_fetching};
 
 /// Maximum number of retries of a lookup whose row changed before it could be locked.
 pub const MAX_ROUNDS: usize = 100;
@@ -349,9 +349,13 @@ async fn ignore_non_key_updates(
         if row.commit_ts > txn.first_snapshot()
             && let Some(newest) = &row.value
             && let Some(snapshot_value) = txn.get(key).await?
-            && !unique_values_differ(table, &codec.decode(key, &snapshot_value)?, &codec.decode(key, newest)?)
         {
-            *row = LockedRow { value: Some(snapshot_value), ..LockedRow::default() };
+            let positions = Vec::from_iter(unique_columns(table));
+            let old = decode_fetching(txn, table, &codec, (&key[..], &snapshot_value), &positions).await?;
+            let new = decode_fetching(txn, table, &codec, (&key[..], newest), &positions).await?;
+            if !unique_values_differ(table, &old, &new) {
+                *row = LockedRow { value: Some(snapshot_value), ..LockedRow::default() };
+            }
         }
     }
     Ok(())

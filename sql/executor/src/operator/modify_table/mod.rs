@@ -8,6 +8,7 @@
 mod clause;
 mod load;
 mod lock;
+mod old_row;
 mod pipelined_writes;
 mod row;
 mod upsert;
@@ -180,7 +181,7 @@ fn check_target_replica_identities(node: &ModifyTable, plan: &Plan, catalog: &Ca
     let scans =
         nodes.iter().filter_map(|child| if let NodeKind::Scan(scan) = &*child.kind { Some(scan) } else { None });
 
-    let table_ids = BTreeSet::from_iter(scans.map(|scan| scan.table.id).chain(pg::oids::id_of(node.relation.oid)));
+    let table_ids = BTreeSet::from_iter(scans.map(|scan| scan.table.id).chain([node.relation.oid]));
     let mut tables = node.relation.tables().filter(|table| table_ids.contains(&table.id));
     tables.try_for_each(|table| check_replica_identity(node, table.id, catalog))
 }
@@ -195,7 +196,7 @@ fn check_replica_identity(node: &ModifyTable, table: u32, catalog: &CatalogSnaps
 fn assigns_referenceable_column(node: &ModifyTable) -> SqlResult<bool> {
     let relation = &node.relation;
     let Some(table) = relation.tables().next() else { return Ok(false) };
-    Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key)
+    Ok(relation.member(table.id)?.assigns_key)
 }
 
 /// Returns whether the statement's input and subqueries take no row locks. Only then may rows be written
@@ -376,9 +377,7 @@ impl ModifyTableContext<'_, '_> {
             // Lock the table and its ancestors below the statement's target, which is locked already.
             let planned_table = table.table();
             let old_catalog = &self.write_context.constraints.catalog;
-            let path = old_catalog
-                .upwards(planned_table.id)
-                .take_while(|ancestor| pg::oids::oid_of(ancestor.id) != relation.oid);
+            let path = old_catalog.upwards(planned_table.id).take_while(|ancestor| ancestor.id != relation.oid);
             let session =
                 self.execution.lock_tables(&Vec::from_iter(path.map(|table| (table.id, Mode::RowExclusive))))?;
 

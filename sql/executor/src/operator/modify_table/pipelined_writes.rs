@@ -23,6 +23,7 @@ use planner::triggers::Operation;
 use table::{
     codec::row::StoredValue,
     dead_rows::is_dead,
+    toast::has_pointers,
     write::{RowBatch, RowBatchInFlight, RunWriter, target::Change},
 };
 
@@ -304,6 +305,13 @@ impl ModifyTableContext<'_, '_> {
         let node = self.node;
         let runtime = self.execution.runtime;
         let backend = self.execution.backend;
+        let (key, value) = stored_key_and_value(node, self.execution);
+        let row_with_long_values = if update.is_none() && has_pointers(value) {
+            Some(self.decode_old_row(&table, key, Bytes::copy_from_slice(value))?)
+        } else {
+            None
+        };
+
         let pipelined_writes = self.state.pipelined_writes.as_mut().expect("a written row was written ahead");
         let writer = pipelined_writes
             .sorted_writers_by_table
@@ -319,9 +327,13 @@ impl ModifyTableContext<'_, '_> {
                 // Unless a later step reads the deleted row, only the columns of its index entries are decoded.
                 let is_read = node.returning.is_some() || node.effects.has_triggers || node.effects.queues_events;
                 let columns = (!is_read).then(|| writer.indexed_columns());
-                deleted_row.clear();
-                deleted_row.resize_with(table.table().columns.len(), Datum::default);
-                table.target.codec.decode_into(key, StoredValue::Lent(value), columns, &mut deleted_row)?;
+                if let Some(row) = row_with_long_values {
+                    deleted_row = row;
+                } else {
+                    deleted_row.clear();
+                    deleted_row.resize_with(table.table().columns.len(), Datum::default);
+                    table.target.codec.decode_into(key, StoredValue::Lent(value), columns, &mut deleted_row)?;
+                }
                 writer.delete_entries(key, &deleted_row, runtime)?;
                 writer.delete_long_values(&table::codec::Pointers::of_row(value)?);
             }

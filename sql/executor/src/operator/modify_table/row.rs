@@ -221,7 +221,7 @@ impl<'a> ModifyTableContext<'a, '_> {
         let Value::Bytea(value) = self.execution.get(value) else {
             return Err(SqlError::internal("a row without its stored value"));
         };
-        table.target.codec.decode(key, &Bytes::copy_from_slice(value))
+        self.decode_old_row(table, key, Bytes::copy_from_slice(value))
     }
 
     /// Evaluates the SET list for the row `old`.

@@ -178,7 +178,7 @@ impl<'a> ModifyTableContext<'a, '_> {
             };
             let Some(conflict) = conflict else { return Ok(None) };
 
-            let row = target.codec.decode(&conflict.key, &conflict.value)?;
+            let row = self.decode_old_row(table, &conflict.key, conflict.value.clone())?;
             // Recheck the conflict: a writer that this search waited for may have changed the row's keys.
             if keys.contains(&conflict.key)
                 || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))

@@ -1,17 +1,15 @@
 //! Merges into a scan, in index order, old row versions that the snapshot must see but that a storage read no longer
 //! returns. For example, another transaction deleted the row, and this one then reused its key ([`table::dead_rows`]).
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use catalog::error::SqlResult;
 use planner::plan::{Access, Scan, Spans};
 use proto::KeyRange;
-use table::{
-    dead_rows::{RowCorrections, dead_key},
-    write::Target,
-};
+use table::dead_rows::{RowCorrections, dead_key};
 
+use super::long_values::decode_for_index;
 use crate::execution::Execution;
 
 /// A stored row (key and value), with the index key that determines its position in the scan's output.
@@ -25,7 +23,6 @@ pub(super) struct RowWithIndexKey {
 
 pub(super) struct OldVersionMerger {
     snapshot_visibility_overrides: RowCorrections,
-    scanned_table: Arc<Target>,
     /// The old row versions to merge into the scan, sorted by index key. The snapshot must see them, but a storage read
     /// misses them, for example because this transaction has reused their keys.
     missed_row_versions: Vec<RowWithIndexKey>,
@@ -48,10 +45,9 @@ impl OldVersionMerger {
             return Ok(None);
         }
 
-        let target = Target::of(&node.table);
         let mut old_versions = Vec::new();
         for row in &corrections.extra {
-            let Some(index_key) = index_key_of(node, &target, &row.key, &row.value, execution)? else { continue };
+            let Some(index_key) = index_key_of(node, &row.key, &row.value, execution)? else { continue };
             // The key of a deleted row gets a marker, so that an attempt to lock or write it fails.
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
             old_versions.push(RowWithIndexKey { index_key, key, value: row.value.clone() });
@@ -60,7 +56,6 @@ impl OldVersionMerger {
 
         Ok(Some(Box::new(OldVersionMerger {
             snapshot_visibility_overrides: corrections,
-            scanned_table: target,
             missed_row_versions: old_versions,
             unfinished_scan_ranges: VecDeque::new(),
             merged_rows: VecDeque::new(),
@@ -112,7 +107,7 @@ impl OldVersionMerger {
 
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);
-        let index_key = index_key_of(node, &self.scanned_table, &key, &value, execution)?.unwrap_or_default();
+        let index_key = index_key_of(node, &key, &value, execution)?.unwrap_or_default();
 
         // The cursor has passed all ranges before the one with this row, and that range up to the row.
         while let Some((range, rows)) = self.unfinished_scan_ranges.front_mut() {
@@ -148,16 +143,13 @@ fn is_backward(node: &Scan) -> bool {
 }
 
 /// Returns a row's key in the scanned index; `None` if the index is partial and does not contain the row.
-fn index_key_of(
-    node: &Scan,
-    target: &Target,
-    key: &Bytes,
-    value: &Bytes,
-    execution: &Execution,
-) -> SqlResult<Option<Bytes>> {
+fn index_key_of(node: &Scan, key: &Bytes, value: &Bytes, execution: &Execution) -> SqlResult<Option<Bytes>> {
     let Access::Index(scan) = &node.access else { return Ok(Some(key.clone())) };
     let stored_key = match &scan.bounds.index {
-        Some(index) => index.entry(&target.codec.decode(key, value)?, key, execution.runtime)?.map(|entry| entry.key),
+        Some(index) => {
+            let row = decode_for_index(node, index, (key, value), execution)?;
+            index.entry(&row, key, execution.runtime)?.map(|entry| entry.key)
+        }
         None => Some(key.clone()),
     };
     // The scan merges the shards of a hash-sharded index, so rows sort by their key without the shard.

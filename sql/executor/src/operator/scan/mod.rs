@@ -5,6 +5,7 @@
 
 mod corrections;
 mod key_set;
+mod long_values;
 mod nearest;
 mod neighbours;
 mod output;
@@ -23,11 +24,12 @@ use table::{
     codec::IndexCodec,
     counters::{Counter, ScanCounter},
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
+    toast::has_pointers,
 };
 
 use self::{
-    corrections::OldVersionMerger, key_set::SortedRowKeys, nearest::VectorSearch, neighbours::SpatialKnnSearch,
-    output::ScanProjection, sample::Sampler,
+    corrections::OldVersionMerger, key_set::SortedRowKeys, long_values::LongValueReader, nearest::VectorSearch,
+    neighbours::SpatialKnnSearch, output::ScanProjection, sample::Sampler,
 };
 use crate::execution::{Demand, Execution, Operator, ReadAndLockState, TypedPlanNode};
 
@@ -64,6 +66,8 @@ pub(super) struct ScanState {
     skips_last_filter_condition: bool,
     sampler: Option<Sampler>,
     projection: Option<ScanProjection>,
+    /// Created for the first row that has a long value.
+    long_values: Option<Box<LongValueReader>>,
     old_version_merger: Option<Box<OldVersionMerger>>,
     estimated_row_bytes: usize,
     /// For a full scan that has not ended: the count of its rows for `seq_tup_read`.
@@ -89,6 +93,10 @@ impl Operator for ScanState {
             self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
         }
 
+        if let Some(long_values) = &mut self.long_values {
+            long_values.end_streak();
+        }
+
         self.bitmap_row_keys = None;
         self.seq_scan_counter = None;
         let batch_rows = first_batch_rows(&node, demand);
@@ -102,7 +110,7 @@ impl Operator for ScanState {
 
     fn next(&mut self, node: TypedPlanNode<Scan>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
-            if self.old_version_merger.is_some() && self.next_row_merging_old_versions(&node, execution)? {
+            if self.old_version_merger.is_some() && self.next_row_merging_old_versions(node, execution)? {
                 return Ok(true);
             }
 
@@ -123,9 +131,15 @@ impl Operator for ScanState {
                     if let (Some(nearest), Access::Nearest(scan)) = (&mut self.vector_search, &node.access) {
                         execution.set(scan.distance.column, nearest.distance_of(key));
                     }
-                    if let Some(output) = &mut self.projection
-                        && output.decode_and_filter(&node, key, value, self.skips_last_filter_condition, execution)?
-                    {
+                    let skips_last_condition = self.skips_last_filter_condition;
+                    let Some(output) = &mut self.projection else { return Ok(false) };
+                    let passes = if has_pointers(value) && !output.is_index_only() {
+                        let row = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+                        self.decode_row_with_pointers(node, row, skips_last_condition, execution)?
+                    } else {
+                        output.decode_and_filter(&node, key, value, skips_last_condition, execution)?
+                    };
+                    if passes {
                         return Ok(true);
                     }
                     execution.record(node.header, |metrics| metrics.removed_rows += 1);
@@ -208,7 +222,7 @@ impl ScanState {
         // Count the scan for the statistics views. A sequential scan also counts its rows.
         count_scan_in_statistics(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
         if is_primary_key && scan.is_unbounded() {
-            self.seq_scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+            self.seq_scan_counter = execution.state.reader.scan_counter(node.table.id);
         }
 
         let cursor = match self.take_prefetched_cursor(node, execution) {
@@ -272,27 +286,55 @@ impl ScanState {
 
         let is_unbounded = true;
         count_scan_in_statistics(&node, None, is_unbounded, execution);
-        self.seq_scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+        self.seq_scan_counter = execution.state.reader.scan_counter(node.table.id);
         Ok(IndexCursor::of_ranges(vec![node.table.rows()], batch_rows))
     }
 
     /// Loads the next row that passes the filter, for a scan that merges old row versions (`old_version_merger`) into
     /// the index's rows. Returns `false` if more rows must first be read from the index.
     #[cold]
-    fn next_row_merging_old_versions(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
-        let Some(merge) = &mut self.old_version_merger else { return Ok(false) };
-        let Some(output) = &mut self.projection else { return Ok(false) };
-
+    fn next_row_merging_old_versions(
+        &mut self,
+        node: TypedPlanNode<Scan>,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
         // The merged rows include old versions that the index search has not tested, so the whole filter applies.
         let skips_last_condition = false;
-        while let Some(row) = merge.pop_next_row_in_index_order() {
+        while let Some(row) = self.old_version_merger.as_mut().and_then(|merge| merge.pop_next_row_in_index_order()) {
             if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
-                && output.decode_and_filter(node, &row.key, &row.value, skips_last_condition, execution)?
+                && self.decode_row_with_pointers(node, (row.key, row.value), skips_last_condition, execution)?
             {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Decodes a row that may have long values, and returns whether it passes the filter.
+    #[inline(never)]
+    fn decode_row_with_pointers(
+        &mut self,
+        node: TypedPlanNode<Scan>,
+        (key, value): (Bytes, Bytes),
+        skips_last_condition: bool,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        let Some(output) = &mut self.projection else { return Ok(false) };
+        let long_values = self.long_values.get_or_insert_with(|| Box::new(LongValueReader::new(&node)));
+        if !long_values.is_needed_for(&node, &value)? {
+            return output.decode_and_filter(&node, &key, &value, skips_last_condition, execution);
+        }
+
+        let mut has_fetched = false;
+        let row = (&key[..], &value[..]);
+        let passes = output.decode_and_filter_long_row(&node, row, skips_last_condition, execution, |execution| {
+            has_fetched = true;
+            long_values.fetch(&node, &txn_of(node, execution), &value, &self.cursor, execution)
+        })?;
+        if !has_fetched {
+            long_values.end_streak();
+        }
+        Ok(passes)
     }
 
     /// Returns the cursor that `prefetch` queued for the rescan that is now starting; `None` if it queued none. Cursors
@@ -425,8 +467,8 @@ fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
 /// Counts a scan for `seq_scan` or `idx_scan` in the statistics views.
 fn count_scan_in_statistics(node: &Scan, index: Option<&IndexCodec>, is_unbounded: bool, execution: &Execution) {
     let oid = match index {
-        Some(index) => oids::of(index.descriptor.id),
-        None if is_unbounded => oids::of(node.table.id),
+        Some(index) => index.descriptor.id,
+        None if is_unbounded => node.table.id,
         None => oids::primary_index(&node.table),
     };
     execution.state.reader.count(Counter::Scans, oid, 1);

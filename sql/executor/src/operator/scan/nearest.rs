@@ -23,10 +23,9 @@ use table::{
     dead_rows::{RowCorrections, dead_key},
     read::cursor::IndexCursor,
     spill::Sorter,
-    write::Target,
 };
 
-use super::txn_of;
+use super::{long_values::decode_for_index, txn_of};
 use crate::execution::{Demand, Execution, TypedPlanNode};
 
 /// The factor by which each round asks for more entries than the one before.
@@ -310,7 +309,7 @@ impl VectorSearch {
 
         // First the rows that the snapshot sees but storage lacks, then all stored index entries.
         for row in &self.snapshot_visibility_overrides.extra {
-            let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
+            let values = decode_for_index(&node, &scan.index, (&row.key, &row.value), execution)?;
             if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {
                 let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
                 let (distance, _) = self.entry_distance(scan, &entry.key, &entry.value)?;

@@ -24,10 +24,10 @@ use table::{
     dead_rows::{RowCorrections, dead_key},
     read::cursor::IndexCursor,
     spill::Sorter,
-    write::Target,
 };
 
 use super::{
+    long_values::decode_for_index,
     nearest::{Distance, scan_entries},
     txn_of,
 };
@@ -318,7 +318,7 @@ impl SpatialKnnSearch {
         execution: &Execution,
     ) -> SqlResult<Distance> {
         let Some(query) = &self.spatial_query else { return Ok(Distance::NULL) };
-        let values = Target::of(&node.table).codec.decode(key, row)?;
+        let values = decode_for_index(node, &scan.index, (key, row), execution)?;
         let value = scan.index.key_value(self.index_key_position, &values, execution.runtime)?;
         Ok(query.distance(&value).map_or(Distance::NULL, Distance::from_f64))
     }

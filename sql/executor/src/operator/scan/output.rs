@@ -1,11 +1,11 @@
 //! Decodes stored rows or index entries into the scan's registers (value slots), and applies the scan's filter.
 
-use bytes::BytesMut;
-use catalog::{error::SqlResult, oids};
+use bytes::{Bytes, BytesMut};
+use catalog::error::SqlResult;
 use pg::{Value, eval::as_column, tree::ExprKind};
-use planner::plan::{Access, ColumnId, Scan, ScanColumn};
+use planner::plan::{Access, ColumnId, Scalar, Scan, ScanColumn};
 use table::codec::{
-    IndexCodec, KeyDecoder, RowDecoder, TableCodec,
+    IndexCodec, KeyDecoder, Pointers, RowDecoder, TableCodec,
     locator::{self, Locator},
 };
 
@@ -150,18 +150,39 @@ impl ScanProjection {
             assign_system_columns(node, key, value, &mut self.ctid_state, registers_for_writing(node, execution))?;
         }
 
-        // A hashed `ctid` is recorded with its key, so that the transaction can find the row by it. It must be unique.
-        if let Some(ctid_state) = &mut self.ctid_state
-            && !ctid_state.current_ctid.is_exact(&node.table)
-        {
-            execution.backend.locator_keys()?.remember_row_key(ctid_state.current_ctid, key)?;
-            let returned_ctids = ctid_state.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
-            let is_new = returned_ctids.insert(&ctid_state.current_ctid.to_bytes())?;
-            if !is_new {
-                return Err(locator::ambiguous());
-            }
+        record_ctid(self.ctid_state.as_deref_mut(), node, key, execution).map(|()| true)
+    }
+
+    /// Like [`Self::decode_and_filter`], for a row with long values that the scan needs. `fetch` returns the row with
+    /// them. It is called only if the conditions pass that come before the first one on such a value.
+    pub(super) fn decode_and_filter_long_row(
+        &mut self,
+        node: &Scan,
+        (key, value): (&[u8], &[u8]),
+        skips_last_condition: bool,
+        execution: &mut Execution,
+        fetch: impl FnOnce(&Execution) -> SqlResult<Bytes>,
+    ) -> SqlResult<bool> {
+        let pointers = Pointers::of_row(value)?;
+        let (long_columns, short_columns): (Vec<_>, Vec<_>) =
+            stored_columns(node).partition(|(position, _)| pointers.get(node.table.columns[*position].id).is_some());
+        RowDecoder::new(&node.table, short_columns).decode(key, value, registers_for_writing(node, execution))?;
+        assign_system_columns(node, key, value, &mut self.ctid_state, registers_for_writing(node, execution))?;
+
+        let conditions = &node.filter[..node.filter.len() - usize::from(skips_last_condition)];
+        let is_early = |condition: &&Scalar| !long_columns.iter().any(|(_, register)| may_read(condition, *register));
+        let (early_conditions, late_conditions) = conditions.split_at(conditions.iter().take_while(is_early).count());
+        if !execution.passes(early_conditions)? {
+            return Ok(false);
         }
-        Ok(true)
+
+        let row = fetch(execution)?;
+        RowDecoder::new(&node.table, long_columns).decode(key, &row, registers_for_writing(node, execution))?;
+        drop(row);
+        if !execution.passes(late_conditions)? {
+            return Ok(false);
+        }
+        record_ctid(self.ctid_state.as_deref_mut(), node, key, execution).map(|()| true)
     }
 
     /// Tunes the decoders of a long scan; see [`DECODER_TUNING_INTERVAL_ROWS`].
@@ -188,17 +209,40 @@ impl ScanProjection {
     }
 }
 
-/// Returns whether the scan's filter may read the column in `register` (a value slot). A subquery is assumed to read
-/// all columns.
+/// Records a hashed `ctid` with its key, so that the transaction can find the row by it. It must be unique.
+#[inline]
+fn record_ctid(
+    ctid_state: Option<&mut CtidState>,
+    node: &Scan,
+    key: &[u8],
+    execution: &mut Execution,
+) -> SqlResult<()> {
+    if let Some(ctid_state) = ctid_state
+        && !ctid_state.current_ctid.is_exact(&node.table)
+    {
+        execution.backend.locator_keys()?.remember_row_key(ctid_state.current_ctid, key)?;
+        let returned_ctids = ctid_state.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
+        let is_new = returned_ctids.insert(&ctid_state.current_ctid.to_bytes())?;
+        if !is_new {
+            return Err(locator::ambiguous());
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the scan's filter may read the column in `register` (a value slot).
 fn filter_may_read_column(node: &Scan, register: usize) -> bool {
-    node.filter.iter().any(|condition| {
-        let reader = condition.expr().find(0, &mut |part, _| {
-            let reads =
-                matches!(part.kind, ExprKind::SubColumn(_)) || as_column(part).map(ColumnId::index) == Some(register);
-            reads.then_some(())
-        });
-        reader.is_some()
-    })
+    node.filter.iter().any(|condition| may_read(condition, register))
+}
+
+/// Returns whether `condition` may read the column in `register`. A subquery is assumed to read all columns.
+fn may_read(condition: &Scalar, register: usize) -> bool {
+    let reader = condition.expr().find(0, &mut |part, _| {
+        let reads =
+            matches!(part.kind, ExprKind::SubColumn(_)) || as_column(part).map(ColumnId::index) == Some(register);
+        reads.then_some(())
+    });
+    reader.is_some()
 }
 
 /// Sets the registers of the scan's system columns, such as `ctid` and `tableoid`, for a stored row.
@@ -217,7 +261,7 @@ fn assign_system_columns(
             (ScanColumn::RowValue, Value::Bytea(old)) => value.clone_into(old),
             (ScanColumn::RowKey, out) => *out = Value::Bytea(key.to_vec()),
             (ScanColumn::RowValue, out) => *out = Value::Bytea(value.to_vec()),
-            (ScanColumn::TableOid, out) => *out = Value::Oid(oids::of(node.table.id)),
+            (ScanColumn::TableOid, out) => *out = Value::Oid(node.table.id),
             (ScanColumn::Xmin, out) => *out = table::codec::Xmin::of_row(value)?.value(),
             (ScanColumn::Ctid, out) => {
                 let ctid_state = ctid_state.get_or_insert_with(|| {

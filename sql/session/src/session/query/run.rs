@@ -507,6 +507,7 @@ impl Session {
                     break;
                 }
                 FenceOutcome::Stale => {
+                    self.transaction().load_database_if_behind().await?;
                     self.transaction().rebase_schema_changes();
                     continue;
                 }

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     codec::TableCodec,
     constraint::{ConstraintEnforcer, Event, EventKind},
+    read::long_values::decode_fetching,
     write::target::format_truncated,
 };
 
@@ -72,7 +73,11 @@ impl ConstraintEnforcer<'_> {
         let mut vanished = Vec::new();
         for &(row_key, values) in rows {
             let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
-            match stored.map(|value| codec.decode(row_key, &value)).transpose()? {
+            let row = match &stored {
+                Some(value) => Some(decode_fetching(txn, child, &codec, (&row_key[..], value), &key.columns).await?),
+                None => None,
+            };
+            match row {
                 Some(row)
                     if encode_lookup_key(&project_columns(&row, &key.columns), &encodings)
                         == encode_lookup_key(values, &encodings) =>

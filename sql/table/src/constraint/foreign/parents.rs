@@ -21,6 +21,7 @@ use super::{
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     constraint::{ConstraintEnforcer, Event, EventKind},
+    read::long_values::decode_fetching,
     write::{
         InsertLocks, MAX_ROWS_WITH_PARENTS, Target,
         locking::{MAX_ROUNDS, moved_away, rows_keep_changing_error},
@@ -133,7 +134,7 @@ async fn has_parents(
 /// callback that returns the transaction through which to read the table with a given storage id. `zone` is the
 /// session's time zone.
 pub async fn orphans<'t>(
-    txn: impl Fn(u32) -> &'t Txn,
+    txn: impl Fn(u64) -> &'t Txn,
     catalog: &CatalogSnapshot,
     child: &Table,
     parent: &Table,
@@ -498,7 +499,10 @@ impl ConstraintEnforcer<'_> {
             // A row may have changed between the read of its index entry and its lock.
             for ((place, row_key), row) in places.into_iter().zip(&rows).zip(locked) {
                 let values = match &row.value {
-                    Some(value) => Some(project_columns(&codec.decode(row_key, value)?, &key.referenced)),
+                    Some(value) => {
+                        let row = decode_fetching(txn, parent, &codec, (&row_key[..], value), &key.referenced).await?;
+                        Some(project_columns(&row, &key.referenced))
+                    }
                     None if row.fate == RowStatus::Untraceable => return Err(moved_away()),
                     None => None,
                 };

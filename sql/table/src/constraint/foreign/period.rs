@@ -25,6 +25,7 @@ use crate::{
         exclusion::{ExclusionSearch, ROWS_AT_ONCE},
     },
     expression::DEFAULT_SETTINGS,
+    read::long_values::decode_fetching,
     write::{
         Target,
         locking::{MAX_ROUNDS, moved_away, rows_keep_changing_error},
@@ -140,10 +141,13 @@ impl ConstraintEnforcer<'_> {
                 if row.value.is_none() && row.fate == RowStatus::Untraceable {
                     return Err(moved_away());
                 }
-                let newest = row.value.map(|value| target.codec.decode(row_key, &value)).transpose()?;
-                is_unchanged &= newest.is_some_and(|newest| {
-                    key.referenced.iter().all(|at| is_identical(&unlocked_row[*at], &newest[*at]))
-                });
+                let Some(value) = &row.value else {
+                    is_unchanged = false;
+                    continue;
+                };
+                let newest =
+                    decode_fetching(txn, parent, &target.codec, (&row_key[..], value), &key.referenced).await?;
+                is_unchanged &= key.referenced.iter().all(|at| is_identical(&unlocked_row[*at], &newest[*at]));
             }
 
             if is_unchanged {
