@@ -54,7 +54,7 @@ pub(crate) enum ReadAndLockState {
 }
 
 /// The unique keys not yet checked for duplicates, by the table's storage id.
-type UncheckedKeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
+type UncheckedKeysByTable = BTreeMap<u64, (Arc<Target>, PendingKeys)>;
 
 /// Batches the duplicate key checks of many INSERT statements that functions run, so that they need only one request. A
 /// duplicate is then reported late, so this may be used only if no exception handler can catch the error.

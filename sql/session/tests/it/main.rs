@@ -29,6 +29,6 @@ mod support;
 mod system_tables;
 mod temporary;
 mod toast_reads;
-mod toast_writes;
+mod toast;
 mod unreadable;
 mod write_paths;

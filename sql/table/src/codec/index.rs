@@ -666,9 +666,8 @@ impl IndexCodec {
         row_key: &'a [u8],
         key: &mut impl ByteBuffer,
     ) -> SqlResult<Option<&'a [u8]>> {
-        for part in [SQL_KEYSPACE, self.form.storage_id, self.form.index] {
-            key.put_u32(part);
-        }
+        key.put_u64(proto::keyspace::table_word(SQL_KEYSPACE, self.form.storage_id));
+        key.put_u32(self.form.index);
 
         let mut has_null = false;
         for (at, column) in &self.form.columns {
@@ -724,9 +723,8 @@ impl IndexCodec {
         }
 
         row.reserve(PREFIX_LEN + rest.len());
-        for part in [SQL_KEYSPACE, self.form.storage_id, PRIMARY_INDEX] {
-            row.put_u32(part);
-        }
+        row.put_u64(proto::keyspace::table_word(SQL_KEYSPACE, self.form.storage_id));
+        row.put_u32(PRIMARY_INDEX);
         row.put_slice(rest);
         if let Some((shards, first)) = self.row_shards {
             shards.assign(row, first);

@@ -20,6 +20,7 @@ use planner::triggers::Operation;
 use table::{
     codec::Pointers,
     constraint::RowChange,
+    read::long_values::Detoaster,
     write::{
         NewVersion, PendingKeys, RowWriter,
         locking::RowVersion,
@@ -441,7 +442,14 @@ impl<'a> ModifyTableContext<'a, '_> {
         }
 
         self.check_row_security(RowCheck::Updated, table, &change.row)?;
-        self.check_row_constraints(table, &change.row)?;
+        if let Err(error) = self.check_row_constraints(table, &change.row) {
+            // The error's detail shows the start of each value.
+            if !change.old_pointers.is_empty() {
+                self.fetch_kept_values(table, &mut change)?;
+                self.check_row_constraints(table, &change.row)?;
+            }
+            return Err(error);
+        }
 
         // Only a change of a key column needs the stronger lock, which conflicts with FOR KEY SHARE.
         let changes_key = (has_triggers || table.assigns_key) && table.target.changes_key(&change);
@@ -531,15 +539,16 @@ impl<'a> ModifyTableContext<'a, '_> {
         record_updates(&published_updates)
     }
 
-    /// Replaces the pointers in an updated row with their values, which another partition must store anew.
+    /// Replaces the pointers in an updated row with their values.
     fn fetch_kept_values(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<()> {
         if change.old_pointers.is_empty() {
             return Ok(());
         }
 
         let txn = self.write_context.reader.txn(table.table().storage_id);
+        let detoaster = Detoaster { txn, table: table.table(), wanted_columns: None };
         let stored_value = Bytes::copy_from_slice(self.old_stored_value());
-        let value = self.execution.wait(table::toast::detoast(txn, table.table(), stored_value, None))?;
+        let value = self.execution.wait(Box::pin(detoaster.row(stored_value)))?;
         change.old = table.target.codec.decode(&change.old_key, &value)?;
 
         for (datum, old_datum) in change.row.iter_mut().zip(&change.old) {

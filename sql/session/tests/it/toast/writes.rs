@@ -8,7 +8,7 @@ use proto::{
 };
 use session::LocalSession;
 
-use super::support::{connect, local, node, rows};
+use crate::support::{connect, local, node, rows};
 
 struct Database {
     local: LocalKv,

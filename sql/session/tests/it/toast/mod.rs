@@ -1,0 +1,3 @@
+//! Tests of long values, which lie beside their rows.
+
+mod writes;
