@@ -19,6 +19,7 @@ pub mod reply;
 mod sampler;
 mod snapshots;
 mod sql;
+mod table_names;
 mod views;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
@@ -39,8 +40,8 @@ use sql_port::SqlListener;
 use tokio::sync::Semaphore;
 use web_console::{history::History, logins::Logins, wire::Sample};
 
-pub use self::snapshots::table_names;
-use self::{guard::Site, login::Login, snapshots::ClusterSnapshotState};
+pub use self::table_names::table_name;
+use self::{guard::Site, login::Login, snapshots::ClusterSnapshotState, table_names::TableNameCache};
 
 /// The maximum number of SQL sessions that the console opens at once. They do not count towards `--max-connections`.
 const SQL_SESSIONS_MAX: usize = 8;
@@ -85,6 +86,7 @@ pub struct Console {
     /// held during a fetch, so that only one runs at a time.
     collected_ms: tokio::sync::Mutex<u64>,
     snapshots: tokio::sync::Mutex<ClusterSnapshotState>,
+    table_names: TableNameCache,
     channels: Arc<Channels>,
     sql_sessions: Arc<Semaphore>,
     password_checks: Arc<Semaphore>,
@@ -105,6 +107,7 @@ impl Console {
             history: Mutex::default(),
             collected_ms: Default::default(),
             snapshots: Default::default(),
+            table_names: TableNameCache::default(),
             channels,
             sql_sessions: Arc::new(Semaphore::new(SQL_SESSIONS_MAX)),
             password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),

@@ -59,18 +59,23 @@ impl LoggedInUser {
         self.sql_node.gateway().lease_age().is_some() && self.sql_node.gateway().is_superuser(&self.identity.user)
     }
 
-    /// Returns the catalog with the role as its current user: that of all databases for a superuser, and otherwise that
-    /// of the login's database.
-    pub fn catalog(&self) -> Result<CatalogSnapshot, ApiError> {
-        let all = self.sql_node.gateway().known_catalog();
-        let user = role_oid(self.sql_node.gateway(), &self.identity.user)
-            .ok_or_else(|| ApiError::forbidden("no such role"))?;
-        let catalog = if all.roles().is_superuser(user) {
-            all
-        } else {
-            self.sql_node.gateway().known_database(all.database(&self.identity.database)?.id)
-        };
+    /// Returns a catalog with the role as its current user. For a superuser it is that of the database with a table at
+    /// `key`, and otherwise that of the login's database.
+    pub async fn catalog_at(&self, key: &[u8]) -> Result<CatalogSnapshot, ApiError> {
+        let gateway = self.sql_node.gateway();
+        let cluster = gateway.known_catalog();
+        let user = role_oid(gateway, &self.identity.user).ok_or_else(|| ApiError::forbidden("no such role"))?;
 
+        let mut database = cluster.database(&self.identity.database)?.id;
+        if let Some((_, storage_id, _)) = proto::keyspace::split_table_prefix(key)
+            && cluster.roles().is_superuser(user)
+        {
+            let txn = gateway.client().begin().await.map_err(catalog::error::SqlError::from)?;
+            let tables = catalog::store::tables_by_storage(&txn, &[storage_id]).await?;
+            database = tables.get(&storage_id).map_or(database, |(owner, _)| *owner);
+        }
+
+        let catalog = gateway.database_catalog(database).await?;
         let mut searched = catalog.searched().clone();
         searched.actor.user = user;
         searched.actor.session_user = user;

@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::{CatalogSnapshot, Table};
 use kv::{Clock, Instant, MonotonicClock, Pd as _};
 use platform::clock::SystemClock;
 use proto::{
@@ -14,7 +13,7 @@ use sql_port::Phase;
 use tokio::{sync::MutexGuard, time::timeout};
 use web_console::{
     COLUMN_MS,
-    cluster::{Snapshot, TableNames},
+    cluster::Snapshot,
     events::EventLog,
     heat_map::HeatMap,
 };
@@ -101,19 +100,6 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
 
     let operators =
         with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
-    let tables = table_names(&gateway.known_catalog());
+    let tables = console.table_names.get(&gateway).await;
     Ok((Snapshot::new(console.now_ms(), &status, regions, &tables), operators))
-}
-
-/// The tables of all databases.
-pub fn table_names(catalog: &CatalogSnapshot) -> TableNames {
-    let databases: Vec<_> = catalog.databases().collect();
-    let name = |table: &Table| {
-        let schema_in = |id| catalog::database::own(id, &table.schema);
-        let (database, schema) = databases.iter().find_map(|database| Some((database, schema_in(database.id)?)))?;
-        let is_first = database.id == catalog::database::FIRST;
-        let name = if is_first { table.shown_name() } else { format!("{}.{schema}.{}", database.name, table.name) };
-        Some((table.storage_id, name))
-    };
-    TableNames::new(catalog.tables().filter_map(name))
 }

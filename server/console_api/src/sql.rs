@@ -98,6 +98,7 @@ pub(super) async fn run(
 }
 
 async fn run_in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleTask) -> SqlResult<Vec<String>> {
+    sql_node.open_database(&startup.database).await?;
     let mut session = sql_node.connect(startup)?;
     let database = session.backend().database.id;
     let work = async move {

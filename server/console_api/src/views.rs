@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     http::{StatusCode, Uri},
 };
-use catalog::CatalogSnapshot;
+use catalog::{CatalogSnapshot, user_types};
 use proto::keyspace;
 use serde::Serialize;
 use serde_json::json;
@@ -63,11 +63,16 @@ pub(super) async fn get_region(State(console): State<Arc<Console>>, viewer: Logg
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
     let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
 
-    let tables = snapshots::table_names(&viewer.sql_node.gateway().known_catalog());
-    let catalog = viewer.catalog()?;
+    let tables = console.table_names.get(viewer.sql_node.gateway()).await;
+    let mut boundaries = Vec::new();
+    for key in [&region.range.start, &region.range.end] {
+        let catalog = viewer.catalog_at(key).await?;
+        boundaries.push(user_types::in_session(catalog.database_id(), async { format_boundary(&catalog, key) }).await);
+    }
+
     json(&json!({
-        "start": format_boundary(&catalog, &region.range.start),
-        "end": format_boundary(&catalog, &region.range.end),
+        "start": boundaries[0],
+        "end": boundaries[1],
         "tables": Vec::from_iter(tables.within(&region.range).take(REGION_TABLES_MAX)),
         "violations": region.violations,
     }))
@@ -76,8 +81,8 @@ pub(super) async fn get_region(State(console): State<Arc<Console>>, viewer: Logg
 /// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table of the
 /// viewer's catalog.
 fn format_boundary(catalog: &CatalogSnapshot, key: &[u8]) -> String {
-    let prefix = |storage_id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, storage_id);
-    match catalog.tables().find(|table| key.starts_with(&prefix(table.storage_id))) {
+    let prefix = keyspace::split_table_prefix(key).filter(|(space, ..)| *space == keyspace::SQL_KEYSPACE);
+    match prefix.and_then(|(_, id, _)| catalog.table_with_storage(id)) {
         Some(table) if key.len() <= keyspace::PREFIX_LEN => format!("start of {}", table.name),
         Some(table) if is_readable(catalog, table, key) => shown_border(table, key),
         Some(_) => HIDDEN.to_owned(),

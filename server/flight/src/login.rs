@@ -188,6 +188,7 @@ impl Client {
             system_user,
             ..Startup::default()
         };
+        sql_node.open_database(&startup.database).await?;
         let session = sql_node.connect(startup)?;
         session.log().connection(&address.to_string(), if self.has_tls { "Flight SQL, TLS" } else { "Flight SQL" });
 

@@ -373,7 +373,7 @@ impl SqlListener {
         let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
 
         let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?)?;
-        let session = startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)?;
+        let session = Box::pin(startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)).await?;
         let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
         session.log().connection(&caller.permit.address.to_string(), transport);
         caller.permit.leave();

@@ -147,7 +147,7 @@ pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
 }
 
 /// Creates the session, and writes all startup responses except the first ReadyForQuery.
-pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     sql_node: &Arc<SqlNode>,
     hello: Startup,
     system_user: Option<String>,
@@ -169,6 +169,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         system_user,
     };
 
+    sql_node.open_database(&startup.database).await?;
     let mut session = sql_node.connect(startup)?;
     let secret = generate_cancel_key(hello.protocol_number_minor);
     session.backend().set_secret(secret.clone());

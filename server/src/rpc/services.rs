@@ -224,12 +224,12 @@ impl Admin for Services {
         Ok(Response::new(self.pd()?.change_store(request.into_inner()).await.map_err(pd_error_status)?))
     }
     async fn find_table(&self, request: Request<FindTableRequest>) -> RpcResult<FindTableResponse> {
-        let found = self.gateway()?.table_range(&request.into_inner().name);
+        let found = self.gateway()?.table_range(&request.into_inner().name).await;
         let range = found.map_err(|error| Status::not_found(error.message.clone()))?;
         Ok(Response::new(FindTableResponse { range: Some((&range).into()) }))
     }
     async fn describe_keys(&self, request: Request<DescribeKeysRequest>) -> RpcResult<DescribeKeysResponse> {
-        let texts = key_text::describe_keys(&self.gateway()?.known_catalog(), &request.get_ref().keys);
+        let texts = key_text::describe_keys(&self.gateway()?, &request.get_ref().keys).await;
         Ok(Response::new(DescribeKeysResponse { texts }))
     }
     async fn verify_region(&self, request: Request<VerifyRegionRequest>) -> RpcResult<VerifyRegionResponse> {

@@ -2,7 +2,6 @@
 //! I/O.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -12,7 +11,7 @@ use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
-    database::{FIRST, object_with_schema, sequence_with_schema, stored, table_with_schema},
+    database::DatabaseChange,
     dependency::references::References,
     error::{SqlError, SqlResult, SqlState},
     role::protection::{Protection, ProtectionChange, ProtectionKey},
@@ -27,15 +26,17 @@ pub fn duplicate_relation(name: &str) -> SqlError {
 /// The changes that a DDL transaction makes to the catalog. Table rows are not included.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogChanges {
+    /// The id of the database whose tables and objects these are.
+    pub database: u32,
     /// The new descriptors of the tables that the transaction has created or altered.
     pub put: Vec<Table>,
     /// The descriptors of the tables that the transaction has dropped.
     pub dropped: Vec<Table>,
     /// The storage ids (key prefixes) of dropped table data. Their rows can be deleted once all SQL nodes know the
     /// change.
-    pub garbage: Vec<u32>,
+    pub garbage: Vec<u64>,
     /// The storage id and index id of each dropped index whose table is not dropped.
-    pub dropped_indexes: Vec<(u32, u32)>,
+    pub dropped_indexes: Vec<(u64, u32)>,
     /// The new descriptors of the sequences that the transaction has created or altered.
     pub put_sequences: Vec<Sequence>,
     /// The ids of the sequences that the transaction has dropped.
@@ -44,12 +45,16 @@ pub struct CatalogChanges {
     pub put_objects: Vec<Object>,
     /// The ids of the objects, such as views and functions, that the transaction has dropped.
     pub dropped_objects: Vec<u32>,
-    /// The new record of all roles, if the transaction has changed any role.
+    /// The edited roles, if the transaction has changed any role.
     pub roles: Option<Arc<Roles>>,
+    /// The databases that the transaction has created, altered or dropped, by id.
+    pub databases: BTreeMap<u32, DatabaseChange>,
+    /// The contents of the databases that the transaction has created as copies, by id.
+    pub other_databases: BTreeMap<u32, CatalogChanges>,
     /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
-    pub ended_values: Vec<u32>,
+    pub ended_values: Vec<u64>,
     /// The ids of the objects that are allowed to [share a name](CatalogSnapshot::namesakes) with a new object, such as
     /// existing overloads of a function. Any other object of that name makes the commit fail.
     pub namesakes: BTreeSet<u32>,
@@ -79,26 +84,18 @@ pub struct ChangeBase {
 impl ChangeBase {
     /// Records the roles of `catalog` that a new record of an owner, ACLs and policies names.
     pub fn require_roles(&mut self, catalog: &CatalogSnapshot, record: &Protection) {
-        let oids = catalog.roles().all.iter().map(|role| role.oid);
-        self.required_roles.extend(oids.filter(|oid| record.mentions(*oid)));
+        self.required_roles.extend(record.roles().into_iter().filter(|oid| catalog.roles().by_oid(*oid).is_some()));
     }
 
     /// Records that the transaction drops those roles of `catalog` that `remaining` lacks.
     pub fn record_dropped_roles(&mut self, catalog: &CatalogSnapshot, remaining: &Roles) {
-        for role in dropped_roles(catalog.roles(), remaining) {
-            let records = catalog.protections().iter().filter(|(_, record)| record.mentions(role));
-            self.role_dependents.extend(records.map(|(key, _)| *key));
+        for role in remaining.dropped_roles().filter(|role| catalog.roles().by_oid(*role).is_some()) {
+            self.role_dependents.extend(catalog.protections().mentioning(role));
         }
     }
 }
 
-/// Returns the oids of the roles that `before` has and `after` lacks.
-fn dropped_roles(before: &Roles, after: &Roles) -> Vec<u32> {
-    let remaining = BTreeSet::from_iter(after.all.iter().map(|role| role.oid));
-    before.all.iter().map(|role| role.oid).filter(|oid| !remaining.contains(oid)).collect()
-}
-
-fn concurrent_change_error(description: &str) -> SqlError {
+pub(crate) fn concurrent_change_error(description: &str) -> SqlError {
     SqlError::serialization(format!("Another session changed {description} at the same time."))
 }
 
@@ -117,26 +114,6 @@ impl CatalogChanges {
         self.garbage.is_empty() && self.records().next().is_none()
     }
 
-    /// Converts one database's catalog changes to their stored form, in which schema names include the database's id.
-    pub fn stored(&self, database: u32) -> Cow<'_, Self> {
-        if database == FIRST {
-            return Cow::Borrowed(self);
-        }
-
-        let stored_schema = |schema: &str| stored(database, schema);
-        let mut changes = self.clone();
-        for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base.tables.values_mut()) {
-            *descriptor = table_with_schema(descriptor, &stored_schema(&descriptor.schema));
-        }
-        for descriptor in &mut changes.put_sequences {
-            *descriptor = sequence_with_schema(descriptor, &stored_schema(&descriptor.schema));
-        }
-        for descriptor in changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database) {
-            *descriptor = object_with_schema(descriptor, &stored_schema(&descriptor.schema));
-        }
-
-        Cow::Owned(changes)
-    }
 
     fn dropped_ids(&self) -> impl Iterator<Item = u32> {
         self.dropped.iter().map(|table| &table.id).chain(&self.dropped_sequences).chain(&self.dropped_objects).copied()
@@ -148,6 +125,7 @@ impl CatalogChanges {
             .chain(self.put.iter().cloned().map(Record::Table))
             .chain(self.put_sequences.iter().cloned().map(Record::Sequence))
             .chain(self.roles.clone().map(Record::Roles))
+            .chain(self.databases.iter().map(|(id, change)| Record::Database(*id, change.after.clone())))
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
@@ -168,7 +146,7 @@ impl CatalogChanges {
         }
 
         if let (Some(base), Some(ours)) = (&self.base.roles, &self.roles)
-            && base.version < newest.roles().version
+            && !Arc::ptr_eq(base, newest.roles())
             && let Some(merged) = crate::role::merge::merge(base, ours, newest.roles())
         {
             self.base.roles = Some(Arc::clone(newest.roles()));
@@ -184,11 +162,12 @@ impl CatalogChanges {
     }
 
     /// Checks that these changes can be applied to the `newest` catalog. Fails with 40001 if another transaction has
-    /// changed an object that they depend on, and with 42P07 if a relation name has been taken.
-    pub(super) fn check_conflicts(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
+    /// changed an object that they depend on, and with 42P07 if a relation name has been taken. `merged` is `newest`
+    /// with the changes.
+    pub(super) fn check_conflicts(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
+        self.check_databases(newest, merged)?;
 
-        let merged = self.applied_to(newest);
         let tables = self.put.iter().flat_map(|table| table.relation_names().map(|name| (&table.schema, name)));
         let sequences = self.put_sequences.iter().map(|sequence| (&sequence.schema, &sequence.name));
         let is_twice = |(schema, name): &(&String, &String)| merged.relations_named(schema, name).nth(1).is_some();
@@ -205,7 +184,7 @@ impl CatalogChanges {
         }
 
         self.check_references(newest)?;
-        self.check_role_dependencies(newest, &merged)
+        self.check_role_dependencies(merged)
     }
 
     /// Fails with 40001 if another transaction has changed or dropped what a new definition names, or has made a
@@ -221,16 +200,44 @@ impl CatalogChanges {
         }
     }
 
-    /// Fails with 40001 if an owner, an ACL or a policy would name a role that these changes or concurrent ones drop.
-    /// `merged` is `newest` with the changes.
-    fn check_role_dependencies(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
-        let mut missing = dropped_roles(newest.roles(), merged.roles());
-        missing.extend(self.base.required_roles.iter().copied().filter(|oid| merged.roles().by_oid(*oid).is_none()));
-        for role in missing {
-            let mut records = merged.protections().iter();
-            if records.any(|(key, record)| record.mentions(role) && !self.base.role_dependents.contains(key)) {
-                return Err(concurrent_change_error("a role, or what depends on it"));
+    /// Fails with 40001 if another transaction has changed a database that these changes alter, or has taken its new
+    /// name. Fails with 3D000 if the transaction's own database was dropped.
+    fn check_databases(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
+        let id = newest.database_id();
+        if id != crate::database::NONE && newest.database_by_id(id).is_none() {
+            return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database with OID {id} does not exist")));
+        }
+
+        for (id, change) in &self.databases {
+            if newest.database_by_id(*id) != change.before.as_ref() {
+                return Err(concurrent_change_error("the database"));
             }
+
+            let Some(database) = &change.after else { continue };
+            let namesake = newest.database(&database.name).ok().and_then(|other| merged.database_by_id(other.id));
+            if namesake.is_some_and(|other| other.id != *id && other.name == database.name) {
+                return Err(concurrent_change_error(&format!("an object named \"{}\"", database.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with 40001 if an owner, an ACL or a policy would name a role that these changes or concurrent ones drop.
+    /// `merged` is the newest catalog with the changes.
+    fn check_role_dependencies(&self, merged: &CatalogSnapshot) -> SqlResult<()> {
+        let is_missing = |role: &u32| merged.roles().by_oid(*role).is_none();
+        let is_other = |database: u32| database != merged.database_id() && merged.database_by_id(database).is_some();
+        let is_mentioned = |role: u32| {
+            merged.protections().mentioning(role).any(|key| !self.base.role_dependents.contains(&key))
+                || merged.databases_mentioning(role).any(|(database, _)| is_other(database))
+        };
+        let dropped_roles = self.roles.iter().flat_map(|roles| roles.dropped_roles());
+        let mut missing = dropped_roles.chain(self.base.required_roles.iter().copied()).filter(is_missing);
+
+        let copied_records = self.other_databases.values().flat_map(|copy| copy.protections.values());
+        let mut copied_roles = copied_records.flat_map(|change| &change.after).flat_map(|record| record.roles());
+        if missing.any(is_mentioned) || copied_roles.any(|role| is_missing(&role)) {
+            return Err(concurrent_change_error("a role, or what depends on it"));
         }
         Ok(())
     }
@@ -248,7 +255,8 @@ impl CatalogChanges {
         if self.put_sequences.iter().any(is_stale) {
             return Err(concurrent_change_error("the sequence"));
         }
-        if self.roles.as_ref().is_some_and(|roles| roles.version != newest.roles().version + 1) {
+        // A successful merge has made the newest roles the base.
+        if self.base.roles.as_ref().is_some_and(|base| !Arc::ptr_eq(base, newest.roles())) {
             return Err(concurrent_change_error("roles"));
         }
         // Fail if an ACL has changed since it was read: otherwise this GRANT could undo a concurrent REVOKE.

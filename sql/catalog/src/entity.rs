@@ -143,11 +143,6 @@ impl CatalogSnapshot {
         self.named(kind, "", name).ok_or_else(missing)
     }
 
-    /// All policies, with their tables.
-    pub fn policies(&self) -> impl Iterator<Item = (&Table, &Policy)> {
-        self.tables().flat_map(|table| self.policies_of(table.id).iter().map(move |policy| (table, policy)))
-    }
-
     /// The ids of the tables, sequences and objects in a schema.
     pub fn members_of(&self, schema: &str) -> Vec<u32> {
         let is_member = |id: &u32| {

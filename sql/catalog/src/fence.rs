@@ -115,9 +115,9 @@ impl SchemaFence {
 
         if !past && !self.barriers.are_none() {
             let new = state.table_locks.split_off(before);
-            let stopped = new
-                .iter()
-                .find(|(table, mode)| self.barriers.stop(self.relation(*table), *mode, state.held_modes(*table), self.session));
+            let stopped = new.iter().find(|(table, mode)| {
+                self.barriers.stop(self.relation(*table), *mode, state.held_modes(*table), self.session)
+            });
             if let Some((table, mode)) = stopped {
                 // The statement's new table locks were just withdrawn. Wake the tasks that wait for this node's tables
                 // to become unused, so that they check again.
@@ -365,7 +365,8 @@ mod tests {
         assert_eq!(fence.enter(&both, true, 5, || 5), FenceOutcome::Yes);
         assert_eq!(fence.against(TABLE, strong, OTHER).map(|used| used.pid), Some(1));
         assert!(
-            fence.against(TABLE, strong, ME).is_none() && fence.against(TABLE, Modes::of([Mode::Share]), OTHER).is_none()
+            fence.against(TABLE, strong, ME).is_none()
+                && fence.against(TABLE, Modes::of([Mode::Share]), OTHER).is_none()
         );
 
         fence.end_since(1);

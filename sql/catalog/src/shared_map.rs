@@ -35,6 +35,11 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.0.remove_cow(key)
     }
 
+    /// Counts the entries, in O(1).
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// The entries, in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         // The library's iterator has kilobytes, which every adapter around it would copy.
@@ -50,6 +55,44 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// walks all keys below the range (see `findings/chunkmap_range.sh`).
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
+    }
+}
+
+/// A map from keys to ordered sets of values, whose copies share their entries.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedMultimap<K: Ord + Clone, V: Ord + Clone>(SharedMap<K, SharedMap<V, ()>>);
+
+impl<K: Ord + Clone, V: Ord + Clone> Default for SharedMultimap<K, V> {
+    fn default() -> Self {
+        SharedMultimap(SharedMap::default())
+    }
+}
+
+impl<K: Ord + Clone, V: Ord + Clone> SharedMultimap<K, V> {
+    /// Returns the values of a key, in ascending order.
+    pub(crate) fn get<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
+        self.0.get(key).into_iter().flat_map(SharedMap::keys)
+    }
+
+    /// Counts the values of a key, in O(log n).
+    pub(crate) fn count(&self, key: &K) -> usize {
+        self.0.get(key).map_or(0, SharedMap::len)
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        let mut values = self.0.get(&key).cloned().unwrap_or_default();
+        values.insert(value, ());
+        self.0.insert(key, values);
+    }
+
+    pub(crate) fn remove(&mut self, key: &K, value: &V) {
+        let Some(mut values) = self.0.get(key).cloned() else { return };
+        values.remove(value);
+        if values.keys().next().is_none() {
+            self.0.remove(key);
+        } else {
+            self.0.insert(key.clone(), values);
+        }
     }
 }
 

@@ -49,9 +49,8 @@ impl CronSettings {
 /// Returns the name of the database whose jobs run. A copy of it under another name runs none.
 fn scheduled_database(gateway: &Gateway) -> Option<String> {
     let catalog = gateway.known_catalog();
-    catalog.extension(pg_cron::NAME)?;
     let database = catalog.database(pg_cron::DATABASE_NAME.value(&catalog.roles().system_settings)).ok()?;
-    let is_installed = gateway.known_database(database.id).extension(pg_cron::NAME).is_some();
+    let is_installed = catalog.database_has(database.id, catalog::summary::Feature::Cron);
     is_installed.then_some(database.name)
 }
 

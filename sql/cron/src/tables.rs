@@ -122,7 +122,7 @@ impl CronTables {
     pub async fn is_subscribed(&self) -> SqlResult<bool> {
         let gateway = self.node.gateway();
         let database = gateway.known_catalog().database(&self.database)?.id;
-        if gateway.known_database(database).subscriptions().next().is_none() {
+        if !gateway.known_catalog().database_has(database, catalog::summary::Feature::Subscriptions) {
             return Ok(false);
         }
         Ok(!self.query(SUBSCRIPTIONS, Vec::new()).await?.is_empty())
@@ -173,7 +173,8 @@ async fn query_in_new_session(
 ) -> SqlResult<Vec<Vec<Datum>>> {
     thread::enter().await?;
     let mut session = tables.node.superuser_session(&tables.database)?;
-    let rows = execute(&mut session, sql, parameters).boxed().await;
+    let database = session.backend().database.id;
+    let rows = catalog::user_types::in_session(database, execute(&mut session, sql, parameters).boxed()).await;
     session.close().await;
     rows
 }

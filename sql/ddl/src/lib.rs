@@ -54,6 +54,7 @@ use catalog::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
     access::Securable,
     changes::CatalogChanges,
+    database::DatabaseChange,
     role::protection::{Protection, ProtectionChange, ProtectionKey},
     shared_map::SharedMap,
     user_types,
@@ -105,7 +106,7 @@ impl PendingDdl {
             base_version: base.version,
             catalog: Arc::new(catalog),
             session_snapshot: Arc::default(),
-            changes: CatalogChanges::default(),
+            changes: CatalogChanges { database: base.database_id(), ..CatalogChanges::default() },
             unpublished: Vec::new(),
             discarded: Vec::new(),
             copied: Vec::new(),
@@ -295,11 +296,22 @@ impl PendingDdl {
             self.changes.dropped_objects.push(id);
         }
     }
-    /// Replaces the catalog record that stores all roles and the cluster-wide settings.
-    pub fn put_roles(&mut self, mut roles: Roles) {
+    /// Adds a database, or replaces its record.
+    pub fn put_database(&mut self, database: catalog::Database) {
+        self.stage_database(database.id, Some(database));
+    }
+    /// Stages a database's record for the commit. `None` drops the database with all its records.
+    fn stage_database(&mut self, id: u32, after: Option<catalog::Database>) {
+        let before = self.catalog.database_by_id(id).cloned();
+        if before != after {
+            Arc::make_mut(&mut self.catalog).put_database(id, after.clone());
+            self.changes.databases.entry(id).or_insert(DatabaseChange { before, after: None }).after = after;
+        }
+    }
+    /// Replaces the roles and the cluster-wide settings with an edited copy of them.
+    pub fn put_roles(&mut self, roles: Roles) {
         if self.changes.roles.is_none() {
             self.changes.base.roles = Some(Arc::clone(self.catalog.roles()));
-            roles.version += 1;
         }
         self.changes.base.record_dropped_roles(&self.catalog, &roles);
         let roles = Arc::new(roles);

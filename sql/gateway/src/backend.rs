@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
-    Database, database,
+    Database,
     error::{SqlError, SqlState},
 };
 use parking_lot::Mutex;
@@ -374,12 +374,19 @@ impl Backend {
 
     /// Returns a channel's name qualified with the session's database.
     pub(crate) fn qualified_channel(&self, name: &str) -> String {
-        database::stored(self.database.id, name)
+        // No name contains NUL.
+        format!("{}\0{name}", self.database.id)
+    }
+
+    /// The inverse of [`Self::qualified_channel`]; `None` for a channel of another database.
+    pub(crate) fn own_channel<'a>(&self, qualified: &'a str) -> Option<&'a str> {
+        let (database, name) = qualified.split_once('\0')?;
+        (database.parse() == Ok(self.database.id)).then_some(name)
     }
 
     /// Queues a notification for the client. Terminates the session if the queue exceeds `MAX_INBOX_BYTES`.
     pub(crate) fn queue_notification(&self, mut notification: Notification) {
-        if let Some(name) = database::own(self.database.id, &notification.channel) {
+        if let Some(name) = self.own_channel(&notification.channel) {
             notification.channel = name.to_owned();
         }
 

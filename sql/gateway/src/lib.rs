@@ -218,6 +218,8 @@ impl Gateway {
             let backends = Arc::clone(&self.backends);
             self.config.spawn.spawn_bulk(temporary::reclaim(Arc::downgrade(self), self.config.clone()).boxed());
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+            let followed = Arc::clone(&catalog);
+            self.config.spawn.spawn(async move { followed.follow().await }.boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config
                 .spawn
@@ -417,12 +419,12 @@ impl Gateway {
         Some(catalog.roles().namespace_privileges(role.oid, namespace))
     }
 
-    /// Returns the key range of the table `name` or `schema.name`. Fails with 42P01 if the table is unknown, and with
-    /// 57P03 if the gateway has not started.
-    pub fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
+    /// Returns the key range of the table `name` or `schema.name` in the database `postgres`. Fails with 42P01 if the
+    /// table is unknown, and with 57P03 if the gateway has not started.
+    pub async fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
         let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
         let (schema, table) = name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table));
-        let snapshot = catalog.current();
+        let snapshot = catalog.load(catalog::database::FIRST).await?;
         let table = snapshot.resolve(schema, table)?;
         Ok(keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id))
     }
@@ -479,7 +481,7 @@ impl Gateway {
         &self.id_allocators.row_ids
     }
 
-    /// The newest catalog of all databases that this gateway knows.
+    /// Returns the newest cluster part of the catalog: roles, databases and their summaries, but no tables.
     pub fn known_catalog(&self) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
     }
@@ -489,7 +491,12 @@ impl Gateway {
         self.sequence_pools.evict_empty();
     }
 
-    /// Returns the newest known catalog of one database.
+    /// Returns the newest catalog of any database, and loads it if necessary.
+    pub async fn database_catalog(&self, database: u32) -> SqlResult<Arc<CatalogSnapshot>> {
+        self.leased_catalog()?.load(database).await
+    }
+
+    /// Returns the newest known catalog of a database that the caller has a session in.
     pub fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
@@ -514,7 +521,8 @@ impl Gateway {
         locks: Option<(SessionId, Vec<catalog::RelationId>)>,
     ) -> SqlResult<Version> {
         self.check_cluster_version(&changes.gated_features()).await?;
-        store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
+        let catalog = self.leased_catalog()?.load_at_cluster_version(changes.database).await?;
+        store::write((self.client(), txn), self.id(), &catalog, changes, locks).await
     }
 
     /// Fails with 55000 if the cluster version does not allow one of the features yet.
@@ -532,10 +540,10 @@ impl Gateway {
 
     /// Asks PD to publish a committed catalog version, and waits until every live gateway uses it, including this one.
     /// Fails if the publication is not confirmed in time.
-    pub async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
+    pub async fn publish(&self, version: Version) -> SqlResult<()> {
+        let Version { number: version, entry, database, changes_placement } = version;
         let clock = &self.config.clock;
         let deadline = clock.now() + PUBLISH_PATIENCE;
-        let old_catalog = self.known_catalog();
 
         loop {
             match self.config.pd.publish_catalog(version, entry.clone()).await {
@@ -551,7 +559,14 @@ impl Gateway {
         if let Some(catalog) = self.catalog.get() {
             catalog.reached(version).await;
         }
-        self.announce_placement(&old_catalog).boxed().await;
+        if changes_placement.unwrap_or_else(|| self.known_catalog().has_placement()) {
+            self.announce_placement().boxed().await;
+        }
+
+        // The caller goes on with the new catalog, which a large change has left to be read.
+        if let Some(catalog) = self.catalog.get().filter(|catalog| catalog.is_loaded(database)) {
+            catalog.load(database).await?;
+        }
         Ok(())
     }
 

@@ -121,7 +121,7 @@ impl Channels {
     pub fn channel_of(&self, backend: &Backend, place: usize) -> Option<String> {
         let state = self.state.lock();
         let stored = state.listeners.get(&backend.pid)?.1.iter().nth(place)?;
-        catalog::database::own(backend.database.id, stored).map(str::to_owned)
+        backend.own_channel(stored).map(str::to_owned)
     }
 
     /// Unsubscribes a session from a channel, or from all channels for `None`.

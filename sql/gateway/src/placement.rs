@@ -3,17 +3,14 @@
 //! The gateway that commits a schema change sends the rules before it answers the client. It may die before that, so
 //! every gateway also resends the newest rules periodically. PD keeps the rules of the highest catalog version.
 
-use catalog::{CatalogSnapshot, error::SqlResult, store};
+use catalog::{error::SqlResult, store};
 
 use super::Gateway;
 
 impl Gateway {
-    /// Sends the replica placement rules to PD after a catalog change. Does nothing if neither the old catalog `before`
-    /// nor the new one has any rules.
-    pub(crate) async fn announce_placement(&self, before: &CatalogSnapshot) {
-        if (self.known_catalog().has_placement() || before.has_placement())
-            && let Err(error) = self.send_placement().await
-        {
+    /// Sends the replica placement rules to PD after a catalog change. A failure is only logged.
+    pub(crate) async fn announce_placement(&self) {
+        if let Err(error) = self.send_placement().await {
             tracing::warn!(%error, "PD does not have the newest placement rules yet");
         }
     }

@@ -90,7 +90,8 @@ impl Launcher for SubscriptionLauncher {
     fn launch(&mut self) -> BoxFuture<'_, Round> {
         Box::pin(async move {
             let gateway = self.node.gateway();
-            let desired = if gateway.check_connected().is_ok() { enabled_subscriptions(gateway) } else { Vec::new() };
+            let desired = if gateway.check_connected().is_ok() { enabled_subscriptions(gateway).await } else { Ok(Vec::new()) };
+            let Ok(desired) = desired else { return Round::repeat_after(POLL) };
             self.terminate_all_except(&desired);
 
             for subscription in desired {
@@ -127,10 +128,10 @@ impl SubscriptionLauncher {
     }
 }
 
-fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {
+async fn enabled_subscriptions(gateway: &Gateway) -> SqlResult<Vec<EnabledSubscription>> {
     let mut enabled = Vec::new();
     for database in subscription::databases(&gateway.known_catalog()) {
-        let catalog = gateway.known_database(database.id);
+        let catalog = gateway.database_catalog(database.id).await?;
         enabled.extend(catalog.subscriptions().filter(|(_, subscription)| subscription.enabled).map(|(object, _)| {
             EnabledSubscription {
                 database: database.clone(),
@@ -139,7 +140,7 @@ fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {
             }
         }));
     }
-    enabled
+    Ok(enabled)
 }
 
 /// Returns a subscription's origin and its former holder, if no session holds it and no pause is due.
@@ -187,8 +188,9 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
     let cancel = session.cancel_token();
     let (end, ended) = oneshot::channel::<()>();
     let worker = Worker::new(session, Arc::clone(object));
+    let types = catalog::user_types::TypeScope::new(database.id);
     let running = async move {
-        thread::drive(worker.run(origin, former).boxed()).await;
+        thread::drive(types.run(worker.run(origin, former).boxed())).await;
         drop(end);
     };
     gateway.config().spawn.spawn(running.boxed());

@@ -28,7 +28,8 @@ pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy) -> Sq
     let mut position = Some(first.table.rows().start);
     let mut retries = 0;
     while let Some(start) = position.clone() {
-        let policy = TtlPolicy::of(&node.gateway().known_database(first.database.id), &first.database, first.table.id);
+        let catalog = node.gateway().database_catalog(first.database.id).await?;
+        let policy = TtlPolicy::of(&catalog, &first.database, first.table.id);
         let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
         match process_page(node, job, &policy, start).await {
             Ok(next) => {
@@ -53,7 +54,7 @@ async fn refusal_reason(gateway: &Gateway, policy: &TtlPolicy) -> SqlResult<Opti
     }
 
     // A subscriber lags. It could delete a row whose life the publisher has extended, and would then skip that update.
-    let catalog = gateway.known_database(policy.database.id);
+    let catalog = gateway.database_catalog(policy.database.id).await?;
     let subscriptions = Vec::from_iter(catalog.subscriptions().map(|(object, _)| object.id));
     for id in subscriptions {
         let txn = gateway.client().begin().await?;
@@ -125,7 +126,7 @@ async fn scan_page(
 
     // The expression may be deep or slow, so it needs a session's thread.
     thread::enter().await?;
-    let catalog = gateway.known_database(policy.database.id);
+    let catalog = gateway.database_catalog(policy.database.id).await?;
     let condition = Expression::check(&policy.condition, &catalog.saying(table, &policy.condition))?;
     let settings = FormatSettings { now_us, ..FormatSettings::default() };
     let codec = TableCodec::new(table);

@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use catalog::database;
-use catalog::RelationId;
+use catalog::{CatalogSnapshot, Database, RelationId, error::SqlResult, summary::Feature};
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
@@ -41,7 +40,13 @@ impl JobSchedule {
 /// Runs this node's share of the TTL jobs, until `stop` completes. While the node is cut off, it starts none.
 pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     let gateway = Arc::clone(node.gateway());
-    let launcher = TtlLauncher { node, catalog_version: None, schedules: BTreeMap::new(), jobs: BTreeMap::new() };
+    let launcher = TtlLauncher {
+        node,
+        catalog_version: None,
+        ttl_versions: BTreeMap::new(),
+        schedules: BTreeMap::new(),
+        jobs: BTreeMap::new(),
+    };
     supervise(gateway, Box::new(launcher), stop)
 }
 
@@ -49,6 +54,8 @@ struct TtlLauncher {
     node: Arc<SqlNode>,
     /// The version of the catalog that `schedules` were made from.
     catalog_version: Option<u64>,
+    /// For each database with schedules: its name, and the version of its last change to a table with a TTL.
+    ttl_versions: BTreeMap<u32, (String, u64)>,
     schedules: BTreeMap<RelationId, JobSchedule>,
     /// The running jobs. Each returns whether it has succeeded on this node.
     jobs: BTreeMap<RelationId, JobHandle<bool>>,
@@ -64,20 +71,19 @@ impl Launcher for TtlLauncher {
     }
 
     fn launch(&mut self) -> BoxFuture<'_, Round> {
-        Box::pin(async move { self.start_due_jobs() })
+        Box::pin(self.start_due_jobs())
     }
 }
 
 impl TtlLauncher {
-    fn start_due_jobs(&mut self) -> Round {
+    async fn start_due_jobs(&mut self) -> Round {
         let gateway = Arc::clone(self.node.gateway());
         let now = gateway.config().clock.now();
         self.reschedule_ended_jobs(now);
 
-        let version = gateway.leased_catalog().ok().map(|catalog| catalog.current_version());
-        if self.catalog_version != version {
-            self.schedules = update_schedules(&gateway, &self.schedules, now);
-            self.catalog_version = version;
+        if let Err(error) = self.update_schedules(&gateway, now).await {
+            tracing::debug!(%error, "the tables with a TTL were not read");
+            return Round::repeat_after(TICK);
         }
         if self.schedules.is_empty() {
             return Round::idle();
@@ -92,6 +98,42 @@ impl TtlLauncher {
             self.jobs.insert(table, round.start(job.boxed()));
         }
         round
+    }
+
+    /// Follows the catalog. Loads only the databases whose tables with a TTL have changed.
+    async fn update_schedules(&mut self, gateway: &Gateway, now: Instant) -> SqlResult<()> {
+        let cluster = gateway.known_catalog();
+        if self.catalog_version == Some(cluster.version) {
+            return Ok(());
+        }
+
+        self.ttl_versions.retain(|database, _| cluster.database_has(*database, Feature::Ttl));
+        self.schedules.retain(|table, _| self.ttl_versions.contains_key(&table.database));
+
+        let databases = Vec::from_iter(cluster.databases_with(Feature::Ttl));
+        for database in databases {
+            let version = (database.name.clone(), cluster.ttl_version(database.id));
+            if self.ttl_versions.get(&database.id) != Some(&version) {
+                let catalog = gateway.database_catalog(database.id).await?;
+                self.schedule_database(database, &catalog, now);
+                self.ttl_versions.insert(database.id, version);
+            }
+        }
+        self.catalog_version = Some(cluster.version);
+        Ok(())
+    }
+
+    /// Replaces the schedules of one database's tables. Their waits go on.
+    fn schedule_database(&mut self, database: &Database, catalog: &CatalogSnapshot, now: Instant) {
+        let ids = catalog.relation_id(0)..=catalog.relation_id(u32::MAX);
+        let old = BTreeMap::from_iter(self.schedules.extract_if(ids, |_, _| true));
+
+        for table in catalog.tables_with_ttl().flat_map(|definer| catalog.with_partitions(definer.id)) {
+            let Some(policy) = TtlPolicy::of(catalog, database, table.id) else { continue };
+            let id = catalog.relation_id(table.id);
+            let (since, max_wait) = old.get(&id).map_or((now, MAX_FIRST_WAIT), |old| (old.since, old.max_wait));
+            self.schedules.insert(id, JobSchedule { policy, since, max_wait });
+        }
     }
 
     /// Forgets the jobs that have ended, and begins the wait for the next job of their tables.
@@ -122,26 +164,6 @@ impl TtlLauncher {
         }
         Some((*table, Arc::clone(&schedule.policy)))
     }
-}
-
-/// Returns a schedule for each table that has a policy. The waits in `old` go on.
-fn update_schedules(gateway: &Gateway, old: &BTreeMap<RelationId, JobSchedule>, now: Instant) -> BTreeMap<RelationId, JobSchedule> {
-    let all_databases = gateway.known_catalog();
-    let definers = Vec::from_iter(all_databases.tables().filter(|table| table.ttl_expression().is_some()));
-
-    let mut schedules = BTreeMap::new();
-    for database in all_databases.databases() {
-        for definer in definers.iter().filter(|table| database::own(database.id, &table.schema).is_some()) {
-            let catalog = gateway.known_database(database.id);
-            for table in catalog.with_partitions(definer.id) {
-                let Some(policy) = TtlPolicy::of(&catalog, &database, table.id) else { continue };
-                let (since, max_wait) =
-                    old.get(&catalog.relation_id(table.id)).map_or((now, MAX_FIRST_WAIT), |schedule| (schedule.since, schedule.max_wait));
-                schedules.insert(catalog.relation_id(table.id), JobSchedule { policy, since, max_wait });
-            }
-        }
-    }
-    schedules
 }
 
 /// Runs a table's job, unless another node does or has lately done so. Returns whether it has succeeded on this node.

@@ -96,7 +96,7 @@ impl CatalogSnapshot {
 
     /// Fails if the definition of an object cannot be loaded. One that is being loaded passes.
     pub(super) fn check_readable(&self, id: u32) -> pg::Result<()> {
-        if is_loading(id) || self.is_later_than_loading(id) {
+        if is_loading(id) || self.is_hidden_by_loading(id) {
             return Ok(());
         }
         self.definition_of(id).map(drop).map_err(crate::error::outside)
@@ -109,24 +109,20 @@ impl CatalogSnapshot {
         Some(Arc::clone(outline.get_or_init(|| Arc::new(relation::view_outline(self, view)))))
     }
 
-    /// Returns true for an operator, class, family or cast that is younger than the one that is being loaded, which does
-    /// not depend on it. A search finds many of these at once, and the younger one may need the older.
-    pub(super) fn is_later_than_loading(&self, id: u32) -> bool {
+    /// Returns true for an operator, class, family or cast while another one is being loaded that does not depend on
+    /// it. A search finds many of these at once, and they may need the one that is being loaded.
+    pub(super) fn is_hidden_by_loading(&self, id: u32) -> bool {
         let is_found_in_bulk =
             |kind: ObjectKind| matches!(kind, ObjectKind::Operator | ObjectKind::Cast) || kind.is_class_or_family();
         LOADING.with_borrow(|loading| {
-            loading.last().is_some_and(|current| {
-                id > current.id && is_found_in_bulk(current.kind) && !current.objects.contains(&id)
-            }) && self.object(id).is_some_and(|object| is_found_in_bulk(object.kind))
+            loading.last().is_some_and(|current| is_found_in_bulk(current.kind) && !current.objects.contains(&id))
+                && self.object(id).is_some_and(|object| is_found_in_bulk(object.kind))
         })
     }
 
     fn load(&self, object: &Object) -> SqlResult<Definition> {
-        use ObjectKind::{Database, Extension, Note};
-        if matches!(object.kind, Database | Extension | Note)
-            || !object.kind.has_sql_definition()
-            || object.is_initial_schema()
-        {
+        use ObjectKind::{Extension, Note};
+        if matches!(object.kind, Extension | Note) || !object.kind.has_sql_definition() || object.is_initial_schema() {
             return Ok(Definition::new(object.id));
         }
 
@@ -138,6 +134,7 @@ impl CatalogSnapshot {
             statements: &object.statements,
             path: object.statement_path(),
             creation_path: &object.path,
+            parts: &object.parts,
         };
         Ok(self.with_shared(|catalog| define::load(catalog, &stored))?)
     }
@@ -199,7 +196,7 @@ impl CatalogSnapshot {
         for referenced in rows.iter_mut().map(|row| &mut row.referenced) {
             if referenced.class == PG_CLASS
                 && referenced.column != 0
-                && pg::oids::object_of(referenced.oid) != Some(id)
+                && referenced.oid != id
                 && let Some(relation) = Catalog::relation(self, referenced.oid)
             {
                 referenced.column = relation.column(referenced.column as i16).map_or(0, |column| column.number as u32);

@@ -4,12 +4,16 @@
 //! A descriptor stores the SQL statements that define its object. The crate `pg` rebuilds the object from them on
 //! demand.
 
+mod parts;
 pub mod properties;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pg::ObjectKind;
+use pg::{
+    ObjectKind,
+    catalog::{Part, PartOids},
+};
 use prost::Message;
 
 use self::properties::{EventTrigger, Properties, Publication, PublishedTable};
@@ -21,7 +25,7 @@ use crate::{
 /// The stored definition of an object that is neither a table nor a sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectDescriptor {
-    /// The object id, from the same counter as table ids. The object's oids are derived from it.
+    /// The object's oid. For a composite type it is that of its relation.
     pub id: u32,
     /// The kind of object.
     pub kind: ObjectKind,
@@ -48,12 +52,14 @@ pub struct ObjectDescriptor {
     pub extension: Option<u32>,
     /// The fields of an object that has no [SQL definition](ObjectKind::has_sql_definition).
     pub properties: Option<Properties>,
+    /// The oids of the object's other catalog rows, such as its array type or its enum labels.
+    pub parts: PartOids,
 }
 
 impl ObjectDescriptor {
     /// Creates version 1 of an object, defined by `statements` under the search path `path`.
     pub fn new(id: u32, object: pg::Object, statements: Vec<String>, path: Vec<String>) -> Self {
-        let pg::Object { kind, schema, name, others, rule_of, tables, objects } = object;
+        let pg::Object { kind, schema, name, others, rule_of, tables, objects, parts } = object;
         ObjectDescriptor {
             id,
             kind,
@@ -68,14 +74,25 @@ impl ObjectDescriptor {
             rule_of,
             extension: None,
             properties: None,
+            parts,
         }
+    }
+    /// Returns the oids of the object and of all its parts.
+    pub fn oids(&self) -> impl Iterator<Item = u32> {
+        let parts = self.parts.iter().map(|(_, oid)| oid).filter(|oid| *oid != self.id);
+        std::iter::once(self.id).chain(parts)
+    }
+    /// Returns the oid of a part, or 0 (`InvalidOid`) if the object has no such part.
+    pub fn part_oid(&self, part: &Part) -> u32 {
+        self.parts.get(part).unwrap_or(0)
     }
     /// Creates version 1 of an object that has no SQL definition, is in no schema, and refers to no other object.
     pub fn with_properties(id: u32, kind: ObjectKind, name: String, properties: Option<Properties>) -> Self {
         let others = Vec::new();
         let tables = Vec::new();
         let objects = Vec::new();
-        let object = pg::Object { kind, schema: String::new(), name, others, rule_of: None, tables, objects };
+        let parts = PartOids::default();
+        let object = pg::Object { kind, schema: String::new(), name, others, rule_of: None, tables, objects, parts };
         ObjectDescriptor { properties, ..Self::new(id, object, Vec::new(), Vec::new()) }
     }
     /// Returns the next version of the descriptor, with other properties.
@@ -106,14 +123,14 @@ impl ObjectDescriptor {
     }
     /// Returns the next version of the descriptor, with new statements.
     pub fn remade(&self, now: pg::Object, statements: Vec<String>) -> Object {
-        let pg::Object { schema, name, others, tables, mut objects, .. } = now;
+        let pg::Object { schema, name, others, tables, mut objects, parts, .. } = now;
         // The SQL analyser reports no dependencies on operators. Keep the old ones that the new statements still use.
         let referenced_ids = pg::aliases::ids(&statements.join("\n"));
         objects.extend(Vec::from_iter(
             self.objects.iter().filter(|id| referenced_ids.contains(id) && !objects.contains(id)),
         ));
         let version = self.version + 1;
-        Arc::new(ObjectDescriptor { schema, name, others, tables, objects, statements, version, ..self.clone() })
+        Arc::new(ObjectDescriptor { schema, name, others, tables, objects, parts, statements, version, ..self.clone() })
     }
     /// Returns true for the record which says that the schema with the oid 2200, at first `public`, was renamed or
     /// dropped.
@@ -174,6 +191,8 @@ struct ObjectRecord {
     extension: Option<u32>,
     #[prost(oneof = "Properties", tags = "20, 21, 22, 38")]
     properties: Option<Properties>,
+    #[prost(message, repeated, tag = "13")]
+    parts: Vec<parts::PartRecord>,
 }
 
 /// Records store a kind as its index in this array, so the order must not change.
@@ -189,7 +208,6 @@ const KINDS: &[ObjectKind] = &[
     ObjectKind::OperatorClass,
     ObjectKind::Extension,
     ObjectKind::Query,
-    ObjectKind::Database,
     ObjectKind::Condition,
     ObjectKind::Collation,
     ObjectKind::Cast,
@@ -202,6 +220,7 @@ const KINDS: &[ObjectKind] = &[
     ObjectKind::PublishedSchema,
     ObjectKind::EventTrigger,
     ObjectKind::Subscription,
+    ObjectKind::TemporarySchema,
 ];
 
 /// Encodes a descriptor for storage.
@@ -221,12 +240,14 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
         rule_of: object.rule_of,
         extension: object.extension,
         properties: object.properties,
+        parts: parts::encode(&object.parts),
     })
 }
 
 /// Decodes a stored object descriptor. Fails with XX001 if it is corrupt or has another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let record: ObjectRecord = record_of(bytes)?;
+    let parts = parts::decode(record.parts);
     let kind = KINDS.get(record.kind as usize).copied();
     Ok(Arc::new(ObjectDescriptor {
         id: record.id,
@@ -242,6 +263,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
         rule_of: record.rule_of,
         extension: record.extension,
         properties: record.properties,
+        parts: parts.ok_or_else(|| corruption_error(format!("object {} has a part of no known kind", record.id)))?,
     }))
 }
 
@@ -265,6 +287,7 @@ mod tests {
                 others: vec!["w".into()],
                 rule_of: Some(7),
                 extension: Some(6),
+                parts: PartOids::from_iter([(Part::Rule, 101)]),
                 properties: Some(Properties::Publication(Publication { update: true, ..Publication::default() })),
             };
             assert_eq!(*decode(&encode(&object)).unwrap(), object);

@@ -1,59 +1,75 @@
-//! A three-way merge of concurrent changes to roles. All roles are stored in one record, so without the merge any two
-//! such changes would conflict. Pure logic, without I/O.
+//! A three-way merge of concurrent changes to roles. Pure logic, without I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::{Membership, records::RoleKey};
 use crate::Roles;
 
-/// Merges two concurrent changes of the roles record, `ours` and `theirs`, which both started from `base`. Returns the
-/// next version of `theirs`, with the changes of `ours` applied.
+/// Merges two concurrent changes of the roles, `ours` and `theirs`, which both started from `base`. Returns `theirs`,
+/// which is committed, with the changes of `ours` applied. It visits only the records that `ours` has edited.
 ///
 /// Returns `None` if both sides changed the same entry differently, or if the merged result breaks an invariant that
 /// each side satisfies on its own.
 pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles> {
     let sides = [base, ours, theirs];
-    let merged = Roles {
-        version: theirs.version + 1,
-        secret: if theirs.secret.is_empty() { ours.secret.clone() } else { theirs.secret.clone() },
-        last_oid: ours.last_oid.max(theirs.last_oid),
-        all: merge_lists(sides.map(|side| side.all.as_slice()), |role| role.oid)?,
-        memberships: merge_lists(sides.map(|side| side.memberships.as_slice()), |entry| {
-            (entry.role, entry.member, entry.grantor)
-        })?,
-        defaults: merge_lists(sides.map(|side| side.defaults.as_slice()), |entry| {
-            (entry.role, entry.database, entry.name.clone())
-        })?,
-        login_rules: merge_values(sides.map(|side| side.login_rules.clone()))?,
-        database_limits: merge_maps(sides.map(|side| &side.database_limits))?,
-        database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
-        // Merge all placement parameters as one value. Merging them one by one could yield a combination that neither
-        // transaction has validated.
-        placement: merge_values(sides.map(|side| side.placement.clone()))?,
-        system_settings: merge_maps(sides.map(|side| &side.system_settings))?,
-        namespace_grants: merge_lists(sides.map(|side| side.namespace_grants.as_slice()), |grant| {
-            (grant.namespace.clone(), grant.role)
-        })?,
-        advice_stashes: merge_lists(sides.map(|side| side.advice_stashes.as_slice()), |stash| stash.name.clone())?,
-    };
+    let mut merged = theirs.clone();
+    for key in ours.edited_keys() {
+        let records = sides.map(|side| side.record(key));
+        if let RoleKey::Defaults(_) = key {
+            let lists = records.map(|record| record.map_or(&[][..], |record| &record.defaults[..]));
+            merged.edit_defaults(key, merge_lists(lists, |default| default.name.clone())?);
+        } else {
+            merged.edit(key, merge_values(records)?.cloned());
+        }
+    }
+
+    if theirs.secret.is_empty() {
+        merged.secret = ours.secret.clone();
+    }
+    merged.login_rules = merge_values(sides.map(|side| side.login_rules.clone()))?;
+    // Merge all placement parameters as one value. Merging them one by one could yield a combination that neither
+    // transaction has validated.
+    merged.placement = merge_values(sides.map(|side| side.placement.clone()))?;
+    merged.system_settings = merge_maps(sides.map(|side| &side.system_settings))?;
+    let grants = sides.map(|side| side.namespace_grants.as_slice());
+    merged.namespace_grants = merge_lists(grants, |grant| (grant.namespace.clone(), grant.role))?;
+    merged.advice_stashes = merge_lists(sides.map(|side| side.advice_stashes.as_slice()), |stash| stash.name.clone())?;
 
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
-    // A grant must not survive the concurrent revocation of its grantor's ADMIN option.
-    let has_lost_grantor = merged.memberships.iter().any(|grant| {
-        let is_admin = |roles: &Roles| roles.is_direct_admin(grant.grantor, grant.role);
-        !base.memberships.contains(grant) && is_admin(base) && !is_admin(&merged)
-    });
     let locks_out = !admits_superuser(&merged) && admits_superuser(theirs);
-    (is_consistent(&merged) && !has_lost_grantor && !locks_out).then_some(merged)
+    let has_grantees =
+        merged.namespace_grants.iter().all(|grant| grant.role == 0 || merged.by_oid(grant.role).is_some());
+    let is_consistent = merged.edited_keys().all(|key| is_consistent(key, base, theirs, &merged));
+    (is_consistent && has_grantees && !locks_out).then_some(merged)
 }
 
-/// Returns true if role names are unique, all entries refer to roles that exist, and memberships have no cycle.
-fn is_consistent(roles: &Roles) -> bool {
-    let oids = BTreeSet::from_iter(roles.iter().map(|role| role.oid));
-    let members = roles.memberships.iter().flat_map(|entry| [entry.role, entry.member, entry.grantor]);
-    BTreeSet::from_iter(roles.all.iter().map(|role| &role.name)).len() == roles.all.len()
-        && members.chain(roles.defaults.iter().filter_map(|entry| entry.role)).all(|oid| oids.contains(&oid))
-        && roles.namespace_grants.iter().all(|grant| grant.role == 0 || oids.contains(&grant.role))
-        && roles.memberships.iter().all(|entry| !roles.reached(entry.role, false).contains(&entry.member))
+/// Returns true if the merged record with this key leaves role names unique, names only roles that exist, closes no
+/// cycle of memberships, and leaves no new membership without its grantor's ADMIN option.
+fn is_consistent(key: RoleKey, base: &Roles, theirs: &Roles, merged: &Roles) -> bool {
+    let exists = |oid: u32| merged.by_oid(oid).is_some();
+    let has_lost_grantor = |grant: Membership| {
+        let is_admin = |roles: &Roles| roles.is_direct_admin(grant.grantor, grant.role);
+        base.membership(grant.key()) != Some(grant) && is_admin(base) && !is_admin(merged)
+    };
+
+    match key {
+        RoleKey::Settings => true,
+        RoleKey::Role(oid) => {
+            let Some(role) = merged.by_oid(oid) else { return merged.keys_naming(oid).next().is_none() };
+            let namesake = theirs.named(&role.name).and_then(|other| merged.by_oid(other.oid));
+            namesake.is_none_or(|other| other.oid == oid || other.name != role.name)
+        }
+        RoleKey::Defaults([role, _]) => merged.record(key).is_none() || role == 0 || exists(role),
+        RoleKey::Membership(oids @ [role, member, _]) => {
+            let was_admin = base.membership(oids).is_some_and(|grant| grant.admin);
+            if was_admin && merged.memberships_naming(role).any(has_lost_grantor) {
+                return false;
+            }
+
+            let Some(grant) = merged.membership(oids) else { return true };
+            oids.into_iter().all(exists) && !merged.reached(role, false).contains(&member) && !has_lost_grantor(grant)
+        }
+    }
 }
 
 fn merge_values<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
@@ -85,31 +101,34 @@ pub(crate) fn merge_lists<K: Ord + Clone, V: PartialEq + Clone>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Role, role::Membership};
+    use crate::Role;
 
-    fn roles(names: &[(u32, &str)], grants: &[(u32, u32)]) -> Roles {
-        let all = names.iter().map(|&(oid, name)| Role { oid, name: name.to_owned(), ..Role::default() });
-        let grants = grants.iter().map(|&(role, member)| Membership {
-            role,
-            member,
-            grantor: role,
-            admin: false,
-            inherit: true,
-            set: true,
-        });
-        Roles { all: all.collect(), memberships: grants.collect(), ..Roles::default() }
+    fn role(oid: u32, name: &str) -> Role {
+        Role { oid, name: name.to_owned(), ..Role::default() }
     }
 
     #[test]
     fn changes_that_contradict_each_other_do_not_merge() {
-        let both = [(1, "a"), (2, "b")];
-        let base = roles(&both, &[]);
-        let grant = roles(&both, &[(1, 2)]);
-        let rename = roles(&[(1, "c"), (2, "b")], &[]);
+        let mut base = Roles::default();
+        base.put(role(1, "a"));
+        base.put(role(2, "b"));
+        let edited = |edit: &dyn Fn(&mut Roles)| {
+            let mut roles = base.clone();
+            edit(&mut roles);
+            roles
+        };
+        let granted = |role, member| {
+            edited(&|roles| roles.put_membership(Membership { role, member, grantor: role, ..Membership::default() }))
+        };
+
+        let grant = granted(1, 2);
+        let rename = edited(&|roles| roles.put(role(1, "c")));
+        let dropped = edited(&|roles| roles.remove(1));
         assert!(merge(&base, &grant, &rename).is_some());
-        assert!(merge(&base, &grant, &roles(&both, &[(2, 1)])).is_none(), "a cycle");
-        assert!(merge(&base, &grant, &roles(&both[1..], &[])).is_none(), "a member of a dropped role");
-        assert!(merge(&base, &rename, &roles(&both[1..], &[])).is_none(), "a change of a dropped role");
-        assert!(merge(&base, &rename, &roles(&[(1, "a"), (2, "c")], &[])).is_none(), "one name twice");
+        assert!(merge(&base, &grant, &granted(2, 1)).is_none(), "a cycle");
+        assert!(merge(&base, &grant, &dropped).is_none(), "a member of a dropped role");
+        assert!(merge(&base, &dropped, &grant).is_none(), "a dropped role with a new member");
+        assert!(merge(&base, &rename, &dropped).is_none(), "a change of a dropped role");
+        assert!(merge(&base, &rename, &edited(&|roles| roles.put(role(2, "c")))).is_none(), "one name twice");
     }
 }

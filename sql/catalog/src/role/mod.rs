@@ -1,25 +1,27 @@
 //! Roles and their credentials. Pure logic, without I/O.
 //!
-//! All roles are stored in one record: there are few, every login reads them, and their invariants span all of them
-//! (names are unique, and a superuser can still log in). Views are stored as their CREATE statements, but roles are
-//! not, because such a statement would contain the password.
+//! Each role, each membership and each set of session defaults is a record of its own (`records`), so a change costs
+//! the same with ten thousand roles as with ten. One more record has the cluster's settings, such as its login rules.
+//! Views are stored as their CREATE statements, but roles are not, because such a statement would contain the password.
 //!
-//! The record also holds memberships, login rules and the default settings of sessions. Privileges are stored with
-//! their objects ([`protection`]).
+//! Privileges are stored with their objects ([`protection`]).
 
 pub mod acl;
 pub(crate) mod merge;
 pub mod protection;
+pub(crate) mod records;
 
-use std::{collections::BTreeMap, fmt, sync::LazyLock};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::LazyLock,
+};
 
 use bytes::Bytes;
 use prost::Message;
 
-use crate::{
-    envelope::{record_of, versioned},
-    error::SqlResult,
-};
+use self::records::RoleRecords;
+pub use self::records::encode;
 
 /// The role that every cluster has; it is always a superuser.
 pub const POSTGRES: &str = "postgres";
@@ -92,6 +94,13 @@ pub struct Membership {
     pub set: bool,
 }
 
+impl Membership {
+    /// Returns the role, the member and the grantor, which identify the membership.
+    pub fn key(&self) -> [u32; 3] {
+        [self.role, self.member, self.grantor]
+    }
+}
+
 /// A setting's default for new sessions, from ALTER ROLE … SET or ALTER DATABASE … SET.
 #[derive(Clone, PartialEq, Message)]
 pub struct SettingDefault {
@@ -130,7 +139,7 @@ pub struct NamespaceGrant {
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Role {
-    /// `pg_authid.oid`. Never reused.
+    /// `pg_authid.oid`.
     #[prost(uint32, tag = "1")]
     pub oid: u32,
     /// The role's name, unique in the cluster.
@@ -196,28 +205,14 @@ pub struct AdviceStash {
     pub advice: BTreeMap<i64, String>,
 }
 
-/// The single catalog record that holds all roles, their memberships, and other cluster-wide settings.
-#[derive(Clone, PartialEq)]
+/// All roles, their memberships, and the cluster-wide settings. A copy shares the records of its original.
+#[derive(Clone, Default)]
 pub struct Roles {
-    /// The version of this record, incremented by each change. A new cluster starts at 0.
-    pub version: u64,
     /// A random secret that all nodes share. It seeds the mock password verifiers for logins as an unknown user, so
     /// that such a login looks like any other. Empty until a role is first created or changed.
     pub secret: Bytes,
-    /// The highest oid that has been assigned to a role.
-    pub last_oid: u32,
-    /// All roles except the predefined `pg_*` ones, in creation order.
-    pub all: Vec<Role>,
-    /// The role memberships, in the order in which they were granted.
-    pub memberships: Vec<Membership>,
-    /// The session defaults set by ALTER ROLE … SET and ALTER DATABASE … SET.
-    pub defaults: Vec<SettingDefault>,
     /// The client authentication rules, in the format of `pg_hba.conf`. `None` selects the default rules.
     pub login_rules: Option<String>,
-    /// The connection limit per node, by database id.
-    pub database_limits: BTreeMap<u32, i32>,
-    /// The texts set by COMMENT ON DATABASE, by database id.
-    pub database_comments: BTreeMap<u32, String>,
     /// The cluster's [placement parameters](crate::snapshot::placement), by name.
     pub placement: BTreeMap<String, String>,
     /// The values set by ALTER SYSTEM, by setting name.
@@ -226,61 +221,19 @@ pub struct Roles {
     pub namespace_grants: Vec<NamespaceGrant>,
     /// The stashes of `pg_stash_advice`, in creation order.
     pub advice_stashes: Vec<AdviceStash>,
-}
-
-impl Default for Roles {
-    fn default() -> Self {
-        let postgres = Role {
-            comment: None,
-            oid: POSTGRES_OID,
-            name: POSTGRES.to_owned(),
-            superuser: true,
-            inherit: true,
-            create_role: true,
-            create_db: true,
-            can_login: true,
-            replication: true,
-            bypass_rls: true,
-            connection_limit: -1,
-            verifier: None,
-            valid_until_us: None,
-        };
-        Roles {
-            version: 0,
-            secret: Bytes::new(),
-            last_oid: LAST_SYSTEM_OID,
-            all: vec![postgres],
-            memberships: Vec::new(),
-            defaults: Vec::new(),
-            login_rules: None,
-            database_limits: BTreeMap::new(),
-            database_comments: BTreeMap::new(),
-            placement: BTreeMap::new(),
-            system_settings: BTreeMap::new(),
-            namespace_grants: Vec::new(),
-            advice_stashes: Vec::new(),
-        }
-    }
+    records: RoleRecords,
 }
 
 impl fmt::Debug for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Roles").field("version", &self.version).field("all", &self.all).finish_non_exhaustive()
+        f.debug_struct("Roles").finish_non_exhaustive()
     }
 }
 
 impl Roles {
-    /// Looks up a role by name.
-    pub fn named(&self, name: &str) -> Option<&Role> {
-        self.iter().find(|role| role.name == name)
-    }
     /// All roles, the predefined roles last.
     pub fn iter(&self) -> impl Iterator<Item = &Role> {
-        self.all.iter().chain(&*PREDEFINED)
-    }
-    /// Looks up a role by oid.
-    pub fn by_oid(&self, oid: u32) -> Option<&Role> {
-        self.iter().find(|role| role.oid == oid)
+        self.stored().chain(&*PREDEFINED)
     }
     /// Returns a role's name, or its oid as text if the role was dropped.
     pub fn name_of(&self, oid: u32) -> String {
@@ -302,15 +255,6 @@ impl Roles {
     pub fn may_create_databases(&self, oid: u32) -> bool {
         self.by_oid(oid).is_some_and(|role| role.create_db || role.superuser)
     }
-    /// Returns all role memberships: first the built-in ones of `pg_monitor`, then the stored ones.
-    pub fn all_memberships(&self) -> impl Iterator<Item = Membership> {
-        let of_monitor =
-            |role| Membership { role, member: MONITOR, grantor: POSTGRES_OID, admin: false, inherit: true, set: true };
-        [READ_ALL_SETTINGS, READ_ALL_STATS, STAT_SCAN_TABLES]
-            .map(of_monitor)
-            .into_iter()
-            .chain(self.memberships.iter().copied())
-    }
     /// Returns `member` and the roles that it is a direct or indirect member of, nearest first. With `inheriting`, the
     /// search follows only memberships with INHERIT.
     pub fn reached(&self, member: u32, inheriting: bool) -> Vec<u32> {
@@ -319,11 +263,12 @@ impl Roles {
     /// Like [`Roles::reached`], following the memberships that pass `test`.
     pub fn reached_through(&self, member: u32, test: impl Fn(&Membership) -> bool) -> Vec<u32> {
         let mut roles = vec![member];
+        let mut seen = BTreeSet::new();
         let mut at = 0;
         while let Some(&member) = roles.get(at) {
             at += 1;
-            for membership in self.all_memberships().filter(|candidate| candidate.member == member) {
-                if !roles.contains(&membership.role) && test(&membership) {
+            for membership in self.memberships_of(member) {
+                if test(&membership) && membership.role != roles[0] && seen.insert(membership.role) {
                     roles.push(membership.role);
                 }
             }
@@ -332,7 +277,7 @@ impl Roles {
     }
     /// Returns true if `member` itself was granted the ADMIN option on `role`.
     pub fn is_direct_admin(&self, member: u32, role: u32) -> bool {
-        self.memberships.iter().any(|grant| grant.admin && (grant.role, grant.member) == (role, member))
+        self.memberships_of(member).any(|grant| grant.admin && grant.role == role)
     }
     /// Returns true if `member` has the ADMIN option on `role`, directly or through another role.
     pub fn is_admin(&self, member: u32, role: u32) -> bool {
@@ -340,17 +285,8 @@ impl Roles {
     }
     /// Returns the default settings for a session of `role` in `database`, ordered from least to most specific.
     pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
-        let applies = |default: &&SettingDefault| {
-            default.role.is_none_or(|role_oid| role_oid == role)
-                && default.database.is_none_or(|database_id| database_id == database)
-        };
-        let mut found: Vec<_> = self.defaults.iter().filter(applies).collect();
-        found.sort_by_key(|default| (default.role, default.database));
-        found
-    }
-    /// The connection limit of a database; −1 for no limit.
-    pub fn database_limit(&self, database: u32) -> i32 {
-        self.database_limits.get(&database).copied().unwrap_or(-1)
+        let scopes = [(None, None), (None, Some(database)), (Some(role), None), (Some(role), Some(database))];
+        scopes.into_iter().flat_map(|(role, database)| self.defaults(role, database)).collect()
     }
     /// All privileges that a role has on a KV namespace: as a superuser, by its own grants, by inheritance or as PUBLIC.
     pub fn namespace_privileges(&self, role: u32, namespace: &str) -> NamespaceGrant {
@@ -367,124 +303,6 @@ impl Roles {
             update: is_superuser || grants().any(|grant| grant.update),
         }
     }
-    /// Returns true if any role has a password.
-    pub fn has_passwords(&self) -> bool {
-        self.all.iter().any(|role| role.verifier.is_some())
-    }
-    /// Returns true if these roles do not lock out the administrator. That is so if no role has a password, or if some
-    /// superuser can log in by SCRAM with a password that never expires.
-    pub fn let_somebody_in(&self) -> bool {
-        let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
-        let can = |role: &Role| {
-            role.verifier.is_some() && !role.has_md5_password() && role.can_login && role.superuser && lasts(role)
-        };
-        !self.has_passwords() || self.all.iter().any(can)
-    }
-}
-
-#[derive(Clone, PartialEq, Message)]
-#[prost(skip_debug)]
-struct RolesRecord {
-    #[prost(uint64, tag = "1")]
-    version: u64,
-    #[prost(bytes = "bytes", tag = "2")]
-    secret: Bytes,
-    #[prost(uint32, tag = "3")]
-    last_oid: u32,
-    #[prost(message, repeated, tag = "4")]
-    all: Vec<Role>,
-    #[prost(message, repeated, tag = "5")]
-    memberships: Vec<Membership>,
-    #[prost(message, repeated, tag = "6")]
-    defaults: Vec<SettingDefault>,
-    #[prost(string, optional, tag = "7")]
-    login_rules: Option<String>,
-    #[prost(btree_map = "uint32, sint32", tag = "8")]
-    database_limits: BTreeMap<u32, i32>,
-    #[prost(btree_map = "uint32, string", tag = "9")]
-    database_comments: BTreeMap<u32, String>,
-    #[prost(btree_map = "string, string", tag = "10")]
-    placement: BTreeMap<String, String>,
-    #[prost(btree_map = "string, string", tag = "11")]
-    system_settings: BTreeMap<String, String>,
-    #[prost(message, repeated, tag = "12")]
-    namespace_grants: Vec<NamespaceGrant>,
-    #[prost(message, repeated, tag = "13")]
-    advice_stashes: Vec<AdviceStash>,
-}
-
-impl fmt::Debug for RolesRecord {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RolesRecord").finish_non_exhaustive()
-    }
-}
-
-/// Encodes all roles for storage.
-pub fn encode(roles: &Roles) -> Bytes {
-    let Roles {
-        version,
-        secret,
-        last_oid,
-        all,
-        memberships,
-        defaults,
-        login_rules,
-        database_limits,
-        database_comments,
-        placement,
-        system_settings,
-        namespace_grants,
-        advice_stashes,
-    } = roles.clone();
-    versioned(&RolesRecord {
-        version,
-        secret,
-        last_oid,
-        all,
-        memberships,
-        defaults,
-        login_rules,
-        database_limits,
-        database_comments,
-        placement,
-        system_settings,
-        namespace_grants,
-        advice_stashes,
-    })
-}
-
-/// Decodes the stored roles. Fails with XX001 if the bytes are corrupt or have another format version.
-pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
-    let RolesRecord {
-        version,
-        secret,
-        last_oid,
-        all,
-        memberships,
-        defaults,
-        login_rules,
-        database_limits,
-        database_comments,
-        placement,
-        system_settings,
-        namespace_grants,
-        advice_stashes,
-    } = record_of(bytes)?;
-    Ok(Roles {
-        version,
-        secret,
-        last_oid,
-        all,
-        memberships,
-        defaults,
-        login_rules,
-        database_limits,
-        database_comments,
-        placement,
-        system_settings,
-        namespace_grants,
-        advice_stashes,
-    })
 }
 
 #[cfg(test)]
@@ -492,24 +310,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_come_back_and_keep_their_secrets() {
-        let mut roles = Roles { version: 3, secret: Bytes::from_static(b"secret"), ..Roles::default() };
-        roles.all[0].verifier = Some("secret".to_owned());
-        roles.all[0].valid_until_us = Some(-7);
-        assert_eq!(decode(&encode(&roles)).unwrap(), roles);
-        assert!(decode(b"").is_err());
-        assert!(!format!("{roles:?}").contains("secret"));
-    }
-
-    #[test]
     fn a_password_that_ends_lets_nobody_in_for_good() {
         let mut roles = Roles::default();
         assert!(roles.let_somebody_in() && !roles.has_passwords());
-        roles.all[0].verifier = Some(String::new());
-        assert!(roles.let_somebody_in() && roles.has_passwords());
-        roles.all[0].valid_until_us = Some(i64::MAX);
-        assert!(roles.let_somebody_in());
-        roles.all[0].valid_until_us = Some(0);
-        assert!(!roles.let_somebody_in());
+
+        let mut postgres = roles.named(POSTGRES).unwrap().clone();
+        postgres.verifier = Some("secret".to_owned());
+        for (valid_until_us, lets_in) in [(None, true), (Some(i64::MAX), true), (Some(0), false)] {
+            roles.put(Role { valid_until_us, ..postgres.clone() });
+            assert!(roles.has_passwords());
+            assert_eq!(roles.let_somebody_in(), lets_in);
+        }
+        assert!(!format!("{roles:?} {postgres:?}").contains("secret"));
     }
 }

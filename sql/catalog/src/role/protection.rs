@@ -2,21 +2,91 @@
 //!
 //! An object without a stored record is owned by `postgres` and has the default privileges.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use prost::Message;
 
 use super::acl::Acl;
-use crate::{role::Roles, shared_map::SharedMap};
+use crate::{
+    role::Roles,
+    shared_map::{SharedMap, SharedMultimap},
+};
 
 /// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
 /// is itself a database.
 pub type ProtectionKey = (u32, u32);
-/// The owner, ACL and policy records of the objects of all databases.
-pub type Protections = SharedMap<ProtectionKey, Arc<Protection>>;
 
 /// The database id in the [`ProtectionKey`] of a cluster-wide object. Databases are the only such objects.
 pub const SHARED: u32 = u32::MAX;
+
+/// The owner, ACL and policy records that one database sees: those of its objects, and those of all databases.
+#[derive(Clone, Debug, Default)]
+pub struct Protections {
+    own: Scope,
+    shared: Scope,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Scope {
+    records: SharedMap<ProtectionKey, Arc<Protection>>,
+    keys_by_role: SharedMultimap<u32, ProtectionKey>,
+    /// Replaced by each change that [`Protections::are_same_beside_tables`] counts.
+    stamp: Arc<()>,
+}
+
+impl Protections {
+    /// Looks up a record.
+    pub fn get(&self, key: &ProtectionKey) -> Option<&Arc<Protection>> {
+        if key.0 == SHARED { self.shared.records.get(key) } else { self.own.records.get(key) }
+    }
+
+    /// Returns the records of the database's objects, then those of all databases.
+    pub fn iter(&self) -> impl Iterator<Item = (&ProtectionKey, &Arc<Protection>)> {
+        self.own.records.iter().chain(self.shared.records.iter())
+    }
+
+    /// Returns the keys of the records that [mention](Protection::mentions) a role.
+    pub fn mentioning(&self, role: u32) -> impl Iterator<Item = ProtectionKey> {
+        self.own.keys_by_role.get(&role).chain(self.shared.keys_by_role.get(&role)).copied()
+    }
+
+    /// Counts the objects in the database whose records mention a role.
+    pub(crate) fn count_own_mentions(&self, role: u32) -> usize {
+        self.own.keys_by_role.count(&role)
+    }
+
+    /// Returns true if these records and `other` differ at most in those of tables and of dropped objects. It takes
+    /// constant time, and may also return false for equal records that were loaded separately.
+    pub fn are_same_beside_tables(&self, other: &Protections) -> bool {
+        Arc::ptr_eq(&self.own.stamp, &other.own.stamp) && Arc::ptr_eq(&self.shared.stamp, &other.shared.stamp)
+    }
+
+    /// Adds, replaces or removes a record. `is_counted` is false for that of a table or of a dropped object.
+    pub(crate) fn put(&mut self, key: ProtectionKey, record: Option<Arc<Protection>>, is_counted: bool) {
+        let scope = if key.0 == SHARED { &mut self.shared } else { &mut self.own };
+        if is_counted && scope.records.get(&key) != record.as_ref() {
+            scope.stamp = Arc::default();
+        }
+
+        for role in scope.records.remove(&key).iter().flat_map(|old| old.roles()) {
+            scope.keys_by_role.remove(&role, &key);
+        }
+
+        let Some(record) = record else { return };
+        for role in record.roles() {
+            scope.keys_by_role.insert(role, key);
+        }
+        scope.records.insert(key, record);
+    }
+
+    /// Replaces the records of the databases with those of `other`.
+    pub(crate) fn copy_shared(&mut self, other: &Protections) {
+        self.shared = other.shared.clone();
+    }
+}
 
 /// The owner, ACLs and row security policies of one object.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -48,6 +118,19 @@ impl Protection {
             || self.acl.iter().chain(self.columns.values()).any(|acl| acl.mentions(role))
             || self.policies.iter().any(|policy| policy.roles.contains(&role))
             || self.defaults.iter().any(|default| default.role == role || default.acl.mentions(role))
+    }
+
+    /// Returns the roles that the record [mentions](Self::mentions), except the built-in ones, which cannot be dropped.
+    pub fn roles(&self) -> BTreeSet<u32> {
+        let default_acls = self.defaults.iter().map(|default| &default.acl);
+        let items = self.acl.iter().chain(self.columns.values()).chain(default_acls).flat_map(|acl| &acl.items);
+
+        let mut roles = BTreeSet::from([self.owner]);
+        roles.extend(items.flat_map(|item| [item.grantee, item.grantor]));
+        roles.extend(self.policies.iter().flat_map(|policy| &policy.roles));
+        roles.extend(self.defaults.iter().map(|default| default.role));
+        roles.retain(|role| *role > super::LAST_SYSTEM_OID);
+        roles
     }
 
     /// Returns the object's ACL and the ACLs of its columns.

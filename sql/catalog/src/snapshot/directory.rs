@@ -111,6 +111,8 @@ impl DirectoryKey {
             .chain([Self::schema(Some(&table.schema))])
             .chain(table.user_defined_types().map(DirectoryKey::ColumnOf))
             .chain([DirectoryKey::Storage(table.storage_id)])
+            .chain(table.ttl_expression().map(|_| DirectoryKey::Ttl))
+            .chain(table.has_placement().then_some(DirectoryKey::Placement))
             .chain(table.family.detach_pending.map(|_| DirectoryKey::DetachPending))
             .chain(table.referenced_oids().map(DirectoryKey::TablesUsing))
             .chain((!table.family.callable.objects().is_empty()).then_some(DirectoryKey::Callers))

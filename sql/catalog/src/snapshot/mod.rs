@@ -456,7 +456,10 @@ impl CatalogSnapshot {
         if key.0 == self.database_id() {
             self.list_policies(key.1, protection.as_deref());
         }
-        self.protections.put(key, protection);
+        let (scope, oid) = key;
+        let is_dropped = pg::oids::is_user_defined(oid) && !self.has(oid);
+        let is_counted = scope == crate::role::protection::SHARED || !(is_dropped || self.by_id(oid).is_some());
+        self.protections.put(key, protection, is_counted);
     }
     /// The policies of the table with this id.
     pub fn policies_of(&self, table: u32) -> &[Policy] {

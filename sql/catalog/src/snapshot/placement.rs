@@ -75,9 +75,9 @@ impl TableDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// Whether the cluster or a table sets a placement parameter.
+    /// Whether the cluster or a committed table of any database sets a placement parameter.
     pub fn has_placement(&self) -> bool {
-        !self.roles().placement.is_empty() || self.tables().any(|table| table.has_placement())
+        !self.roles().placement.is_empty() || self.cluster.summaries.placement().next().is_some()
     }
 
     /// Returns the cluster's default placement policy. Fails with 22023 for a stored value unknown to this FlareDB
@@ -108,12 +108,13 @@ impl CatalogSnapshot {
     pub fn placement_rules(&self) -> SqlResult<wire::PlacementRules> {
         let default = self.default_policy()?;
         let mut ranges = BTreeMap::<PlacementPolicy, Vec<wire::KeyRange>>::new();
-        for table in self.tables() {
-            if let Some(policy) = self.policy_of(table.id, &default)? {
-                // A partitioned table stores no rows itself, so it has no key range to place.
-                let keys = table.family.partitioned_by.is_none().then(|| table_range(SQL_KEYSPACE, table.storage_id));
-                ranges.entry(policy).or_default().extend(keys.as_ref().map(Into::into));
+        for tables in self.cluster.summaries.placement() {
+            let mut policy = default.clone();
+            for (name, value) in &tables.parameters {
+                assign(&mut policy, name, value)?;
             }
+            let keys = tables.storage_ids.iter().map(|id| wire::KeyRange::from(&table_range(SQL_KEYSPACE, *id)));
+            ranges.entry(policy).or_default().extend(keys);
         }
 
         let system = system_policy(&default, ranges.keys());

@@ -5,7 +5,7 @@
 
 use pg::ObjectKind;
 
-use super::{directory::DirectoryKey, stored_name, usage::tables_using};
+use super::{directory::DirectoryKey, usage::tables_using};
 use crate::{CatalogSnapshot, Object, name::PUBLIC_SCHEMA};
 
 /// Stands for the initial schema among the ids that a table names. No descriptor has this id.
@@ -45,11 +45,6 @@ impl CatalogSnapshot {
         objects.chain(tables_using(self, INITIAL_SCHEMA_ID).map(|table| table.id))
     }
 
-    /// Like [`Self::initial_schema`], in the catalog of all databases.
-    pub(crate) fn initial_schema_of(&self, database: u32) -> Option<&str> {
-        let mut records = self.initial_schema_records();
-        initial_schema_name(records.find(|record| stored_name::own(database, &record.schema).is_some()))
-    }
 
     fn initial_schema_records(&self) -> impl Iterator<Item = &Object> {
         self.directory.ids_for_key(DirectoryKey::InitialSchema).filter_map(|id| self.object(id))

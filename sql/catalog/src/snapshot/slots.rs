@@ -60,7 +60,7 @@ impl DefinitionCache {
         self.advance(affects_types);
     }
 
-    fn advance(&mut self, affects_types: bool) {
+    pub(super) fn advance(&mut self, affects_types: bool) {
         self.generation = MemoryCatalog::next_generation();
         if affects_types {
             self.type_generation = self.generation;

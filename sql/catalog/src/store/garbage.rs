@@ -17,7 +17,6 @@ use proto::{
 };
 
 use crate::{
-    CatalogSnapshot,
     changes::CatalogChanges,
     error::SqlResult,
     store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, storage_key, number},
@@ -68,18 +67,13 @@ impl Garbage {
         }
     }
 
-    /// Like [`Self::is_published`], for the tables of all databases that `txn` sees.
-    pub async fn is_stored(self, txn: &Txn) -> SqlResult<bool> {
+    /// Returns true if a table that `txn` sees uses this storage id or index, so that its data must not be deleted.
+    pub async fn is_published(self, txn: &Txn) -> SqlResult<bool> {
         let (Garbage::Storage(storage_id) | Garbage::Index(storage_id, _)) = self else { return Ok(false) };
         let tables = super::tables_by_storage(txn, &[storage_id]).await?;
         Ok(tables.values().any(|(_, table)| self.is_part_of(table)))
     }
 
-    /// Returns true if a table in `catalog` uses this storage id or index, so that its data must not be deleted.
-    pub fn is_published(self, catalog: &CatalogSnapshot) -> bool {
-        let (Garbage::Storage(storage_id) | Garbage::Index(storage_id, _)) = self else { return false };
-        catalog.table_with_storage(storage_id).is_some_and(|table| self.is_part_of(table))
-    }
 
     fn is_part_of(self, table: &crate::TableDescriptor) -> bool {
         match self {
@@ -245,7 +239,7 @@ pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlRes
         };
         let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
 
-        if exists && note.garbage.is_stored(&reader).await? {
+        if exists && note.garbage.is_published(&reader).await? {
             txn.delete(key)?;
             commit(&txn).await?;
         } else if exists {

@@ -10,7 +10,7 @@
 //!   table 7  dropped        storage id u64 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
 //!   table 8  advisory       lock name          → holders                 see `gateway::advisory`
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
-//!   table 10 table locks    table id u32       → holders                 see `gateway::table_locks`
+//!   table 10 table locks    database ‖ oid     → holders                 see `gateway::table_locks`
 //!   table 11 objects        database ‖ oid     → descriptor (object.rs)  views, types, functions …
 //!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or the cluster's settings
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
@@ -64,7 +64,7 @@ use crate::{
 
 pub(crate) use self::loading::apply_deltas;
 pub use self::{
-    loading::{all_tables, catch_up, load, load_cluster, load_past, tables_by_storage},
+    loading::{catch_up, load, load_cluster, load_past, tables_by_storage, visit_tables},
     writing::write,
 };
 pub use crate::changes::duplicate_relation;

@@ -4,11 +4,14 @@ use kv::Txn;
 use proto::KeyRange;
 
 use crate::{
-    CatalogSnapshot, database,
+    CatalogSnapshot,
     descriptor::TEMPORARY,
     error::SqlResult,
     snapshot::Record,
-    store::{self, journal::Update},
+    store::{
+        self,
+        journal::{Delta, Update},
+    },
 };
 
 /// Returns a key range that every commit of a schema change writes, and no other transaction.
@@ -17,28 +20,32 @@ pub fn version_range() -> KeyRange {
 }
 
 /// Brings `catalog`, an older catalog of one database, to the version that `txn` sees. Returns false if none of the
-/// database's permanent tables and objects has changed. Roles and privileges are not kept up to date.
+/// database's permanent tables and objects has changed.
 pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool> {
     let update = Update::read(txn, catalog.version).await?;
-    let id = catalog.searched().database;
-    if update.is_whole {
-        *catalog = update.apply_to(catalog).of_database(id);
-        return Ok(true);
-    }
+    let deltas = update.deltas_of(catalog.database_id());
+    let has_changed = deltas.iter().any(|delta| match delta {
+        Delta::Records(records) => records.iter().any(|record| is_permanent(catalog, record)),
+        Delta::Keys(_) | Delta::Reload => true,
+    });
 
-    let is_permanent = |record: &Record| {
-        let schema = match record {
-            Record::Table(table) => database::own(id, &table.schema),
-            Record::Object(object) => database::own(id, &object.schema),
-            Record::Dropped(dropped) => (catalog.by_id(*dropped).map(|table| table.schema.as_str()))
-                .or_else(|| catalog.object(*dropped).map(|object| object.schema.as_str())),
-            Record::Sequence(_) | Record::Roles(_) | Record::Protection(..) => None,
-        };
-        schema.is_some_and(|schema| !schema.starts_with(TEMPORARY))
-    };
-    let has_changed = update.records.iter().any(is_permanent);
-
-    *catalog = catalog.update_database_catalog(catalog.clone(), &update.records);
-    catalog.version = update.version;
+    // A failed read must leave the catalog as it was.
+    let mut advanced = catalog.clone();
+    update.apply_to_cluster_part(&mut advanced);
+    store::apply_deltas(txn, &mut advanced, &deltas).await?;
+    *catalog = advanced;
     Ok(has_changed)
+}
+
+/// Returns true if the record changes a permanent table or object of `catalog`.
+fn is_permanent(catalog: &CatalogSnapshot, record: &Record) -> bool {
+    let schema = match record {
+        Record::Table(table) => Some(&table.schema),
+        Record::Object(object) => Some(&object.schema),
+        Record::Dropped(id) => {
+            catalog.by_id(*id).map(|table| &table.schema).or_else(|| catalog.object(*id).map(|object| &object.schema))
+        }
+        _ => None,
+    };
+    schema.is_some_and(|schema| !schema.starts_with(TEMPORARY))
 }

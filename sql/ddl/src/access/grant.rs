@@ -451,11 +451,11 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
     let mut roles = (**catalog.roles()).clone();
     roles.namespace_grants.retain(|grant| grant.role != role);
     super::membership::revoke_grants_by(&mut roles, role);
-    if roles != **catalog.roles() {
+    if roles.has_changed_since(catalog.roles()) {
         pending.put_roles(roles);
     }
 
-    for (object, protection) in catalog.protected() {
+    for (object, protection) in catalog.protected_for(role) {
         let mut protection = Protection::clone(&protection);
         let grantors = Grantors { owner: protection.owner, inherited: &|role| catalog.roles_of(role, true) };
         for acl in protection.acls_mut().filter(|_| role != grantors.owner) {

@@ -113,7 +113,7 @@ fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32
     }
 
     let mut rest = roles.clone();
-    rest.memberships.retain(|grant| grant.role != role || !members.contains(&grant.member));
+    revoke_where(&mut rest, role, |grant| grant.role == role && members.contains(&grant.member));
     for member in members {
         revoke_dependents(&mut rest, role, *member);
     }
@@ -124,8 +124,13 @@ fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32
     Ok(())
 }
 
-fn position_of(roles: &Roles, key: [u32; 3]) -> Option<usize> {
-    roles.memberships.iter().position(|grant| [grant.role, grant.member, grant.grantor] == key)
+/// Removes the memberships that name the role `oid` and pass `test`, and returns them.
+fn revoke_where(roles: &mut Roles, oid: u32, test: impl Fn(&Membership) -> bool) -> Vec<Membership> {
+    let revoked = Vec::from_iter(roles.memberships_naming(oid).filter(test));
+    for grant in &revoked {
+        roles.remove_membership(grant.key());
+    }
+    revoked
 }
 
 fn with_options(grant: Membership, options: MembershipOptions) -> Membership {
@@ -149,41 +154,37 @@ pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions
         return Err(invalid_grant_error(format!("role \"{role_name}\" is a member of role \"{member_name}\"")));
     }
 
-    let Some(at) = position_of(roles, key) else {
+    let Some(before) = roles.membership(key) else {
         let plain = Membership { role, member, grantor, admin: false, inherit: roles.inherits(member), set: true };
-        roles.memberships.push(with_options(plain, options));
+        roles.put_membership(with_options(plain, options));
         return Ok(None);
     };
 
-    let before = roles.memberships[at];
-    roles.memberships[at] = with_options(before, options);
+    let after = with_options(before, options);
+    roles.put_membership(after);
     let message = format!(
         "role \"{member_name}\" has already been granted membership in role \"{role_name}\" by role \"{grantor_name}\""
     );
-    Ok((roles.memberships[at] == before).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+    Ok((after == before).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
 /// Revokes the membership with this role, member and grantor, or only the option that `change` names.
 fn revoke(roles: &mut Roles, key: [u32; 3], change: &MembershipChange) -> SqlResult<Option<SqlError>> {
-    let Some(at) = position_of(roles, key) else {
+    let Some(before) = roles.membership(key) else {
         let [role, member, grantor] = key.map(|oid| roles.name_of(oid));
         let message =
             format!("role \"{member}\" has not been granted membership in role \"{role}\" by role \"{grantor}\"");
         return Ok(Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message)));
     };
 
-    let before = roles.memberships[at];
     if change.options == MembershipOptions::default() {
-        roles.memberships.remove(at);
+        roles.remove_membership(key);
     } else {
-        roles.memberships[at] = with_options(before, change.options);
+        roles.put_membership(with_options(before, change.options));
     }
 
-    let count = roles.memberships.len();
-    if before.admin {
-        revoke_dependents(roles, before.role, before.member);
-    }
-    if roles.memberships.len() < count && !change.cascade {
+    let has_dependents = before.admin && revoke_dependents(roles, before.role, before.member);
+    if has_dependents && !change.cascade {
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
             .with_hint("Use CASCADE to revoke them too."));
     }
@@ -191,18 +192,24 @@ fn revoke(roles: &mut Roles, key: [u32; 3], change: &MembershipChange) -> SqlRes
 }
 
 /// Revokes the grants of `role` by `grantor` if it lacks the ADMIN option, and in turn those that depend on them.
-fn revoke_dependents(roles: &mut Roles, role: u32, grantor: u32) {
+/// Returns true if there were any.
+fn revoke_dependents(roles: &mut Roles, role: u32, grantor: u32) -> bool {
+    let mut has_revoked = false;
     let mut next = vec![grantor];
     while let Some(grantor) = next.pop() {
         if grantor != POSTGRES_OID && !roles.is_direct_admin(grantor, role) {
-            let revoked = roles.memberships.extract_if(.., |grant| (grant.role, grant.grantor) == (role, grantor));
-            next.extend(revoked.filter(|grant| grant.admin).map(|grant| grant.member));
+            let revoked = revoke_where(roles, role, |grant| (grant.role, grant.grantor) == (role, grantor));
+            has_revoked |= !revoked.is_empty();
+            next.extend(revoked.iter().filter(|grant| grant.admin).map(|grant| grant.member));
         }
     }
+    has_revoked
 }
 
 /// Revokes all memberships that `grantor` has granted, and those that depend on them.
 pub(super) fn revoke_grants_by(roles: &mut Roles, grantor: u32) {
-    let revoked = Vec::from_iter(roles.memberships.extract_if(.., |grant| grant.grantor == grantor));
-    revoked.iter().filter(|grant| grant.admin).for_each(|grant| revoke_dependents(roles, grant.role, grant.member));
+    let revoked = revoke_where(roles, grantor, |grant| grant.grantor == grantor);
+    for grant in revoked.iter().filter(|grant| grant.admin) {
+        revoke_dependents(roles, grant.role, grant.member);
+    }
 }

@@ -52,9 +52,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             if let Some(table) = &table {
                 pending.catalog.check_owner(table)?;
             }
-            // CREATE DATABASE sets its own owner, so keep that one.
-            let chosen = (object.class == Class::Database).then(|| now.protection(&object).owner);
-            let owner = linked.or(chosen).unwrap_or(now.user());
+            let owner = linked.unwrap_or(now.user());
             let acl = grant::first_acl(&now, object.class, object.schema.as_deref(), owner);
             pending.protect(&object, Protection { owner, acl, ..Protection::default() });
         } else if linked.is_some_and(|owner| owner != now.protection(&object).owner) {
@@ -230,7 +228,7 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
     }
 
     let owned =
-        catalog.protected().into_iter().filter(|(_, protection)| protection.owner == role).map(|(object, _)| object);
+        catalog.protected_for(role).into_iter().filter(|(_, protection)| protection.owner == role).map(|(object, _)| object);
     Ok(owned.filter(|object| table_of_sequence(catalog, object).is_none()).collect())
 }
 
@@ -269,14 +267,15 @@ fn describe_object(catalog: &CatalogSnapshot, object: &Securable) -> String {
     }
 }
 
-/// Returns the detail lines of DROP ROLE's error: everything that still depends on the role.
-pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
+/// Returns the detail lines of DROP ROLE's error: everything that still depends on the role. `cluster` is the
+/// newest cluster part.
+pub fn dependents(catalog: &CatalogSnapshot, cluster: &CatalogSnapshot, role: u32) -> Vec<String> {
     debug_assert_ne!(role, POSTGRES_OID, "objects of postgres have no records");
-    let mut protected = catalog.protected();
+    let mut protected = catalog.protected_for(role);
     protected.sort_by_key(|(object, _)| object.oid);
 
     let mut lines = Vec::new();
-    for (object, protection) in protected.iter().filter(|(_, protection)| protection.mentions(role)) {
+    for (object, protection) in &protected {
         let description = describe_object(catalog, object);
         if protection.owner == role {
             lines.push(format!("owner of {description}"));
@@ -299,10 +298,9 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
         }
     }
 
-    for database in catalog.databases().filter(|database| database.id != catalog.searched().database) {
-        let records = catalog.protections().iter().filter(|((scope, _), _)| *scope == database.id);
-        match records.filter(|(_, protection)| protection.mentions(role)).count() {
-            0 => {}
+    for (id, count) in cluster.databases_mentioning(role).filter(|(id, _)| *id != catalog.database_id()) {
+        let Some(database) = catalog.database_by_id(id) else { continue };
+        match count {
             1 => lines.push(format!("1 object in database {}", database.name)),
             count => lines.push(format!("{count} objects in database {}", database.name)),
         }

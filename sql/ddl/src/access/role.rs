@@ -15,7 +15,10 @@ use catalog::{
     snapshot::placement,
     types::{Datum, FormatSettings, PgType, Text, text},
 };
-use gateway::login::{Md5Hash, Verifier, parse_rules};
+use gateway::{
+    Gateway,
+    login::{Md5Hash, Verifier, parse_rules},
+};
 use pg::settings::Assignment;
 use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
@@ -50,7 +53,7 @@ pub struct RoleSettings<'a> {
 /// For ALTER ROLE … SET and the like, the caller must have validated the setting's value. `needs_superuser` tells
 /// whether only a superuser may change a setting.
 pub async fn run(
-    client: &kv::Client,
+    gateway: &Gateway,
     pending: &mut PendingDdl,
     statement: &RoleStatement,
     settings: RoleSettings<'_>,
@@ -65,14 +68,19 @@ pub async fn run(
     let tag = match statement {
         RoleStatement::Create { name, options } => {
             check_create(admin, options)?;
-            create(client, &mut roles, name, options, settings, &mut notices).await?;
-            notices.extend(grant_initial_memberships(admin, &mut roles, name, options, settings.self_grant)?);
+            check_new_name(&roles, name)?;
+            let oid = gateway.new_oids(&catalog, 1).await?;
+            let mut role = Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() };
+            apply_options(&mut role, options, settings, &mut notices)?;
+            roles.put(role);
+            notices.extend(grant_initial_memberships(admin, &mut roles, oid, options, settings.self_grant)?);
             "CREATE ROLE"
         }
         RoleStatement::Alter { role, options } => {
-            let role = role_to_alter(&catalog, &mut roles, role)?;
-            check_alter(admin, role, options)?;
-            apply_options(role, options, settings, &mut notices)?;
+            let mut role = role_to_alter(&catalog, &roles, role)?;
+            check_alter(admin, &role, options)?;
+            apply_options(&mut role, options, settings, &mut notices)?;
+            roles.put(role);
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
@@ -88,9 +96,9 @@ pub async fn run(
             tag
         }
         RoleStatement::Comment { role, text } => {
-            let role = role_to_alter(&catalog, &mut roles, &RoleName::Named(role.clone()))?;
+            let role = role_to_alter(&catalog, &roles, &RoleName::Named(role.clone()))?;
             admin.check_controls(role.oid, "comment on")?;
-            role.comment.clone_from(text);
+            roles.put(Role { comment: text.clone(), ..role });
             "COMMENT"
         }
         RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
@@ -113,31 +121,30 @@ pub async fn run(
         RoleStatement::Drop { roles: names, if_exists } => {
             for (at, name) in names.iter().enumerate() {
                 if !names[..at].contains(name) || before.named(name).is_none() {
-                    drop_role(admin, &mut roles, name, *if_exists, &mut notices)?;
+                    drop_role(admin, &gateway.known_catalog(), &mut roles, name, *if_exists, &mut notices)?;
                 }
             }
-            check_grantors_exist(&before, &roles)?;
+            check_grantors_exist(&before, &roles, names)?;
             "DROP ROLE"
         }
     };
 
-    if roles != *before {
+    if roles.has_changed_since(&before) {
         notices.extend(check_superuser_can_login(&before, &roles)?);
         store_roles(pending, roles);
     }
     Ok((tag, notices))
 }
 
-/// Grants the memberships of the role that was created last: those of its creator, and those after IN ROLE, ROLE and
+/// Grants the memberships of the new `role`: those of its creator, and those after IN ROLE, ROLE and
 /// ADMIN. Returns the notices.
 fn grant_initial_memberships(
     admin: Administrator<'_>,
     roles: &mut Roles,
-    name: &str,
+    role: u32,
     options: &RoleOptions,
     self_grant: &str,
 ) -> SqlResult<Vec<SqlError>> {
-    let role = roles.last_oid;
     let creator = admin.catalog.user();
     if !admin.catalog.is_superuser() {
         let only_admin = MembershipOptions { admin: Some(true), inherit: Some(false), set: Some(false) };
@@ -149,7 +156,7 @@ fn grant_initial_memberships(
         }
     }
 
-    let new = vec![RoleName::Named(name.to_owned())];
+    let new = vec![RoleName::Named(roles.name_of(role))];
     let mut notices = Vec::new();
     for (granted, members, is_admin) in
         [(&options.member_of, &new, None), (&new, &options.members, None), (&new, &options.admins, Some(true))]
@@ -321,10 +328,10 @@ fn check_alter(admin: Administrator<'_>, role: &Role, options: &RoleOptions) -> 
 }
 
 /// Returns the role that ALTER ROLE names. Fails with 42939 for a predefined role, and 42704 for an unknown one.
-fn role_to_alter<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName) -> SqlResult<&'a mut Role> {
+fn role_to_alter(catalog: &CatalogSnapshot, roles: &Roles, name: &RoleName) -> SqlResult<Role> {
     let name = if let RoleName::Named(name) = name { name.clone() } else { roles.name_of(resolve(catalog, name)?) };
     check_reserved(&name, "Cannot alter reserved roles.")?;
-    find_role_mut(roles, &name)
+    find_role(roles, &name)
 }
 
 /// Runs ALTER ROLE … SET or ALTER DATABASE … SET, which store a setting's default for new sessions.
@@ -357,15 +364,16 @@ fn set_session_default(
 
     // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
     let is_meant = |default: &SettingDefault| {
-        (default.role, default.database) == (role, database)
-            && name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&default.name))
+        name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&default.name))
             && (catalog.is_superuser() || !needs_superuser(&default.name))
     };
-    match (name.clone().zip(value.clone()), roles.defaults.iter().position(is_meant)) {
-        (Some((_, value)), Some(at)) => roles.defaults[at].value = value,
-        (Some((name, value)), None) => roles.defaults.push(SettingDefault { role, database, name, value }),
-        (None, _) => roles.defaults.retain(|default| !is_meant(default)),
+    let mut defaults = roles.defaults(role, database).to_vec();
+    match (name.clone().zip(value.clone()), defaults.iter().position(is_meant)) {
+        (Some((_, value)), Some(at)) => defaults[at].value = value,
+        (Some((name, value)), None) => defaults.push(SettingDefault { role, database, name, value }),
+        (None, _) => defaults.retain(|default| !is_meant(default)),
     }
+    roles.set_defaults(role, database, defaults);
     Ok(())
 }
 
@@ -386,24 +394,6 @@ fn password_auth_change_notice(before: &Roles, now: &Roles) -> Option<SqlError> 
         }
         _ => None,
     }
-}
-
-async fn create(
-    client: &kv::Client,
-    roles: &mut Roles,
-    name: &str,
-    options: &RoleOptions,
-    settings: RoleSettings<'_>,
-    notices: &mut Vec<SqlError>,
-) -> SqlResult<()> {
-    check_new_name(roles, name)?;
-    roles.last_oid = catalog::store::allocate_role_oid(client, roles.last_oid).await?;
-
-    let mut role =
-        Role { oid: roles.last_oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() };
-    apply_options(&mut role, options, settings, notices)?;
-    roles.all.push(role);
-    Ok(())
 }
 
 /// Applies the options of CREATE or ALTER ROLE to a role.
@@ -495,7 +485,7 @@ fn session_usage(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
 
 fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> SqlResult<Option<SqlError>> {
     let catalog = admin.catalog;
-    let role = find_role_mut(roles, name)?.clone();
+    let role = find_role(roles, name)?;
     if let Some(user) = session_usage(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
@@ -507,15 +497,16 @@ fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> 
     }
     check_new_name(roles, to)?;
 
-    let renamed = find_role_mut(roles, name)?;
-    renamed.name = to.to_owned();
+    let mut renamed = Role { name: to.to_owned(), ..role.clone() };
     let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
+    roles.put(renamed);
     Ok(cleared
         .map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, "MD5 password cleared because of role rename")))
 }
 
 fn drop_role(
     admin: Administrator<'_>,
+    cluster: &CatalogSnapshot,
     roles: &mut Roles,
     name: &str,
     if_exists: bool,
@@ -541,30 +532,29 @@ fn drop_role(
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
 
-    let dependents = owner::dependents(catalog, oid);
+    let dependents = owner::dependents(catalog, cluster, oid);
     if !dependents.is_empty() {
         let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(dependents.join("\n")));
     }
 
-    roles.all.retain(|role| role.oid != oid);
-    roles.memberships.retain(|membership| membership.role != oid && membership.member != oid);
-    roles.defaults.retain(|default| default.role != Some(oid));
-    roles.namespace_grants.retain(|grant| grant.role != oid);
+    roles.remove(oid);
     Ok(())
 }
 
 /// Fails with 2BP01 if DROP ROLE leaves a membership that one of the dropped roles has granted.
-fn check_grantors_exist(before: &Roles, now: &Roles) -> SqlResult<()> {
-    let Some(grant) = now.memberships.iter().find(|grant| now.by_oid(grant.grantor).is_none()) else { return Ok(()) };
+fn check_grantors_exist(before: &Roles, now: &Roles, dropped_names: &[String]) -> SqlResult<()> {
+    let mut dropped = dropped_names.iter().filter_map(|name| before.named(name));
+    let Some(grant) = dropped.find_map(|role| now.memberships_naming(role.oid).next()) else { return Ok(()) };
     let [role, member, grantor] = [grant.role, grant.member, grant.grantor].map(|oid| before.name_of(oid));
     let message = format!("role \"{grantor}\" cannot be dropped because some objects depend on it");
     Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .with_detail(format!("privileges for membership of role {member} in role {role}")))
 }
 
-fn find_role_mut<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {
-    roles.all.iter_mut().find(|role| role.name == name).ok_or_else(|| missing(name))
+fn find_role(roles: &Roles, name: &str) -> SqlResult<Role> {
+    let role = roles.named(name).filter(|role| !role.name.starts_with(RESERVED));
+    role.cloned().ok_or_else(|| missing(name))
 }
 
 /// Fails with 42939 if the name of a new role is reserved, or with 42710 if it is taken.

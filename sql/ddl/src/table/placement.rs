@@ -3,7 +3,8 @@
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::placement::{DEFAULT_REPLICAS, system_policy},
+    snapshot::placement::{DEFAULT_REPLICAS, assign, system_policy},
+    summary::Feature,
 };
 use gateway::Gateway;
 use prost::Message;
@@ -19,7 +20,7 @@ use crate::PendingDdl;
 ///
 /// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
-pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl, database: u32) -> SqlResult<()> {
+pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
     let is_new_default = before.roles().placement != pending.catalog.roles().placement;
     let changed = pending.tables_since(before).filter(|table| has_placement_changed(before, table));
     let below = changed.flat_map(|table| pending.catalog.descendants(table.id));
@@ -29,7 +30,7 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     }
 
     let committed = gateway.known_catalog();
-    let all = pending.changes.stored(database).applied_to(&committed);
+    let all = pending.catalog.with_placement_of(&committed);
     if all.placement_rules()?.encoded_len() > RULES_BYTES_MAX {
         let message = format!("the placement rules of all tables would take more than {RULES_BYTES_MAX} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -42,9 +43,12 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), old_default.clone(), default.clone())));
     let tables = if is_new_default { all.tables().filter(|table| table.has_placement()).collect() } else { changed };
     for table in tables {
-        let earlier = if before.by_id(table.id).is_some() { before } else { &*committed };
-        let old = earlier.policy_of(table.id, &old_default)?.unwrap_or_else(|| old_default.clone());
+        let old = before.policy_of(table.id, &old_default)?.unwrap_or_else(|| old_default.clone());
         policies.extend(all.policy_of(table.id, &default)?.map(|new| (format!("table \"{}\"", table.name), old, new)));
+    }
+
+    if is_new_default {
+        policies.extend(policies_of_other_databases(&all, &old_default, &default)?);
     }
 
     let system = system_policy(&default, policies.iter().map(|(_, _, new)| new));
@@ -63,6 +67,27 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     };
     Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot place {subject}: {reason}"))
         .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
+}
+
+/// Returns the policies of the other databases' tables under the cluster's old and new default, each with its subject.
+fn policies_of_other_databases(
+    catalog: &CatalogSnapshot,
+    old_default: &PlacementPolicy,
+    default: &PlacementPolicy,
+) -> SqlResult<Vec<(String, PlacementPolicy, PlacementPolicy)>> {
+    let mut policies = Vec::new();
+    for database in catalog.databases_with(Feature::Placement).filter(|other| other.id != catalog.database_id()) {
+        for parameters in catalog.placement_parameters_in(database.id) {
+            let mut old = old_default.clone();
+            let mut new = default.clone();
+            for (name, value) in parameters {
+                assign(&mut old, name, value)?;
+                assign(&mut new, name, value)?;
+            }
+            policies.push((format!("a table in the database \"{}\"", database.name), old, new));
+        }
+    }
+    Ok(policies)
 }
 
 /// Returns whether the table is new, or its placement parameters or parents have changed.

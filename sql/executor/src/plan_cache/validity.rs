@@ -45,25 +45,26 @@ impl CachedQuery {
     fn has_same_dependencies(&self, now: &CatalogSnapshot) -> bool {
         let before = &*self.catalog;
         // Another search path or other roles may change what any name means, or what is allowed.
-        if before.searched() != now.searched() || before.roles() != now.roles() {
+        if before.searched() != now.searched() || !Arc::ptr_eq(before.roles(), now.roles()) {
             return false;
         }
 
         // The look-ups of an inlined body are not recorded, so any change may concern it.
         let is_sql = |oid: &u32| self.statement.catalog().function(*oid).is_some_and(|row| row.language == oids::SQL);
-        let mut user_functions = self.statement.function_oids().iter().filter(|oid| oids::object_of(**oid).is_some());
+        let mut user_functions = self.statement.function_oids().iter().filter(|oid| oids::is_user_defined(**oid));
         if user_functions.any(is_sql) && pg::Catalog::generation(before) != pg::Catalog::generation(now) {
             return false;
         }
 
         // Plans embed the constraints of domains, the functions that these call, and the fields of row types.
         let dependencies = || self.statement.dependencies.iter().chain(&**self.statement.user_types()).copied();
-        if dependencies().filter_map(oids::object_of).any(|id| before.object(id) != now.object(id)) {
+        let owners = || dependencies().filter_map(|oid| before.owner_of(oid));
+        if owners().any(|id| before.object(id) != now.object(id)) {
             return false;
         }
 
         let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id));
-        tables.extend(dependencies().filter_map(oids::table_of));
+        tables.extend(owners().filter(|id| before.object(*id).is_none()));
         if self.writes {
             // A write also reaches the tables that foreign keys link to its tables, or to their ancestors.
             for (id, _) in &self.tables {
@@ -76,18 +77,11 @@ impl CachedQuery {
         let mut used_oids = self.statement.named_objects();
         // The statement does not name the views that a write has passed through, but their rules and triggers count.
         used_oids.extend(
-            dependencies().filter(|oid| oids::object_of(*oid).is_some_and(|id| *oid == oids::oid_of_relation(id))),
+            dependencies().filter(|oid| before.object(*oid).is_some()),
         );
-        used_oids.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
+        used_oids.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).copied());
 
-        let [old_privileges, new_privileges] = [before, now].map(|catalog| {
-            // Compare only the privileges on objects other than tables here. `invalidates` below covers table
-            // privileges.
-            catalog
-                .protections()
-                .iter()
-                .filter(|((_, oid), _)| oids::id_of(*oid).is_none_or(|id| catalog.by_id(id).is_none()))
-        });
-        !now.invalidates(before, &used_oids) && old_privileges.eq(new_privileges)
+        // `invalidates` covers the privileges on tables.
+        before.protections().are_same_beside_tables(now.protections()) && !now.invalidates(before, &used_oids)
     }
 }

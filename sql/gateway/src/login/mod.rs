@@ -133,11 +133,17 @@ mod tests {
         }
     }
 
+    fn alter_postgres(roles: &mut Roles, alter: impl FnOnce(&mut catalog::Role)) {
+        let mut role = roles.named("postgres").unwrap().clone();
+        alter(&mut role);
+        roles.put(role);
+    }
+
     #[test]
     fn an_md5_hash_counts_only_under_the_method_md5() {
         let mut roles = Roles::default();
         let hash = Md5Hash::of("pencil", "postgres");
-        roles.all[0].verifier = Some(hash.clone().into_text());
+        alter_postgres(&mut roles, |role| role.verifier = Some(hash.clone().into_text()));
 
         assert_eq!(
             password_credential(&roles, "postgres", Method::Md5, 0),
@@ -177,8 +183,8 @@ mod tests {
         assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
         assert!(admit(&roles, "ann").is_err());
 
-        roles.all[0].verifier = Some(PENCIL.to_owned());
-        roles.all[0].valid_until_us = Some(5);
+        alter_postgres(&mut roles, |role| role.verifier = Some(PENCIL.to_owned()));
+        alter_postgres(&mut roles, |role| role.valid_until_us = Some(5));
         let password = RequiredCredential::Password(PENCIL.parse().unwrap());
         assert_eq!(proof(&roles, "postgres", 5), password);
         for (user, now_us) in [("postgres", 6), ("ann", 5)] {
@@ -186,7 +192,7 @@ mod tests {
         }
 
         assert!(admit(&roles, "postgres").is_ok() && admit(&roles, "ann").is_err());
-        roles.all[0].can_login = false;
+        alter_postgres(&mut roles, |role| role.can_login = false);
         assert!(admit(&roles, "postgres").is_err());
     }
 }

@@ -121,7 +121,9 @@ impl Pools {
         // Waiting for another session's request would cost a second round trip.
         if sequence.options.cache == 1 {
             while values.len() < count {
-                values.extend(store::draw(&self.client, database, sequence, (count - values.len()) as u64).await?.block.values());
+                values.extend(
+                    store::draw(&self.client, database, sequence, (count - values.len()) as u64).await?.block.values(),
+                );
             }
             return Ok(values);
         }
@@ -249,8 +251,10 @@ impl Sequences {
             let LockOwner { txn, fence, tables } = {
                 let owner = self.lock_owner.lock();
                 let Some(owner) = owner.as_ref() else { return Ok(Arc::clone(sequence)) };
-                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == FenceOutcome::Yes {
-                    return match owner.tables.catalog().sequence(sequence.id) {
+                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == FenceOutcome::Yes
+                    && let Some(catalog) = owner.tables.catalog()
+                {
+                    return match catalog.sequence(sequence.id) {
                         Some(newest) if newest.version > sequence.version => Ok(Arc::clone(newest)),
                         None if sequence.published => Err(SqlError::undefined_table(&sequence.name)),
                         _ => Ok(Arc::clone(sequence)),
@@ -258,6 +262,11 @@ impl Sequences {
                 }
                 owner.clone()
             };
+
+            if tables.catalog().is_none() {
+                Box::pin(tables.load_catalog()).await?;
+                continue;
+            }
 
             let timeout = *self.lock_timeout.lock();
             let lock_request =
@@ -350,7 +359,9 @@ impl Sequences {
             values = Box::pin(self.draw_speculatively(sequence, count)).await?;
         } else if values.len() < count {
             let expected_count = self.expected_calls.load(Ordering::Relaxed);
-            values.extend(Box::pin(self.pools.take(self.database, sequence, count - values.len(), expected_count)).await?);
+            values.extend(
+                Box::pin(self.pools.take(self.database, sequence, count - values.len(), expected_count)).await?,
+            );
         }
 
         if let Some(last) = values.last() {
@@ -404,8 +415,14 @@ impl Sequences {
         async move {
             for (sequence, draw, values) in ahead.into_values() {
                 if !values.is_empty()
-                    && let Err(error) =
-                        Box::pin(store::give_back(&self.pools.client, self.database, &sequence, draw, values.len() as u64)).await
+                    && let Err(error) = Box::pin(store::give_back(
+                        &self.pools.client,
+                        self.database,
+                        &sequence,
+                        draw,
+                        values.len() as u64,
+                    ))
+                    .await
                 {
                     tracing::debug!(sequence = sequence.name, %error, "values were not given back");
                 }
@@ -421,7 +438,7 @@ impl Sequences {
         }
         let sequence = &self.lock(sequence, Mode::AccessShare).await?;
         self.give_back().await;
-        store::current_value(&self.pools.client, self.database, sequence).await
+        store::current_value(&self.pools.client, sequence).await
     }
 
     /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.

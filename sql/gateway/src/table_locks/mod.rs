@@ -133,7 +133,11 @@ impl TableLocks {
     }
 
     /// Creates the holder that stands for a prepared transaction.
-    pub(crate) fn of_prepared(config: &GatewayConfig, catalog: &Arc<LeasedCatalog>, record: &PreparedRecord) -> Arc<Self> {
+    pub(crate) fn of_prepared(
+        config: &GatewayConfig,
+        catalog: &Arc<LeasedCatalog>,
+        record: &PreparedRecord,
+    ) -> Arc<Self> {
         let holder = SessionId { gateway: record.start_ts, pid: PREPARED_PID };
         Self::new(config.clone(), Arc::clone(catalog), holder, record.database)
     }
@@ -181,6 +185,14 @@ impl TableLocks {
             self.config.pd.publish_catalog(version, Bytes::new()).await?;
             self.catalog.reached(version).await;
         }
+        if !self.catalog.is_ready(self.database) {
+            self.catalog.load(self.database).await?;
+        }
+        self.load_catalog().await
+    }
+
+    /// Makes sure that this gateway has the newest catalog of the session's database in memory.
+    pub(crate) async fn load_catalog(&self) -> SqlResult<()> {
         if !self.catalog.is_ready(self.database) {
             self.catalog.load(self.database).await?;
         }

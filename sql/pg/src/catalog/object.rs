@@ -29,8 +29,6 @@ pub enum ObjectKind {
     TextSearchDictionary,
     /// A rewrite rule on INSERT, UPDATE or DELETE.
     Rule,
-    /// A database. Databases are cluster-wide, so each one is listed in the catalog of every database.
-    Database,
     /// The query of a materialized view, stored as an internal view that users do not see.
     Query,
     /// A condition of a row security policy, stored as an internal view that users do not see.
@@ -54,6 +52,8 @@ pub enum ObjectKind {
     EventTrigger,
     /// A subscription.
     Subscription,
+    /// A session's temporary schema, or the schema of its TOAST tables.
+    TemporarySchema,
 }
 
 impl ObjectKind {
@@ -74,8 +74,8 @@ impl ObjectKind {
 
     /// Returns false for the kinds that are stored as fields instead of SQL, and are unknown to the analyser.
     pub fn has_sql_definition(self) -> bool {
-        use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable, Subscription};
-        !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger | Subscription)
+        use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable, Subscription, TemporarySchema};
+        !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger | Subscription | TemporarySchema)
     }
 }
 
@@ -96,6 +96,8 @@ pub struct Object {
     pub tables: Vec<u32>,
     /// The ids of the other objects that the object depends on.
     pub objects: Vec<u32>,
+    /// The oids of the object's parts.
+    pub parts: super::PartOids,
 }
 
 /// Identifies an object or a column, like PostgreSQL's `ObjectAddress`.

@@ -118,7 +118,7 @@ pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<V
 
     let mut statuses = Vec::new();
     for slot in slots {
-        let Some(database) = catalog.databases().find(|database| database.id == slot.database) else { continue };
+        let Some(database) = catalog.database_by_id(slot.database).cloned() else { continue };
         let (active_pid, sender) = match holder_liveness(&slot, &sessions).await? {
             Liveness::Gone if slot.is_temporary => continue,
             Liveness::Gone => (None, None),

@@ -16,18 +16,16 @@ pub mod state;
 pub mod stream;
 
 use catalog::{
-    CatalogSnapshot, Database, Table, database,
+    CatalogSnapshot, Database, Table,
     error::{SqlError, SqlResult, SqlState},
+    summary::Feature,
 };
 
 pub use self::publisher::{Connection, Connector, TextRow};
 
-/// Returns the databases that have a subscription, given the catalog of all databases.
-pub fn databases(all: &CatalogSnapshot) -> Vec<Database> {
-    let has_one = |database: &Database| {
-        all.subscriptions().any(|(object, _)| database::own(database.id, &object.schema).is_some())
-    };
-    if all.subscriptions().next().is_none() { Vec::new() } else { all.databases().filter(has_one).collect() }
+/// Returns the databases that have a subscription, given the newest cluster part of the catalog.
+pub fn databases(cluster: &CatalogSnapshot) -> Vec<Database> {
+    cluster.databases_with(Feature::Subscriptions).cloned().collect()
 }
 
 /// Looks up the table that receives a remote one's rows. Fails with 55000 if there is none, and with 42809 for another

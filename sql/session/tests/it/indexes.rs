@@ -43,7 +43,7 @@ async fn pairs(txn: &kv::Txn, range: proto::KeyRange) -> BTreeMap<Bytes, Bytes> 
 /// Describes the first mismatch between an index and its table, if there is one.
 async fn disagreement(local: &kv::local::LocalKv) -> Option<String> {
     let txn = local.client.begin().await.expect("a snapshot");
-    let catalog = store::load(&txn).await.expect("the catalog");
+    let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
     for table in catalog.tables() {
         let codec = TableCodec::new(table);
         let rows = pairs(&txn, table.rows()).await;
@@ -237,7 +237,7 @@ async fn an_index_is_built_under_writers() {
 const GARBAGE_MAX: Duration = Duration::from_secs(60);
 
 /// Counts the committed entries of all secondary indexes of a table's storage.
-async fn entries(local: &kv::local::LocalKv, storage_id: u32) -> usize {
+async fn entries(local: &kv::local::LocalKv, storage_id: u64) -> usize {
     let range = proto::KeyRange::new(
         proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, storage_id, 1),
         proto::keyspace::table_range(proto::keyspace::SQL_KEYSPACE, storage_id).end,
@@ -265,7 +265,7 @@ async fn a_build_that_ends_early_leaves_nothing() {
     let rows = "INSERT INTO t SELECT g, g, repeat('x', 200) || g FROM generate_series(1, 200000) AS g";
     run(&mut maker, rows).await.expect("rows");
     let txn = local.client.begin().await.expect("a snapshot");
-    let storage_id = store::load(&txn).await.expect("the catalog").table("public", "t").expect("the table").storage_id;
+    let storage_id = store::load(&txn, catalog::database::FIRST).await.expect("the catalog").table("public", "t").expect("the table").storage_id;
 
     for build in
         ["CREATE INDEX t_s ON t (s, v)", "CREATE UNIQUE INDEX t_s ON t (s)", "CREATE INDEX CONCURRENTLY t_s ON t (s)"]
@@ -332,7 +332,7 @@ async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published
     run(&mut session, "CREATE TABLE t (k int PRIMARY KEY)").await.expect("a table");
 
     let txn = local.client.begin().await.expect("a transaction");
-    let catalog = store::load(&txn).await.expect("the catalog");
+    let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
     let mut table = catalog::TableDescriptor::clone(catalog.tables().next().expect("the table"));
     (table.columns[0].name, table.version) = ("renamed".to_owned(), table.version + 1);
     let changes = catalog::changes::CatalogChanges { put: vec![table.into()], ..Default::default() };

@@ -52,7 +52,7 @@ impl Database {
     /// Corrupts the table `t`: lets `write` change its raw keys in a KV transaction, and commits that.
     async fn damage(&self, write: impl FnOnce(&Txn, &Target)) {
         let txn = self.local.client.begin().await.expect("a transaction");
-        let catalog = store::load(&txn).await.expect("the catalog");
+        let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
         write(&txn, &Target::new(catalog.table("public", "t").expect("the table").clone()));
         store::commit(&txn).await.expect("the damage is committed");
     }
@@ -60,7 +60,7 @@ impl Database {
     /// Marks the indexes of `t` invalid, as if the node had died after the first step of CREATE INDEX CONCURRENTLY.
     async fn invalidate(&mut self) {
         let txn = self.local.client.begin().await.expect("a transaction");
-        let catalog = store::load(&txn).await.expect("the catalog");
+        let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
         let mut table = TableDescriptor::clone(catalog.table("public", "t").expect("the table"));
         table.indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
         table.expression_indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
@@ -226,7 +226,7 @@ async fn reindex_rewrites_a_table_whose_keys_have_another_collator_version() {
         let mut database = Database::with(schema).await;
 
         let txn = database.local.client.begin().await.expect("a transaction");
-        let catalog = store::load(&txn).await.expect("the catalog");
+        let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
         let mut table = TableDescriptor::clone(catalog.table("public", "t").expect("the table"));
         let kind = catalog::annotation::AnnotationKind::CollatorVersion;
         table.annotate(kind, table.indexes[0].id, Some("icu4x-1.0.0".into()));

@@ -25,7 +25,7 @@ impl Observation {
     /// Starts the interval now.
     pub async fn begin(local: &kv::local::LocalKv, node: &SqlNode) -> Self {
         let client = local.client.clone();
-        let catalog = node.gateway().known_catalog().of_database(0);
+        let catalog = node.gateway().known_database(catalog::database::FIRST);
         let since = client.timestamp().await.expect("a timestamp");
         Observation { client, catalog, since }
     }

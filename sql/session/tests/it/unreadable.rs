@@ -29,7 +29,7 @@ async fn damaged_database() -> (kv::local::LocalKv, LocalSession) {
     }
 
     let txn = local.client.begin().await.expect("a transaction");
-    let catalog = store::load(&txn).await.expect("the catalog");
+    let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
     let mut changes = CatalogChanges::default();
     for object in catalog.objects().filter(|object| object.name.starts_with("bad_")) {
         let mut damaged = ObjectDescriptor { version: object.version + 1, ..ObjectDescriptor::clone(object) };

@@ -19,7 +19,7 @@ pub(super) async fn add_rows(rows: &mut SystemTable, client: &kv::Client, catalo
             continue;
         }
 
-        let database = catalog.databases().find(|database| database.id == record.database);
+        let database = catalog.database_by_id(record.database).cloned();
         rows.push(&[
             ("transaction", text((record.xid as u32).to_string())),
             ("gid", text(&record.gid)),

@@ -312,7 +312,7 @@ pub(crate) async fn subscription_states(
 pub async fn status_of_all(gateway: &gateway::Gateway) -> SqlResult<Vec<SubscriptionStatus>> {
     let mut all = Vec::new();
     for database in replication::subscription::databases(&gateway.known_catalog()) {
-        let catalog = gateway.known_database(database.id);
+        let catalog = gateway.database_catalog(database.id).await?;
         all.extend(subscription_states(gateway.client(), &catalog).await?);
     }
     Ok(all)

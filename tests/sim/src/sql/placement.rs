@@ -123,10 +123,10 @@ async fn find_violation(client: &mut SqlClient, cluster: Option<usize>) -> Resul
     let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
     let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));
     let default = POLICIES[cluster.unwrap_or(intents[CLUSTER])];
-    let mut expected = vec![(client.gateway().table_range("intent")?, default)];
+    let mut expected = vec![(client.gateway().table_range("intent").await?, default)];
     for (table, intent) in intents[..TABLES].iter().enumerate() {
         let policy = if *intent == 0 { default } else { POLICIES[*intent] };
-        expected.push((client.gateway().table_range(&format!("placed{table}"))?, policy));
+        expected.push((client.gateway().table_range(&format!("placed{table}")).await?, policy));
     }
     let most = expected.iter().map(|(_, policy)| policy.0).max().unwrap_or_default();
     expected
@@ -151,9 +151,8 @@ async fn find_violation(client: &mut SqlClient, cluster: Option<usize>) -> Resul
 /// Commits a cluster-wide placement policy without sending it to PD, as if the SQL node had crashed right after COMMIT.
 async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<(), SqlError> {
     let txn = client.kv().begin().await?;
-    let catalog = store::load(&txn).await?;
+    let catalog = store::load_cluster(&txn).await?;
     let mut roles = (**catalog.roles()).clone();
-    roles.version += 1;
     roles.placement = policy.parameters().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let changes = CatalogChanges { roles: Some(Arc::new(roles)), ..CatalogChanges::default() };
     store::write((client.kv(), &txn), client.gateway().id(), &catalog, &changes, None).await?;

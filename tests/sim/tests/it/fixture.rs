@@ -71,8 +71,8 @@ impl Fixture {
     }
 
     /// Returns the first key of a table's rows, and that of its indexes. Node 0 must know the table.
-    pub fn borders(&self, table: &str) -> [Bytes; 2] {
-        let rows = self.client(0).gateway().table_range(table).unwrap().start;
+    pub async fn borders(&self, table: &str) -> [Bytes; 2] {
+        let rows = self.client(0).gateway().table_range(table).await.unwrap().start;
         let indexes = Bytes::from([&rows[..], &1_u32.to_be_bytes()].concat());
         [rows, indexes]
     }

@@ -11,7 +11,7 @@ async fn parent_stays_locked(fixture: Fixture) -> bool {
     let schema = "CREATE TABLE parent (id bigint PRIMARY KEY); INSERT INTO parent VALUES (1);
         CREATE TABLE child (id bigint PRIMARY KEY REFERENCES parent)";
     run(&mut first, schema).await;
-    let [parents, _] = fixture.borders("parent");
+    let [parents, _] = fixture.borders("parent").await;
     fixture.transfer_leader(&parents, 0).await;
     run(&mut first, "BEGIN; INSERT INTO child VALUES (1); PREPARE TRANSACTION 'child'").await;
     first.hang_up();

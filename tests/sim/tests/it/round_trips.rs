@@ -57,7 +57,7 @@ impl Zones {
             let Some((table, _)) = line.strip_prefix("CREATE TABLE ").and_then(|rest| rest.split_once(' ')) else {
                 continue;
             };
-            borders.extend(self.fixture.borders(table));
+            borders.extend(self.fixture.borders(table).await);
         }
         borders.sort();
         self.fixture.split_at(&borders).await;

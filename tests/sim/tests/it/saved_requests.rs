@@ -127,7 +127,7 @@ fn a_join_wakes_its_hibernating_regions_together() {
             let schema =
                 format!("CREATE TABLE {table} (id bigint PRIMARY KEY, next bigint); INSERT INTO {table} VALUES (1, 1)");
             run(&mut client, &schema).await;
-            let borders = fixture.borders(table);
+            let borders = fixture.borders(table).await;
             fixture.split_at(&borders[..1]).await;
             fixture.transfer_leader(&borders[0], 0).await;
         }

@@ -62,7 +62,7 @@ async fn speculate(client: &mut SqlClient, statement: &str) -> Outcome {
 async fn set_up(fixture: &Fixture, child_leader: NodeIndex) -> (SqlClient, SqlClient) {
     run(&mut fixture.client(LEADER), SCHEMA).await;
     for (table, leader) in [("late", LEADER), ("child", child_leader), ("parent", LEADER)] {
-        let borders = fixture.borders(table);
+        let borders = fixture.borders(table).await;
         fixture.split_at(&borders[..1]).await;
         fixture.transfer_leader(&borders[0], leader).await;
     }
@@ -267,7 +267,7 @@ fn dequeues_without_a_pause_take_three_round_trips() {
 
     simulate(Bug::None, move |fixture| async move {
         run(&mut fixture.client(LEADER), schema).await;
-        let borders = fixture.borders("job");
+        let borders = fixture.borders("job").await;
         fixture.split_at(&borders).await;
         for border in borders {
             fixture.transfer_leader(&border, LEADER).await;

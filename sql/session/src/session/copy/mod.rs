@@ -633,6 +633,7 @@ async fn try_lock_copy_tables(access: &mut TransactionAccess<'_>, tables: &[(u32
             access.wait_for_table_lock(table, mode, &lock_request).await.map(|_| false)
         }
         FenceOutcome::Stale => {
+            access.load_database_if_behind().await?;
             access.rebase_schema_changes();
             Ok(false)
         }

@@ -337,7 +337,7 @@ impl StatisticsFunctions<'_> {
         let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
         let is_this_database = database == self.database_oid;
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
-            "database" => object == 0 && self.catalog.databases().any(|candidate| candidate.id == database),
+            "database" => object == 0 && self.catalog.database_by_id(database).is_some(),
             "relation" => is_this_database && self.catalog.object(object).is_none() && self.has_statistics(object),
             "function" => {
                 is_this_database && !self.eval_stat_get("function_calls", &[Datum::Oid(object)]).await?.is_null()

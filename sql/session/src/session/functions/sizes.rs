@@ -107,29 +107,37 @@ fn is_relation_without_storage(catalog: &CatalogSnapshot, oid: u32) -> bool {
 }
 
 /// Returns the key ranges of all tables of a database; `None` for an unknown oid. Fails with 42501 without CONNECT.
-fn database_key_ranges(
+async fn database_key_ranges(
     catalog: &CatalogSnapshot,
     leased: &LeasedCatalog,
     name_or_oid: &Datum,
 ) -> SqlResult<Option<Vec<KeyRange>>> {
-    let Some(database) =
-        catalog.databases().find(|database| matches_name_or_oid(name_or_oid, database.id, &database.name))
-    else {
+    let database = match name_or_oid {
+        Datum::Text(name) => catalog.database(name.as_str()).ok(),
+        oid => oid.as_i64().and_then(|oid| catalog.database_by_id(u32::try_from(oid).ok()?)).cloned(),
+    };
+    let Some(database) = database else {
         return null_or_undefined_object_error(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };
 
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
         catalog.check(&Securable::database(&database), acl::CONNECT)?;
     }
-    Ok(Some(leased.of(database.id).tables().flat_map(table_key_ranges).collect()))
+    Ok(Some(leased.load(database.id).await?.tables().flat_map(table_key_ranges).collect()))
 }
 
-fn tablespace_key_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
-    match BUILTIN_TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name)) {
-        Some(0) => Ok(Some(leased.current().tables().flat_map(table_key_ranges).collect())),
-        Some(_) => Ok(Some(Vec::new())),
-        None => null_or_undefined_object_error(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
+async fn tablespace_key_ranges(client: &Client, name_or_oid: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
+    let Some(at) = BUILTIN_TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name))
+    else {
+        return null_or_undefined_object_error(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT);
+    };
+
+    let mut ranges = Vec::new();
+    if at == 0 {
+        let mut collect = |_: u32, table: Table| ranges.extend(table_key_ranges(&table));
+        catalog::store::visit_tables(&client.begin().await?, &mut collect).await?;
     }
+    Ok(Some(ranges))
 }
 
 /// Returns the bytes of `range` in the stores. If they have none, returns those that `txn` has buffered for it.
@@ -154,8 +162,8 @@ pub(crate) async fn eval_size_function(
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
     let ranges = match function {
-        "pg_database_size" => database_key_ranges(catalog, leased, &arguments[0])?,
-        "pg_tablespace_size" => tablespace_key_ranges(leased, &arguments[0])?,
+        "pg_database_size" => database_key_ranges(catalog, leased, &arguments[0]).await?,
+        "pg_tablespace_size" => tablespace_key_ranges(gateway.client(), &arguments[0]).await?,
         _ => relation_key_ranges(catalog, function, arguments)?,
     };
     let Some(ranges) = ranges else { return Ok(Datum::Null) };

@@ -134,20 +134,28 @@ impl Backend for SessionHost<'_> {
         }
 
         // A few system tables describe several databases. They get this session's catalog first, then the others.
-        let catalogs = |databases: Vec<catalog::Database>| {
-            let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
-            Vec::from_iter([Arc::clone(&snapshot)].into_iter().chain(others.map(|other| session.catalog.of(other.id))))
+        let catalogs = |databases: Vec<catalog::Database>, is_needed: &dyn Fn(u32) -> bool| {
+            let mut catalogs = vec![Arc::clone(&snapshot)];
+            for other in databases.into_iter().filter(|other| other.id != snapshot.database_id()) {
+                catalogs.push(if is_needed(other.id) {
+                    self.statement_guard.block_on(session.catalog.load(other.id))??
+                } else {
+                    Arc::new(snapshot.empty_database(other.id))
+                });
+            }
+            Ok::<_, catalog::error::SqlError>(catalogs)
         };
         if let SystemRelation::Table { name, .. } = &scan.relation {
             if name == "pg_shdepend" {
-                let databases = catalogs(snapshot.databases().collect());
+                let cluster = session.catalog.current();
+                let databases = catalogs(snapshot.databases().collect(), &|id| cluster.mentions_roles_in(id))?;
                 return self.statement_guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?.map(FixedSource::boxed);
             }
             if name == "pg_replication_origin_status" {
                 origins::check_origin_status_privilege(&session.snapshot())?;
             }
             if subscriptions::NAMES.contains(&name.as_str()) {
-                let databases = catalogs(replication::subscription::databases(&session.catalog.current()));
+                let databases = catalogs(replication::subscription::databases(&session.catalog.current()), &|_| true)?;
                 return self
                     .statement_guard
                     .block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?

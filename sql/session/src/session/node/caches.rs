@@ -27,7 +27,7 @@ impl SqlNode {
         self.planner.cache_bytes()
     }
 
-    /// Returns the task that evicts unused cache entries after catalog changes. It ends when the node is dropped.
+    /// Returns the task that evicts idle databases, and unused cache entries after catalog changes. It ends when the node is dropped.
     pub fn evict_after_changes(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
         let node: Weak<Self> = Arc::downgrade(self);
         let clock = Arc::clone(&self.gateway.config().clock);
@@ -41,7 +41,8 @@ impl SqlNode {
                 let Some(node) = node.upgrade() else { return };
 
                 let newest = node.gateway.known_catalog().version;
-                if newest != version {
+                let has_unloaded = node.gateway.leased_catalog().is_ok_and(|catalog| catalog.evict_idle());
+                if newest != version || has_unloaded {
                     version = newest;
                     polls_left = EVICTION_PASSES_AFTER_DDL * POLLS_BETWEEN_EVICTION_PASSES;
                     node.evict_dropped_objects();

@@ -52,6 +52,13 @@ impl SqlNode {
         Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
     }
 
+    /// Loads the catalog of the database with this name, if there is one. Without it, a new session cannot check those
+    /// of its startup settings that name objects, and loads the catalog at its first statement.
+    pub async fn open_database(&self, name: &str) -> SqlResult<()> {
+        let Ok(database) = self.gateway.known_catalog().database(name) else { return Ok(()) };
+        self.gateway.database_catalog(database.id).await.map(drop).map_err(SqlError::fatal)
+    }
+
     /// Creates a session for a client that has authenticated as [`gateway::Gateway::proof`] requires.
     ///
     /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT or, for
@@ -66,7 +73,7 @@ impl SqlNode {
         }
 
         let name = &startup.database;
-        let Some(database) = current.databases().find(|database| database.name == *name) else {
+        let Ok(database) = current.database(name) else {
             let message = format!("database \"{name}\" does not exist");
             return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message).fatal());
         };
@@ -74,13 +81,14 @@ impl SqlNode {
             let message = format!("database \"{name}\" is not currently accepting connections");
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).fatal());
         }
-        if catalog.of(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT == 0 {
+        if current.empty_database(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT == 0 {
             let error = denied(format!("permission denied for database \"{name}\""));
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }
 
         // The session is created before the limits are checked, so that it counts itself.
         let database_id = database.id;
+        let database_limit = database.connection_limit.unwrap_or(-1);
         let session = Session::new(Arc::clone(self), Arc::clone(catalog), &startup, role.oid, database)?;
         // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
         let role_sessions =
@@ -89,7 +97,7 @@ impl SqlNode {
             self.gateway.backends().count(|backend| backend.database.id == database_id && backend.is_client_backend());
         for (kind, name, limit, sessions) in [
             ("role", &role.name, role.connection_limit, role_sessions),
-            ("database", name, current.roles().database_limit(database_id), database_sessions),
+            ("database", name, database_limit, database_sessions),
         ] {
             if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit)
             {

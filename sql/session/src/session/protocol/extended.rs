@@ -23,9 +23,22 @@ impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
+        self.await_database().await?;
         let outcome = self.preparer().prepare(sql, param_oids).and_then(|prepared| {
             self.prepared_statements.add(name, prepared, || StatementOrCursorMetadata::new(sql, false, &self.gateway))
         });
+        self.abort_on_error(outcome)
+    }
+
+    /// Waits until this node has the newest catalog of the session's database, before a message's names are resolved.
+    /// After an error the transaction is aborted.
+    pub(crate) async fn await_database(&mut self) -> SqlResult<()> {
+        let database = self.backend.database.id;
+        if self.catalog.is_ready(database) {
+            return Ok(());
+        }
+
+        let outcome = self.catalog.load(database).await.map(drop);
         self.abort_on_error(outcome)
     }
 
@@ -45,6 +58,7 @@ impl Session {
 
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
+        self.await_database().await?;
         let prepared = self.preparer().lookup_and_revalidate(name);
         let description = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
@@ -64,6 +78,7 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<()> {
+        self.await_database().await?;
         let bound = self.new_portal(statement, param_formats, params, result_formats);
         let savepoints = self.transaction.savepoint_count();
         let outcome = bound.and_then(|bound| self.portals.bind(portal, Portal { savepoints, ..bound }));

@@ -34,6 +34,7 @@ impl Session {
     /// of arguments.
     pub fn function_call(&mut self, call: FunctionCall) -> BoxFuture<'_, SqlResult<Bytes>> {
         Box::pin(async move {
+            self.await_database().await?;
             let result = self.run_function_call(call).await;
             self.close_portal(FUNCTION_CALL_STATEMENT_NAME);
             self.close_statement(FUNCTION_CALL_STATEMENT_NAME);

@@ -73,6 +73,7 @@ impl Session {
     /// remaining statements are skipped.
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.begin_statement(sql)?;
+        self.await_database().await?;
         // As in PostgreSQL, a Query message closes the unnamed portal.
         self.portals.remove("");
 

@@ -133,7 +133,7 @@ impl TransactionAccess<'_> {
             let txn = client.begin_near(read_ts);
 
             let is_unchanged = tables.is_some_and(|tables| catalog.same_since(tables, read_ts));
-            let past = if is_unchanged { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
+            let past = if is_unchanged { None } else { Some(store::load_past(&txn, database).await?) };
             let past = past.map(Arc::new);
 
             // Make the type cache know the types that were dropped since then. Load the current catalog last, so that

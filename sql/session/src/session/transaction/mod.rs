@@ -793,8 +793,7 @@ impl TransactionAccess<'_> {
         // The catalog is written in the same KV transaction as the rows, so both commit or neither does.
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
-            let database = self.backend.database.id;
-            let changes = pending.changes.stored(database);
+            let changes = &pending.changes;
             let gateway = self.gateway;
             let tables = &self.transaction.tables;
             let write_catalog = async {
@@ -806,7 +805,7 @@ impl TransactionAccess<'_> {
                 for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
                     txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
                 }
-                gateway.write_catalog(txn, &changes, Some(tables.held())).await
+                gateway.write_catalog(txn, changes, Some(tables.held())).await
             };
             version = Some(Box::pin(write_catalog).await.inspect_err(|_| txn.rollback())?);
         }

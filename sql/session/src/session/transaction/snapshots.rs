@@ -84,9 +84,9 @@ impl TransactionAccess<'_> {
             ));
         }
 
-        // A node that has started since does not know which tables and indexes are newer than the snapshot.
+        // A node that has missed a change of the database does not know which tables and indexes are newer.
         if !self.snapshot().same_since(&[], ts) {
-            return Err(SqlError::serialization("This node has started after the snapshot was exported."));
+            return Err(SqlError::serialization("This node has loaded the database after the snapshot was exported."));
         }
 
         // The snapshot is fixed now, so the first read must not take another one.

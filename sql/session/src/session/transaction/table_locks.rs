@@ -125,7 +125,7 @@ impl Transaction {
         };
 
         // The fence records which tables the transaction uses. It reports a conflicting lock or an outdated plan.
-        let outcome = self.fence.enter(tables, past, planned_version, || catalog.current_version());
+        let outcome = self.fence.enter(tables, past, planned_version, || catalog.version_of(self.fence.database()));
         self.fence.check()?;
         Ok(outcome)
     }
@@ -142,6 +142,17 @@ impl Transaction {
 }
 
 impl TransactionAccess<'_> {
+    /// Waits until this node has the newest catalog of the session's database, which it may have to read from storage.
+    pub(crate) async fn load_database_if_behind(&mut self) -> SqlResult<()> {
+        let database = self.backend.database.id;
+        if self.catalog.is_ready(database) {
+            return Ok(());
+        }
+
+        let loading = self.catalog.load(database);
+        self.guard().run(loading).await.map(drop)
+    }
+
     /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
     pub(crate) async fn run_lock_table(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.transaction.in_block() {
@@ -191,6 +202,7 @@ impl TransactionAccess<'_> {
         loop {
             // Take in the DDL that others have committed meanwhile. Tables that this transaction has created need no
             // lock.
+            self.load_database_if_behind().await?;
             self.rebase_schema_changes();
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
@@ -206,7 +218,7 @@ impl TransactionAccess<'_> {
                 let name = snapshot.by_id(id).map(|table| table.name.clone()).unwrap_or_default();
                 self.lock_table_by_id(id, &name, mode, &lock_request).await?;
             }
-            if self.catalog.current_version() == snapshot.version {
+            if self.catalog.version_of(self.backend.database.id) == snapshot.version {
                 return Ok(());
             }
         }
@@ -270,6 +282,12 @@ impl TransactionAccess<'_> {
         let dropped = Vec::from_iter(dropped.iter().copied().filter(|id| !layer.has(*id)));
         keys.extend(altered.iter().map(|new| &new.id).chain(&dropped).map(|id| store::record_key(store::OBJECTS, database, *id)));
         keys.extend(overloads.iter().map(|new| store::name_key(database, &new.schema, &new.name)));
+
+        let mut databases = Vec::from_iter(&pending.changes.databases);
+        databases.retain(|(id, change)| {
+            change.before.is_some() && earlier.as_ref().is_none_or(|earlier| !earlier.changes.databases.contains_key(*id))
+        });
+        keys.extend(databases.iter().map(|(id, _)| store::id_key(store::DATABASES, **id)));
         if keys.is_empty() {
             return Ok(true);
         }
@@ -292,6 +310,7 @@ impl TransactionAccess<'_> {
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
         let has_expected_version = |id: u32| newest.object(id).map(|old| &old.version) == expected.get(&id);
         Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
+            && databases.iter().all(|(id, change)| newest.database_by_id(**id) == change.before.as_ref())
             && altered.iter().all(|new| has_expected_version(new.id))
             && dropped.iter().all(|id| has_expected_version(*id))
             && overloads.iter().all(|new| newest.namesakes(new).all(is_expected_namesake)))
@@ -394,7 +413,7 @@ impl TransactionAccess<'_> {
                 let lock_request = self.settings.table_lock_request(sql);
                 self.wait_for_table_lock(table, mode, &lock_request).await?;
             }
-            FenceOutcome::Stale => {}
+            FenceOutcome::Stale => self.load_database_if_behind().await?,
         }
         // Reapply the transaction's own DDL to the newest catalog, for the caller's next attempt.
         self.rebase_schema_changes();

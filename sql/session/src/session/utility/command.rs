@@ -242,7 +242,7 @@ impl Session {
 
         update_dependent_objects(&self.gateway, &before, &mut pending).boxed().await?;
         pending.draw_part_oids(&self.gateway, &before).boxed().await?;
-        ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
+        ddl::table::placement::check(&self.gateway, &before, &pending).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
 
@@ -332,8 +332,7 @@ impl Session {
                 apply_role_statement(&mut self.transaction(), pending, statement).await?
             }
             SchemaStatement::Database(statement) => {
-                let all_databases = self.catalog.current();
-                ("DATABASE", database::run(&gateway, pending, statement, &all_databases).await?)
+                ("DATABASE", database::run(&gateway, pending, statement).await?)
             }
             SchemaStatement::Materialized(change) => {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
@@ -608,12 +607,11 @@ async fn apply_role_statement(
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
     let warns_of_md5 = access.settings.show("md5_password_warnings").is_ok_and(|value| value == "on");
-    let client = access.gateway.client();
     let self_grant = access.settings.show("createrole_self_grant")?;
     let settings = role::RoleSettings { format: &access.settings.format, hashes_by_md5, warns_of_md5, self_grant };
 
     let tag_and_notices =
-        role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
+        role::run(access.gateway, pending, statement, settings, crate::session::settings::needs_superuser).await?;
     if let analyzer::ddl::RoleStatement::Drop { roles, .. } = statement {
         check_no_large_object_dependencies(access, roles).await?;
     }

@@ -56,7 +56,7 @@ impl UtilityStatement for DatabaseStatement {
                 DatabaseStatement::Drop { name, force, .. } => {
                     session.transaction().slot_access().check_no_active_slots(name).await?;
                     if let Ok(database) = session.snapshot().database(name) {
-                        subscription::check_none(&session.catalog.of(database.id), name)?;
+                        subscription::check_none(&*session.catalog.load(database.id).await?, name)?;
                     }
                     wait_until_database_unused(&session.view(), name, *force).await?;
                 }
@@ -92,7 +92,7 @@ impl Session {
 
         // Require that no other session uses the template only if it has tables or sequences to copy. Tools often stay
         // connected to the empty `template1` while they create databases.
-        let template_catalog = self.gateway.database_catalog(template.id).await?;
+        let template_catalog = self.catalog.load_at_cluster_version(template.id).await?;
         if template_catalog.tables().next().is_some() || template_catalog.sequences().next().is_some() {
             let in_use = |error: SqlError| match error.sqlstate {
                 SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),

@@ -286,7 +286,10 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
     }
 
-    let mut ids = Vec::from_iter(view.catalog.current().subscriptions().map(|(object, _)| object.id));
+    let mut ids = Vec::new();
+    for database in replication::subscription::databases(&view.catalog.current()) {
+        ids.extend(view.catalog.load(database.id).await?.subscriptions().map(|(object, _)| object.id));
+    }
     ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(*id)));
     let client = view.gateway.client().clone();
     let reset_us = view.gateway.now_us();

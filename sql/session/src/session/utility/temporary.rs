@@ -12,7 +12,6 @@ use catalog::{
     relationships::OnCommit,
     role::POSTGRES_OID,
     store,
-    summary::Feature,
     temporary::layer::LayerChanges,
     user_types,
 };
@@ -183,11 +182,10 @@ impl SqlNode {
     /// Drops the published temporary objects left by sessions whose node has stopped or restarted. Does nothing
     /// unless all nodes answer, because the sessions of an unreachable node may still be running.
     pub(crate) async fn drop_orphaned_temp_objects(self: &Arc<Self>) -> SqlResult<()> {
-        let all = self.gateway.known_catalog();
         let mut schemas = Vec::new();
-        for database in all.databases_with(Feature::Temporary) {
-            // Leftovers in a database that nobody uses are in nobody's way, and their rows go with their blocks.
-            let Some(catalog) = self.gateway.leased_catalog()?.loaded(database.id) else { continue };
+        // Leftovers in a database that nobody uses are in nobody's way, and their rows go with their blocks.
+        for catalog in self.gateway.leased_catalog()?.loaded_databases() {
+            let Some(database) = catalog.database_by_id(catalog.database_id()) else { continue };
             let others =
                 catalog.temporary_schemas().filter(|schema| temp_schema_gateway_id(schema) != Some(self.gateway.id()));
             schemas.extend(others.map(|schema| (database.name.clone(), schema.to_owned())));
@@ -209,6 +207,7 @@ impl SqlNode {
             if temp_schema_gateway_id(&schema)
                 .is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id))
             {
+                self.open_database(&database).await?;
                 let mut session = self.superuser_session(&database)?;
                 let types = catalog::user_types::TypeScope::new(session.backend().database.id);
                 gateway::thread::drive(types.run(async move { session.drop_temporary_schema(&schema).await })).await;

@@ -219,7 +219,7 @@ impl SlotAccess {
         loop {
             let txn = client.begin().await?;
             let catalog = self.catalog.current();
-            let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
+            let has_database = |slot: &Slot| catalog.database_by_id(slot.database).is_some();
             let record = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
 
             let new_holder = self.this_session_as_holder(txn.start_ts());

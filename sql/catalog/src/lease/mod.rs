@@ -10,11 +10,18 @@
 //! The lease implicitly grants the weak lock modes on every table ([`crate::table_locks`]). If it expires before its
 //! renewal, other sessions may have locked tables in the meantime. The node then aborts its open transactions and
 //! reloads the table locks before it uses the next lease.
+//!
+//! One task renews the lease, and another follows the published versions. A version is acknowledged once the
+//! transactions that it breaks cannot commit, and no statement can start with an older snapshot. That needs only its
+//! journal entry: the databases apply their changes when they are used (`databases`).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+mod databases;
+
+use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
-use kv::{Client, Clock, CommitBound, Instant, Pd};
+use futures::future::{BoxFuture, select};
+use kv::{Client, Clock, CommitBound, Instant, Pd, Txn};
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
@@ -22,6 +29,7 @@ use proto::{
 };
 use tokio::sync::watch;
 
+use self::databases::LoadedCatalogs;
 use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
@@ -30,7 +38,6 @@ use crate::{
     store::journal::Update,
     table_locks,
     table_locks::{Barriers, SessionId, record::Holder},
-    user_types,
 };
 
 /// How long PD may delay its answer to a catalog lease renewal while it waits for a new catalog version (long polling).
@@ -72,52 +79,27 @@ struct PdTime {
 /// The maximum age of a PD timestamp ([`PdTime`]) that a lease renewal may reuse to save a request to PD.
 const RECENT: Duration = Duration::from_millis(50);
 
-/// One version of the catalog, both for the whole cluster and split by database.
-#[derive(Default)]
-struct Catalogs {
-    cluster: Arc<CatalogSnapshot>,
-    /// The catalog of each database, by database id.
-    by_database: BTreeMap<u32, Arc<CatalogSnapshot>>,
-}
-
-impl Catalogs {
-    /// Builds the next version of the catalogs. `all` is the new cluster-wide catalog. The per-database catalogs are
-    /// brought up to date by applying `update`.
-    fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
-        let catalog_of = |database: u32| {
-            let database_catalog = match self.by_database.get(&database).filter(|_| !update.is_whole) {
-                Some(previous) => all.update_database_catalog(CatalogSnapshot::clone(previous), &update.records),
-                None => all.of_database(database),
-            };
-            user_types::learn_committed(&database_catalog);
-            (database, Arc::new(database_catalog))
-        };
-
-        let by_database = BTreeMap::from_iter(all.databases().map(|database| catalog_of(database.id)));
-        for id in self.by_database.keys().filter(|id| !by_database.contains_key(id)) {
-            user_types::mark_dropped(*id);
-        }
-        Catalogs { by_database, cluster: Arc::new(all) }
-    }
-}
-
 /// A gateway's cached catalog, which it may use only while its lease from the placement driver (PD) is valid.
 pub struct LeasedCatalog {
     client: Client,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     gateway_id: u64,
-    current: ArcSwap<Catalogs>,
+    catalogs: LoadedCatalogs,
+    /// The fences of the commits in flight that a received version breaks. The mutex is held while one is received.
+    broken_commits: Mutex<Vec<Arc<SchemaFence>>>,
+    /// PD's last answer that announced a version beyond the acknowledged one.
+    announcement: watch::Sender<CatalogLeaseResponse>,
     lease: ArcSwap<Lease>,
     fences: Mutex<Vec<std::sync::Weak<SchemaFence>>>,
     barriers: Arc<Barriers>,
-    version: watch::Sender<u64>,
+    acknowledged_version: watch::Sender<u64>,
     expired_leases: Mutex<ExpiredLeases>,
     injected_bug: PlantedSlot,
 }
 
 impl LeasedCatalog {
-    /// Loads the catalog and takes the first catalog lease. `gateway` is the id of this SQL node.
+    /// Loads the cluster part and takes the first catalog lease. `gateway` is the id of this SQL node.
     pub async fn open(
         client: Client,
         pd: Arc<dyn Pd>,
@@ -135,11 +117,12 @@ impl LeasedCatalog {
             pd,
             clock,
             gateway_id: gateway,
-            current: ArcSwap::default(),
-
+            catalogs: LoadedCatalogs::default(),
+            broken_commits: Mutex::default(),
+            announcement: watch::Sender::new(CatalogLeaseResponse::default()),
             fences: Mutex::default(),
             barriers: Arc::default(),
-            version: watch::Sender::new(0),
+            acknowledged_version: watch::Sender::new(0),
             expired_leases: Mutex::default(),
             injected_bug: plant,
         };
@@ -148,6 +131,7 @@ impl LeasedCatalog {
         // that it misses no catalog change. Version 0 tells PD that the node has no catalog yet.
         let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
         catalog.load_locks_and_catalog().await?;
+        catalog.acknowledge().await;
 
         // PD grants a lease only for a loaded version. The renewals of `keep` are long polls, so without this request
         // the first statement would wait for `RENEW_WAIT`. After a failure, `keep` gets the lease.
@@ -159,23 +143,92 @@ impl LeasedCatalog {
         Ok(catalog)
     }
 
-    /// The newest catalog of one database.
+    /// Returns the catalog of a database that a session has open. While the database is not [ready](Self::is_ready),
+    /// the result is outdated or empty, and the session's fence refuses the plans that are made from it.
     #[inline]
     pub fn of(&self, database: u32) -> Arc<CatalogSnapshot> {
-        let current = self.current.load();
-        // The database may just have been dropped, while one of its sessions still exists.
-        current.by_database.get(&database).cloned().unwrap_or_else(|| Arc::new(current.cluster.of_database(database)))
+        self.catalogs.newest(database).unwrap_or_else(|| self.catalogs.outdated(database))
     }
 
-    /// Returns this node's newest copy of the cluster-wide catalog, which covers all databases.
+    /// Returns the newest catalog of a database, if that needs no read from storage.
+    pub fn loaded(&self, database: u32) -> Option<Arc<CatalogSnapshot>> {
+        self.catalogs.newest(database)
+    }
+
+    /// Returns [`Self::loaded`] of all databases.
+    pub fn loaded_databases(&self) -> Vec<Arc<CatalogSnapshot>> {
+        self.catalogs.ids().into_iter().filter_map(|database| self.loaded(database)).collect()
+    }
+
+    /// Returns true if a database is in memory, or is being loaded.
+    pub fn is_loaded(&self, database: u32) -> bool {
+        self.catalogs.has(database)
+    }
+
+    /// Returns true if [`Self::of`] gives the newest catalog of a database. Otherwise [`Self::load`] is needed.
+    #[inline]
+    pub fn is_ready(&self, database: u32) -> bool {
+        self.catalogs.newest(database).is_some()
+    }
+
+    /// Returns the newest catalog of any database, and reads from storage what memory lacks. The catalog of a database
+    /// that does not exist is empty.
+    pub fn load(&self, database: u32) -> BoxFuture<'_, SqlResult<Arc<CatalogSnapshot>>> {
+        Box::pin(async move {
+            loop {
+                let slot = self.catalogs.slot(database, self.clock.now());
+                let _reading = slot.reading.lock().await;
+                if let Some(catalog) = self.catalogs.newest_in(&slot) {
+                    return Ok(catalog);
+                }
+
+                // The queue must have all versions that the read sees.
+                let txn = self.client.begin().await?;
+                let version = self.receive_from(&txn).await?;
+                self.catalogs.read_queue(&slot, &txn, version).await?;
+            }
+        })
+    }
+
+    /// Like [`Self::load`], with the cluster's version in place of the database's. So the journal continues from it.
+    pub async fn load_at_cluster_version(&self, database: u32) -> SqlResult<CatalogSnapshot> {
+        if database == crate::database::NONE {
+            return Ok(CatalogSnapshot::clone(&self.current()));
+        }
+
+        loop {
+            let newest = self.load(database).await?;
+            if let Some(catalog) = self.catalogs.at_cluster_version(&newest) {
+                return Ok(catalog);
+            }
+        }
+    }
+
+    /// Frees the databases that no session has open, if they are dropped, idle for long, or too many. Returns true if
+    /// there were any.
+    pub fn evict_idle(&self) -> bool {
+        // No session begins meanwhile.
+        let fences = self.fences.lock();
+        let in_use = BTreeSet::from_iter(fences.iter().filter_map(|fence| Some(fence.upgrade()?.database())));
+        let evicted = self.catalogs.evict_idle(&in_use, self.clock.now());
+        drop(fences);
+        !evicted.is_empty()
+    }
+
+    /// Returns the newest cluster part: roles, databases and their summaries. It has no tables or objects.
     #[inline]
     pub fn current(&self) -> Arc<CatalogSnapshot> {
-        Arc::clone(&self.current.load().cluster)
+        self.catalogs.cluster.load_full()
     }
-    /// Returns the newest catalog version, without cloning the `Arc`.
+    /// Returns the newest catalog version of the cluster.
     #[inline]
     pub fn current_version(&self) -> u64 {
-        self.current.load().cluster.version
+        self.catalogs.cluster.load().version
+    }
+    /// Returns the version of the newest catalog of a database that a session has open.
+    #[inline]
+    pub fn version_of(&self, database: u32) -> u64 {
+        self.catalogs.version_of(database)
     }
     /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks: the end of this node's
     /// catalog lease. The bound moves forward whenever the lease is renewed in time.
@@ -189,10 +242,11 @@ impl LeasedCatalog {
             fence.bound(end)
         })
     }
-    /// Creates and registers a new session's `SchemaFence`, which tracks the tables that its transactions use.
-    pub fn fence(&self, pid: u32) -> Arc<SchemaFence> {
+    /// Creates and registers a new session's `SchemaFence`, which tracks the tables that its transactions use. The
+    /// database is not evicted while the fence lives.
+    pub fn fence(&self, pid: u32, database: u32) -> Arc<SchemaFence> {
         let session = SessionId { gateway: self.gateway_id, pid };
-        let fence = Arc::new(SchemaFence::new(session, Arc::clone(&self.barriers)));
+        let fence = Arc::new(SchemaFence::new(session, database, Arc::clone(&self.barriers)));
         let mut fences = self.fences.lock();
         fences.retain(|fence| fence.strong_count() > 0);
         fences.push(Arc::downgrade(&fence));
@@ -209,7 +263,7 @@ impl LeasedCatalog {
     /// Handles another session's request for a strong lock (SHARE UPDATE EXCLUSIVE or above) on `table`. Blocks new
     /// conflicting locks on this node, and waits up to `wait` for the existing ones to be released. Returns the
     /// conflicting locks that are still held.
-    pub async fn called_back(&self, table: u32, holder: Holder, wait: Duration) -> Vec<TableUse> {
+    pub async fn called_back(&self, table: crate::RelationId, holder: Holder, wait: Duration) -> Vec<TableUse> {
         self.barriers.set(table, holder);
         if self.injected_bug.has(Planted::AcknowledgeInUse) {
             return Vec::new();
@@ -222,7 +276,7 @@ impl LeasedCatalog {
             conflicts.collect::<Vec<TableUse>>()
         };
         let unused = self.barriers.unused(|| against().is_empty());
-        futures::future::select(std::pin::pin!(unused), self.clock.sleep(wait)).await;
+        select(pin!(unused), self.clock.sleep(wait)).await;
         against()
     }
     fn all_fences(&self) -> Vec<Arc<SchemaFence>> {
@@ -232,7 +286,7 @@ impl LeasedCatalog {
     /// change: it sees either the change's table lock or, if the change has committed, the new catalog.
     async fn load_locks_and_catalog(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
-        self.refresh().await.map(drop)
+        self.receive_from(&self.client.begin().await?).await.map(drop)
     }
     /// Returns true if the lease is valid right now, so that data read before the call may be returned to the client.
     #[inline]
@@ -298,18 +352,18 @@ impl LeasedCatalog {
         }
         Ok(())
     }
-    /// Waits until this node has installed catalog version `version` or a newer one.
+    /// Waits until this node has acknowledged catalog version `version` or a newer one.
     pub async fn reached(&self, version: u64) {
-        let mut watching = self.version.subscribe();
+        let mut watching = self.acknowledged_version.subscribe();
         // An error means that the gateway has shut down, so there is nothing to wait for.
         let _ = watching.wait_for(|seen_version| *seen_version >= version).await;
     }
 
-    /// Runs forever: renews the lease and loads each published catalog version.
+    /// Runs forever: renews the lease. [`Self::follow`] must run too.
     pub async fn keep(&self) {
         let mut time = None;
         loop {
-            match self.renew_and_load(time.take()).await {
+            match self.renew_and_announce(time.take()).await {
                 Ok(recent) => time = recent,
                 Err(error) => {
                     tracing::debug!(gateway = self.gateway_id, %error, "the catalog lease was not renewed");
@@ -319,21 +373,52 @@ impl LeasedCatalog {
         }
     }
 
-    /// Renews the catalog lease, and loads a new catalog version if one was published. After such a load, returns a
-    /// recent PD timestamp, which the next call can take as `time` to save a request to PD.
-    async fn renew_and_load(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
-        let acknowledged = self.current_version();
+    /// Renews the catalog lease, and passes a newly published version on to [`Self::follow`]. Then returns a recent PD
+    /// timestamp, which the next call can take as `time` to save a request to PD.
+    async fn renew_and_announce(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
+        let acknowledged = *self.acknowledged_version.borrow();
         let requested_at = self.clock.now();
-        let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
-        match lease.change {
-            Some(change) => {
-                let time = PdTime { requested_at, timestamp: Timestamp(change.at) };
-                self.install_update(&Update::from_entry(&change.entry)?, time.timestamp).await;
-                Ok(Some(time))
-            }
-            None if lease.published_version > acknowledged => self.refresh().await.map(Some),
-            None => Ok(None),
+        let response = self.renew(acknowledged, RENEW_WAIT, time).await?;
+        let published = response.published_version;
+        if published <= acknowledged {
+            return Ok(None);
         }
+
+        let time = response.change.as_ref().map(|change| PdTime { requested_at, timestamp: Timestamp(change.at) });
+        self.announcement.send_replace(response);
+        // PD answers at once while this node is behind, so asking again before the acknowledgement would spin.
+        select(pin!(self.reached(published)), self.clock.sleep(RENEW_WAIT)).await;
+        Ok(time)
+    }
+
+    /// Runs forever: receives and acknowledges each published catalog version.
+    pub async fn follow(&self) {
+        let mut announcements = self.announcement.subscribe();
+        loop {
+            let announcement = announcements.borrow_and_update().clone();
+            if let Err(error) = self.receive_announced(&announcement).await {
+                tracing::debug!(gateway = self.gateway_id, %error, "a catalog version was not received");
+                self.clock.sleep(RETRY_PAUSE).await;
+                continue;
+            }
+
+            self.acknowledge().await;
+            // The sender is a field of `self`, so it cannot be gone.
+            let _ = announcements.changed().await;
+        }
+    }
+
+    async fn receive_announced(&self, announcement: &CatalogLeaseResponse) -> SqlResult<()> {
+        let known_version = self.current_version();
+        if announcement.published_version <= known_version {
+            return Ok(());
+        }
+
+        match announcement.change.as_ref().filter(|_| announcement.published_version == known_version + 1) {
+            Some(change) => self.receive(&Update::from_entry(&change.entry)?, Timestamp(change.at)),
+            None => _ = self.receive_from(&self.client.begin().await?).await?,
+        }
+        Ok(())
     }
 
     async fn fetch_pd_time(&self) -> SqlResult<PdTime> {
@@ -371,37 +456,56 @@ impl LeasedCatalog {
         Ok(response)
     }
 
-    /// Loads and installs the newest catalog. Returns the timestamp of the read, which is later than that catalog's
-    /// commit.
-    async fn refresh(&self) -> SqlResult<PdTime> {
-        let requested_at = self.clock.now();
-        let txn = self.client.begin().await?;
-        self.install_update(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
-        Ok(PdTime { requested_at, timestamp: txn.start_ts() })
+    /// Receives all catalog versions that `txn` sees, and returns the last of them.
+    async fn receive_from(&self, txn: &Txn) -> SqlResult<u64> {
+        let known_version = self.current_version();
+        let version = crate::store::version(txn).await?;
+        if version > known_version {
+            self.receive(&Update::read(txn, known_version).await?, txn.start_ts());
+        }
+        Ok(version)
     }
 
-    /// Installs a catalog update that was committed before `at`. When this function returns, no transaction on this
-    /// node that used an outdated table definition can still commit.
-    async fn install_update(&self, update: &Update, at: Timestamp) {
-        let old = self.current.load_full();
-        if update.version <= old.cluster.version {
+    /// Takes in a catalog update that was committed before `at`. Afterwards no statement starts with an older snapshot,
+    /// and no transaction that used an outdated table definition begins to commit.
+    fn receive(&self, update: &Update, at: Timestamp) {
+        let mut broken_commits = self.broken_commits.lock();
+        let known_version = self.current_version();
+        if update.version <= known_version {
             return;
         }
 
-        let mut all = update.apply_to(&old.cluster);
-        let changed = all.record_changes_since(&old.cluster, update.affected_tables(&old.cluster), at);
-        self.current.store(Arc::new(old.next(all, update)));
-
-        // The new catalog is stored first. A statement that enters its fence too late to be doomed then finds its plan
-        // stale.
-        let fences = self.all_fences();
-        let changed = if self.injected_bug.has(Planted::SkipCatalogAbort) { Vec::new() } else { changed };
-        let committing: Vec<_> = fences.into_iter().filter(|fence| fence.doom(&changed)).collect();
-        for fence in committing {
-            fence.committed().await;
+        // The new versions are stored first. A statement that enters its fence too late to be doomed then finds its
+        // plan stale.
+        self.catalogs.receive(update, at);
+        if self.injected_bug.has(Planted::SkipCatalogAbort) {
+            return;
         }
 
-        // The version is acknowledged only after the commits that used the old definitions have ended.
-        self.version.send_replace(update.version);
+        for fence in self.all_fences() {
+            let mut is_committing = update.versions.is_none() && fence.doom_all();
+            for change in update.after(known_version).flat_map(|version| &version.databases) {
+                is_committing |= match &change.tables {
+                    Some(tables) => fence.doom(change.database, tables),
+                    None => fence.database() == change.database && fence.doom_all(),
+                };
+            }
+            if is_committing {
+                broken_commits.push(fence);
+            }
+        }
+    }
+
+    /// Acknowledges the received versions, once the commits that used the old definitions have ended.
+    async fn acknowledge(&self) {
+        let (version, fences) = {
+            let mut broken_commits = self.broken_commits.lock();
+            (self.current_version(), std::mem::take(&mut *broken_commits))
+        };
+
+        for fence in fences {
+            fence.committed().await;
+        }
+        self.acknowledged_version.send_replace(version);
     }
 }

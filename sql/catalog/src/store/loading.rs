@@ -1,0 +1,186 @@
+//! Reads the catalog's records: the cluster part, one database, or single tables.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use kv::{ScanOptions, Txn};
+use proto::{
+    KeyRange,
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_range},
+};
+
+use super::{
+    CATALOG_VERSION, DESCRIPTORS, PROTECTIONS, STORAGE_OWNERS, counter, id_key,
+    journal::{self, CLUSTER_TABLES, DATABASE_TABLES, Delta, Update},
+    number, record_key, storage_key,
+};
+use crate::{
+    CatalogSnapshot, RelationId, Table, database, descriptor::record, error::SqlResult, role::protection::SHARED,
+    snapshot::Record,
+};
+
+/// The number of records that are read by key in one request.
+const KEYS_PER_READ: usize = 512;
+
+/// Returns the keys of one database's records in a system table.
+fn database_range(table: u64, database: u32) -> KeyRange {
+    let end = database.checked_add(1).map(|next| id_key(table, next));
+    KeyRange::new(id_key(table, database), end.unwrap_or_else(|| index_range(SQL_KEYSPACE, table, 0).end))
+}
+
+/// Returns the keys of all records of one database.
+pub(super) fn database_ranges(database: u32) -> Vec<KeyRange> {
+    DATABASE_TABLES.iter().map(|table| database_range(*table, database)).collect()
+}
+
+/// Calls `visit` for each key and value in `ranges`, in their order.
+pub(super) async fn scan(
+    txn: &Txn,
+    ranges: Vec<KeyRange>,
+    visit: &mut (dyn FnMut(Bytes, Bytes) -> SqlResult<()> + Send),
+) -> SqlResult<()> {
+    let mut scans = Vec::new();
+    for range in ranges {
+        scans.push(txn.scan(ScanOptions { range, ..Default::default() }));
+    }
+
+    // A small database has one page in each range, and its first login waits for them.
+    let mut first_pages = Vec::new();
+    for scan in &mut scans {
+        first_pages.push(scan.next_page());
+    }
+    let first_pages = try_join_all(first_pages).await?;
+
+    for (mut scan, mut next_page) in scans.into_iter().zip(first_pages) {
+        while let Some(page) = next_page {
+            for (key, value) in page.rows {
+                visit(key, value)?;
+            }
+            next_page = scan.next_page().await?;
+        }
+    }
+    Ok(())
+}
+
+async fn apply_ranges(txn: &Txn, ranges: Vec<KeyRange>, catalog: &mut CatalogSnapshot) -> SqlResult<()> {
+    let mut apply = |key: Bytes, value: Bytes| -> SqlResult<()> {
+        catalog.apply(journal::decode(&key, Some(&value))?);
+        Ok(())
+    };
+    scan(txn, ranges, &mut apply).await
+}
+
+/// Loads the cluster part of the catalog, as `txn` sees it: roles, databases and their privileges.
+pub async fn load_cluster(txn: &Txn) -> SqlResult<CatalogSnapshot> {
+    let mut catalog = CatalogSnapshot::default().empty_database(database::NONE);
+    catalog.version = super::version(txn).await?;
+
+    let mut ranges = Vec::from_iter(CLUSTER_TABLES.map(|table| index_range(SQL_KEYSPACE, table, 0)));
+    ranges.push(database_range(PROTECTIONS, SHARED));
+    apply_ranges(txn, ranges, &mut catalog).await?;
+    Ok(catalog)
+}
+
+/// Loads the catalog of one database, as `txn` sees it.
+pub async fn load(txn: &Txn, database: u32) -> SqlResult<CatalogSnapshot> {
+    let mut catalog = load_cluster(txn).await?.empty_database(database);
+    apply_ranges(txn, database_ranges(database), &mut catalog).await?;
+    Ok(catalog)
+}
+
+/// Loads the catalog of one database at a historical timestamp. It is empty if the cluster had no catalog yet.
+pub async fn load_past(txn: &Txn, database: u32) -> SqlResult<CatalogSnapshot> {
+    match counter(txn, CATALOG_VERSION).await? {
+        Some(_) => load(txn, database).await,
+        None => Ok(CatalogSnapshot::default().empty_database(database)),
+    }
+}
+
+/// Returns the catalog of a database that `txn` sees, by applying the changes since its older `catalog`.
+pub async fn catch_up(txn: &Txn, catalog: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
+    let update = Update::read(txn, catalog.version).await?;
+    let mut catalog = catalog.clone();
+    update.apply_to_cluster_part(&mut catalog);
+
+    let deltas = update.deltas_of(catalog.database_id());
+    apply_deltas(txn, &mut catalog, &deltas).await?;
+    Ok(catalog)
+}
+
+/// Applies all changes of a database up to the version that `txn` sees. Returns the ids of the tables that may have
+/// changed.
+///
+/// A record that is read by its key may be newer than the next delta. A later delta then brings that state again.
+pub(crate) async fn apply_deltas(txn: &Txn, catalog: &mut CatalogSnapshot, deltas: &[Delta]) -> SqlResult<Vec<u32>> {
+    let mut touched = Vec::new();
+    if deltas.iter().any(|delta| matches!(delta, Delta::Reload)) {
+        let database = catalog.database_id();
+        touched.extend(catalog.tables().map(|table| table.id));
+        *catalog = catalog.empty_database(database);
+        apply_ranges(txn, database_ranges(database), catalog).await?;
+        touched.extend(catalog.tables().map(|table| table.id));
+        return Ok(touched);
+    }
+
+    for delta in deltas {
+        match delta {
+            Delta::Records(records) => touched.extend(catalog.apply_all(records)),
+            Delta::Keys(keys) => {
+                for keys in keys.chunks(KEYS_PER_READ) {
+                    let values = txn.get_many(keys).await?;
+                    let records = keys.iter().zip(values).map(|(key, value)| journal::decode(key, value.as_deref()));
+                    touched.extend(catalog.apply_all(&records.collect::<SqlResult<Vec<Record>>>()?));
+                }
+            }
+            Delta::Reload => {}
+        }
+    }
+    Ok(touched)
+}
+
+impl CatalogSnapshot {
+    /// Applies records, and returns the ids of the tables that may have changed.
+    pub(crate) fn apply_all(&mut self, records: &[Record]) -> Vec<u32> {
+        let mut touched = Vec::new();
+        for record in records {
+            match record {
+                Record::Table(table) => touched.push(table.id),
+                Record::Dropped(id) => touched.push(*id),
+                _ => {}
+            }
+            self.apply(record.clone());
+        }
+        touched
+    }
+}
+
+/// Calls `visit` for each table of all databases, with the id of its database. Keeps none of them in memory.
+pub async fn visit_tables(txn: &Txn, visit: &mut (dyn FnMut(u32, Table) + Send)) -> SqlResult<()> {
+    let mut decode = |key: Bytes, value: Bytes| -> SqlResult<()> {
+        let id = RelationId::from_be_bytes(number(key.get(PREFIX_LEN..).unwrap_or_default(), "the key of a record")?);
+        visit(id.database, record::decode(&value)?);
+        Ok(())
+    };
+    scan(txn, vec![index_range(SQL_KEYSPACE, DESCRIPTORS, 0)], &mut decode).await
+}
+
+/// Looks up the tables that have these storage ids, each with the id of its database. Loads no database.
+pub async fn tables_by_storage(txn: &Txn, storage_ids: &[u64]) -> SqlResult<BTreeMap<u64, (u32, Table)>> {
+    let mut tables = BTreeMap::new();
+    for storage_ids in storage_ids.chunks(KEYS_PER_READ) {
+        let keys = Vec::from_iter(storage_ids.iter().map(|id| storage_key(STORAGE_OWNERS, *id)));
+        let mut owners = Vec::new();
+        for owner in txn.get_many(&keys).await?.into_iter().flatten() {
+            owners.push(RelationId::from_be_bytes(number(&owner, "the owner of a storage id")?));
+        }
+
+        let keys = Vec::from_iter(owners.iter().map(|owner| record_key(DESCRIPTORS, owner.database, owner.oid)));
+        for (owner, stored) in owners.into_iter().zip(txn.get_many(&keys).await?) {
+            let Some(stored) = stored else { continue };
+            let table = record::decode(&stored)?;
+            tables.insert(table.storage_id, (owner.database, table));
+        }
+    }
+    Ok(tables)
+}
