@@ -54,7 +54,7 @@ pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
 /// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,
 /// and tools resume an interrupted copy after the last `ctid` that they have received.
 pub(super) fn add_ctid_order(query: &mut Query) {
-    let is_plain_scan = matches!(&query.relations[..], [table] if oids::id_of(table.oid).is_some())
+    let is_plain_scan = matches!(&query.relations[..], [table] if oids::is_user_defined(table.oid))
         && query.write.is_none()
         && query.limit_clause.count.is_none()
         && !query.grouping.is_grouped

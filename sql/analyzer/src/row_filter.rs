@@ -4,7 +4,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::Node,
-    oids::{definer_of_type, object_of},
+    oids::is_user_defined,
     tree::{self, Expr, ExprKind, FuncForm, Volatility},
 };
 
@@ -32,13 +32,13 @@ fn invalid_filter_error(detail: &str, position: Option<usize>) -> Error {
 fn disallowed_reason(expr: &Expr) -> Option<&'static str> {
     let function = match &expr.kind {
         ExprKind::Var(column) if column.attnum < 0 => return Some("System columns are not allowed."),
-        ExprKind::Func(call) if matches!(call.form, FuncForm::Operator(oid) if object_of(oid).is_some()) => {
+        ExprKind::Func(call) if matches!(call.form, FuncForm::Operator(oid) if is_user_defined(oid)) => {
             return Some("User-defined operators are not allowed.");
         }
         ExprKind::ScalarArrayOp { func, .. }
         | ExprKind::NullIf { equal: func, .. }
         | ExprKind::Distinct { equal: func, .. } => {
-            if object_of(*func).is_some() {
+            if is_user_defined(*func) {
                 return Some("User-defined operators are not allowed.");
             }
             Some(*func)
@@ -67,16 +67,16 @@ fn disallowed_reason(expr: &Expr) -> Option<&'static str> {
         }
     };
 
-    if definer_of_type(expr.ty).is_some() {
+    if is_user_defined(expr.ty) {
         return Some("User-defined types are not allowed.");
     }
     let is_allowed = |oid: u32| {
-        object_of(oid).is_none()
+        !is_user_defined(oid)
             && tree::function(oid).is_some_and(|function| function.volatility == Volatility::Immutable)
     };
     if !function.is_none_or(is_allowed) {
         return Some("User-defined or built-in mutable functions are not allowed.");
     }
-    let is_users = |collation: u32| object_of(collation).is_some();
-    (is_users(expr.collation) || is_users(expr.input_collation)).then_some("User-defined collations are not allowed.")
+    (is_user_defined(expr.collation) || is_user_defined(expr.input_collation))
+        .then_some("User-defined collations are not allowed.")
 }

@@ -47,6 +47,7 @@ pub struct Engine {
 impl Engine {
     /// Creates an engine. Panics outside a tokio runtime, unless `foreground` is set.
     pub fn new(Limits { foreground, background }: Limits) -> Self {
+        crate::type_scope::inherit_in_tasks();
         Engine { workers: Workers::new(), foreground: foreground.unwrap_or_else(Handle::current), background }
     }
 

@@ -38,6 +38,7 @@ mod spill_files;
 mod state;
 mod step;
 mod subplan;
+mod type_scope;
 
 pub use distributed::{Admission, Cluster, ExchangeChannel};
 pub use engine::{Engine, Limits};

@@ -29,13 +29,13 @@ pub trait Backend: WriteBackend {
     fn locator_keys(&self) -> SqlResult<LocatorKeys>;
     /// Monotonic time, for EXPLAIN ANALYZE.
     fn elapsed(&self) -> Duration;
-    /// Returns all rows of the system table that `scan` reads, as of `txn`. Fails with 0A000 for a system table whose
+    /// Returns the source of the rows that `scan` reads, as of `txn`. Fails with 0A000 for a system table whose
     /// contents FlareDB does not implement.
     fn system_table(
         &self,
         scan: &planner::plan::SystemScan,
         txn: &kv::Txn,
-    ) -> SqlResult<std::sync::Arc<catalog::system_table::SystemTable>>;
+    ) -> SqlResult<Box<dyn catalog::system_table::SystemSource>>;
 }
 
 /// The session's services for statements that write or lock rows.

@@ -137,7 +137,7 @@ impl TriggerQueue {
         let [old, new] = std::mem::take(rows);
         let kind = EventKind::Trigger(TriggerEvent { operation, slot, role, old, new });
         let event =
-            Event { table: pg::oids::id_of(relation).unwrap_or_default(), constraint: trigger.id(), deferral, kind };
+            Event { table: relation, constraint: trigger.id(), deferral, kind };
         self.events.push(&event)?;
 
         // The event only borrowed the rows: hand them back.

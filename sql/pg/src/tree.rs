@@ -9,7 +9,7 @@ use crate::{
     catalog::{self, CoercionContext, builtin::OidCache},
     extensions,
     functions::overrides,
-    oids::object_of,
+    oids::is_user_defined,
 };
 
 pub(crate) use crate::catalog::types::builtin_cast;
@@ -56,7 +56,7 @@ fn describe_function(oid: u32) -> Option<Function> {
         body: builtin.map(|row| row.src).or_else(|| extensions::symbol(oid)).unwrap_or_default(),
         name: builtin.map_or("", |row| row.name),
         volatility: row.volatility,
-        asks: overrides::needs_session(oid) || (object_of(oid).is_some() && !extensions::is_native(oid)),
+        asks: overrides::needs_session(oid) || (is_user_defined(oid) && !extensions::is_native(oid)),
         strict: row.is_strict,
         leakproof: row.options.is_leakproof,
         cost: row.options.cost.into(),

@@ -30,7 +30,7 @@ pub struct PlanRequest<'a> {
     pub read_ts: Option<proto::Timestamp>,
     /// The indexes of uncommitted tables that were built after the statement's snapshot of those tables, as (storage
     /// id, index id). The plan must not use them either.
-    pub missing_indexes: &'a [(u32, u32)],
+    pub missing_indexes: &'a [(u64, u32)],
     /// Whether scans may return two rows with the same unique key, for example because the transaction has reused the
     /// key of a deleted row that its snapshot still sees ([`table::dead_rows`]).
     pub has_dead_rows: bool,
@@ -136,7 +136,7 @@ impl<'a> PlannerState<'a> {
 
     /// Returns the stored table that the analysed statement refers to by `oid`; `None` for any other relation.
     pub fn find_table(&self, oid: u32) -> Option<Table> {
-        self.request.catalog.by_id(pg::oids::id_of(oid)?).cloned()
+        self.request.catalog.by_id(oid).cloned()
     }
 
     /// Returns the virtual generated columns of the table with this oid, if it is a table that has any.

@@ -10,7 +10,6 @@ use pg::{
     Catalog, Error, Result, Runtime, SessionSnapshot, SqlState, Value,
     catalog::{Key, PG_TRIGGER, Relation, StoredSql, Trigger as TriggerRow},
     eval::{self, ColumnId, RowEnvironment, Scalar},
-    oids::object_of,
     tree::{CastForm, Expr, ExprKind, Var},
 };
 
@@ -206,7 +205,7 @@ fn read_fields(expr: &mut Expr, fields: &[Expr]) -> bool {
 impl Trigger {
     /// Returns the trigger's object id. A partition's copy has the id of the partitioned table's trigger.
     pub fn id(&self) -> u32 {
-        object_of(self.row.oid).unwrap_or(0)
+        self.row.oid
     }
 
     /// Returns whether this is a partition's copy of a partitioned table's trigger.

@@ -101,7 +101,7 @@ impl Encoder {
     /// Returns the long values that [`Encoder::encode`] needs inline in the rows of `change`; `None` if it is not sent.
     pub fn wanted_values(&mut self, change: &RowChange) -> SqlResult<Option<WantedValues>> {
         let Some(storage_id) = change.storage_id() else { return Ok(None) };
-        self.types().scope(|| match self.relations.get(storage_id, &self.values.settings)? {
+        self.types().call(|| match self.relations.get(storage_id, &self.values.settings)? {
             Some(cached) => cached.relation.wanted_values(change),
             None => Ok(None),
         })
@@ -212,8 +212,7 @@ impl RelationCache {
         let cached = match self.by_storage.entry(storage_id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(place) => {
-                let mut tables = self.catalog.by_id(storage_id).into_iter().chain(self.catalog.tables());
-                let relation = match tables.find(|table| table.storage_id == storage_id) {
+                let relation = match self.catalog.table_with_storage(storage_id) {
                     Some(table) => PublishedRelation::new(&self.catalog, table, &self.publications, settings)?,
                     None => None,
                 };

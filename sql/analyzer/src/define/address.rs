@@ -92,14 +92,14 @@ fn check_droppable(definer: &Definer<'_>, kind: O, name: &Node, address: Address
             .with_hint("Use DROP AGGREGATE to drop aggregate functions."));
     }
 
-    let holder = oids::object_of(oid).and_then(|id| catalog.relation(oids::oid_of_relation(id)));
+    let holder = catalog.owner_of(oid).and_then(|id| catalog.relation(id));
     if let Some(view) = holder.filter(|view| kind == O::OBJECT_RULE && view.view.is_some()) {
         let name = identifier(&view.name);
         let message = format!("cannot drop rule _RETURN on view {name} because view {name} requires it");
         return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
             .with_hint(format!("You can drop view {name} instead.")));
     }
-    if oid == oids::PUBLIC || oids::object_of(oid).or(oids::table_of(oid)).is_some() {
+    if oid == oids::PUBLIC || oids::is_user_defined(oid) {
         return Ok(address);
     }
 
@@ -336,7 +336,7 @@ pub(super) fn target(definer: &mut Definer<'_>, node: &Node) -> Result<Option<u3
             definer.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, "version has not changed").as_notice());
             return Ok(None);
         }
-        _ => return Ok(relation::target(definer, node)?.map(oids::oid_of_relation)),
+        _ => return relation::target(definer, node),
     };
     Ok(Some(definer.target))
 }

@@ -324,7 +324,7 @@ impl<'a> Builder<'a> {
 pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Definition> {
     let (namespace, name) = definer.creation_name(&names(&create.defnames))?;
     let function = Function {
-        oid: definer.first_oid(),
+        oid: definer.id,
         name: name.to_owned(),
         namespace,
         kind: FunctionKind::Aggregate,
@@ -417,7 +417,7 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, function: &Function, ag
 
     for (option, oid) in functions.into_iter().filter(|(_, oid)| *oid != 0) {
         writer.uses(address, PG_PROC, [oid]);
-        let name = if pg::oids::object_of(oid).is_some() {
+        let name = if pg::oids::is_user_defined(oid) {
             writer.deparser().function_name(oid)?
         } else {
             writer.function_name(oid)?

@@ -5,7 +5,7 @@ use pg::{
     ast::{self, CreateCastStmt, List, ObjectType},
     catalog::*,
     oid,
-    oids::object_of,
+    oids::is_user_defined,
 };
 
 use super::{
@@ -44,7 +44,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateCastStmt) -> Resu
         None => CastMethod::Binary,
     };
 
-    let cast = Cast { oid: definer.first_oid(), source, target, context, method };
+    let cast = Cast { oid: definer.id, source, target, context, method };
     if !definer.is_loading() {
         check(definer, &cast)?;
     }
@@ -90,7 +90,7 @@ fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     }
 
     // PostgreSQL also calls such a cast from `to_json` and the other functions that build JSON.
-    let is_scalar = object_of(cast.source).is_some() && !source.is_row() && source.domain().is_none();
+    let is_scalar = is_user_defined(cast.source) && !source.is_row() && source.domain().is_none();
     if matches!(cast.method, CastMethod::Function(_)) && cast.target == oid::JSON && is_scalar {
         return Err(not_yet("a cast function from a user-defined scalar type to json"));
     }
@@ -123,7 +123,7 @@ fn check_binary(source: &Type, target: &Type) -> Result<()> {
     let has_kind = |kinds: &[u8]| both.iter().any(|row| kinds.contains(&row.kind_code()));
     Err(match () {
         _ if both.iter().all(|row| matches!(row.oid, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => return Ok(()),
-        _ if both.iter().any(|row| row.kind_code() == b'b' && !row.is_array() && object_of(row.oid).is_some()) => {
+        _ if both.iter().any(|row| row.kind_code() == b'b' && !row.is_array() && is_user_defined(row.oid)) => {
             not_yet("a cast WITHOUT FUNCTION for a type of an extension")
         }
         _ if one != other => invalid_object("source and target data types are not physically compatible"),

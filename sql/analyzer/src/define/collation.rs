@@ -83,7 +83,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
         None => read(&create.definition)?,
     };
 
-    let oid = definer.first_oid();
+    let oid = definer.id;
     let mut definition = Definition::new(definer.id);
     let rules = collation::Collation::new(oid, &locale)?;
     if !definer.is_loading() && definer.catalog().collation_named(namespace, name).is_some() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pg::{
     Error, ObjectKind, ParsedStatement, Result, SqlState, Value,
     ast::{Node, TypeName},
-    catalog::{Catalog, Definition, Function, StoredSql, aliases},
+    catalog::{Catalog, Definition, Function, Part, PartOids, StoredSql, aliases},
     oids,
     tree::{Expr, ExprKind},
 };
@@ -22,7 +22,7 @@ const TEMPORARY: &str = "pg_temp_";
 /// An object's descriptor, as far as [`load`] reads it.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredObject<'a> {
-    /// The object's id, from which its oids follow.
+    /// The object's id, which is the oid of its main row.
     pub id: u32,
     /// The kind of object.
     pub kind: ObjectKind,
@@ -34,6 +34,8 @@ pub struct StoredObject<'a> {
     pub path: &'a [String],
     /// The search path at the object's creation, which a function's body uses outside a session.
     pub creation_path: &'a [String],
+    /// The oids of the object's parts.
+    pub parts: &'a PartOids,
 }
 
 /// The state of one CREATE or ALTER, or of the loading of one object.
@@ -70,9 +72,9 @@ impl<'a> Definer<'a> {
         self.stored.is_some()
     }
 
-    /// Returns the first of the oids of the new object.
-    pub(crate) fn first_oid(&self) -> u32 {
-        oids::oid_of_relation(self.id)
+    /// Returns the oid of a part of the object that is being loaded, or a provisional one for a new part.
+    pub(crate) fn part_oid(&self, part: &Part) -> u32 {
+        self.stored.map_or_else(oids::provisional, |stored| stored.parts.get_or_provisional(part))
     }
 
     /// Sends a notice, or a warning unless it is marked as a notice.
@@ -93,8 +95,9 @@ impl<'a> Definer<'a> {
 
     /// Returns a copy of the user-defined object that has this oid. Fails with 0A000 for the `action` on another one.
     pub(crate) fn definition(&self, oid: u32, action: &str) -> Result<Definition> {
-        let definition = oids::object_of(oid).and_then(|_| self.catalog().definition(oid));
-        definition.map(Arc::unwrap_or_clone).ok_or_else(|| not_yet(action))
+        let catalog = self.catalog();
+        let id = catalog.owner_of(oid).filter(|id| catalog.is_object(*id));
+        id.and_then(|id| catalog.definition(id)).map(Arc::unwrap_or_clone).ok_or_else(|| not_yet(action))
     }
 
     /// Returns the oid of the session's schema for temporary objects.

@@ -427,8 +427,7 @@ fn body_text(deparser: &Deparser<'_>, body: &Node, queries: &[pg::tree::Query]) 
 pub(super) fn create(definer: &mut Definer<'_>, create: &CreateFunctionStmt) -> Result<Definition> {
     let (namespace, name) = definer.creation_name(&names(&create.funcname))?;
     let kind = if create.is_procedure { FunctionKind::Procedure } else { FunctionKind::Function };
-    let mut function =
-        Function { oid: definer.first_oid(), name: name.to_owned(), namespace, kind, ..Function::default() };
+    let mut function = Function { oid: definer.id, name: name.to_owned(), namespace, kind, ..Function::default() };
     if !definer.is_loading() {
         check_options(&function, &create.options)?;
     }
@@ -453,7 +452,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateFunctionStmt) -> 
     let mut definition = claim(definer, &mut function, create.replace)?;
     definition.push(function.clone());
     if function.language == oids::C && function.input_types.first() == Some(&oid::REGDICTIONARY) {
-        text_search::add_extension_dictionary(&mut definition, &function);
+        text_search::add_extension_dictionary(definer, &mut definition, &function);
     }
     if !definer.is_loading() {
         validate(definer, &definition, &function)?;

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! `load` and `run` share the code of each kind of object. `load` leaves out the checks, and analyses no default, check
-//! or function body. A definition's oids follow from the object's id, so that every node computes the same ones.
+//! or function body. An object's id is the oid of its main row. Those of its other rows are stored beside the
+//! statements; see [`Part`].
 //!
 //! Each kind has a file with these functions:
 //!
@@ -43,7 +44,7 @@ mod writer;
 use std::sync::Arc;
 
 use pg::{
-    Address, Dependency, Error, ObjectKind, ParsedStatement, Result, SessionSnapshot, SqlState,
+    Address, Dependency, Error, ObjectKind, ParsedStatement, Result, SessionSnapshot,
     ast::{Node, ObjectType},
     catalog::*,
     oids, parse,
@@ -96,20 +97,20 @@ pub fn load(catalog: &Arc<dyn Catalog>, object: &StoredObject<'_>) -> Result<Def
     }
 
     types::range::settle(&definer, &mut definition)?;
+    for (part, oid) in object.parts.iter() {
+        definition.parts.insert(part.clone(), oid);
+    }
     Ok(definition)
 }
 
-/// Runs CREATE, ALTER or COMMENT, with PostgreSQL's checks but for privileges. New objects get the ids `id` and `id + 1`.
+/// Runs CREATE, ALTER or COMMENT, with PostgreSQL's checks but for privileges. New objects get the ids `id` and `id + 1`,
+/// and new parts get provisional oids.
 pub fn run(
     catalog: &Arc<dyn Catalog>,
     session: &SessionSnapshot,
     parsed: &ParsedStatement,
     id: u32,
 ) -> Result<Outcome> {
-    if id + 1 >= oids::INLINE_CODE {
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
-    }
-
     let mut definer = Definer::new(Analyzer::new(catalog, session), parsed, id, None);
     let definition = match parsed.node() {
         Node::CommentStmt(comment) => {
@@ -253,7 +254,7 @@ pub fn store(definition: &Definition, old: &Arc<dyn Catalog>, new: &Arc<dyn Cata
         };
         writer.push(format!("COMMENT ON {name} IS {}", literal(&comment.text)));
     }
-    Ok(writer.finish(definition.id))
+    Ok(writer.finish(definition))
 }
 
 /// Returns the rows of `pg_depend` of an object and its parts.

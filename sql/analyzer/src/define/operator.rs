@@ -3,8 +3,8 @@
 //! An operator that names a commutator or negator that does not exist yet gets a shell for it, in its own object. A
 //! later CREATE OPERATOR fills that shell, so one object may have several operators.
 //!
-//! Of two linked operators in different objects, only the younger one stores the link, so that objects can be loaded
-//! in the order of their ids. [`operators`] adds the other direction.
+//! Of two linked operators in different objects, only one stores the link, so that no object depends on
+//! itself. [`operators`] adds the other direction.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,8 +12,7 @@ use pg::{
     Address, Error, ObjectKind, Result, SqlState,
     ast::{DefElem, DefineStmt, List, Node, ObjectWithArgs},
     catalog::*,
-    oid,
-    oids::{self, object_of},
+    oid, oids,
 };
 
 use super::{
@@ -68,7 +67,7 @@ pub fn operators(catalog: &Arc<dyn Catalog>) -> Vec<Operator> {
 pub fn without_operator(catalog: &Arc<dyn Catalog>, oid: u32) -> Vec<Definition> {
     let Some(owner) = catalog.definition(oid) else { return Vec::new() };
     let is_emptied = owner.all::<Operator>().all(|row| row.oid == oid || row.function == 0);
-    let is_gone = |other: u32| other == oid || is_emptied && object_of(other) == Some(owner.id);
+    let is_gone = |other: u32| other == oid || is_emptied && owner.get::<Operator>(other).is_some();
     let is_affected = |row: &Arc<Operator>| [row.oid, row.commutator, row.negator].into_iter().any(is_gone);
     let affected = catalog.definitions(Key::All(PG_OPERATOR)).into_iter().filter(|other| other.all().any(is_affected));
 
@@ -254,8 +253,23 @@ fn own_operator(definition: &Definition, namespace: u32, name: &str, operands: [
         .cloned()
 }
 
-fn next_oid(definition: &Definition) -> u32 {
-    definition.all::<Operator>().map(|row| row.oid + 1).max().unwrap_or(oids::oid_of_relation(definition.id))
+/// Returns the part that a further operator of `definition` is.
+fn next_part(definition: &Definition, name: &str, operands: [u32; 2]) -> Part {
+    Part::of_operator(name, operands, definition.all::<Operator>().map(Arc::as_ref))
+}
+
+/// Returns the oid of an operator that has no shell. The first one of a new object has the object's id.
+fn new_oid(definer: &Definer<'_>, definition: &Definition, operator: &Operator) -> u32 {
+    let part = next_part(definition, &operator.name, [operator.left, operator.right]);
+    let is_first = definition.get::<Operator>(definition.id).is_none();
+    let stored = definer.stored.and_then(|stored| stored.parts.get(&part));
+    stored.unwrap_or_else(|| if is_first { definition.id } else { oids::provisional() })
+}
+
+/// Returns the id of the object of the operator `partner`, if that depends on `definition`. Objects must not refer to
+/// each other, so a link between them is then stored with that object alone.
+fn dependent_owner(catalog: &Arc<dyn Catalog>, partner: u32, definition: &Definition) -> Option<u32> {
+    catalog.owner_of(partner).filter(|id| *id != definition.id && catalog.depends_on(*id, definition.id))
 }
 
 /// Adds an operator after the shells that it needs, or in the place of its own shell.
@@ -265,10 +279,8 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
     for (link, option) in LINKS.into_iter().filter_map(|link| Some((link, options::last(list, &[link.name()])?))) {
         let parts = options::dotted_name(option)?;
         let operands = link.operands(&operator);
-        let outside = |namespace: u32, name: &str| {
-            let operator = definer.catalog().operator_for(namespace, name, operands[0], operands[1]);
-            operator.filter(|row| !definer.is_loading() || object_of(row.oid).is_none_or(|id| id < definition.id))
-        };
+        let outside =
+            |namespace: u32, name: &str| definer.catalog().operator_for(namespace, name, operands[0], operands[1]);
         let existing = definer.search(&parts, |namespace, name| {
             own_operator(definition, namespace, name, operands).or_else(|| outside(namespace, name))
         })?;
@@ -283,7 +295,7 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
             }
             None => {
                 check_symbol(name)?;
-                let oid = next_oid(definition);
+                let oid = definer.part_oid(&next_part(definition, name, operands));
                 let [left, right] = operands;
                 let name = name.to_owned();
                 let namespace = namespace(definer, schema)?;
@@ -298,9 +310,9 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
         partners.push((link, partner));
     }
 
-    let oid = shell.as_ref().map_or_else(|| next_oid(definition), |shell| shell.oid);
+    let oid = shell.as_ref().map_or_else(|| new_oid(definer, definition, &operator), |shell| shell.oid);
     operator.oid = oid;
-    // The rows are kept in the order of their definition, in which their statements give the same oids again.
+    // The rows are kept in the order of their definition, in which their statements create the same shells again.
     definition.retain::<Operator>(|row| row.oid != oid);
     definition.push(operator);
 
@@ -336,7 +348,7 @@ fn connect(definer: &mut Definer<'_>, definition: &mut Definition, link: Link, o
 
     if let Some(row) = definition.get_mut::<Operator>(partner) {
         link.set(row, oid);
-    } else if let Some(id) = object_of(partner).filter(|id| *id > definition.id && !definer.is_loading()) {
+    } else if let Some(id) = dependent_owner(definer.catalog(), partner, definition).filter(|_| !definer.is_loading()) {
         if definer.others.iter().all(|other| other.id != id) {
             definer.others.push(definer.definition(partner, "a change of a built-in operator")?);
         }
@@ -418,6 +430,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
+    let catalog = writer.old;
     let first = require_row(definition.all::<Operator>().find(|row| row.function != 0))?;
     writer.identify(ObjectKind::Operator, first.namespace, &first.name)?;
     let others = definition.all::<Operator>().filter(|row| row.qualified_name() != first.qualified_name());
@@ -448,7 +461,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
 
         let links = LINKS
             .into_iter()
-            .filter(|link| link.get(row) != 0 && object_of(link.get(row)).is_none_or(|id| id <= definition.id));
+            .filter(|link| link.get(row) != 0 && dependent_owner(catalog, link.get(row), definition).is_none());
         for link in links.clone() {
             clauses.push(format!("{} = OPERATOR({})", link.name(), symbol(link.get(row))?));
         }
@@ -462,12 +475,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         writer.push(format!("CREATE OPERATOR {} ({})", symbol(row.oid)?, clauses.join(", ")));
 
         // The statement names its partners, so it must follow when one of them moves to another schema.
-        for id in links.filter_map(|link| object_of(link.get(row))).filter(|id| *id != definition.id) {
-            let objects = &mut writer.stored.object.objects;
-            if !objects.contains(&id) {
-                objects.push(id);
-            }
-        }
+        writer.mention(links.map(|link| link.get(row)).filter(|oid| definition.get::<Operator>(*oid).is_none()));
     }
     Ok(())
 }

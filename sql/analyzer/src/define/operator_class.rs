@@ -11,7 +11,7 @@ use pg::{
     ast::{AlterOpFamilyStmt, CreateOpClassItem, CreateOpClassStmt, CreateOpFamilyStmt, List, Node, ObjectType},
     catalog::*,
     oid,
-    oids::{self, object_of},
+    oids::is_user_defined,
 };
 
 use super::{
@@ -26,8 +26,6 @@ use crate::syntax::{names, nodes, required};
 const GIST: u32 = 783;
 const GIN: u32 = 2742;
 const SPGIST: u32 = 4000;
-/// The most members of a family. Each takes an oid from the range of its object.
-const MAX_MEMBERS: usize = 990;
 /// The values of `CreateOpClassItem::itemtype`.
 const OPERATOR_ITEM: i32 = 1;
 const FUNCTION_ITEM: i32 = 2;
@@ -118,7 +116,7 @@ pub(super) fn create_family(definer: &mut Definer<'_>, create: &CreateOpFamilySt
         return Err(duplicate(format!("{} already exists", described("family", name, method))));
     }
     let mut definition = Definition::new(definer.id);
-    definition.push(OperatorFamily { oid: definer.first_oid(), name: name.to_owned(), namespace, method });
+    definition.push(OperatorFamily { oid: definer.id, name: name.to_owned(), namespace, method });
     Ok(definition)
 }
 
@@ -225,13 +223,6 @@ impl Members {
                 return Err(conflict("function", place, "pg_amproc_fam_proc_index"));
             }
         }
-
-        if operators.len() + functions.len() + self.operators.len() + self.functions.len() > MAX_MEMBERS {
-            return Err(Error::new(
-                SqlState::PROGRAM_LIMIT_EXCEEDED,
-                format!("an operator family cannot have more than {MAX_MEMBERS} members"),
-            ));
-        }
         Ok(())
     }
 
@@ -254,15 +245,13 @@ impl Members {
         }
     }
 
-    /// Adds the members whose class `belongs` accepts to a definition, with the next free oids.
-    fn add_to(&self, definition: &mut Definition, belongs: impl Fn(u32) -> bool) {
-        let next_oid =
-            |definition: &Definition| definition.rows.iter().map(|row| row.address().oid + 1).max().unwrap_or_default();
+    /// Adds the members whose class `belongs` accepts to a definition.
+    fn add_to(&self, definer: &Definer<'_>, definition: &mut Definition, belongs: impl Fn(u32) -> bool) {
         for row in self.operators.iter().filter(|row| belongs(row.class)) {
-            definition.push(FamilyOperator { oid: next_oid(definition), ..*row });
+            definition.push(FamilyOperator { oid: definer.part_oid(&Part::of_family_operator(row)), ..*row });
         }
         for row in self.functions.iter().filter(|row| belongs(row.class)) {
-            definition.push(FamilyFunction { oid: next_oid(definition), ..*row });
+            definition.push(FamilyFunction { oid: definer.part_oid(&Part::of_family_function(row)), ..*row });
         }
     }
 
@@ -271,7 +260,7 @@ impl Members {
         let classes = self.operators.iter().map(|row| row.class).chain(self.functions.iter().map(|row| row.class));
         for class in std::collections::BTreeSet::from_iter(classes.filter(|class| ![0, new].contains(class))) {
             let mut definition = definer.definition(class, "a change of a built-in operator class")?;
-            self.add_to(&mut definition, |other| other == class);
+            self.add_to(definer, &mut definition, |other| other == class);
             definer.others.push(definition);
         }
         Ok(())
@@ -428,9 +417,10 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
 
     // A stored statement without FAMILY is from the script of an extension, whose family is in the same object.
     let mut definition = Definition::new(definer.id + u32::from(!definer.is_loading()));
-    let own_family = OperatorFamily { oid: definer.first_oid(), name: name.to_owned(), namespace, method: method.oid };
+    let family_oid = if definer.is_loading() { definer.part_oid(&Part::Family) } else { definer.id };
+    let own_family = OperatorFamily { oid: family_oid, name: name.to_owned(), namespace, method: method.oid };
     let family = existing.as_ref().map_or(own_family.oid, |row| row.oid);
-    let oid = oids::oid_of_relation(definition.id) + u32::from(definer.is_loading() && existing.is_none());
+    let oid = definition.id;
 
     let mut members = Members::read(definer, &create.items, method, family, Some(input_type))?;
     let key_type = key_type(definer, &create.items, method, input_type)?;
@@ -444,7 +434,7 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
         if existing.is_none() {
             definition.push(own_family);
         }
-        members.add_to(&mut definition, |_| true);
+        members.add_to(definer, &mut definition, |_| true);
         return Ok(definition);
     }
 
@@ -459,14 +449,18 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
     // The family gets a new version even without new members, so that a concurrent change of its members conflicts.
     let mut of_family = match existing {
         Some(_) => changeable_family(definer, family)?,
-        None => Definition { id: definer.id, rows: vec![own_family.into_row()] },
+        None => {
+            let mut new_family = Definition::new(definer.id);
+            new_family.push(own_family);
+            new_family
+        }
     };
-    members.add_to(&mut of_family, |class| class == 0);
+    members.add_to(definer, &mut of_family, |class| class == 0);
     definer.others.push(of_family);
     members.add_to_other_classes(definer, oid)?;
 
     definition.push(class);
-    members.add_to(&mut definition, |class| class == oid);
+    members.add_to(definer, &mut definition, |class| class == oid);
     Ok(definition)
 }
 
@@ -491,7 +485,7 @@ fn check_class(definer: &Definer<'_>, class: &OperatorClass, type_name: &str) ->
     let has_equality = definer
         .analyzer
         .default_operator_class(class.input_type, BTREE)
-        .is_some_and(|other| object_of(other.oid).is_none());
+        .is_some_and(|other| !is_user_defined(other.oid));
     if class.method == BTREE || class.method == HASH && !has_equality {
         return Err(not_yet(&format!("a user-defined default {} operator class", method_name(class.method))));
     }
@@ -503,7 +497,7 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
     let name = names(&alter.opfamilyname).join(".");
     let family = require_row(definition.first::<OperatorFamily>())?.oid;
     if definer.is_loading() {
-        Members::read(definer, &alter.items, method, family, None)?.add_to(definition, |_| true);
+        Members::read(definer, &alter.items, method, family, None)?.add_to(definer, definition, |_| true);
         return Ok(());
     }
 
@@ -512,7 +506,7 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
         let mut members = Members::read(definer, &alter.items, method, family, None)?;
         members.check_new(definer, family, Some(&name))?;
         members.assign_classes(method, 0, |input| class_for(definer, family, input));
-        members.add_to(definition, |class| class == 0);
+        members.add_to(definer, definition, |class| class == 0);
         return members.add_to_other_classes(definer, 0);
     }
 
@@ -609,7 +603,7 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
         let used = [Address::new(PG_OPERATOR, row.operator), Address::new(PG_OPFAMILY, row.sort_family)];
         depend(writer, Address::new(PG_AMOP, row.oid), (row.family, row.class), &used);
         // The types are named in the statement, which must follow when they are renamed.
-        writer.stored.object.objects.extend([row.left, row.right].into_iter().filter_map(object_of));
+        writer.mention([row.left, row.right]);
 
         let order = if row.sort_family == 0 {
             String::new()
@@ -627,15 +621,13 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
             [row.left, row.right].into_iter().filter(|ty| !arguments.contains(ty)).map(|ty| Address::new(PG_TYPE, ty));
         let used = Vec::from_iter(types.chain([Address::new(PG_PROC, row.function)]));
         depend(writer, Address::new(PG_AMPROC, row.oid), (row.family, row.class), &used);
-        writer.stored.object.objects.extend(arguments.into_iter().filter_map(object_of));
+        writer.mention(arguments);
 
         let types = writer.type_list(&[row.left, row.right])?;
         let name = writer.function_signature(row.function)?;
         clauses.push(format!("FUNCTION {} ({types}) {name}", row.number));
     }
 
-    writer.stored.object.objects.sort_unstable();
-    writer.stored.object.objects.dedup();
     Ok(clauses)
 }
 

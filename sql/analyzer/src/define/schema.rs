@@ -42,7 +42,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateSchemaStmt) -> Re
     }
 
     let mut definition = Definition::new(definer.id);
-    definition.push(Schema { oid: definer.first_oid(), name: name.to_owned() });
+    definition.push(Schema { oid: definer.id, name: name.to_owned() });
     Ok(definition)
 }
 

@@ -7,7 +7,7 @@ use pg::{
     Address, ObjectKind, Result, SqlState,
     ast::{AlterTSConfigurationStmt, DefElem, DefineStmt, List, Node},
     catalog::{implementations::TOKEN_TYPES, *},
-    oids::{self, object_of},
+    oids::{self, is_user_defined},
 };
 
 use super::{
@@ -84,13 +84,7 @@ pub(super) fn create_configuration(definer: &mut Definer<'_>, create: &DefineStm
     }
 
     let mut definition = Definition::new(definer.id);
-    definition.push(TextSearchConfiguration {
-        oid: definer.first_oid(),
-        name: name.to_owned(),
-        namespace,
-        parser,
-        mappings,
-    });
+    definition.push(TextSearchConfiguration { oid: definer.id, name: name.to_owned(), namespace, parser, mappings });
     Ok(definition)
 }
 
@@ -107,7 +101,7 @@ pub(super) fn create_dictionary(definer: &mut Definer<'_>, create: &DefineStmt) 
 
     let mut definition = Definition::new(definer.id);
     definition.push(TextSearchDictionary {
-        oid: definer.first_oid(),
+        oid: definer.id,
         name: name.to_owned(),
         namespace,
         template: template.oid,
@@ -136,7 +130,7 @@ fn stored_options(
 fn check_options(template: &TextSearchTemplate, all: &[(&str, &DefElem)]) -> Result<()> {
     // The noun in messages, and the options with their spellings. The first option may be required.
     let (noun, spellings, is_required): (_, &[&str], _) = match template.name.as_str() {
-        _ if object_of(template.oid).is_some() => ("Unaccent", &["Rules"], true),
+        _ if is_user_defined(template.oid) => ("Unaccent", &["Rules"], true),
         "simple" => ("simple dictionary", &["StopWords", "Accept"], false),
         "snowball" => ("Snowball", &["Language", "StopWords"], true),
         name => return Err(not_yet(&format!("a dictionary of the template {name}"))),
@@ -266,12 +260,13 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 }
 
 /// Adds the dictionary and the template that come with an extension's function of a `regdictionary`, and have its name.
-pub(super) fn add_extension_dictionary(definition: &mut Definition, function: &Function) {
+pub(super) fn add_extension_dictionary(definer: &Definer<'_>, definition: &mut Definition, function: &Function) {
     let name = function.name.clone();
     let namespace = function.namespace;
-    let template = function.oid + 2;
+    let oid = definer.part_oid(&Part::Dictionary);
+    let template = definer.part_oid(&Part::Template);
     let options = Some("rules = 'unaccent'".to_owned());
-    definition.push(TextSearchDictionary { oid: function.oid + 1, name: name.clone(), namespace, template, options });
+    definition.push(TextSearchDictionary { oid, name: name.clone(), namespace, template, options });
     definition.push(TextSearchTemplate { oid: template, name, namespace, init: 0, lexize: function.oid });
 }
 

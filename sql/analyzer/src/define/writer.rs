@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{
     Address, Dependency, DependencyKind, Error, Object, ObjectKind, Result, SessionSnapshot,
-    catalog::{Catalog, PG_CONSTRAINT, PG_NAMESPACE, StoredSql, aliases},
-    oids::{self, object_of, table_of},
+    catalog::{Catalog, Definition, PG_CONSTRAINT, PG_NAMESPACE, StoredSql, aliases},
+    oids::{self, is_user_defined},
     tree::Expr,
 };
 
@@ -38,8 +38,8 @@ pub(crate) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(old: &'a Arc<dyn Catalog>, new: &'a Arc<dyn Catalog>) -> Self {
-        let (schema, name, others, tables, objects) = Default::default();
-        let object = Object { kind: ObjectKind::Cast, schema, name, others, rule_of: None, tables, objects };
+        let (schema, name, others, tables, objects, parts) = Default::default();
+        let object = Object { kind: ObjectKind::Cast, schema, name, others, rule_of: None, tables, objects, parts };
         Writer { old, new, stored: Stored { object, statements: Vec::new(), dependencies: Vec::new() } }
     }
 
@@ -100,6 +100,21 @@ impl<'a> Writer<'a> {
         Ok(format!("{}.{}", self.schema(operator.namespace)?, operator.name))
     }
 
+    /// Returns the id of the table that has this oid, itself or as a part. `None` for a view or a system relation.
+    pub(crate) fn table_id(&self, oid: u32) -> Option<u32> {
+        self.new.owner_of(oid).filter(|id| !self.new.is_object(*id))
+    }
+
+    /// Records that the statements name these rows, so that they follow when one is renamed.
+    pub(super) fn mention(&mut self, oids: impl IntoIterator<Item = u32>) {
+        let catalog = self.new;
+        for id in oids.into_iter().filter_map(|oid| catalog.owner_of(oid)).filter(|id| catalog.is_object(*id)) {
+            if !self.stored.object.objects.contains(&id) {
+                self.stored.object.objects.push(id);
+            }
+        }
+    }
+
     /// Adds a statement.
     pub(crate) fn push(&mut self, statement: String) {
         self.stored.statements.push(statement);
@@ -114,8 +129,7 @@ impl<'a> Writer<'a> {
     ) {
         for referenced in referenced {
             let is_schema = referenced.class == PG_NAMESPACE && referenced.oid != oids::PG_CATALOG;
-            if referenced == dependent || !is_schema && object_of(referenced.oid).or(table_of(referenced.oid)).is_none()
-            {
+            if referenced == dependent || !is_schema && !is_user_defined(referenced.oid) {
                 continue;
             }
             let dependency = Dependency { dependent, referenced, kind };
@@ -144,8 +158,11 @@ impl<'a> Writer<'a> {
         self.deparser().expression(&expr, Rows::None)
     }
 
-    /// Lists the tables and objects that the object with this id refers to, and returns the result.
-    pub(super) fn finish(mut self, id: u32) -> Stored {
+    /// Lists the tables and objects that `definition` refers to, and returns the result.
+    pub(super) fn finish(mut self, definition: &Definition) -> Stored {
+        let catalog = self.new;
+        self.stored.object.parts = definition.current_parts();
+
         let Stored { object, statements, dependencies } = &mut self.stored;
         // As in PostgreSQL, a dependency on a column stands for one on its relation.
         let of_columns = dependencies.iter().filter(|row| row.referenced.column != 0);
@@ -155,16 +172,17 @@ impl<'a> Writer<'a> {
 
         let referenced = dependencies.iter().map(|row| row.referenced);
         let tables = referenced.clone().filter(|address| address.class != PG_CONSTRAINT);
-        for table in tables.filter_map(|address| table_of(address.oid)) {
+        for table in
+            tables.filter_map(|address| catalog.id_for_reference(address.oid)).filter(|id| !catalog.is_object(*id))
+        {
             if !object.tables.contains(&table) {
                 object.tables.push(table);
             }
         }
 
         let pinned = statements.iter().flat_map(|text| aliases::ids(text));
-        let pinned = pinned.filter(|id| self.new.definition(oids::oid_of_relation(*id)).is_some());
-        for used in referenced.filter_map(|address| object_of(address.oid)).chain(pinned) {
-            if used != id && !object.objects.contains(&used) {
+        for used in referenced.filter_map(|address| catalog.owner_of(address.oid)).chain(pinned) {
+            if catalog.is_object(used) && used != definition.id && !object.objects.contains(&used) {
                 object.objects.push(used);
             }
         }

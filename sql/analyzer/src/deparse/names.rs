@@ -27,7 +27,7 @@ impl Deparser<'_> {
     /// Returns the name of a schema, with a dot. The session's own temporary schema is shown as `pg_temp`.
     fn qualifier(&self, namespace: u32) -> Result<String> {
         let schema = require_row(self.catalog.schema(namespace), "namespace", namespace)?;
-        let is_own = self.path.contains(&namespace) && oids::temporary_schema(&schema.name, false) == namespace;
+        let is_own = self.path.contains(&namespace) && schema.name.starts_with("pg_temp_");
         Ok(if is_own { "pg_temp.".to_owned() } else { identifier(&schema.name) + "." })
     }
 
@@ -45,15 +45,19 @@ impl Deparser<'_> {
         if self.is_visible(namespace, has_rival) { Ok(identifier(name)) } else { self.qualified_name(namespace, name) }
     }
 
+    /// In a stored text, returns the id by which this oid is referred to.
+    fn stored_owner(&self, oid: u32) -> Option<u32> {
+        if self.is_stored() && oids::is_user_defined(oid) { self.catalog.id_for_reference(oid) } else { None }
+    }
+
     /// In a stored text, returns the alias schema of a user's object, with a dot.
     fn pin(&self, oid: u32) -> Option<String> {
-        oids::object_of(oid).filter(|_| self.is_stored()).map(|id| aliases::schema_name(id) + ".")
+        self.stored_owner(oid).map(|id| aliases::schema_name(id) + ".")
     }
 
     /// In a stored text, returns the marker of a user's object or table, after a space.
     pub(super) fn marker(&self, oid: u32) -> String {
-        let id = oids::table_of(oid).or_else(|| oids::object_of(oid)).filter(|_| self.is_stored());
-        id.map_or_else(String::new, |id| format!(" {}", aliases::marker(id)))
+        self.stored_owner(oid).map_or_else(String::new, |id| format!(" {}", aliases::marker(id)))
     }
 
     /// The name of a type with its modifier (-1 for none).

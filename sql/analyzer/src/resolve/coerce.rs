@@ -427,7 +427,7 @@ impl Analyzer<'_> {
         match self.length_conversion(ty).filter(|_| typmod >= 0) {
             Some(conversion) => self.cast_step(expr, conversion, (ty, typmod), request),
             // Lowering checks a value of an extension's type against its modifier.
-            None if expr.as_const().is_some() && (typmod < 0 || pg::oids::object_of(ty).is_none()) => {
+            None if expr.as_const().is_some() && (typmod < 0 || !pg::oids::is_user_defined(ty)) => {
                 Ok(expr.with_typmod(typmod))
             }
             None => Ok(relabel(expr, ty, request).with_typmod(typmod)),

@@ -6,7 +6,7 @@ use pg::{
     Error, Result, SqlState,
     catalog::{Operator, builtin},
     oid::{self, UNKNOWN},
-    oids::{PG_CATALOG, object_of},
+    oids::PG_CATALOG,
     tree::{Expr, ExprKind, Func, FuncForm},
 };
 
@@ -38,7 +38,7 @@ impl Analyzer<'_> {
     }
 
     fn choose_operator(&self, names: &[&str], left: u32, right: u32) -> Result<Choice<Arc<Operator>>> {
-        if let Some(id) = self.stored_string_type(names, &[left, right]).and_then(|row| object_of(row.oid))
+        if let Some(id) = self.stored_string_type(names, &[left, right]).and_then(|row| self.catalog.owner_of(row.oid))
             && let choice @ Choice::One(_) =
                 self.choose_operator(&[&pg::aliases::schema_name(id), names[0]], left, right)?
         {

@@ -7,7 +7,6 @@ use pg::{
     Error, Result, SqlState,
     authority::Policy,
     catalog::Relation as Table,
-    oids::oid_of_relation,
     tree::{self, BoolOp, Expr, Modify, Permissions, Query, RowCheck, WriteCheck, WriteKind},
 };
 
@@ -147,7 +146,7 @@ impl Analyzer<'_> {
 
     /// Analyses the condition that is stored as the WHERE of the internal view with this object id.
     fn policy_condition(&mut self, of: &mut TablePolicies<'_>, id: u32) -> Result<Expr> {
-        let view = self.relation_by_oid(oid_of_relation(id))?;
+        let view = self.relation_by_oid(id)?;
         let condition = self.stored_view_query(&view)?.and_then(|query| query.filter);
         let mut condition = condition.ok_or_else(|| Error::internal(format!("policy condition {id} is missing")))?;
 

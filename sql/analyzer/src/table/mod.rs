@@ -11,7 +11,7 @@ use pg::{
     ast::Node,
     catalog::{Catalog, Relation, Volatility},
     oid,
-    oids::{definer_of_type, object_of},
+    oids::is_user_defined,
     tree::{Expr, ExprKind},
 };
 
@@ -166,7 +166,7 @@ impl Analyzer<'_> {
             let message = format!("virtual generated column \"{name}\" cannot have a domain type");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        if definer_of_type(column.ty).is_some() {
+        if is_user_defined(column.ty) {
             return Err(refusal(
                 format!("virtual generated column \"{name}\" cannot have a user-defined type"),
                 "type",
@@ -174,9 +174,9 @@ impl Analyzer<'_> {
             ));
         }
 
-        let of_user = expr.find(0, &mut |part, _| match called_function(part).and_then(object_of) {
+        let of_user = expr.find(0, &mut |part, _| match called_function(part).filter(|oid| is_user_defined(*oid)) {
             Some(_) => Some(("function", part.place())),
-            None => definer_of_type(part.ty).map(|_| ("type", part.place())),
+            None => is_user_defined(part.ty).then(|| ("type", part.place())),
         });
         let Some((kind, at)) = of_user else { return Ok(()) };
         Err(refusal(format!("generation expression uses user-defined {kind}"), kind, at))

@@ -7,7 +7,7 @@ use pg::{
     ast::{Node, PartitionElem, PartitionSpec, PartitionStrategy},
     catalog::{BTREE, HASH, OperatorClass, Relation, TypeKind, Volatility},
     oid,
-    oids::{object_of, oid_of_relation},
+    oids::is_user_defined,
     partition::{KeyPart, PartitionKey},
     tree::{Expr, ExprKind, Var},
 };
@@ -180,8 +180,8 @@ impl Analyzer<'_> {
     /// Checks that a class which a user has created can serve a key, and returns its function if it is a hash class. A
     /// btree class must have the operators of the default one.
     fn check_key_class(&self, class: &OperatorClass) -> Result<Option<u32>> {
-        // The class of an extension comes after its family in the oids of its object.
-        if object_of(class.oid).map(oid_of_relation) != Some(class.oid) {
+        // The family of an extension's class is a part of it.
+        if !is_user_defined(class.oid) || self.catalog.owner_of(class.family) == Some(class.oid) {
             return Ok(None);
         }
         if class.is_default {

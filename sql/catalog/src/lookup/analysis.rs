@@ -38,13 +38,10 @@ fn analyze_checks(catalog: &Arc<dyn Catalog>, domain: u32) -> pg::Result<Arc<[Do
 
 impl Analysis for CatalogSnapshot {
     fn domain_checks(&self, domain: u32) -> pg::Result<Arc<[DomainCheck]>> {
-        let Some(slot) = pg::oids::object_of(domain).and_then(|id| self.definitions.slot(id).ok()) else {
+        let Some(slot) = self.object(domain).and_then(|_| self.definitions.slot(domain).ok()) else {
             return Ok(Arc::new([]));
         };
-        if let Some(id) = pg::oids::object_of(domain) {
-            self.check_readable(id)?;
-        }
-        // The slot belongs to the domain, and not to its array type.
+        self.check_readable(domain)?;
         if self.type_of(domain).is_none_or(|row| row.domain().is_none()) {
             return Ok(Arc::new([]));
         }

@@ -74,7 +74,7 @@ impl CatalogSnapshot {
                 Some(format!("cast from {} to {}", self.shown_type(cast.source), self.shown_type(cast.target)))
             }
             pg::catalog::PG_LANGUAGE => builtin::language(oid).map(|name| format!("language {name}")),
-            PG_CONSTRAINT if let Some(trigger) = self.trigger_with_oid(oid.wrapping_sub(1)) => {
+            PG_CONSTRAINT if let Some(trigger) = self.trigger_of_constraint(oid) => {
                 on("constraint", &trigger.name, trigger.relation)
             }
             PG_CONSTRAINT => {

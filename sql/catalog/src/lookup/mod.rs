@@ -11,30 +11,22 @@ mod description;
 mod load;
 mod outline;
 pub(crate) mod relation;
+mod trigger_copies;
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{
     ObjectKind,
     catalog::{
         Catalog, Collation, Definition, Key, Operator, PG_AGGREGATE, PG_AMOP, PG_AMPROC, PG_CAST, PG_CLASS,
         PG_COLLATION, PG_NAMESPACE, PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC, PG_REWRITE, PG_STATISTIC_EXT,
-        PG_TRIGGER, PG_TS_CONFIG, PG_TS_DICT, PG_TS_TEMPLATE, PG_TYPE, Rule, Schema, Trigger, Type, aliases, builtin,
+        PG_TRIGGER, PG_TS_CONFIG, PG_TS_DICT, PG_TS_TEMPLATE, PG_TYPE, Rule, Schema, Type, builtin,
     },
-    oids::{FLAREDB, definer_of_type, id_of, object_of, table_of},
+    oids::{FLAREDB, is_user_defined},
     partition::PartitionBounds,
 };
 
-use crate::{
-    CatalogSnapshot, Object, annotation::AnnotationKind, descriptor::TEMPORARY, oids,
-    snapshot::directory::DirectoryKey, toast,
-};
-
-/// How many triggers have their oids in the range of one trigger: itself and its first copies on partitions. Each takes
-/// two oids, the second for its constraint.
-const NEAR_TRIGGERS: usize = 500;
-/// The first oid for the further copies of all triggers. It lies between those of functions and of temporary schemas.
-const FIRST_DISTANT_TRIGGER: u32 = 3_100_000_000;
+use crate::{CatalogSnapshot, Object, annotation::AnnotationKind, oids, snapshot::directory::DirectoryKey, toast};
 
 /// Returns the kinds of objects that may have rows of a class.
 fn kinds_with(class: u32) -> &'static [ObjectKind] {
@@ -76,6 +68,12 @@ impl CatalogSnapshot {
         objects.map(|object| object.id).chain(self.extension_dictionaries(class))
     }
 
+    /// Returns true if [`Self::objects_with`] lists `object`.
+    pub fn may_have_rows(&self, object: &Object, class: u32) -> bool {
+        (kinds_with(class).contains(&object.kind) && !object.is_initial_schema())
+            || self.extension_dictionaries(class).any(|id| id == object.id)
+    }
+
     /// Returns the functions of the extension `unaccent`, if `class` is that of the dictionary or the template that
     /// come with one of them.
     fn extension_dictionaries(&self, class: u32) -> impl Iterator<Item = u32> {
@@ -83,71 +81,13 @@ impl CatalogSnapshot {
         ids.into_iter().flatten().filter(|id| self.object(*id).is_some_and(|object| object.extension.is_some()))
     }
 
-    /// Returns a trigger and its copies on the partitions of its table, each with the oid of the trigger that it is a
-    /// copy of, or 0.
-    pub fn with_trigger_copies(&self, trigger: &Trigger) -> Vec<(Trigger, u32)> {
-        let table = id_of(trigger.relation).filter(|_| trigger.has(Trigger::ROW));
-        let tables = table.map(|id| self.with_partitions(id)).unwrap_or_default();
-
-        let distant = if tables.len() > NEAR_TRIGGERS {
-            self.distant_triggers()
-                .find(|(id, _)| object_of(trigger.oid) == Some(*id))
-                .map_or(0, |(_, range)| range.start)
-        } else {
-            0
-        };
-        let oid_at = |at: usize| match at.checked_sub(NEAR_TRIGGERS) {
-            None => trigger.oid + 2 * at as u32,
-            Some(at) => distant + 2 * at as u32,
-        };
-
-        let positions = BTreeMap::from_iter(tables.iter().enumerate().map(|(at, table)| (table.id, at)));
-        let copies = tables.iter().enumerate().skip(1).map(|(at, partition)| {
-            let parent = partition.family.parents.iter().find_map(|id| positions.get(id).copied());
-            let mut copy = Trigger { oid: oid_at(at), relation: oids::of(partition.id), ..trigger.clone() };
-            copy.enabled = trigger.enabled_in_partitions;
-            if let Some(constraint) = &mut copy.constraint {
-                constraint.oid = oid_at(at) + 1;
-            }
-            (copy, oid_at(parent.unwrap_or(0)))
-        });
-        std::iter::once((trigger.clone(), 0)).chain(copies).collect()
-    }
-
-    /// Returns the id of each trigger on a table, and the oids for those of its copies that do not fit its own range.
-    fn distant_triggers(&self) -> impl Iterator<Item = (u32, Range<u32>)> {
-        let triggers = self.of_kind(ObjectKind::Trigger).filter_map(|trigger| Some((trigger.id, trigger.rule_of?)));
-        triggers.scan(FIRST_DISTANT_TRIGGER, |next, (id, table)| {
-            let first = *next;
-            *next += 2 * self.with_partitions(table).len().saturating_sub(NEAR_TRIGGERS) as u32;
-            Some((id, first..*next))
-        })
-    }
-
-    /// Looks up a trigger, or a copy of one on a partition.
-    pub fn trigger_with_oid(&self, oid: u32) -> Option<Trigger> {
-        let mut distant = (oid >= FIRST_DISTANT_TRIGGER).then(|| self.distant_triggers()).into_iter().flatten();
-        let id = object_of(oid).or_else(|| distant.find(|(_, range)| range.contains(&oid)).map(|(id, _)| id))?;
-        let copies = self.with_trigger_copies(self.definition(oids::view(id))?.first::<Trigger>()?);
-        copies.into_iter().map(|(copy, _)| copy).find(|copy| copy.oid == oid)
-    }
-
     /// Returns the name of a schema that may have members.
     fn schema_name(&self, oid: u32) -> Option<&str> {
-        let own_temporary = &*self.searched().temporary;
         match oids::namespace_name(oid) {
             Some(name) => Some(name),
             None if oid == oids::PUBLIC_NAMESPACE => self.initial_schema(),
-            None if let Some(id) = object_of(oid) => {
-                self.object(id).filter(|object| object.kind == ObjectKind::Schema).map(|schema| schema.name.as_str())
-            }
-            None if !own_temporary.is_empty() && oids::temporary(own_temporary) == oid => Some(own_temporary),
-            None => {
-                let id = self.directory.ids_for_key(DirectoryKey::Temporary(oid)).next()?;
-                let of_table = self.by_id(id).map(|table| &table.schema);
-                let of_sequence = || self.sequence(id).map(|sequence| &sequence.schema);
-                of_table.or_else(of_sequence).or_else(|| Some(&self.object(id)?.schema)).map(String::as_str)
-            }
+            None if let Some(name) = self.temporary_schema_name(oid) => Some(name),
+            None => self.object(oid).filter(|object| object.kind == ObjectKind::Schema).map(|schema| &*schema.name),
         }
     }
 
@@ -161,7 +101,9 @@ impl CatalogSnapshot {
 
     fn ids_for_name(&self, class: u32, namespace: u32, name: &str) -> Vec<u32> {
         if let Some(table) = name.strip_prefix("pg_toast_").filter(|_| self.is_toast_schema(namespace)) {
-            return Vec::from_iter(table.trim_end_matches("_index").parse().ok().and_then(id_of));
+            return Vec::from_iter(
+                table.trim_end_matches("_index").parse().ok().filter(|id| self.by_id(*id).is_some()),
+            );
         }
 
         let schema = if class == PG_NAMESPACE { Some(name) } else { self.schema_name(namespace) };
@@ -180,27 +122,22 @@ impl CatalogSnapshot {
         ids
     }
 
-    /// Returns the name of the temporary schema whose TOAST tables are in the schema with this oid.
-    fn temporary_of_toast(&self, oid: u32) -> Option<&str> {
-        let distance = oids::temporary_toast("") - oids::temporary("");
-        self.schema_name(oid.checked_sub(distance)?).filter(|name| name.starts_with(TEMPORARY))
-    }
-
     fn is_toast_schema(&self, oid: u32) -> bool {
-        oid == oids::TOAST_NAMESPACE || self.temporary_of_toast(oid).is_some()
+        [oids::TOAST_NAMESPACE, pg::oids::NEW_TEMPORARY_TOAST_SCHEMA].contains(&oid)
+            || self.temporary_schema_name(oid).is_some_and(|name| name.starts_with(toast::SCHEMA))
     }
 
     fn ids_for(&self, key: Key<'_>) -> Vec<u32> {
         let classes = || self.ids_of_kinds(&[ObjectKind::OperatorFamily, ObjectKind::OperatorClass]);
         let definers = |types: &[u32]| {
             let is_type = |id: &u32| self.object(*id).is_some_and(|object| object.kind == ObjectKind::Type);
-            Vec::from_iter(types.iter().filter_map(|oid| definer_of_type(*oid)).filter(is_type))
+            Vec::from_iter(types.iter().filter_map(|oid| self.owner_of(*oid)).filter(is_type))
         };
 
         let mut ids = match key {
             Key::Name(class, namespace, name) => self.ids_for_name(class, namespace, name),
             Key::Relation(class, oid) => {
-                let users = object_of(oid).or(id_of(oid)).into_iter().flat_map(|id| self.attached_to(id));
+                let users = self.attached_to(oid);
                 users.filter(|user| kinds_with(class).contains(&user.kind)).map(|user| user.id).collect()
             }
             Key::Cast(source, target) => {
@@ -223,12 +160,39 @@ impl CatalogSnapshot {
 
 impl Catalog for CatalogSnapshot {
     fn definition(&self, oid: u32) -> Option<Arc<Definition>> {
-        let id = match (object_of(oid), table_of(oid)) {
-            (Some(id), _) => self.object(id)?.id,
-            (_, Some(id)) => self.table_with_id(id).map(|table| table.id).or_else(|| Some(self.sequence(id)?.id))?,
-            _ => return (oid > FLAREDB).then(relation::cluster_views),
-        };
-        self.visible_definition(id)
+        if !is_user_defined(oid) {
+            return (oid > FLAREDB).then(relation::cluster_views);
+        }
+        self.visible_definition(self.owner_of(oid)?)
+    }
+
+    fn owner_of(&self, oid: u32) -> Option<u32> {
+        CatalogSnapshot::owner_of(self, oid)
+    }
+
+    fn id_for_reference(&self, oid: u32) -> Option<u32> {
+        CatalogSnapshot::id_for_reference(self, oid)
+    }
+
+    fn is_object(&self, id: u32) -> bool {
+        self.object(id).is_some()
+    }
+
+    fn depends_on(&self, id: u32, other: u32) -> bool {
+        let mut next = vec![id];
+        let mut seen = BTreeSet::new();
+        while let Some(user) = next.pop() {
+            let used = self.object(user).map_or(&[][..], |object| &object.objects);
+            if used.contains(&other) {
+                return true;
+            }
+            for used in used {
+                if seen.insert(*used) {
+                    next.push(*used);
+                }
+            }
+        }
+        false
     }
 
     fn definitions(&self, key: Key<'_>) -> Vec<Arc<Definition>> {
@@ -238,7 +202,7 @@ impl Catalog for CatalogSnapshot {
         };
         match key {
             Key::Name(_, FLAREDB, _) => vec![relation::cluster_views()],
-            _ => self.ids_for(key).into_iter().filter(|id| !self.is_later_than_loading(*id)).filter_map(load).collect(),
+            _ => self.ids_for(key).into_iter().filter(|id| !self.is_hidden_by_loading(*id)).filter_map(load).collect(),
         }
     }
 
@@ -247,7 +211,8 @@ impl Catalog for CatalogSnapshot {
             return self.ids_for(key).into_iter().try_for_each(|id| self.check_readable(id));
         };
         // The types of a cast that cannot be read are unknown, but it depends on those that are user-defined.
-        let users = [source, target].into_iter().filter_map(definer_of_type).flat_map(|id| self.attached_to(id));
+        let users =
+            [source, target].into_iter().filter_map(|oid| self.owner_of(oid)).flat_map(|id| self.attached_to(id));
         users.filter(|user| user.kind == ObjectKind::Cast).try_for_each(|cast| self.check_readable(cast.id))
     }
 
@@ -279,11 +244,16 @@ impl Catalog for CatalogSnapshot {
             return Some(schema);
         }
 
-        let name = match aliases::object_of(oid) {
-            Some(id) => aliases::schema_name(id),
-            None if object_of(oid).is_some() => return self.definition(oid)?.get(oid).cloned(),
-            None if let Some(name) = self.schema_name(oid) => name.to_owned(),
-            None => toast::temporary_schema(self.temporary_of_toast(oid)?),
+        if self.object(oid).is_some_and(|object| object.kind == ObjectKind::Schema) {
+            return self.definition(oid)?.get(oid).cloned();
+        }
+
+        let name = match self.schema_name(oid) {
+            Some(name) => name.to_owned(),
+            None if oid == pg::oids::NEW_TEMPORARY_TOAST_SCHEMA => {
+                toast::temporary_schema(self.temporary_schema_name(pg::oids::NEW_TEMPORARY_SCHEMA)?)
+            }
+            None => return None,
         };
         Some(Arc::new(Schema { oid, name }))
     }
@@ -292,9 +262,8 @@ impl Catalog for CatalogSnapshot {
         let oid = match CatalogSnapshot::schema(self, name) {
             Some(_) => oids::schema_of(self, name),
             None if self.initial_schema() == Some(name) => oids::PUBLIC_NAMESPACE,
-            None if name.starts_with(TEMPORARY) => oids::temporary(name),
-            None if name.starts_with("pg_toast_temp_") => oids::temporary_toast(name),
-            None if let Some(id) = aliases::id_of_schema(name) => aliases::namespace_oid(id),
+            None if let Some(oid) = self.temporary_schema_oid(name) => oid,
+            None if let Some(alias) = self.alias_schema_named(name) => return Some(alias),
             None => builtin::schema_named(name)?.oid,
         };
         Catalog::schema(self, oid).filter(|schema| schema.name == name)
@@ -302,19 +271,19 @@ impl Catalog for CatalogSnapshot {
 
     fn type_of(&self, oid: u32) -> Option<Arc<Type>> {
         builtin::type_of(oid).or_else(|| {
-            let outline = object_of(oid).and_then(|id| self.view_outline(id));
+            let outline = self.owner_of(oid).and_then(|id| self.view_outline(id));
             outline.or_else(|| self.definition(oid))?.get(oid).cloned()
         })
     }
 
-    /// Only the younger of two linked operators records the link, so the older one's is added here.
+    /// Only one of two linked operators records the link, so the other one's is added here.
     fn operator(&self, oid: u32) -> Option<Arc<Operator>> {
-        let Some(id) = object_of(oid) else { return builtin::operator(oid) };
+        let Some(id) = self.owner_of(oid) else { return builtin::operator(oid) };
         let mut operator: Arc<Operator> = self.definition(oid)?.get(oid).cloned()?;
 
         let partners = self.users_of(id).filter(|user| user.kind == ObjectKind::Operator).map(|user| user.id);
         for partner in
-            partners.filter(|id| !self.is_later_than_loading(*id)).filter_map(|id| self.visible_definition(id))
+            partners.filter(|id| !self.is_hidden_by_loading(*id)).filter_map(|id| self.visible_definition(id))
         {
             for other in partner.all::<Operator>() {
                 if other.commutator == oid && operator.commutator == 0 {

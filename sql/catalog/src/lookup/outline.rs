@@ -9,8 +9,8 @@ use std::sync::Arc;
 use pg::{
     ObjectKind,
     catalog::{
-        Definition, Domain, Function, FunctionKind, Relation, Rule, RuleEvent, Statistics, StoredSql, Trigger, Type,
-        TypeKind, View,
+        Definition, Domain, Function, FunctionKind, Part, Relation, Rule, RuleEvent, Statistics, StoredSql, Trigger,
+        Type, TypeKind, View,
     },
 };
 
@@ -41,7 +41,7 @@ impl CatalogSnapshot {
     }
 
     fn outline(&self, object: &ObjectDescriptor, sql: StoredSql) -> Option<Definition> {
-        let oid = oids::view(object.id);
+        let oid = object.id;
         let name = object.name.clone();
         let namespace = oids::schema_of(self, &object.schema);
 
@@ -50,7 +50,7 @@ impl CatalogSnapshot {
             ObjectKind::View | ObjectKind::Query | ObjectKind::Condition => {
                 definition = relation::view_outline(self, object);
                 let view = definition.get_mut::<Relation>(oid)?;
-                view.view = Some(View { rule: oids::rule(object.id), query: sql });
+                view.view = Some(View { rule: object.part_oid(&Part::Rule), query: sql });
             }
             ObjectKind::Function => {
                 let is_procedure = Securable::object(object)?.class == Class::Procedure;
@@ -61,8 +61,9 @@ impl CatalogSnapshot {
             // Of all types only a domain has SQL of its own.
             ObjectKind::Type => {
                 let domain = Domain { base: pg::oid::UNKNOWN, typmod: -1, default: Some(sql), ..Domain::default() };
-                let row = Type::new(oid + 1, namespace, &name, TypeKind::Domain(domain));
-                definition.push_with_array(Type { array: oid, ..row });
+                let type_oid = object.parts.get(&Part::RowType).unwrap_or(oid);
+                let row = Type::new(type_oid, namespace, &name, TypeKind::Domain(domain));
+                definition.push_with_array(Type { array: object.part_oid(&Part::Array), ..row });
             }
             ObjectKind::Trigger => {
                 let relation = self.relation_of_part(object)?;
@@ -80,21 +81,23 @@ impl CatalogSnapshot {
                 actions: vec![sql],
             }),
             ObjectKind::Statistics => {
-                let relation = oids::of(*object.tables.first()?);
+                let relation = *object.tables.first()?;
                 let expressions = vec![sql];
                 definition.push(Statistics { oid, name, namespace, relation, expressions, ..Statistics::default() });
             }
             _ => return None,
         }
+
+        definition.parts = object.parts.clone();
         Some(definition)
     }
 
     /// Returns the oid of the table or view of a trigger or a rule. A view is the first one that it depends on.
     fn relation_of_part(&self, part: &ObjectDescriptor) -> Option<u32> {
         if let Some(table) = part.rule_of {
-            return Some(oids::of(table));
+            return Some(table);
         }
         let mut objects = part.objects.iter().filter_map(|id| self.object(*id));
-        objects.find(|object| object.kind == ObjectKind::View).map(|view| oids::view(view.id))
+        objects.find(|object| object.kind == ObjectKind::View).map(|view| view.id)
     }
 }

@@ -6,9 +6,10 @@ use std::sync::{Arc, LazyLock};
 use pg::{
     ast::Node,
     catalog::{
-        Attribute, Catalog, Definition, Index, IndexKey, Relation, RelationKind, StoredSql, Type, TypeKind, builtin,
+        Attribute, Catalog, Definition, Index, IndexKey, Part, Relation, RelationKind, StoredSql, Type, TypeKind,
+        builtin,
     },
-    oids::{FLAREDB, PG_CATALOG, row_type, row_type_array},
+    oids::{FLAREDB, PG_CATALOG},
 };
 
 use crate::{
@@ -50,24 +51,24 @@ fn new_relation(catalog: &CatalogSnapshot, oid: u32, (schema, name): (&str, &str
 }
 
 /// Returns the definition of a relation that has a row type.
-fn with_row_type(id: u32, relation: Relation) -> Definition {
-    let mut definition = Definition::new(id);
+fn with_row_type(relation: Relation, row_type: u32, array: u32) -> Definition {
     let oid = relation.oid;
-    let own_type = Type::new(row_type(oid), relation.namespace, &relation.name, TypeKind::Composite(oid));
+    let mut definition = Definition::new(oid);
+    let own_type = Type::new(row_type, relation.namespace, &relation.name, TypeKind::Composite(oid));
     definition.push(Relation { row_type: own_type.oid, ..relation });
-    definition.push_with_array(Type { array: row_type_array(oid), ..own_type });
+    definition.push_with_array(Type { array, ..own_type });
     definition
 }
 
 pub(super) fn view_outline(catalog: &CatalogSnapshot, view: &ObjectDescriptor) -> Definition {
-    with_row_type(view.id, new_relation(catalog, oids::view(view.id), (&view.schema, &view.name), RelationKind::View))
+    let relation = new_relation(catalog, view.id, (&view.schema, &view.name), RelationKind::View);
+    with_row_type(relation, view.part_oid(&Part::RowType), view.part_oid(&Part::Array))
 }
 
 pub(super) fn of_sequence(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> Definition {
     let columns = [("last_value", pg::oid::INT8), ("log_cnt", pg::oid::INT8), ("is_called", pg::oid::BOOL)];
     let columns = (1..).zip(columns).map(|(number, (name, ty))| Attribute::new(name, number, ty, -1, 0)).collect();
-    let relation =
-        new_relation(catalog, oids::of(sequence.id), (&sequence.schema, &sequence.name), RelationKind::Sequence);
+    let relation = new_relation(catalog, sequence.id, (&sequence.schema, &sequence.name), RelationKind::Sequence);
     let mut definition = Definition::new(sequence.id);
     definition.push(Relation { columns, ..relation });
     definition
@@ -84,20 +85,20 @@ pub(super) fn of_table(catalog: &CatalogSnapshot, table: &TableDescriptor) -> De
         columns: table.visible().map(|(_, column)| attribute(catalog, table, column)).collect(),
         indexes: indexes::of(table).map(|index| convert_index(catalog, table, &index)).collect(),
         checks: table.checks.iter().map(|check| (check.name.clone(), StoredSql::expression(&check.expr))).collect(),
-        parents: family.parents.iter().map(|id| oids::of(*id)).collect(),
+        parents: family.parents.to_vec(),
         is_partition: family.partition.is_some(),
         has_children: !family.children.is_empty(),
         of_type: family.of_type().unwrap_or(0),
-        ..new_relation(catalog, oids::of(table.id), (&table.schema, &table.name), kind)
+        ..new_relation(catalog, table.id, (&table.schema, &table.name), kind)
     };
 
-    let mut definition = with_row_type(table.id, relation);
+    let mut definition = with_row_type(relation, table.row_type(), table.row_type_array());
     for (oid, name) in oids::indexes(table) {
         definition.push(new_relation(catalog, oid, (&table.schema, name), index_kind));
     }
     if let Some(toast) = ToastTable::of(table) {
         for ((oid, name), kind) in toast.relations().into_iter().zip([RelationKind::Toast, RelationKind::Index]) {
-            definition.push(Relation { oid, name, namespace: toast.namespace(), kind, ..Relation::default() });
+            definition.push(Relation { oid, name, namespace: toast.namespace(catalog), kind, ..Relation::default() });
         }
     }
     definition
@@ -107,7 +108,7 @@ fn attribute(catalog: &CatalogSnapshot, table: &TableDescriptor, column: &Column
     let ty = column.column_type.pg_type.oid();
     let collation =
         table.declared_collation(column).unwrap_or_else(|| catalog.type_of(ty).map_or(0, |row| row.collation));
-    let next_value = column.sequence.map(|id| format!("nextval('{}'::regclass)", oids::of(id)));
+    let next_value = column.sequence.map(|id| format!("nextval('{id}'::regclass)"));
     Attribute {
         is_not_null: !column.nullable,
         default: next_value.as_deref().or(column.default.as_deref()).map(StoredSql::expression),
@@ -119,7 +120,7 @@ fn attribute(catalog: &CatalogSnapshot, table: &TableDescriptor, column: &Column
 }
 
 fn convert_index(catalog: &CatalogSnapshot, table: &TableDescriptor, index: &indexes::Index<'_>) -> Index {
-    let id = pg::oids::id_of(index.oid).unwrap_or(PRIMARY_INDEX);
+    let id = if index.oid == oids::primary_index(table) { PRIMARY_INDEX } else { index.oid };
     let is_exclusion = index.on_expressions.is_some_and(|index| index.exclusion.is_some());
     let is_constraint =
         id == PRIMARY_INDEX || is_exclusion || table.indexes.iter().any(|stored| stored.id == id && stored.constraint);

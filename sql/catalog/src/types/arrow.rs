@@ -110,7 +110,7 @@ pub fn column_type(field: &Field) -> SqlResult<ColumnType> {
 
 fn parse_type_metadata(text: &str) -> Option<ColumnType> {
     let (oid, type_mod) = text.split_once(':')?;
-    Some(ColumnType { pg_type: PgType::of_column(oid.parse().ok()?)?, type_mod: type_mod.parse().ok()? })
+    Some(ColumnType { pg_type: PgType::from_oid(oid.parse().ok()?)?, type_mod: type_mod.parse().ok()? })
 }
 
 /// Returns the most general PostgreSQL type for an Arrow type. Fails with 0A000 if there is none.

@@ -276,22 +276,17 @@ impl PgType {
     pub fn sql_name(self) -> &'static str {
         self.row().sql_name
     }
-    /// Returns the type with this oid. The oid 0, which means "unspecified", yields `Unknown`.
+    /// Returns the type with this oid. The oid 0, which means "unspecified", yields `Unknown`. A user-defined oid is
+    /// not looked up, so that a descriptor can be decoded before the types of its columns.
     pub fn from_oid(oid: u32) -> Option<PgType> {
         if oid == 0 {
             return Some(PgType::Unknown);
         }
         let type_row = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
-        let is_defined = || {
-            pg::oids::object_of(oid).is_some() || (pg::oids::table_of_type(oid).is_some() && cache::row(oid).is_some())
-        };
+        let user_type = || pg::oids::is_user_defined(oid).then_some(PgType::Other(oid));
         // The base types of the domains of `information_schema` take their place.
         let standard_domain = || PgType::from_oid(pg::catalog::builtin::type_of(oid)?.domain()?.base);
-        type_row.map(|row| row.pg_type).or_else(|| is_defined().then_some(PgType::Other(oid))).or_else(standard_domain)
-    }
-    /// Like [`PgType::from_oid`], for the type of a stored column. It may be a table's row type that is not loaded yet.
-    pub fn of_column(oid: u32) -> Option<PgType> {
-        pg::oids::table_of_type(oid).map_or_else(|| PgType::from_oid(oid), |_| Some(PgType::Other(oid)))
+        type_row.map(|row| row.pg_type).or_else(user_type).or_else(standard_domain)
     }
     /// Returns all built-in types, with the `Other` ones last.
     pub fn all() -> impl Iterator<Item = &'static TypeRow> {

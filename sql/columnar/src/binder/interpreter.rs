@@ -174,7 +174,7 @@ fn may_call_user_function(expr: &Expr) -> bool {
         | ExprKind::NullIf { equal: oid, .. }
         | ExprKind::Distinct { equal: oid, .. } => tree::function(oid).is_none_or(|function| function.asks),
         ExprKind::CoerceToDomain(..) => pg::types::is_domain(expr.ty),
-        ExprKind::JsonExpr(_) => expr.ty >= catalog::oids::of(0),
+        ExprKind::JsonExpr(_) => pg::oids::is_user_defined(expr.ty),
         _ => false,
     };
     itself || expr.children().into_iter().any(may_call_user_function)

@@ -117,7 +117,7 @@ fn position<T: PartialEq>(list: &[T], value: &T) -> Option<usize> {
 
 /// Returns the category (`pg_type.typcategory`) of a type or of its elements, if their meaning needs no catalog.
 fn plain_category(oid: u32) -> Option<char> {
-    let pg_type = PgType::from_oid(oid).filter(|_| oid < catalog::oids::of(0))?;
+    let pg_type = PgType::from_oid(oid).filter(|_| !pg::oids::is_user_defined(oid))?;
     let element = pg_type.element().unwrap_or(pg_type);
     let category = element.row().category;
 
@@ -132,7 +132,7 @@ fn plain_category(oid: u32) -> Option<char> {
 /// Returns whether a worker can call the function `oid` in `call`.
 fn is_portable(oid: u32, call: &Expr) -> bool {
     let Some(function) = tree::function(oid) else { return false };
-    if function.asks || pg::oids::object_of(oid).is_some() {
+    if function.asks || pg::oids::is_user_defined(oid) {
         return false;
     }
     // A function that is written in SQL has no C symbol, and needs the analyser.
@@ -309,7 +309,7 @@ pub fn encode_scalar(function: &ScalarUDF) -> Option<Vec<u8>> {
 
 /// Decodes the result of [`encode_scalar`]; `None` if it is malformed.
 pub fn decode_scalar(bytes: &[u8]) -> Option<Arc<ScalarUDF>> {
-    let decode_type = |(oid, type_mod)| Some(ColumnType { pg_type: PgType::of_column(oid)?, type_mod });
+    let decode_type = |(oid, type_mod)| Some(ColumnType { pg_type: PgType::from_oid(oid)?, type_mod });
     Some(Arc::new(match serde_json::from_slice(bytes).ok()? {
         FunctionMessage::Summand => Summand::function(),
         FunctionMessage::Arithmetic(at) => Arithmetic::function(*OPERATORS.get(at)?),

@@ -42,7 +42,7 @@ use crate::{
 /// The widest rows that are joined, in bytes. A join copies a row for each match, thousands at a time, and no memory pool
 /// counts those copies.
 const MOST_JOINED_ROW_BYTES: u64 = 2048;
-/// The widest rows that are sorted, grouped or exchanged, in bytes. Those operators gather thousands of rows for a batch.
+/// The widest rows that are sorted, grouped or exchanged, in bytes. Those operators gather thousands at a time.
 const MOST_GATHERED_ROW_BYTES: u64 = 32 << 10;
 
 /// Returns whether the plan only filters and projects the rows of one table, or of its partitions.

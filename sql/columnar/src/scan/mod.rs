@@ -27,7 +27,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use catalog::{Table, error::SqlError, oids, types::PgType};
+use catalog::{Table, error::SqlError, types::PgType};
 use datafusion::{
     catalog::{Session, TableProvider},
     common::{DFSchema, Result},

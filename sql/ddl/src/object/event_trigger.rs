@@ -37,7 +37,7 @@ pub async fn run(
         let properties =
             Properties::EventTrigger(EventTrigger { event, tags, enabled: b'O'.into(), comment: String::new() });
 
-        let id = gateway.new_ids(1).await?;
+        let id = gateway.new_oids(&pending.catalog, 1).await?;
         let object = ObjectDescriptor::with_properties(id, ObjectKind::EventTrigger, name.clone(), Some(properties));
         pending.put_object(Arc::new(ObjectDescriptor { objects, ..object }));
         return Ok(statement.tag());
@@ -68,9 +68,10 @@ pub async fn run(
 /// unless it returns `event_trigger`.
 fn trigger_function(catalog: &Arc<CatalogSnapshot>, name: &[String]) -> SqlResult<u32> {
     let reference = ObjectReference { arguments: Some(Vec::new()), ..ObjectReference::new("function", name.to_vec()) };
-    let Some(id) = pg::oids::object_of(object_address::resolve(catalog, &reference)?.oid) else {
+    let id = object_address::resolve(catalog, &reference)?.oid;
+    if catalog.object(id).is_none() {
         return Err(wrong_return_type_error(name));
-    };
+    }
     if catalog.object(id).is_some_and(|function| function.schema.starts_with(catalog::descriptor::TEMPORARY)) {
         return Err(SqlError::unsupported("an event trigger with a temporary function"));
     }

@@ -17,7 +17,7 @@ use gateway::Gateway;
 use pg::{
     ObjectKind, ParsedStatement,
     ast::Node,
-    catalog::{Catalog, Definition, Row, with_current},
+    catalog::{Catalog, Definition, PartOids, Row, with_current},
     extensions::{CreateExtension, Extension, Statement, pg_cron},
 };
 
@@ -166,7 +166,7 @@ async fn create(
     }
 
     let statements = extension.statements()?;
-    let id = gateway.new_ids(1 + statements.len() as u32).await?;
+    let id = gateway.new_oids(&pending.catalog, 1 + statements.len() as u32).await?;
     let object = ObjectDescriptor {
         id,
         kind: ObjectKind::Extension,
@@ -181,8 +181,9 @@ async fn create(
         rule_of: None,
         extension: None,
         properties: None,
+        parts: PartOids::default(),
     };
-    add_members(pending, &object, id + 1, &statements)?;
+    add_members(gateway, pending, &object, id + 1, &statements).await?;
     pending.put_object(Arc::new(object));
     Ok(notices)
 }
@@ -198,7 +199,7 @@ async fn update(
     check_version(extension, version)?;
 
     let mut missing = extension.statements()?;
-    let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
+    let members = members_of(&pending.catalog, object.id);
     let installed =
         BTreeSet::from_iter(members.filter_map(|member| Some(member_identity(member.statements.first()?).to_owned())));
     missing.retain(|statement| !installed.contains(member_identity(statement.text())));
@@ -207,8 +208,8 @@ async fn update(
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
     }
 
-    let first_id = gateway.new_ids(missing.len() as u32).await?;
-    add_members(pending, &object, first_id, &missing)?;
+    let first_id = gateway.new_oids(&pending.catalog, missing.len() as u32).await?;
+    add_members(gateway, pending, &object, first_id, &missing).await?;
     // The new version makes concurrent updates of the extension conflict.
     pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
     Ok(Vec::new())
@@ -234,7 +235,7 @@ fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<(
         return Err(SqlError::unsupported("an extension in a system schema or a temporary schema"));
     }
 
-    let members = Vec::from_iter(before.objects().filter(|member| member.extension == Some(object.id)));
+    let members = Vec::from_iter(members_of(&before, object.id));
     if let Some(member) = members.iter().find(|member| member.schema != object.schema) {
         let detail = format!("{} is not in the extension's schema \"{}\"", member.name, object.schema);
         return Err(refusal().with_detail(detail));
@@ -267,7 +268,7 @@ fn members_after_move(catalog: &CatalogSnapshot, moved: &ObjectDescriptor) -> Ve
         }
 
         let path = script_path(catalog, extension);
-        for member in catalog.objects().filter(|member| member.extension == Some(extension.id)) {
+        for member in members_of(catalog, extension.id) {
             let schema = if extension.id == moved.id { &extension.schema } else { &member.schema };
             let next = ObjectDescriptor { version: member.version + 1, ..(**member).clone() };
             members.push(Arc::new(ObjectDescriptor { schema: schema.clone(), path: path.clone(), ..next }));
@@ -284,6 +285,10 @@ fn script_path(catalog: &CatalogSnapshot, extension: &ObjectDescriptor) -> Vec<S
     schemas
 }
 
+fn members_of(catalog: &CatalogSnapshot, extension: u32) -> impl Iterator<Item = &catalog::Object> {
+    catalog.ids_in_extension(extension).filter_map(|id| catalog.object(id))
+}
+
 /// Returns the part of a script's statement that identifies its member. A view keeps its installed query.
 fn member_identity(statement: &str) -> &str {
     let text = statement.trim();
@@ -291,7 +296,8 @@ fn member_identity(statement: &str) -> &str {
 }
 
 /// Runs statements of an extension's script. The objects that they create get consecutive ids.
-fn add_members(
+async fn add_members(
+    gateway: &Gateway,
     pending: &mut PendingDdl,
     extension: &ObjectDescriptor,
     first_id: u32,
@@ -304,7 +310,7 @@ fn add_members(
     let schemas = script_path(&pending.catalog, extension);
     let mut catalog = CatalogSnapshot::clone(&pending.catalog);
     let mut created = Vec::new();
-    for (id, statement) in (first_id..).zip(statements) {
+    for (id, statement) in (first_id..=u32::MAX).zip(statements) {
         let shared = catalog.shared();
         let statements = vec![statement.text().to_owned()];
         let kind = if matches!(statement.node(), Node::ViewStmt(_)) { ObjectKind::View } else { ObjectKind::Function };
@@ -315,13 +321,16 @@ fn add_members(
             statements: &statements,
             path: &schemas,
             creation_path: &schemas,
+            parts: &PartOids::default(),
         };
         let definition = with_current(&shared, || define::load(&shared, &script))?;
         check_names_unused(&*shared, &definition, None)?;
 
         let with_member = super::overlay(&shared, [&definition]);
-        let pg::Object { kind, name, objects, others, .. } =
+        let pg::Object { kind, name, objects, others, mut parts, .. } =
             super::stored_form(&definition, &with_member, &with_member)?.object;
+        super::draw_oids(gateway, &catalog, &mut parts).await?;
+
         let path = schemas.clone();
         let extension_id = Some(extension.id);
         let member = ObjectDescriptor {
@@ -333,6 +342,7 @@ fn add_members(
             path,
             objects,
             others,
+            parts,
             extension: extension_id,
             ..extension.clone()
         };

@@ -6,17 +6,16 @@ use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
 };
-use pg::{
-    catalog::{Definition, Trigger},
-    oids::{id_of, object_of, oid_of},
-};
+use pg::catalog::{Definition, Trigger};
 
 use crate::PendingDdl;
 
 /// Checks a trigger that a statement has stored in `pending`, and ignores any other object. With OR REPLACE, a row-level
 /// trigger takes the place of its namesakes on partitions.
 pub(crate) fn settle(pending: &mut PendingDdl, definition: &Definition, replaces: bool) -> SqlResult<()> {
-    let Some((trigger, table)) = definition.first::<Trigger>().and_then(|row| Some((row, id_of(row.relation)?))) else {
+    let Some((trigger, table)) =
+        definition.first::<Trigger>().and_then(|row| Some((row, pending.catalog.by_id(row.relation)?.id)))
+    else {
         return Ok(());
     };
 
@@ -24,10 +23,10 @@ pub(crate) fn settle(pending: &mut PendingDdl, definition: &Definition, replaces
     let shared = catalog.shared();
     let partitions = Vec::from_iter(catalog.with_partitions(table).into_iter().skip(1));
     if replaces && trigger.has(Trigger::ROW) {
-        let triggers = partitions.iter().flat_map(|partition| shared.triggers(oid_of(partition.id)));
+        let triggers = partitions.iter().flat_map(|partition| shared.triggers(partition.id));
         let namesakes = triggers.filter(|other| other.name == trigger.name && other.constraint.is_none());
-        for id in namesakes.filter_map(|namesake| object_of(namesake.oid)) {
-            pending.drop_object(id);
+        for namesake in namesakes {
+            pending.drop_object(namesake.oid);
         }
     }
 
@@ -41,8 +40,7 @@ fn check_partitions<'a>(
     mut partitions: impl Iterator<Item = &'a Table>,
 ) -> SqlResult<()> {
     let shared = catalog.shared();
-    let has_namesake =
-        |table: &&Table| shared.triggers(oid_of(table.id)).iter().any(|other| other.name == trigger.name);
+    let has_namesake = |table: &&Table| shared.triggers(table.id).iter().any(|other| other.name == trigger.name);
     let Some(partition) = partitions.find(has_namesake).filter(|_| trigger.has(Trigger::ROW)) else { return Ok(()) };
     let message = format!("trigger \"{}\" for relation \"{}\" already exists", trigger.name, partition.name);
     Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
@@ -51,6 +49,6 @@ fn check_partitions<'a>(
 /// Checks that a table which has become a partition can inherit the triggers of its ancestors.
 pub(crate) fn check_inherited_triggers(catalog: &CatalogSnapshot, partition: u32) -> SqlResult<()> {
     let shared = catalog.shared();
-    let mut triggers = catalog.upwards(partition).skip(1).flat_map(|above| shared.triggers(oid_of(above.id)));
+    let mut triggers = catalog.upwards(partition).skip(1).flat_map(|above| shared.triggers(above.id));
     triggers.try_for_each(|trigger| check_partitions(catalog, &trigger, catalog.with_partitions(partition).into_iter()))
 }

@@ -36,7 +36,8 @@ pub(crate) async fn remove(gateway: &Gateway, pending: &mut PendingDdl, name: &s
     }
 
     pending.stage_owner_and_acls(catalog.protection_key(&catalog.securable_schema(name)?), None);
-    pending.put_object(initial_schema_record(&catalog, gateway.new_ids(1).await?, ""));
+    let id = gateway.new_oids(&catalog, 1).await?;
+    pending.put_object(initial_schema_record(&catalog, id, ""));
     Ok(())
 }
 
@@ -62,7 +63,8 @@ pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names
     let renamed = |name: &String| if name == old { schema.name.clone() } else { name.clone() };
 
     let mut members = BTreeSet::from_iter(before.members_of(old).into_iter().chain([schema.id]));
-    members.extend(before.objects().filter(|object| object.schema == old).map(|object| object.id));
+    members
+        .extend(before.ids_in_schema(old).filter(|id| before.object(*id).is_some_and(|object| object.schema == old)));
     if schema.is_initial_schema() {
         members.extend(before.initial_schema_users());
     }
@@ -84,13 +86,15 @@ pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names
         }
     }
 
-    for sequence in before.sequences().filter(|sequence| sequence.schema == old) {
+    for sequence in
+        before.ids_in_schema(old).filter_map(|id| before.sequence(id)).filter(|sequence| sequence.schema == old)
+    {
         let now =
             SequenceDescriptor { schema: schema.name.clone(), version: sequence.version + 1, ..(**sequence).clone() };
         pending.put_sequence(sequence, Arc::new(now));
     }
     pending.put_objects(objects);
-    for table in before.tables().filter(|table| table.schema == old) {
+    for table in before.ids_in_schema(old).filter_map(|id| before.by_id(id)).filter(|table| table.schema == old) {
         pending.put(Arc::new(TableDescriptor {
             schema: schema.name.clone(),
             version: table.version + 1,

@@ -40,7 +40,7 @@ pub async fn create(
     }
 
     sequence.id = gateway.new_oids(&pending.catalog, 1).await?;
-    sequence.value_id = sequence.id;
+    sequence.value_id = gateway.draw_storage_id(&pending.catalog, &sequence.schema).await?;
     pending.create_sequence(Arc::new(sequence));
     Ok(None)
 }

@@ -18,7 +18,6 @@ use catalog::{
 use pg::{
     Address, ParsedStatement, TableName,
     catalog::{Catalog, Definition, Relation, RelationKind},
-    oids::definer_of_type,
 };
 
 use super::domain;
@@ -163,8 +162,7 @@ pub(super) fn check_attributes(
         match new.columns.iter().find(|other| other.number == column.number) {
             Some(now) if (now.ty, now.typmod, now.collation) == (column.ty, column.typmod, column.collation) => {}
             Some(_) => {
-                let id = definer_of_type(old.row_type).unwrap_or_default();
-                if let Some((table, at)) = domain::columns(catalog, id).next() {
+                if let Some((table, at)) = domain::columns(catalog, old.oid).next() {
                     let name = &old.name;
                     let column = &table.columns[at].name;
                     return Err(refusal(format!(
@@ -284,7 +282,7 @@ impl ValueConverter {
         let oid = self.catalog.base_type(oid, -1).0;
         let mut rest = bytes;
         let mut out = Vec::new();
-        let is_changed = definer_of_type(oid) == Some(self.type_id);
+        let is_changed = self.catalog.owner_of(oid) == Some(self.type_id);
         let row = self.catalog.type_of(oid);
         match row.as_ref().map(|row| row.kind_code()) {
             // An array: dimension count, flags, element type, two numbers per dimension, then the elements.

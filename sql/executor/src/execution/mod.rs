@@ -72,7 +72,7 @@ pub struct ExecutionState {
     create_operator: fn(&Node) -> Box<dyn AnyOperator>,
     volatile_outer_row_tracker: outer_row::CurrentOuterRowTracker,
     /// For each table (by storage id), how many full scans were made to find `ctid`s whose keys were unknown.
-    pub(crate) ctid_full_scans_by_table: BTreeMap<u32, u32>,
+    pub(crate) ctid_full_scans_by_table: BTreeMap<u64, u32>,
     interrupt_check_counter: u32,
     pub(crate) constant_subexpression_cache: eval::Memo,
     /// The error of a failed subplan. Expressions can only propagate a `pg::Error`, which loses details, so the

@@ -89,7 +89,7 @@ impl CachedPlan {
             reads_by_unique_keys &= !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_));
             if let NodeKind::Scan(scan) = &*node.kind {
                 scanned.insert(scan.table.id, Arc::clone(&scan.table));
-                scanned_enums.extend(scan.enums_by_label().into_iter().filter_map(pg::oids::object_of));
+                scanned_enums.extend(scan.enums_by_label().into_iter().filter_map(|oid| query.catalog.owner_of(oid)));
                 reads_by_unique_keys &= scan.is_unique_lookup();
             }
         }

@@ -24,7 +24,7 @@ use std::{
 
 use catalog::{CatalogSnapshot, Table, error::SqlResult, table_locks::Mode};
 use parking_lot::Mutex;
-use pg::{ObjectKind, Statement, WriteKind, oids};
+use pg::{ObjectKind, Statement, WriteKind};
 
 pub use choice::{CachedPlan, PlanCacheMode, PlanMaker, PlanSettings};
 pub use repeatable::is_repeatable_function;
@@ -81,15 +81,15 @@ impl CachedQuery {
         let mut unpopulated_view = None;
         for oid in statement.named_objects() {
             // Of the objects other than tables, only views are locked.
-            if let Some(id) = oids::object_of(oid) {
-                if catalog.object(id).is_some_and(|object| object.kind == ObjectKind::View) {
-                    locks.push((id, Mode::AccessShare));
-                    tables.insert(id, Mode::AccessShare);
+            if let Some(object) = catalog.object(oid) {
+                if object.kind == ObjectKind::View {
+                    locks.push((oid, Mode::AccessShare));
+                    tables.insert(oid, Mode::AccessShare);
                 }
                 continue;
             }
 
-            let Some(table) = oids::id_of(oid).and_then(|id| catalog.by_id(id)) else { continue };
+            let Some(table) = catalog.by_id(oid) else { continue };
             let mode = if written_oids.contains(&oid) {
                 if let Err(error) = table.check_changeable() {
                     // As in PostgreSQL, a missing privilege is reported first.
@@ -161,7 +161,7 @@ impl CachedQuery {
     /// children and locks no rows, and the key has only plain types.
     pub fn cursor_key_table(&self) -> Option<&Table> {
         let [scanned] = self.statement.cursor_tables()[..] else { return None };
-        let table = self.catalog.by_id(oids::id_of(scanned.oid)?)?;
+        let table = self.catalog.by_id(scanned.oid)?;
         let is_plain = table
             .key
             .iter()

@@ -85,7 +85,7 @@ fn has_only_undoable_calls(statement: &Statement) -> bool {
     statement.function_oids().iter().all(|oid| {
         // `asks` is true for a function that can run only in a session.
         let Some(tree::Function { name, volatility, asks, .. }) = tree::function(*oid) else { return false };
-        let is_user_defined = oids::object_of(*oid).is_some();
+        let is_user_defined = oids::is_user_defined(*oid);
         let is_volatile = matches!(volatility, Volatility::Volatile);
         if is_user_defined {
             !is_volatile || !asks

@@ -6,7 +6,7 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, outside},
-    system_table::SystemTable,
+    system_table::SystemSource,
     table_locks::Mode,
     types::FormatSettings,
 };
@@ -96,7 +96,7 @@ impl Backend for SessionlessBackend<'_, '_> {
         Duration::ZERO
     }
 
-    fn system_table(&self, _: &SystemScan, _: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+    fn system_table(&self, _: &SystemScan, _: &kv::Txn) -> SqlResult<Box<dyn SystemSource>> {
         fail_as_session_required()
     }
 }

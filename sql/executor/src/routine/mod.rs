@@ -24,7 +24,7 @@ use pg::{
     column_definitions::{self, ResultColumn},
     eval::Operand,
     oid,
-    oids::{self, INLINE_CODE, PLPGSQL, SQL, object_of},
+    oids::{INLINE_CODE, PLPGSQL, SQL},
     tree::{self, Expr, Query},
     trigger_functions::{self, TriggerCall},
 };
@@ -57,7 +57,7 @@ pub fn code_statement(
     plpgsql::validate_do_block(code, parsed.source().0, catalog, session)?;
 
     // The function exists only in a catalog of this statement, layered over the session's.
-    let oid = oids::oid_of_relation(INLINE_CODE);
+    let oid = INLINE_CODE;
     let mut definition = Definition::new(INLINE_CODE);
     definition.push(Function {
         oid,
@@ -314,7 +314,7 @@ fn look_up_function(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function
 
 /// Returns whether the function is the temporary one that holds the code of a DO block.
 fn is_do_block(function: &Function) -> bool {
-    object_of(function.oid) == Some(INLINE_CODE)
+    function.oid == INLINE_CODE
 }
 
 /// Checks the EXECUTE privilege for one call. Checking once per statement would not be enough, because a function may

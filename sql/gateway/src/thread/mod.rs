@@ -135,8 +135,13 @@ impl SessionThread {
     }
 }
 
-/// Runs a future that uses an internal, short-lived session, on a `SessionThread` of its own.
+/// Runs a future that uses an internal, short-lived session, on a `SessionThread` of its own. It sees the
+/// user-defined types of the calling task.
 pub async fn drive<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
+    let future = match catalog::user_types::TypeScope::current() {
+        Some(scope) => scope.run(future).boxed(),
+        None => future.boxed(),
+    };
     SessionThread::default().run(future).await
 }
 

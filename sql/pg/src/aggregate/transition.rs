@@ -11,7 +11,7 @@ use crate::{
     catalog::{self, Aggregate},
     eval::function::Function,
     functions::{bivariate, collations},
-    oids::object_of,
+    oids::is_user_defined,
     tree,
 };
 
@@ -38,7 +38,7 @@ impl SupportFunctions {
 
 /// Returns true for a function in SQL or PL/pgSQL, which takes the collation of its call as an extra argument.
 fn takes_collation(function: u32) -> bool {
-    object_of(function).is_some() && !crate::extensions::is_native(function)
+    is_user_defined(function) && !crate::extensions::is_native(function)
 }
 
 #[derive(Clone)]
@@ -62,7 +62,7 @@ impl TransitionState {
         let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
 
         // Built-in aggregates are recomputed when a frame moves.
-        let is_user_defined = object_of(row.oid).is_some();
+        let is_user_defined = is_user_defined(row.oid);
         let moving = row.moving.as_ref().filter(|_| is_moving && is_user_defined);
         let catalog::Transition { function: forward, final_function: last, final_extra: has_extra, .. } =
             *moving.unwrap_or(&row.plain);

@@ -11,17 +11,15 @@
 //! `f(anyelement)`, and IN, NULLIF and USING have no syntax for qualifying their operator.
 //!
 //! An alias schema exists only for look-ups by name. It contains the functions and operators of one object, with
-//! their real oids.
+//! their real oids. Its own oid is the object's, which no real schema has.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::collections::BTreeSet;
 
-use crate::{SessionSnapshot, oids::MAX_OBJECTS};
+use crate::SessionSnapshot;
 
 /// The name prefix of the synthetic schemas `pg_object_<id>`. They cannot clash with a user's schema, because the
 /// prefix `pg_` is reserved.
 const PREFIX: &str = "pg_object_";
-/// The `pg_namespace.oid` of the synthetic schema `pg_object_<id>` is this number plus `id`.
-const FIRST_OID: u32 = 3_060_000_000;
 
 /// Returns the name of the synthetic schema, `pg_object_<id>`, through which stored SQL refers to an object by id.
 pub fn schema_name(id: u32) -> String {
@@ -44,22 +42,10 @@ pub fn marker(id: u32) -> String {
     format!("/*{PREFIX}{id}*/")
 }
 
-/// Returns the `pg_namespace.oid` of the synthetic schema `pg_object_<id>`.
-pub fn namespace_oid(id: u32) -> u32 {
-    FIRST_OID + id.min(MAX_OBJECTS)
-}
-
-/// If `namespace` is the oid of a synthetic schema `pg_object_<id>`, returns the `id`.
-pub fn object_of(namespace: u32) -> Option<u32> {
-    namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
-}
-
 /// An occurrence of `pg_object_<id>` in an SQL text, as a schema qualifier or inside a marker comment.
 struct AliasOccurrence {
     id: u32,
     is_marker: bool,
-    /// The byte range of the id in the SQL text.
-    digits: Range<usize>,
 }
 
 /// Returns all occurrences of `pg_object_<id>` outside string literals, in text order.
@@ -78,7 +64,7 @@ fn occurrences(text: &str) -> Vec<AliasOccurrence> {
         let Ok(id) = text[digits..end].parse() else { continue };
         let is_marker = start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/");
         if is_marker || (token == (start..end) && text[end..].starts_with('.')) {
-            occurrences.push(AliasOccurrence { id, is_marker, digits: digits..end });
+            occurrences.push(AliasOccurrence { id, is_marker });
         }
     }
 
@@ -93,15 +79,6 @@ pub fn ids(text: &str) -> BTreeSet<u32> {
 /// Returns the object ids in the `pg_object_<id>` marker comments of a stored SQL text.
 pub fn marked_ids(text: &str) -> BTreeSet<u32> {
     occurrences(text).iter().filter(|found| found.is_marker).map(|found| found.id).collect()
-}
-
-/// Replaces the object ids in a stored SQL text, for a copy of its database in which the objects have new ids.
-pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
-    let mut changed = text.to_owned();
-    for old in occurrences(text).into_iter().rev() {
-        changed.replace_range(old.digits, &new_id(old.id).to_string());
-    }
-    changed
 }
 
 impl SessionSnapshot {
@@ -130,6 +107,5 @@ mod tests {
     fn strings_and_longer_names_are_no_aliases() {
         let text = "pg_object_1.f('pg_object_2.g /*pg_object_3*/') /*pg_object_4*/ = xpg_object_5.a /*pg_object_6*/";
         assert_eq!((ids(text), marked_ids(text)), ([1, 4, 6].into(), [4, 6].into()));
-        assert_eq!(ids(&renumber(text, |id| id * 10)), [10, 40, 60].into());
     }
 }

@@ -1,45 +1,76 @@
 //! Look-ups by oid for code that has no catalog at hand: the planner, `eval`, and the input and output of values.
 //!
-//! They read the built-in rows, or else the thread's current catalog. Values are also decoded outside sessions, so a
-//! row that the current catalog lacks is searched in the catalogs that were [published](publish), the newest first.
+//! They read the built-in rows, or else the thread's current catalog, or else the catalogs of the running task's
+//! database. An oid has a meaning only within one database, so nothing of another database is ever searched.
 
 use std::{
     cell::RefCell,
-    sync::{
-        Arc, OnceLock, PoisonError, RwLock, Weak,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, OnceLock},
 };
 
 use super::{builtin, lookup::Catalog, memory::MemoryCatalog, row::*};
+use crate::oids;
 
-thread_local! {
-    /// The current catalog, with the value of [`type_generation`] when it was set.
-    static CURRENT: RefCell<Option<(Arc<dyn Catalog>, u64)>> = const { RefCell::new(None) };
+/// A thread's current catalog, with the state of the task that has set it.
+#[derive(Clone)]
+struct CurrentCatalog {
+    catalog: Arc<dyn Catalog>,
+    database: Option<u32>,
+    type_generation: u64,
 }
 
-/// The published catalogs, the oldest first.
-static PUBLISHED: RwLock<Vec<Weak<dyn Catalog>>> = RwLock::new(Vec::new());
-/// The [`Catalog::type_generation`] that was published last.
-static LAST_TYPES: AtomicU64 = AtomicU64::new(0);
-/// How often a catalog with other types than the previous one was published.
-static TYPE_CHANGES: AtomicU64 = AtomicU64::new(0);
+impl CurrentCatalog {
+    fn new(catalog: Arc<dyn Catalog>) -> Self {
+        CurrentCatalog { catalog, database: task_database(), type_generation: type_generation() }
+    }
 
-/// A callback that returns the catalog of the session that runs on this thread.
-pub type SessionCatalog = fn() -> Option<Arc<dyn Catalog>>;
+    /// Returns false if the catalog is left over from a task of another database that ran on this thread.
+    fn is_visible(&self) -> bool {
+        self.database == task_database()
+    }
+}
 
-static SESSION_CATALOG: OnceLock<SessionCatalog> = OnceLock::new();
+thread_local! {
+    static CURRENT: RefCell<Option<CurrentCatalog>> = const { RefCell::new(None) };
+}
+
+/// The callbacks that tell about the running task. Outside any database, they return nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct TaskCatalogs {
+    /// Returns the oid of the task's database.
+    pub database: fn() -> Option<u32>,
+    /// Returns the catalog that the task's session sees.
+    pub session: fn() -> Option<Arc<dyn Catalog>>,
+    /// Returns the versions of the database's catalog that are in use, the newest first.
+    pub versions: fn() -> Vec<Arc<dyn Catalog>>,
+}
+
+static TASK_CATALOGS: OnceLock<TaskCatalogs> = OnceLock::new();
+
+/// Sets the process's callbacks. Only the first call has an effect.
+pub fn set_task_catalogs(callbacks: TaskCatalogs) {
+    TASK_CATALOGS.get_or_init(|| callbacks);
+}
+
+fn task_database() -> Option<u32> {
+    (TASK_CATALOGS.get()?.database)()
+}
+
+fn session_catalog() -> Option<Arc<dyn Catalog>> {
+    (TASK_CATALOGS.get()?.session)()
+}
 
 /// Makes `catalog` the thread's current catalog, and returns the previous one.
 pub fn set_current(catalog: Option<Arc<dyn Catalog>>) -> Option<Arc<dyn Catalog>> {
-    let tagged = catalog.map(|catalog| (catalog, type_generation()));
-    CURRENT.try_with(|current| current.replace(tagged)).ok().flatten().map(|(previous, _)| previous)
+    let new = catalog.map(CurrentCatalog::new);
+    let previous = CURRENT.try_with(|current| current.replace(new)).ok().flatten();
+    previous.filter(CurrentCatalog::is_visible).map(|previous| previous.catalog)
 }
 
 /// Makes `catalog` the thread's current catalog, unless it is that already. This is cheap enough to do for each row.
 #[inline]
 pub(crate) fn keep_current(catalog: &Arc<dyn Catalog>) {
-    let is_same = |(installed, _): &(Arc<dyn Catalog>, u64)| Arc::ptr_eq(installed, catalog);
+    let is_same = |current: &CurrentCatalog| Arc::ptr_eq(&current.catalog, catalog);
     if CURRENT.try_with(|current| current.borrow().as_ref().is_some_and(is_same)) != Ok(true) {
         set_current(Some(Arc::clone(catalog)));
     }
@@ -47,63 +78,46 @@ pub(crate) fn keep_current(catalog: &Arc<dyn Catalog>) {
 
 /// Calls `work` with `catalog` as the thread's current catalog, and then restores the previous one.
 pub fn with_current<T>(catalog: &Arc<dyn Catalog>, work: impl FnOnce() -> T) -> T {
-    let previous = CURRENT.replace(Some((Arc::clone(catalog), type_generation())));
+    let previous = CURRENT.replace(Some(CurrentCatalog::new(Arc::clone(catalog))));
     let result = work();
     CURRENT.set(previous);
     result
 }
 
+fn thread_catalog() -> Option<CurrentCatalog> {
+    CURRENT.with_borrow(|current| current.as_ref().filter(|current| current.is_visible()).cloned())
+}
+
 /// Returns the thread's current catalog, or else that of its session, or else one with only the built-in objects.
 pub fn current() -> Arc<dyn Catalog> {
-    let thread_catalog = CURRENT.with_borrow(Clone::clone).map(|(catalog, _)| catalog);
-    thread_catalog.or_else(session_catalog).unwrap_or_else(MemoryCatalog::builtin)
+    thread_catalog().map(|current| current.catalog).or_else(session_catalog).unwrap_or_else(MemoryCatalog::builtin)
 }
 
 /// Returns the [`Catalog::generation`] of [`current`], without touching a reference count that threads share.
 pub(crate) fn current_generation() -> u64 {
-    let thread_generation = CURRENT.with_borrow(|installed| Some(installed.as_ref()?.0.generation()));
+    let thread_generation = CURRENT
+        .with_borrow(|current| Some(current.as_ref().filter(|current| current.is_visible())?.catalog.generation()));
     thread_generation.unwrap_or_else(|| current().generation())
 }
 
-fn session_catalog() -> Option<Arc<dyn Catalog>> {
-    SESSION_CATALOG.get().and_then(|session| session())
-}
-
-/// Returns a number that changes whenever the types or functions that the session sees change. Outside a session it
-/// changes with those of any database.
+/// Returns a number that changes whenever the types or functions that the session sees change. It is 0 outside one.
 pub fn type_generation() -> u64 {
-    // The two sources must not give the same number.
-    session_catalog()
-        .map_or_else(|| TYPE_CHANGES.load(Ordering::Acquire) * 2 + 1, |catalog| catalog.type_generation() * 2)
+    session_catalog().map_or(0, |catalog| catalog.type_generation() + 1)
 }
 
-/// Offers a catalog to all threads, for as long as it lives. `session` is asked before the published catalogs.
-pub fn publish(catalog: &Arc<dyn Catalog>, session: SessionCatalog) {
-    SESSION_CATALOG.get_or_init(|| session);
-    let mut published = PUBLISHED.write().unwrap_or_else(PoisonError::into_inner);
-    published.retain(|other| other.strong_count() > 0 && !std::ptr::addr_eq(other.as_ptr(), Arc::as_ptr(catalog)));
-    published.push(Arc::downgrade(catalog));
-    if LAST_TYPES.swap(catalog.type_generation(), Ordering::Relaxed) != catalog.type_generation() {
-        TYPE_CHANGES.fetch_add(1, Ordering::Release);
-    }
-}
-
-/// Returns the first answer of the current, the session's and the published catalogs. The current catalog is asked
-/// last if types have changed since it was set, because it may be left over from an earlier statement.
+/// Returns the first answer of the current catalog, the session's, and the other versions of its database's. The current
+/// catalog is asked last if types have changed since it was set, because it may be left over from an earlier statement.
 pub fn search<T>(find: impl Fn(&Arc<dyn Catalog>) -> Option<T>) -> Option<T> {
-    let thread_catalog = CURRENT.with_borrow(Clone::clone);
-    let is_fresh = thread_catalog.as_ref().is_some_and(|(_, generation)| *generation == type_generation());
-    let in_current = |is_due: bool| find(&thread_catalog.as_ref().filter(|_| is_due)?.0);
-    let in_published = || {
-        let published = PUBLISHED.read().unwrap_or_else(PoisonError::into_inner).clone();
-        published.iter().rev().find_map(|catalog| find(&catalog.upgrade()?))
-    };
-    in_current(is_fresh).or_else(|| find(&session_catalog()?)).or_else(in_published).or_else(|| in_current(!is_fresh))
+    let current = thread_catalog();
+    let is_fresh = current.as_ref().is_some_and(|current| current.type_generation == type_generation());
+    let in_current = |is_due: bool| find(&current.as_ref().filter(|_| is_due)?.catalog);
+    let in_versions = || (TASK_CATALOGS.get()?.versions)().iter().find_map(&find);
+    in_current(is_fresh).or_else(|| find(&session_catalog()?)).or_else(in_versions).or_else(|| in_current(!is_fresh))
 }
 
 /// Like [`search`], for the row with this oid, which is not built in.
 fn user<T>(oid: u32, find: impl Fn(&Arc<dyn Catalog>) -> Option<T>) -> Option<T> {
-    if (crate::oids::FLAREDB..crate::oids::OWN_FUNCTIONS).contains(&oid) { search(find) } else { None }
+    if oid >= oids::FLAREDB && (oid < oids::OWN_FUNCTIONS || oids::is_user_defined(oid)) { search(find) } else { None }
 }
 
 /// Returns a catalog that has the type with this oid. For a built-in type it is [`current`].

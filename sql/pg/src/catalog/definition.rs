@@ -5,15 +5,20 @@
 
 use std::sync::Arc;
 
-use super::{class, object::Address, row::*};
+use super::{class, object::Address, parts::PartOids, row::*};
+use crate::kernel::base_type::BaseType;
 
-/// The rows of one stored object or table. Their oids are in the range of its id.
+/// The rows of one stored object or table.
 #[derive(Clone, Debug, Default)]
 pub struct Definition {
     /// The id of the object or table.
     pub id: u32,
     /// The rows, in any order.
     pub rows: Vec<Row>,
+    /// The oids of an object's parts as it was loaded. After a change, see [`Definition::current_parts`].
+    pub parts: PartOids,
+    /// The functions of an extension's base type.
+    pub(crate) base_type: Option<&'static BaseType>,
 }
 
 /// The struct of a variant of [`Row`].
@@ -106,7 +111,7 @@ rows! {
 impl Definition {
     /// Creates the definition of the object with this id, without rows.
     pub fn new(id: u32) -> Self {
-        Definition { id, rows: Vec::new() }
+        Definition { id, ..Definition::default() }
     }
 
     /// Adds a row.

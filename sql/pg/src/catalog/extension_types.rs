@@ -8,13 +8,13 @@ use std::sync::{Arc, LazyLock};
 
 use rupg_types::oid;
 
-use super::{builtin, lookup::Catalog, row::*};
-use crate::oids::{self, MAX_OBJECTS, PG_CATALOG};
-
-/// The offset from a type's oid to that of its first operator.
-const FIRST_OPERATOR: u32 = 930;
-/// The offset from a type's oid to that of its first cast.
-const FIRST_CAST: u32 = 970;
+use super::{
+    builtin,
+    lookup::Catalog,
+    parts::{Part, PartOids},
+    row::*,
+};
+use crate::oids::{self, FIRST_HELPER, PG_CATALOG};
 
 /// The comparison operators, each with the end of the name of its function. `hstore` has only the first two.
 const COMPARISONS: [(&str, &str); 6] =
@@ -95,16 +95,11 @@ const CASTS: [(&str, &str, u8, &str); 50] = [
 pub(crate) const HELPERS: [&str; 8] =
     ["sort_key", "type_cast", "type_json", "fold_wide", "type_nullif", "type_greatest", "type_least", "type_replace"];
 
-/// Returns the oid of the first of [`HELPERS`]. It is in the range of an id that no object gets.
-pub(crate) fn first_helper() -> u32 {
-    oids::object_oid_range(MAX_OBJECTS - 2).start
-}
-
 /// Looks up one of the functions that lowering calls.
 pub(super) fn helper_function(function: u32) -> Option<Arc<Function>> {
     static ROWS: LazyLock<Vec<Arc<Function>>> = LazyLock::new(|| {
         let row = |(at, symbol): (u32, &str)| Function {
-            oid: first_helper() + at,
+            oid: FIRST_HELPER + at,
             name: symbol.to_owned(),
             source: symbol.to_owned(),
             language: oids::C,
@@ -115,12 +110,12 @@ pub(super) fn helper_function(function: u32) -> Option<Arc<Function>> {
         };
         (0..).zip(HELPERS).map(row).map(Arc::new).collect()
     });
-    ROWS.get(function.checked_sub(first_helper())? as usize).cloned()
+    ROWS.get(function.checked_sub(FIRST_HELPER)? as usize).cloned()
 }
 
 /// Returns true for a base type of an extension, but not for its array.
 pub fn is_base_type(row: &Type) -> bool {
-    matches!(row.kind, TypeKind::Base) && row.element == 0 && oids::object_of(row.oid).is_some()
+    matches!(row.kind, TypeKind::Base) && row.element == 0 && oids::is_user_defined(row.oid)
 }
 
 /// Returns the symbol, the name of the listed function and the right type of each operator of a base type.
@@ -146,9 +141,10 @@ fn text_operator(name: &str) -> Option<Arc<Operator>> {
     builtin::operator_for(PG_CATALOG, name, oid::TEXT, oid::TEXT)
 }
 
-/// Returns the operators of a base type. They are in its schema and in the range of its oids.
-pub fn operators(row: &Type) -> Vec<Operator> {
-    let all = (row.oid + FIRST_OPERATOR..).zip(signatures(row));
+/// Returns the operators of a base type. They are in its schema.
+pub(crate) fn operators(row: &Type, parts: &PartOids) -> Vec<Operator> {
+    let oid_for = |name: &str, right| parts.get_or_provisional(&Part::Operator(name.to_owned(), [row.oid, right], 0));
+    let all = signatures(row).into_iter().map(|signature| (oid_for(signature.0, signature.2), signature));
     let all = Vec::from_iter(all.filter_map(|(oid, (name, _, right))| Some((oid, text_operator(name)?, right))));
 
     let operator = |(oid, like, right): &(u32, Arc<Operator>, u32)| {
@@ -173,9 +169,12 @@ pub fn operators(row: &Type) -> Vec<Operator> {
 
 /// Returns the base type that an operator comes with, and the operator's position among that type's.
 fn owner(catalog: &(impl Catalog + ?Sized), operator: u32) -> Option<(Arc<Type>, usize)> {
-    let row = catalog.type_of(oids::oid_of_relation(oids::object_of(operator)?) + 1).filter(|row| is_base_type(row))?;
-    let position = operator.checked_sub(row.oid + FIRST_OPERATOR)?;
-    Some((row, position as usize))
+    if !oids::is_user_defined(operator) {
+        return None;
+    }
+    let row = catalog.type_of(catalog.owner_of(operator)?).filter(|row| is_base_type(row))?;
+    let position = catalog.definition(row.oid)?.all::<Operator>().position(|other| other.oid == operator)?;
+    Some((row, position))
 }
 
 /// Returns the memberships of a base type's operator, which are those of the operator of `text` with its name.
@@ -210,19 +209,28 @@ pub fn listed_type_functions(catalog: &dyn Catalog, row: &Type) -> TypeFunctions
     TypeFunctions { input, output, receive, send, ..row.functions }
 }
 
-/// Returns the cast between two types of which one is a base type of an extension, and the name of its function.
-fn named_cast(source: &Type, target: &Type) -> Option<(Cast, &'static str)> {
-    let is_eligible =
-        |row: &Type| is_base_type(row) || row.namespace == PG_CATALOG && oids::object_of(row.oid).is_none();
+/// Returns the casts from and to the base type with this name, each with the part that it is.
+fn casts_of(name: &str) -> impl Iterator<Item = (Part, &'static (&'static str, &'static str, u8, &'static str))> {
+    (0..).map(Part::Cast).zip(CASTS.iter().filter(move |(from, to, ..)| *from == name || *to == name))
+}
+
+/// Returns the oids of the casts of a base type: those in `stored`, or else provisional ones.
+pub(crate) fn cast_oids(name: &str, stored: &PartOids) -> PartOids {
+    casts_of(name).map(|(part, _)| (part.clone(), stored.get_or_provisional(&part))).collect()
+}
+
+/// Returns the cast between two types of which one is a base type of an extension, the name of its function, and the
+/// oid of the type that it comes with.
+fn named_cast(catalog: &(impl Catalog + ?Sized), source: &Type, target: &Type) -> Option<(Cast, &'static str, u32)> {
+    let is_eligible = |row: &Type| is_base_type(row) || row.namespace == PG_CATALOG && !oids::is_user_defined(row.oid);
     let owner = [source, target]
         .into_iter()
         .find(|row| is_base_type(row))
         .filter(|_| is_eligible(source) && is_eligible(target))?;
 
-    let owner_casts = CASTS.iter().filter(|(from, to, ..)| *from == owner.name || *to == owner.name);
-    let (oid, (.., context, function)) = (owner.oid + FIRST_CAST..)
-        .zip(owner_casts)
-        .find(|(_, cast)| (cast.0, cast.1) == (&source.name, &target.name))?;
+    let (part, (.., context, function)) =
+        casts_of(&owner.name).find(|(_, cast)| (cast.0, cast.1) == (&source.name, &target.name))?;
+    let oid = catalog.definition(owner.oid)?.parts.get(&part)?;
 
     let context = match context {
         b'i' => CoercionContext::Implicit,
@@ -230,13 +238,15 @@ fn named_cast(source: &Type, target: &Type) -> Option<(Cast, &'static str)> {
         _ => CoercionContext::Explicit,
     };
     let method = if function.is_empty() { CastMethod::Binary } else { CastMethod::InOut };
-    Some((Cast { oid, source: source.oid, target: target.oid, context, method }, function))
+    Some((Cast { oid, source: source.oid, target: target.oid, context, method }, function, owner.oid))
 }
 
 /// Looks up the cast between two different types of which one is a base type of an extension.
 pub(super) fn cast(catalog: &(impl Catalog + ?Sized), source: u32, target: u32) -> Option<Cast> {
-    oids::object_of(source.max(target)).filter(|_| source != target)?;
-    named_cast(&*catalog.type_of(source)?, &*catalog.type_of(target)?).map(|(cast, _)| cast)
+    if source == target || !(oids::is_user_defined(source) || oids::is_user_defined(target)) {
+        return None;
+    }
+    named_cast(catalog, &*catalog.type_of(source)?, &*catalog.type_of(target)?).map(|(cast, ..)| cast)
 }
 
 /// Returns the casts that `pg_cast` lists with a base type: those from it, and those from built-in types to it.
@@ -247,8 +257,7 @@ pub fn listed_casts(catalog: &dyn Catalog, row: &Type) -> Vec<Cast> {
         let source = find(from)?;
         let target = find(to)?;
 
-        let (cast, name) =
-            named_cast(&source, &target).filter(|(cast, _)| oids::object_of(cast.oid) == oids::object_of(row.oid))?;
+        let (cast, name, _) = named_cast(catalog, &source, &target).filter(|(.., owner)| *owner == row.oid)?;
         let takes_source = |function: &Arc<Function>| {
             function.input_types.first() == Some(&source.oid) && function.input_types.len() != 2
         };

@@ -72,6 +72,16 @@ pub trait Analysis {
 pub trait Catalog: Analysis + fmt::Debug + Send + Sync {
     /// Returns the user-defined object or table that has a row with this oid.
     fn definition(&self, oid: u32) -> Option<Arc<Definition>>;
+    /// Returns the id of the table, sequence or object that has this oid itself, or as an index, a constraint or
+    /// another part. It loads no definition.
+    fn owner_of(&self, oid: u32) -> Option<u32>;
+    /// Returns the id that a definition records when it names this oid: that of a secondary index or a constraint,
+    /// which can be dropped or renamed by itself, or else that of the [owner](Catalog::owner_of).
+    fn id_for_reference(&self, oid: u32) -> Option<u32>;
+    /// Returns true if this is the id of an object that is neither a table nor a sequence.
+    fn is_object(&self, id: u32) -> bool;
+    /// Returns true if the stored object `id` refers to the object `other`, directly or through further objects.
+    fn depends_on(&self, id: u32, other: u32) -> bool;
     /// Returns the user-defined objects and tables with rows that match `key`. It may return others too.
     fn definitions(&self, key: Key<'_>) -> Vec<Arc<Definition>>;
     /// Fails if a stored object that may match `key` cannot be read. Look-ups leave such an object out, so call this
@@ -99,13 +109,20 @@ pub trait Catalog: Analysis + fmt::Debug + Send + Sync {
 
     /// Looks up a schema.
     fn schema(&self, oid: u32) -> Option<Arc<Schema>> {
-        let alias = || aliases::object_of(oid).map(|id| Arc::new(Schema { oid, name: aliases::schema_name(id) }));
-        builtin::schema(oid).or_else(alias).or_else(|| by_oid(self, oid))
+        builtin::schema(oid).or_else(|| by_oid(self, oid))
+    }
+    /// Returns true if `namespace` stands for an [alias schema](aliases), and not for a real one.
+    fn is_alias_schema(&self, namespace: u32) -> bool {
+        oids::is_user_defined(namespace) && self.schema(namespace).is_none()
+    }
+    /// Looks up an [alias schema](aliases) by its name.
+    fn alias_schema_named(&self, name: &str) -> Option<Arc<Schema>> {
+        let oid = aliases::id_of_schema(name).filter(|id| self.is_alias_schema(*id))?;
+        Some(Arc::new(Schema { oid, name: aliases::schema_name(oid) }))
     }
     /// Looks up a schema by its real name. `pg_temp` and `$user` are the caller's to replace.
     fn schema_named(&self, name: &str) -> Option<Arc<Schema>> {
-        let alias = || self.schema(aliases::namespace_oid(aliases::id_of_schema(name)?));
-        builtin::schema_named(name).or_else(alias).or_else(|| by_name(self, 0, name).pop())
+        builtin::schema_named(name).or_else(|| self.alias_schema_named(name)).or_else(|| by_name(self, 0, name).pop())
     }
     /// Returns the oids of the schemas of a search path that exist, after `pg_catalog` unless the path has it.
     fn search_path(&self, schemas: &[String]) -> Vec<u32> {
@@ -327,13 +344,13 @@ fn by_oid<R: CatalogRow>(catalog: &(impl Catalog + ?Sized), oid: u32) -> Option<
 }
 
 fn by_name<R: CatalogRow>(catalog: &(impl Catalog + ?Sized), namespace: u32, name: &str) -> Vec<Arc<R>> {
-    let Some(id) = aliases::object_of(namespace) else {
+    if !catalog.is_alias_schema(namespace) {
         let definitions = catalog.definitions(Key::Name(R::CLASS, namespace, name));
         return select(&definitions, |row: &R| row.qualified_name() == (namespace, name));
-    };
+    }
 
     // An alias schema has an object's routines, operators, classes and collation. The last is found under any name.
-    let definition = catalog.definition(oids::oid_of_relation(id));
+    let definition = catalog.is_object(namespace).then(|| catalog.definition(namespace)).flatten();
     match R::CLASS {
         Collation::CLASS => select(definition.as_slice(), |_| true),
         Function::CLASS | Operator::CLASS | OperatorClass::CLASS => {

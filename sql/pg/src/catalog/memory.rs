@@ -13,7 +13,7 @@ use super::{
     builtin,
     definition::Definition,
     lookup::{Analysis, Catalog, DomainCheck, Key},
-    row::{Collation, Function, Relation, Schema, Type},
+    row::{Collation, Function, Relation, RelationKind, Schema, Type},
     session_snapshot::SessionSnapshot,
 };
 use crate::node::{Expr, Query};
@@ -59,14 +59,12 @@ impl MemoryCatalog {
 
     /// Returns the base catalog, unless the object with this oid is hidden.
     fn base_for(&self, oid: u32) -> Option<&Arc<dyn Catalog>> {
-        let id = crate::oids::object_of(oid).or_else(|| crate::oids::table_of(oid));
-        self.base.as_ref().filter(|_| !id.is_some_and(|id| self.hides(id)))
+        self.base.as_ref().filter(|base| !base.owner_of(oid).is_some_and(|id| self.hides(id)))
     }
 
     fn own(&self, oid: u32) -> Option<&Arc<Definition>> {
-        let id = crate::oids::object_of(oid);
-        let has_oid = |definition: &Definition| definition.rows.iter().any(|row| row.address().oid == oid);
-        self.definitions.iter().find(|definition| Some(definition.id) == id || has_oid(definition))
+        let has_id = self.definitions.iter().find(|definition| definition.id == oid);
+        has_id.or_else(|| self.definitions.iter().find(|definition| definition.has_oid(oid)))
     }
 
     fn analysis(&self) -> Result<&dyn Catalog> {
@@ -77,6 +75,26 @@ impl MemoryCatalog {
 impl Catalog for MemoryCatalog {
     fn definition(&self, oid: u32) -> Option<Arc<Definition>> {
         self.own(oid).cloned().or_else(|| self.base_for(oid)?.definition(oid))
+    }
+
+    fn owner_of(&self, oid: u32) -> Option<u32> {
+        self.own(oid).map(|definition| definition.id).or_else(|| self.base.as_ref()?.owner_of(oid))
+    }
+
+    fn id_for_reference(&self, oid: u32) -> Option<u32> {
+        self.own(oid).map(|definition| definition.id).or_else(|| self.base.as_ref()?.id_for_reference(oid))
+    }
+
+    fn is_object(&self, id: u32) -> bool {
+        let Some(definition) = self.definitions.iter().find(|definition| definition.id == id) else {
+            return self.base.as_ref().is_some_and(|base| base.is_object(id));
+        };
+        let relation = definition.first::<Relation>();
+        relation.is_none_or(|relation| matches!(relation.kind, RelationKind::View | RelationKind::Composite))
+    }
+
+    fn depends_on(&self, id: u32, other: u32) -> bool {
+        self.base.as_ref().is_some_and(|base| base.depends_on(id, other))
     }
 
     fn definitions(&self, key: Key<'_>) -> Vec<Arc<Definition>> {
@@ -116,6 +134,7 @@ impl Catalog for MemoryCatalog {
             self.definitions.iter().flat_map(|definition| definition.all::<Schema>()).find(|row| row.name == name);
         schema
             .cloned()
+            .or_else(|| self.alias_schema_named(name))
             .or_else(|| self.base.as_ref().map_or_else(|| builtin::schema_named(name), |base| base.schema_named(name)))
     }
 

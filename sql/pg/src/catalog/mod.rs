@@ -25,6 +25,7 @@ mod lookup;
 mod memory;
 mod object;
 pub(crate) mod partition;
+mod parts;
 mod row;
 pub mod session_snapshot;
 mod stored_sql;
@@ -37,6 +38,7 @@ pub use self::{
     lookup::{Analysis, Catalog, DomainCheck, Key},
     memory::MemoryCatalog,
     object::{Address, Dependency, DependencyKind, Object, ObjectKind},
+    parts::{Part, PartOids},
     row::*,
     stored_sql::StoredSql,
 };

@@ -3,16 +3,10 @@
 use rupg_func::Session;
 use rupg_types::Value;
 
-use super::{row::EnumLabel, type_of};
+use super::type_of;
 use crate::oids;
 
 pub use super::{base_type as below_domains, type_generation as generation};
-
-/// Returns the oid of the enum type with this object id, and its labels in order.
-pub fn labels(id: u32) -> Option<(u32, Vec<EnumLabel>)> {
-    let definition = super::search(|catalog| catalog.definition(oids::oid_of_relation(id)))?;
-    definition.all::<super::Type>().find_map(|row| Some((row.oid, row.labels()?.to_vec())))
-}
 
 /// Returns true for a domain.
 pub fn is_domain(oid: u32) -> bool {
@@ -28,8 +22,8 @@ pub fn has_constraints(oid: u32) -> bool {
 /// Returns true for a base type of an extension, and for a domain over such a type.
 pub fn is_of_extension(oid: u32) -> bool {
     let is_base = |row: &super::Type| matches!(row.kind, super::TypeKind::Base) && !row.is_array();
-    oids::object_of(oid).is_some()
-        && type_of(base_type(oid)).is_some_and(|row| oids::object_of(row.oid).is_some() && is_base(&row))
+    oids::is_user_defined(oid)
+        && type_of(base_type(oid)).is_some_and(|row| oids::is_user_defined(row.oid) && is_base(&row))
 }
 
 /// Returns true for an array type, and for a domain over one.

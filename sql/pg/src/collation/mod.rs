@@ -48,9 +48,8 @@ pub const POSIX: u32 = 951;
 pub(crate) const KEY_FUNCTION: u32 = 9940;
 /// The made-up `pg_proc.oid` of the function that computes [`Collator::add_key_prefixes`].
 pub(crate) const PREFIX_FUNCTION: u32 = KEY_FUNCTION + 1;
-/// A sort or group item with a collator has this number plus the collator's id in place of its sort function. It is
-/// above all oids.
-const FIRST_COLLATED_SORT: u32 = 3_500_000_000;
+/// A sort or group item with a collator has this number plus the collator's id in place of its sort function.
+const FIRST_COLLATED_SORT: u32 = crate::oids::COLLATED_SORTS.start;
 
 /// Tells whether the order of two values satisfies a comparison operator.
 pub type OrderTest = fn(Ordering) -> bool;
@@ -182,7 +181,10 @@ impl Collator {
 
     /// Returns the collator of an item of ORDER BY, GROUP BY, DISTINCT or a window.
     pub fn of_item(item: &SortGroup) -> Option<Collator> {
-        Collator::by_id(item.sort.checked_sub(FIRST_COLLATED_SORT)?)
+        if !crate::oids::COLLATED_SORTS.contains(&item.sort) {
+            return None;
+        }
+        Collator::by_id(item.sort - FIRST_COLLATED_SORT)
     }
 
     /// Makes an item sort and group by this collator.

@@ -132,7 +132,7 @@ fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Va
     if type_oid == oid::JSONPATH {
         value_nesting::check_jsonpath(text.as_bytes())?;
     }
-    if crate::oids::definer_of_type(type_oid).is_none() && names::kind_of(type_oid).is_none() {
+    if !crate::oids::is_user_defined(type_oid) && names::kind_of(type_oid).is_none() {
         return call_original(OID, call, arguments);
     }
 

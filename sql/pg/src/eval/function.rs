@@ -84,7 +84,7 @@ impl NativeCode {
         static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
             LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
 
-        let is_alias = oids::object_of(function.oid).is_some() && function.language == oids::INTERNAL;
+        let is_alias = oids::is_user_defined(function.oid) && function.language == oids::INTERNAL;
         let at = if is_alias {
             builtin::procs().iter().position(|row| row.lang == oids::INTERNAL && row.src == function.source)
         } else {

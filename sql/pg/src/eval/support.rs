@@ -24,7 +24,7 @@ pub fn check_expression(expr: &Expr, runtime: &Runtime<'_>) -> Result<()> {
     match &expr.kind {
         ExprKind::Case(_) | ExprKind::Coalesce(_) => return Ok(()),
         ExprKind::SubLink(link) => check_query(&link.query, runtime)?,
-        ExprKind::Func(call) if oids::object_of(call.oid).is_none() => {
+        ExprKind::Func(call) if !oids::is_user_defined(call.oid) => {
             Function::of_call(call, expr.ty, runtime)?.check_exists()?
         }
         _ => {}

@@ -44,7 +44,7 @@ use rupg_types::{Array, Record, Value, oid};
 use self::base_type::BaseType;
 use crate::{
     catalog::{self, Function, Volatility},
-    oids::{C, object_of},
+    oids::{C, is_user_defined},
     parse::parsed::{ParsedStatement, not_yet, parse},
 };
 
@@ -281,7 +281,10 @@ pub fn is_native(function: u32) -> bool {
 
 /// Returns the row of an extension's C function.
 fn native_function(function: u32) -> Option<Arc<Function>> {
-    object_of(function).and_then(|_| catalog::function(function)).filter(|row| row.language == C)
+    Some(function)
+        .filter(|oid| is_user_defined(*oid))
+        .and_then(|oid| catalog::function(oid))
+        .filter(|row| row.language == C)
 }
 
 /// Returns the symbol (`pg_proc.prosrc`) of an extension's function.

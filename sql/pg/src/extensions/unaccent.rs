@@ -11,7 +11,7 @@ use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 use super::{Extension, invalid_parameter_error, text_argument};
 use crate::{
     catalog::{self, TextSearchDictionary},
-    oids::object_of,
+    oids::is_user_defined,
     parse::parsed::not_yet,
 };
 
@@ -32,7 +32,7 @@ pub const OPTIONS: &str = "rules = 'unaccent'";
 
 /// Returns whether a dictionary has the template `unaccent`, which is the only one that is not built in.
 pub fn is_unaccent_dictionary(dictionary: &TextSearchDictionary) -> bool {
-    object_of(dictionary.template).is_some()
+    is_user_defined(dictionary.template)
 }
 
 /// Validates the options of a new dictionary, and returns their stored form. Fails with 22023 for a missing or unknown

@@ -31,7 +31,9 @@ const TEXT_CONCAT: (u32, u32) = (1258, 654);
 /// Returns the called function if it may be inlined: LANGUAGE SQL, no SECURITY DEFINER or SET, and executable by the
 /// user.
 fn inlinable_function(call: &Func, runtime: &Runtime<'_>) -> Option<Arc<Function>> {
-    crate::oids::object_of(call.oid)?;
+    if !crate::oids::is_user_defined(call.oid) {
+        return None;
+    }
     catalog::function(call.oid).filter(|function| {
         function.language == SQL
             && !function.options.is_security_definer

@@ -21,7 +21,7 @@ pub(crate) fn may_print(function: u32, result: u32, types: &[u32]) -> bool {
     let is_pseudo_type =
         |type_oid: &u32| catalog::type_of(*type_oid).is_some_and(|row| matches!(row.kind, TypeKind::Pseudo));
     let takes_any_type = || catalog::function(function).is_some_and(|row| row.input_types.iter().any(is_pseudo_type));
-    oids::object_of(function).is_none()
+    !oids::is_user_defined(function)
         && (result == oid::CSTRING || matches!(result, oid::TEXT | oid::JSON | oid::JSONB) && takes_any_type())
         && types.iter().any(|type_oid| may_be_replaced(*type_oid))
 }
@@ -35,7 +35,7 @@ fn may_be_replaced(type_oid: u32) -> bool {
 }
 
 fn system_fields(type_oid: u32) -> Option<Arc<catalog::Relation>> {
-    if oids::definer_of_type(type_oid).is_some() {
+    if oids::is_user_defined(type_oid) {
         return None;
     }
     catalog::fields(type_oid)

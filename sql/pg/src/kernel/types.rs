@@ -130,7 +130,7 @@ pub fn register_type(type_oid: u32) {
     }
 }
 
-fn catalog_generations() -> (u64, u64) {
+pub(super) fn catalog_generations() -> (u64, u64) {
     (catalog::current_generation(), catalog::type_generation())
 }
 

@@ -14,7 +14,7 @@ use crate::{
         collations,
         operators::{Strategy, order_class},
     },
-    oids::object_of,
+    oids::is_user_defined,
     tree::Expr,
 };
 
@@ -86,7 +86,7 @@ impl PartitionBounds {
             hash_functions: key.parts.iter().map(|part| part.hash_function).collect(),
             partitions: Vec::new(),
             bounds: Vec::new(),
-            is_comparable: key.parts.iter().all(|part| object_of(part.class).is_none()),
+            is_comparable: key.parts.iter().all(|part| !is_user_defined(part.class)),
             is_hashed,
         };
 

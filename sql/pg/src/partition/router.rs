@@ -154,6 +154,7 @@ fn check_violation_error(table: &Relation, message: String, detail: String, runt
     let schema = runtime.catalog().schema(table.namespace).map(|schema| schema.name.clone()).unwrap_or_default();
     let error = Error::new(SqlState::CHECK_VIOLATION, message).with_detail(detail);
     let error = error.with_object(Object::Schema, schema).with_object(Object::Table, table.name.clone());
-    let redaction = oids::id_of(table.oid).map_or(Redaction::SUPERUSERS_ONLY, Redaction::for_table);
+    let redaction =
+        if oids::is_user_defined(table.oid) { Redaction::for_table(table.oid) } else { Redaction::SUPERUSERS_ONLY };
     redaction.attach_to(error)
 }

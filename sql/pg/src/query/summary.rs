@@ -8,7 +8,7 @@ use crate::{
     Column, Statement,
     catalog::Catalog,
     extensions,
-    oids::{is_system, object_of},
+    oids::{is_system, is_user_defined},
     tree::{self, Expr, ExprKind, LockStrength, Query, Target, Volatility, visit_exprs, visit_queries},
 };
 
@@ -129,7 +129,7 @@ impl Statement {
 
     /// Returns whether the statement calls user-defined functions other than the C functions of extensions.
     pub fn calls_users(&self) -> bool {
-        self.functions.iter().any(|oid| object_of(*oid).is_some() && !extensions::is_native(*oid))
+        self.functions.iter().any(|oid| is_user_defined(*oid) && !extensions::is_native(*oid))
     }
 
     /// Returns whether the statement has a built-in function or SQL/JSON that is not IMMUTABLE. The operator `text ||

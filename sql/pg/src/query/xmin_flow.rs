@@ -29,7 +29,7 @@ impl Statement {
     /// transaction ids to compare them with.
     pub fn check_xmin_uses(&self, runtime: &Runtime<'_>) -> Result<()> {
         let is_in_sql = |oid: &u32| self.catalog.function(*oid).is_some_and(|function| function.language == oids::SQL);
-        if !self.functions.iter().filter(|oid| oids::object_of(**oid).is_some()).any(is_in_sql) && !self.reads_xmin() {
+        if !self.functions.iter().filter(|oid| oids::is_user_defined(**oid)).any(is_in_sql) && !self.reads_xmin() {
             return Ok(());
         }
 
@@ -265,7 +265,7 @@ impl TaintAnalysis<'_> {
         let mut result = vec![taints.contains(&true)];
         if self.call_results.contains_key(&key)
             || self.depth == MAX_CALL_DEPTH
-            || !(oids::object_of(call.oid).is_some() || result[0])
+            || !(oids::is_user_defined(call.oid) || result[0])
         {
             return Some(self.call_results.get(&key).cloned().unwrap_or(result));
         }

@@ -14,7 +14,6 @@ use catalog::{
 use pg::{
     collation::Collator,
     eval,
-    oids::oid_of,
     operators::{Strategy, is_same, order_class},
     partition::PartitionBounds,
     tree::{BoolOp, Expr, ExprKind},
@@ -90,7 +89,7 @@ impl TablePlanner {
             Some(_) if *only => InheritanceNode::Inherited(Vec::new()),
             None if !only && !table.family.children.is_empty() => {
                 let mut members = Vec::new();
-                for oid in catalog.names().family(oid_of(table.id)) {
+                for oid in catalog.names().family(table.id) {
                     let table = catalog.table(oid)?;
                     members.push(hierarchy.prepare_member(catalog, table)?);
                 }
@@ -154,7 +153,7 @@ impl SharedScanProperties {
             return Ok(InheritanceNode::Stored(StoredTable::new(catalog, table, columns, statistics)));
         }
 
-        let bounds = catalog.names().partition_bounds(oid_of(table.id))?;
+        let bounds = catalog.names().partition_bounds(table.id)?;
         let bounds = bounds.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))?;
         let mut keys = bounds.keys.clone();
         for key in &mut keys {

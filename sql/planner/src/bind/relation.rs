@@ -187,9 +187,7 @@ impl Binder<'_, '_> {
                 Some(SystemRelation::Table { oid: relation.oid, schema, name: row.name.clone() })
             })
         } else {
-            pg::oids::id_of(relation.oid)
-                .and_then(|id| self.state.request.catalog.sequence(id).cloned())
-                .map(SystemRelation::Sequence)
+            self.state.request.catalog.sequence(relation.oid).cloned().map(SystemRelation::Sequence)
         };
         let system = system.ok_or_else(|| SqlError::unsupported(format_args!("reading \"{}\"", relation.name)))?;
         if relation.tablesample.is_some() {
@@ -216,8 +214,16 @@ impl Binder<'_, '_> {
         let target = self.state.new_target(&alias);
         let columns = registers.into_iter().zip(names).collect();
         let is_through_view = relation.permissions.check_as.is_some();
-        let scan =
-            SystemScan { relation: system, is_through_view, alias, target, columns, key: None, filter: Vec::new() };
+        let scan = SystemScan {
+            relation: system,
+            is_through_view,
+            alias,
+            target,
+            columns,
+            keys: Vec::new(),
+            is_visible_only: false,
+            filter: Vec::new(),
+        };
         Ok((JoinTree::System(scan), scope))
     }
 

@@ -127,7 +127,7 @@ fn add_relation(
     let family = BTreeSet::from_iter(state.request.statement.catalog().family(relation.oid));
     let mut members = Vec::new();
     for scan in scans.iter().filter(|_| table.family.has_others_rows()) {
-        let oid = oids::oid_of(scan.table.id);
+        let oid = scan.table.id;
         if family.contains(&oid) && !members.contains(&oid) {
             tables.entry(oid).or_insert_with(|| entry(&scan.table, Vec::new()));
             members.push(oid);
@@ -165,7 +165,7 @@ fn parameterize_invariant(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
 fn is_invariant(expr: &Expr) -> bool {
     use pg::tree::ExprKind::{Agg, CaseTest, CurrentOf, Grouping, SubColumn, SubLink, Var, Window};
     let varies = match &expr.kind {
-        ExprKind::Func(call) => call.retset || (oids::object_of(call.oid).is_some() && tree::behaviour(expr).1),
+        ExprKind::Func(call) => call.retset || (oids::is_user_defined(call.oid) && tree::behaviour(expr).1),
         kind => matches!(
             kind,
             Var(_) | SubLink(_) | SubColumn(_) | Agg(_) | Window(_) | Grouping(_) | CaseTest | CurrentOf(_)

@@ -90,7 +90,7 @@ pub fn calls_users_for_each_row(plan: &Plan) -> bool {
 fn repeats_user_call(node: &Node, restarts: bool) -> bool {
     let calls_users = |expr: &Expr| {
         let call = expr.find(0, &mut |part, _| match &part.kind {
-            ExprKind::Func(call) => pg::oids::object_of(call.oid),
+            ExprKind::Func(call) => pg::oids::is_user_defined(call.oid).then_some(()),
             _ => None,
         });
         call.is_some()

@@ -221,7 +221,7 @@ impl TableEstimate {
             // Treat a user-defined operator here as unsafe to evaluate. The `behaviour` check below would miss it.
             ExprKind::ScalarArrayOp { func, .. }
             | ExprKind::Distinct { equal: func, .. }
-            | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),
+            | ExprKind::NullIf { equal: func, .. } => pg::oids::is_user_defined(func),
             _ => as_column(expr).is_some_and(|column| self.column(column).is_none()),
         };
 

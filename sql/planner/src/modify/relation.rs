@@ -10,7 +10,7 @@ use catalog::{
 };
 use pg::{
     WriteKind,
-    oids::{object_of, oid_of},
+    oids::is_user_defined,
     tree::{self, MergeCommand, OnConflict, Volatility, Write},
 };
 use table::{expression::Check, write::locking::unique_columns};
@@ -30,9 +30,7 @@ pub(super) fn member_tables<'a>(
     descends: bool,
 ) -> impl Iterator<Item = (u32, Table)> + use<'a> {
     let all = if descends { state.request.catalog.descendants(table.id) } else { vec![table] };
-    all.into_iter()
-        .filter(|table| table.family.partitioned_by.is_none())
-        .map(|table| (oid_of(table.id), Arc::clone(table)))
+    all.into_iter().filter(|table| table.family.partitioned_by.is_none()).map(|table| (table.id, Arc::clone(table)))
 }
 
 /// Resolves the target of a write. Fails with 42809 for a materialized view and 0A000 for a system table.
@@ -124,7 +122,7 @@ pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
         let (volatility, asks) =
             tree::function(*oid).map_or((Volatility::Volatile, true), |function| (function.volatility, function.asks));
         let is_volatile = volatility == Volatility::Volatile;
-        let is_users = asks && object_of(*oid).is_some();
+        let is_users = asks && is_user_defined(*oid);
         effects.is_volatile |= is_volatile;
         effects.calls_users |= is_users;
         effects.is_observed |= is_volatile && is_users;
@@ -163,7 +161,7 @@ pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> Sq
             continue;
         }
 
-        let member = relation.member(oid_of(table.id))?;
+        let member = relation.member(table.id)?;
         effects.is_observed |= member.target.checks.iter().any(Check::sees_writes);
         for operation in ROW_OPERATIONS.into_iter().filter(|operation| may_move || does(*operation)) {
             let triggers = member.triggers(operation);

@@ -62,7 +62,9 @@ pub(super) fn call_rows(state: &PlannerState, expr: &Expr) -> f64 {
         _ => None,
     };
 
-    let declared = pg::oids::object_of(call.oid).and_then(|_| state.request.statement.catalog().function(call.oid));
+    let declared = Some(call.oid)
+        .filter(|oid| pg::oids::is_user_defined(*oid))
+        .and_then(|oid| state.request.statement.catalog().function(oid));
     declared.map(|function| f64::from(function.options.rows)).or(row_count).unwrap_or(UNKNOWN_ROWS).max(1.0)
 }
 

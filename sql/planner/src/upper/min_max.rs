@@ -58,7 +58,7 @@ pub(super) fn choose_min_max_plan(
 fn as_extremum(call: &Expr) -> Option<(&Expr, bool)> {
     let ExprKind::Agg(call) = &call.kind else { return None };
     let ([argument], None, []) = (&call.args[..], &call.filter, &call.order[..]) else { return None };
-    let name = tree::function(call.oid).filter(|_| pg::oids::object_of(call.oid).is_none())?.name;
+    let name = tree::function(call.oid).filter(|_| !pg::oids::is_user_defined(call.oid))?.name;
     (matches!(name, "min" | "max") && !pg::operators::is_row_type(argument.ty)).then_some((argument, name == "max"))
 }
 

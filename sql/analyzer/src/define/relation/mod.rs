@@ -17,7 +17,7 @@ use pg::{
         CatalogRow, Definition, Key, PG_CONSTRAINT, PG_REWRITE, PG_STATISTIC_EXT, PG_TRIGGER, Relation, RelationKind,
         Rule, Statistics, StoredSql, Trigger,
     },
-    oids::{self, object_of},
+    oids,
     tree::Expr,
 };
 
@@ -94,7 +94,7 @@ pub(super) fn target(definer: &mut Definer<'_>, node: &Node) -> Result<Option<u3
     };
     check_not_system(&relation)?;
 
-    Ok(object_of(match node {
+    Ok(Some(match node {
         Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_RULE => {
             rule::renamed(&definer.analyzer, &relation, rename.subname.as_deref().unwrap_or_default())?
         }

@@ -4,7 +4,6 @@ use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{CmdType, Node, RuleStmt},
     catalog::{Definition, PG_REWRITE, Relation, RelationKind, Rule, RuleEvent, StoredSql, View},
-    oids::{self, object_of},
 };
 
 use super::{
@@ -76,7 +75,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
         }
     }
 
-    definition.push(Rule { oid: oids::oid_of_relation(definition.id), ..rule });
+    definition.push(Rule { oid: definition.id, ..rule });
     Ok(definition)
 }
 
@@ -139,7 +138,10 @@ fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt
     }
 
     let mut definition = Definition::clone(required(analyzer.catalog.definition(view.oid).as_deref())?);
-    view::set_rows(&mut definition, Relation { view: Some(View { query: sql, rule: stored.rule }), ..view.clone() });
+    view::replace_rows(
+        &mut definition,
+        Relation { view: Some(View { query: sql, rule: stored.rule }), ..view.clone() },
+    );
     Ok(definition)
 }
 
@@ -155,7 +157,7 @@ pub(super) fn find(analyzer: &Analyzer<'_>, table: &Relation, name: &str) -> Res
 /// Like [`find`], for ALTER RULE.
 pub(super) fn renamed(analyzer: &Analyzer<'_>, table: &Relation, name: &str) -> Result<u32> {
     let oid = find(analyzer, table, name)?;
-    if object_of(oid) == object_of(table.oid) {
+    if table.view.as_ref().is_some_and(|view| view.rule == oid) {
         Err(invalid("renaming an ON SELECT rule is not allowed"))
     } else {
         Ok(oid)
@@ -204,7 +206,7 @@ pub(super) fn write(writer: &mut Writer<'_>, rule: &Rule) -> Result<()> {
     let deparser = Deparser::stored(writer.new).analysed_under(old);
 
     writer.identify(ObjectKind::Rule, now.namespace, &rule.name)?;
-    writer.stored.object.rule_of = oids::table_of(table.oid);
+    writer.stored.object.rule_of = writer.table_id(table.oid);
     writer.push(deparser.rule_definition(rule)?);
 
     let address = Address::new(PG_REWRITE, rule.oid);

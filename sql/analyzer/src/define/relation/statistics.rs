@@ -6,7 +6,6 @@ use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{CreateStatsStmt, Node},
     catalog::{Definition, PG_NAMESPACE, PG_STATISTIC_EXT, Relation, RelationKind, Statistics, StoredSql},
-    oids::{self, object_of},
     tree::Expr,
 };
 
@@ -48,12 +47,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
     }
     check_not_system(&table)?;
 
-    let mut row = Statistics {
-        oid: definer.first_oid(),
-        relation: table.oid,
-        namespace: table.namespace,
-        ..Statistics::default()
-    };
+    let mut row =
+        Statistics { oid: definer.id, relation: table.oid, namespace: table.namespace, ..Statistics::default() };
     if let Some((name, qualifiers)) = written.split_last() {
         row.namespace = definer.creation_namespace(qualifiers.last().copied())?;
         row.name = (*name).to_owned();
@@ -212,7 +207,7 @@ pub(super) fn target(definer: &mut Definer<'_>, name: &[&str], missing_ok: bool)
             definer.notice(skipping(format!("statistics object \"{}\" does not exist", name.join("."))));
             Ok(None)
         }
-        statistics => Ok(object_of(statistics?.oid)),
+        statistics => Ok(Some(statistics?.oid)),
     }
 }
 
@@ -255,7 +250,8 @@ pub(super) fn write(writer: &mut Writer<'_>, row: &Statistics) -> Result<()> {
 
     let name = writer.identify(ObjectKind::Statistics, row.namespace, &row.name)?;
     let mut used = column_addresses(&table, &row.columns);
-    writer.stored.object.tables.extend(oids::table_of(table.oid));
+    let table_id = writer.table_id(table.oid);
+    writer.stored.object.tables.extend(table_id);
     if used.is_empty() {
         used.push(Address::relation(table.oid));
     }

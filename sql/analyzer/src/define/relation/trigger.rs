@@ -7,9 +7,10 @@ use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{AlterTableType, CreateTrigStmt, Node},
     catalog::{
-        Definition, PG_CONSTRAINT, PG_PROC, PG_TRIGGER, Relation, RelationKind, StoredSql, Trigger, TriggerConstraint,
+        Definition, PG_CONSTRAINT, PG_PROC, PG_TRIGGER, Part, Relation, RelationKind, StoredSql, Trigger,
+        TriggerConstraint,
     },
-    oid, oids,
+    oid,
     tree::Expr,
 };
 
@@ -74,9 +75,9 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateTrigStmt) -> Resu
         check_columns(&table, &trigger.columns)?;
     }
 
-    trigger.oid = oids::oid_of_relation(definition.id);
+    trigger.oid = definition.id;
     trigger.constraint = create.isconstraint.then(|| TriggerConstraint {
-        oid: trigger.oid + 1,
+        oid: definer.part_oid(&Part::Constraint),
         referenced: referenced.map_or(0, |table| table.oid),
         is_deferrable: create.deferrable,
         is_deferred: create.initdeferred,
@@ -327,7 +328,7 @@ pub(super) fn write(writer: &mut Writer<'_>, trigger: &Trigger) -> Result<()> {
     let updated = column_addresses(&table, &trigger.columns);
 
     writer.identify(ObjectKind::Trigger, now.namespace, &trigger.name)?;
-    writer.stored.object.rule_of = oids::table_of(table.oid);
+    writer.stored.object.rule_of = writer.table_id(table.oid);
     writer.depend(address, DependencyKind::Auto, [Address::relation(table.oid)]);
     writer.depend(
         address,

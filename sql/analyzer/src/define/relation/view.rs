@@ -4,10 +4,10 @@ use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{AlterTableCmd, AlterTableType, DefElem, List, Node, ObjectType, RangeVar, ViewCheckOption, ViewStmt},
     catalog::{
-        Attribute, Definition, PG_COLLATION, PG_NAMESPACE, PG_REWRITE, PG_TYPE, Relation, RelationKind, StoredSql,
-        Type, TypeKind, View,
+        Attribute, Definition, PG_COLLATION, PG_NAMESPACE, PG_REWRITE, PG_TYPE, Part, Relation, RelationKind,
+        StoredSql, Type, TypeKind, View,
     },
-    oids::{self, object_of},
+    oids,
     tree::{Query, visit_queries},
 };
 
@@ -23,8 +23,6 @@ use crate::{
 
 /// The most columns that a view may have.
 const MAX_COLUMNS: usize = 1600;
-/// The distance from the oid of a view to that of its rule `_RETURN`.
-const RULE_OFFSET: u32 = 3;
 /// The start of the names of the views in `information_schema` that stand for materialized views and policies.
 const INTERNAL_PREFIX: &str = "flaredb_";
 
@@ -34,11 +32,16 @@ pub(super) fn check_is_view(relation: &Relation) -> Result<()> {
 }
 
 /// Replaces the rows of a view's definition, but for its comments.
-pub(super) fn set_rows(definition: &mut Definition, view: Relation) {
+pub(super) fn replace_rows(definition: &mut Definition, view: Relation) {
+    let array = definition.get::<Type>(view.row_type).map_or_else(oids::provisional, |row| row.array);
+    set_rows(definition, view, array);
+}
+
+/// Like [`replace_rows`], with the oid for the array of the row type.
+fn set_rows(definition: &mut Definition, view: Relation, array: u32) {
     definition.retain::<Relation>(|_| false);
     definition.retain::<Type>(|_| false);
     let row_type = Type::new(view.row_type, view.namespace, &view.name, TypeKind::Composite(view.oid));
-    let array = oids::row_type_array(view.oid);
     definition.push(view);
     definition.push_with_array(Type { array, ..row_type });
 }
@@ -105,10 +108,12 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
         }
     }
 
-    view.oid = oids::oid_of_relation(definition.id);
-    view.row_type = oids::row_type(view.oid);
-    view.view = Some(View { rule: view.oid + RULE_OFFSET, query: sql });
-    set_rows(&mut definition, view);
+    view.oid = definition.id;
+    let [array, row_type, rule] = [Part::Array, Part::RowType, Part::Rule]
+        .map(|part| definition.parts.get(&part).unwrap_or_else(|| definer.part_oid(&part)));
+    view.row_type = row_type;
+    view.view = Some(View { rule, query: sql });
+    set_rows(&mut definition, view, array);
     Ok(definition)
 }
 
@@ -127,10 +132,10 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
     }
 
     let catalog = definer.analyzer.catalog;
+    let is_temporary = |row: std::sync::Arc<Relation>| definer.schema_name(row.namespace).starts_with("pg_temp_");
     let mut reads_temporary = false;
     visit_queries(query, &mut |query| {
-        reads_temporary |=
-            query.relations.iter().any(|read| catalog.relation(read.oid).is_some_and(|row| row.is_temporary()));
+        reads_temporary |= query.relations.iter().any(|read| catalog.relation(read.oid).is_some_and(is_temporary));
     });
     if reads_temporary && target.relpersistence != b't' {
         let message = format!("view \"{name}\" will be a temporary view");
@@ -325,7 +330,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             view.name = name;
         }
     }
-    set_rows(definition, view);
+    replace_rows(definition, view);
     Ok(())
 }
 
@@ -406,13 +411,15 @@ pub(super) fn write(writer: &mut Writer<'_>, view: &Relation) -> Result<()> {
     let row_type = Address::new(PG_TYPE, view.row_type);
     writer.depend(address, DependencyKind::Normal, [Address::new(PG_NAMESPACE, view.namespace)]);
     writer.depend(row_type, DependencyKind::Internal, [address]);
-    writer.depend(Address::new(PG_TYPE, oids::row_type_array(view.oid)), DependencyKind::Internal, [row_type]);
+    let array = required(writer.new.type_of(view.row_type).as_deref())?.array;
+    writer.depend(Address::new(PG_TYPE, array), DependencyKind::Internal, [row_type]);
     writer.depend(rule, DependencyKind::Internal, [address]);
     writer.depend(rule, DependencyKind::Normal, references::of_query(&**old, &query, None));
 
     for (number, column) in (1..).zip(&view.columns) {
         let used = [Address::new(PG_TYPE, column.ty), Address::new(PG_COLLATION, column.collation)];
-        let used = used.into_iter().filter(|used| object_of(used.oid).is_some());
+        // The rule has the dependency on a table whose row type a column has.
+        let used = Vec::from_iter(used.into_iter().filter(|used| writer.table_id(used.oid).is_none()));
         writer.depend(Address { column: number, ..address }, DependencyKind::Normal, used);
         if let Some(default) = &column.default {
             let value = analyzer.stored(default, |analyzer| analyze_default(analyzer, column, default.node()?))?;

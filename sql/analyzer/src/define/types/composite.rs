@@ -80,10 +80,10 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
             .with_detail("System catalog modifications are currently disallowed."));
     }
 
-    let oid = definer.first_oid();
+    let oid = definer.id;
     let mut definition = Definition::new(definer.id);
-    let row_type = oids::row_type(oid);
-    let array = oids::row_type_array(oid);
+    let array = definer.part_oid(&Part::Array);
+    let row_type = definer.part_oid(&Part::RowType);
     definition.push_with_array(Type { array, ..Type::new(row_type, namespace, name, TypeKind::Composite(oid)) });
     definition.push(Relation {
         oid,
@@ -100,7 +100,7 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
 
 /// Returns whether a value of the type `ty` is or contains one of the type `target`.
 fn contains(catalog: &dyn Catalog, ty: u32, target: u32) -> bool {
-    let Some(row) = catalog.type_of(ty).filter(|_| oids::definer_of_type(ty).is_some()) else { return false };
+    let Some(row) = catalog.type_of(ty).filter(|_| oids::is_user_defined(ty)) else { return false };
     let fields = row.relation().and_then(|oid| catalog.relation(oid));
     let inner = [
         Some(row.element),

@@ -71,13 +71,8 @@ fn default(definer: &mut Definer<'_>, name: &str, domain: &Domain, node: &Node) 
     definer.bound(&value).map(Some)
 }
 
-/// Adds a CHECK or NOT NULL constraint to the domain with this oid and name.
-fn add_constraint(
-    definer: &mut Definer<'_>,
-    (oid, name): (u32, &str),
-    domain: &mut Domain,
-    constraint: &Constraint,
-) -> Result<()> {
+/// Adds a CHECK or NOT NULL constraint to the domain with this name.
+fn add_constraint(definer: &mut Definer<'_>, name: &str, domain: &mut Domain, constraint: &Constraint) -> Result<()> {
     let is_taken = |name: &str| domain.constraints.iter().any(|other| other.name == name);
     let constraint_name = match constraint.conname.as_deref() {
         Some(written) if is_taken(written) => {
@@ -103,7 +98,7 @@ fn add_constraint(
         None => None,
     };
 
-    let oid = domain.constraints.iter().map(|other| other.oid).fold(oid, u32::max) + 1;
+    let oid = definer.part_oid(&Part::DomainConstraint(constraint_name.clone()));
     domain.constraints.push(DomainConstraint {
         oid,
         name: constraint_name,
@@ -184,10 +179,10 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
         }
     }
 
-    let array = definer.first_oid();
-    let oid = definer.first_oid() + 1;
+    let array = definer.part_oid(&Part::Array);
+    let oid = definer.id;
     for clause in clauses.iter().filter(|clause| matches!(clause.contype, C::CONSTR_CHECK | C::CONSTR_NOTNULL)) {
-        add_constraint(definer, (oid, name), &mut domain, clause)?;
+        add_constraint(definer, name, &mut domain, clause)?;
     }
 
     let mut definition = Definition::new(definer.id);
@@ -204,7 +199,7 @@ fn parts(definition: &mut Definition) -> Result<(u32, &str, &mut Domain)> {
 }
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterDomainStmt) -> Result<()> {
-    let (oid, name, domain) = parts(definition)?;
+    let (_, name, domain) = parts(definition)?;
     let written = names(&alter.typeName).join(".");
     let constraint = alter.name.as_deref().unwrap_or_default();
     let at = domain.constraints.iter().position(|other| other.name == constraint);
@@ -216,7 +211,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
             domain.default = default(definer, name, domain, node).map_err(|error| error.with_position(None))?;
         }
         (Action::AD_SetNotNull, ..) if domain.is_not_null() => {}
-        (Action::AD_SetNotNull, ..) => add_constraint(definer, (oid, name), domain, &not_null)?,
+        (Action::AD_SetNotNull, ..) => add_constraint(definer, name, domain, &not_null)?,
         (Action::AD_DropNotNull, ..) => domain.constraints.retain(|other| other.check.is_some()),
         (_, Some(Node::Constraint(mark)), _) if definer.is_loading() => {
             let marked = domain.constraints.iter_mut().filter(|other| Some(&*other.name) == mark.conname.as_deref());
@@ -225,7 +220,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
             }
         }
         (_, Some(Node::Constraint(new)), _) if new.contype == C::CONSTR_NOTNULL && domain.is_not_null() => {}
-        (_, Some(Node::Constraint(new)), _) => add_constraint(definer, (oid, name), domain, new)?,
+        (_, Some(Node::Constraint(new)), _) => add_constraint(definer, name, domain, new)?,
         (_, _, None) => {
             let error = undefined(format!("constraint \"{constraint}\" of domain \"{written}\" does not exist"));
             definer.skip_if(alter.missing_ok, error)?;

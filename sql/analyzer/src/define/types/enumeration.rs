@@ -1,12 +1,13 @@
 //! Enum types (manual, 8.7).
 //!
-//! As in PostgreSQL, labels with even oids are in the order of their oids. The labels of CREATE TYPE take the even
-//! oids, and a later one takes the next oid that keeps this rule.
+//! The stored statement lists the labels in their order. Their oids and sort orders are stored as the type's parts.
+
+use std::collections::BTreeSet;
 
 use pg::{
     Error, Result, SqlState,
     ast::{AlterEnumStmt, CreateEnumStmt},
-    catalog::{Definition, EnumLabel, Type, TypeKind},
+    catalog::{Definition, EnumLabel, Part, Type, TypeKind},
     oids,
 };
 
@@ -23,46 +24,43 @@ use crate::{
 /// The most bytes of a label.
 const MAX_LABEL: usize = 63;
 
-fn check_label(label: &str, oid: u32, id: u32) -> Result<()> {
+fn check_label(label: &str) -> Result<()> {
     if label.len() > MAX_LABEL {
         return Err(Error::new(SqlState::INVALID_NAME, format!("invalid enum label \"{label}\""))
             .with_detail(format!("Labels must be {MAX_LABEL} bytes or less.")));
     }
-    if oids::object_of(oid) == Some(id) {
-        Ok(())
-    } else {
-        Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another label of this enum type"))
-    }
+    Ok(())
 }
 
 pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateEnumStmt) -> Result<Definition> {
     let (namespace, name) = super::creation_name(definer, &names(&create.typeName))?;
-    let first = definer.first_oid();
-    let mut labels = Vec::<EnumLabel>::new();
-    for (number, label) in (1..).zip(names(&create.vals)) {
-        let oid = first + 2 * number;
-        if !definer.is_loading() {
-            check_label(label, oid, definer.id)?;
-            if labels.iter().any(|other| other.label == label) {
-                let detail = format!("Key (enumtypid, enumlabel)=({}, {label}) already exists.", first + 1);
-                return Err(duplicate_key_with_detail("pg_enum_typid_label_index", detail));
-            }
+    let id = definer.id;
+    let array = definer.part_oid(&Part::Array);
+
+    let stored = definer.stored.map(|stored| stored.parts.labels()).unwrap_or_default();
+    let mut labels = Vec::new();
+    let mut texts = BTreeSet::new();
+    for (at, label) in names(&create.vals).into_iter().enumerate() {
+        check_label(label)?;
+        if !texts.insert(label) {
+            let detail = format!("Key (enumtypid, enumlabel)=({id}, {label}) already exists.");
+            return Err(duplicate_key_with_detail("pg_enum_typid_label_index", detail));
         }
-        labels.push(EnumLabel { oid, sort_order: number as f32, label: label.to_owned() });
+        let (sort_order, oid) = stored.get(at).copied().unwrap_or_else(|| ((at + 1) as f32, oids::provisional()));
+        labels.push(EnumLabel { oid, sort_order, label: label.to_owned() });
     }
 
-    let mut definition = Definition::new(definer.id);
-    definition.push_with_array(Type { array: first, ..Type::new(first + 1, namespace, name, TypeKind::Enum(labels)) });
+    let mut definition = Definition::new(id);
+    definition.push_with_array(Type { array, ..Type::new(id, namespace, name, TypeKind::Enum(labels)) });
     Ok(definition)
 }
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterEnumStmt) -> Result<()> {
-    let id = definition.id;
-    let Some(Type { oid, kind: TypeKind::Enum(labels), .. }) = definition.all_mut::<Type>().next() else {
+    let Some(Type { kind: TypeKind::Enum(labels), .. }) = definition.all_mut::<Type>().next() else {
         return Err(Error::internal("an altered enum has no labels"));
     };
     let new = alter.newVal.as_deref().unwrap_or_default();
-    check_label(new, *oid, id)?;
+    check_label(new)?;
 
     let place = |label: &str| {
         let at = labels.iter().position(|other| other.label == label);
@@ -80,15 +78,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
     let neighbor = alter.newValNeighbor.as_deref().map(place).transpose()?;
     let at = neighbor.map_or(labels.len(), |at| at + usize::from(alter.newValIsAfter));
 
-    let next = labels.iter().map(|label| label.oid).max().unwrap_or(*oid) + 1;
-    let is_before_even = labels[at..].iter().any(|label| label.oid.is_multiple_of(2));
-    let oid = next + u32::from(next.is_multiple_of(2) && is_before_even);
-    if !definer.is_loading() {
-        check_label(new, oid, id)?;
-    }
-
     let sort_order = sort_order(labels, at);
-    labels.insert(at, EnumLabel { oid, sort_order, label: new.to_owned() });
+    labels.insert(at, EnumLabel { oid: oids::provisional(), sort_order, label: new.to_owned() });
     Ok(())
 }
 
@@ -112,17 +103,7 @@ fn sort_order(labels: &mut [EnumLabel], at: usize) -> f32 {
     }
 }
 
-/// Writes the labels in the order of their oids, which they then get again.
-pub(super) fn write(writer: &mut Writer<'_>, name: &str, oid: u32, labels: &[EnumLabel]) {
-    let mut by_oid = Vec::from_iter(labels.iter().enumerate());
-    by_oid.sort_by_key(|(_, label)| label.oid);
-    let count = (0..).zip(&by_oid).take_while(|(number, (_, label))| label.oid == oid + 1 + 2 * number).count();
-    let first = Vec::from_iter(by_oid[..count].iter().map(|(_, label)| literal(&label.label)));
-    writer.push(format!("CREATE TYPE {name} AS ENUM ({})", first.join(", ")));
-
-    for (at, label) in &by_oid[count..] {
-        let next = labels[*at..].iter().find(|other| other.oid < label.oid);
-        let place = next.map_or_else(String::new, |next| format!(" BEFORE {}", literal(&next.label)));
-        writer.push(format!("ALTER TYPE {name} ADD VALUE {}{place}", literal(&label.label)));
-    }
+pub(super) fn write(writer: &mut Writer<'_>, name: &str, labels: &[EnumLabel]) {
+    let labels = Vec::from_iter(labels.iter().map(|label| literal(&label.label)));
+    writer.push(format!("CREATE TYPE {name} AS ENUM ({})", labels.join(", ")));
 }

@@ -1,14 +1,6 @@
 //! User-defined types: enums, composite types, domains, ranges, and the base types of extensions.
 //!
-//! Stored values hold the oids of types and labels, so their places within an object's range are fixed:
-//!
-//! ```text
-//!   enum        array, type, labels
-//!   domain      array, type, constraints
-//!   composite   relation, array, type
-//!   range       array, multirange, its array, type, five constructors, cast
-//! ```
-//!
+//! The id of a composite type's object is the oid of its relation. That of any other is the oid of the declared type.
 //! The first type in a definition is the declared one.
 
 pub(super) mod composite;
@@ -48,9 +40,9 @@ fn creation_name<'n>(definer: &Definer<'_>, parts: &[&'n str]) -> Result<(u32, &
 /// Loads the `CREATE TYPE name` by which the script of an extension declares a base type.
 pub(super) fn create_base(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Definition> {
     let (namespace, name) = definer.creation_name(&names(&create.defnames))?;
-    if definer.is_loading()
+    if let Some(stored) = definer.stored
         && let Some(definition) =
-            pg::extensions::base_type::definition(&**definer.catalog(), definer.id, namespace, name)
+            pg::extensions::base_type::definition(&**definer.catalog(), definer.id, stored.parts, namespace, name)
     {
         return Ok(definition);
     }
@@ -151,7 +143,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     }
 
     match &row.kind {
-        TypeKind::Enum(labels) => enumeration::write(writer, &name, row.oid, labels),
+        TypeKind::Enum(labels) => enumeration::write(writer, &name, labels),
         TypeKind::Domain(domain) => domain::write(writer, &name, row, domain)?,
         TypeKind::Range(range) => range::write(writer, definition, row, range)?,
         TypeKind::Composite(relation) => {

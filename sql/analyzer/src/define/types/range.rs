@@ -8,7 +8,7 @@ use pg::{
     ast::{CreateRangeStmt, List, Node},
     catalog::*,
     oid,
-    oids::object_of,
+    oids::is_user_defined,
 };
 
 use crate::{
@@ -102,7 +102,7 @@ fn check_supported(definer: &Definer<'_>, range: &Range) -> Result<()> {
         let row = require_row(catalog.type_of(catalog.base_type(ty, -1).0))?;
         if row.is_array() {
             parts.push((row.element, collation));
-        } else if row.kind_code() == b'b' && object_of(row.oid).is_some() {
+        } else if row.kind_code() == b'b' && is_user_defined(row.oid) {
             return Err(not_yet(&format!("a range of type {}", row.name)));
         } else if has_locale(collation) {
             return Err(not_yet("a range type over texts in the order of a locale")
@@ -117,7 +117,7 @@ fn check_supported(definer: &Definer<'_>, range: &Range) -> Result<()> {
         );
     }
 
-    if object_of(range.class).is_some() {
+    if is_user_defined(range.class) {
         return Err(not_yet("a range type with a user-defined operator class"));
     }
     Ok(())
@@ -147,8 +147,9 @@ fn original_name<'n>(definer: &Definer<'_>, parts: &[&'n str]) -> Result<(u32, &
 
 pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Result<Definition> {
     let (namespace, name) = original_name(definer, &names(&create.typeName))?;
-    let first = definer.first_oid();
-    let range = Range { multirange: first + 1, ..read(definer, &create.params)? };
+    let [array, multirange, multirange_array] =
+        [Part::Array, Part::Multirange, Part::MultirangeArray].map(|part| definer.part_oid(&part));
+    let range = Range { multirange, ..read(definer, &create.params)? };
 
     let default_name = multirange_name(name);
     let (multi_namespace, multi_name) = match options::last(&create.params, &["multirange_type_name"]) {
@@ -171,17 +172,12 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
 
     let is_wide = require_row(definer.catalog().type_of(range.subtype))?.layout.align == b'd';
     let layout = TypeLayout { align: if is_wide { b'd' } else { b'i' }, ..TypeLayout::default() };
-    let oid = first + 3;
-    let multirange = range.multirange;
+    let oid = definer.id;
     let subtype = range.subtype;
     let mut definition = Definition::new(definer.id);
+    definition.push_with_array(Type { array, layout, ..Type::new(oid, namespace, name, TypeKind::Range(range)) });
     definition.push_with_array(Type {
-        array: first,
-        layout,
-        ..Type::new(oid, namespace, name, TypeKind::Range(range))
-    });
-    definition.push_with_array(Type {
-        array: first + 2,
+        array: multirange_array,
         layout,
         ..Type::new(multirange, multi_namespace, multi_name, TypeKind::Multirange(oid))
     });
@@ -191,10 +187,11 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
         (oid, "range_constructor3", &[subtype, subtype, oid::TEXT]),
         (multirange, "multirange_constructor0", &[]),
         (multirange, "multirange_constructor1", &[oid]),
-        (multirange, "multirange_constructor2", &[first]),
+        (multirange, "multirange_constructor2", &[array]),
     ];
-    for (function, (result, source, types)) in (oid + 1..).zip(constructors) {
-        let (mode, variadic) = if types == [first] { (ArgumentMode::Variadic, oid) } else { (ArgumentMode::In, 0) };
+    let functions = [0, 1, 2, 3, 4].map(|at| definer.part_oid(&Part::Constructor(at)));
+    for (function, (result, source, types)) in functions.into_iter().zip(constructors) {
+        let (mode, variadic) = if types == [array] { (ArgumentMode::Variadic, oid) } else { (ArgumentMode::In, 0) };
         definition.push(Function {
             oid: function,
             name: if result == oid { name } else { multi_name }.to_owned(),
@@ -214,8 +211,8 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
     }
 
     let context = CoercionContext::Explicit;
-    let method = CastMethod::Function(oid + 4);
-    definition.push(Cast { oid: oid + 6, source: oid, target: multirange, context, method });
+    let method = CastMethod::Function(functions[3]);
+    definition.push(Cast { oid: definer.part_oid(&Part::Cast(0)), source: oid, target: multirange, context, method });
     Ok(definition)
 }
 
@@ -257,7 +254,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition, row: &Type
         );
     }
     for cast in definition.all::<Cast>() {
-        let constructor = Address::new(PG_PROC, cast.oid - 2);
+        let CastMethod::Function(constructor) = cast.method else { continue };
+        let constructor = Address::new(PG_PROC, constructor);
         writer.depend(
             Address::new(PG_CAST, cast.oid),
             DependencyKind::Internal,

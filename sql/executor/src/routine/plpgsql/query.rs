@@ -348,7 +348,7 @@ fn may_look_up_catalog(statement: &Statement) -> bool {
     // Be conservative: count each SQL function, and each mutable built-in that is named like a catalog function or
     // takes an oid.
     let is_lookup = |oid: &u32| match statement.catalog().function(*oid) {
-        Some(function) if oids::object_of(*oid).is_some() => function.language == SQL,
+        Some(function) if oids::is_user_defined(*oid) => function.language == SQL,
         Some(function) => {
             let has_prefix = ["pg_", "has_"].iter().any(|prefix| function.name.starts_with(prefix));
             function.volatility != Volatility::Immutable && (has_prefix || function.input_types.contains(&oid::OID))

@@ -10,7 +10,7 @@ use crate::{catalog::row::*, collation, hash::FastMap, oids, relations};
 
 /// The row type of a system relation has this oid plus the relation's, unless PostgreSQL fixes its oid. The domains of
 /// `information_schema` have the first of these oids, which no relation needs.
-const FIRST_SYSTEM_TYPE: u32 = 900_000;
+const FIRST_SYSTEM_TYPE: u32 = oids::SYSTEM_TYPES.start;
 /// The distance from the oid of such a type to that of its array type.
 const ARRAY_OFFSET: u32 = 50_000;
 /// `pg_type.oid` of `pg_statistic[]`, the type of `pg_statistic_ext_data.stxdexpr`.
@@ -136,7 +136,7 @@ pub fn common_type(oid: u32) -> Option<&'static Arc<Type>> {
 pub fn type_of(oid: u32) -> Option<Arc<Type>> {
     let system = || SYSTEM_TYPES.by_oid.get(&oid).map(|at| Arc::clone(&SYSTEM_TYPES.rows[*at]));
     match oid {
-        STATISTIC_ROWS | FIRST_SYSTEM_TYPE..1_000_000 => system(),
+        _ if oid == STATISTIC_ROWS || oids::SYSTEM_TYPES.contains(&oid) => system(),
         ..oids::FIRST_USER => common_type(oid).cloned().or_else(|| static_type(oid)),
         _ => None,
     }

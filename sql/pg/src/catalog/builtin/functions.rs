@@ -58,7 +58,7 @@ pub fn function(oid: u32) -> Option<Arc<Function>> {
         LazyLock::new(|| positions(builtin::procs().iter().map(|row| row.oid)));
 
     match oid {
-        oids::OWN_FUNCTIONS.. => own_function(oid),
+        oids::OWN_FUNCTIONS.. if !oids::is_user_defined(oid) => own_function(oid),
         oids::FIRST_USER.. => None,
         _ if later_function(oid) => None,
         _ => match POSITIONS.get(&oid).copied() {

@@ -65,11 +65,6 @@ pub enum RelationKind {
 }
 
 impl Relation {
-    /// Returns true if the relation is in a temporary schema.
-    pub fn is_temporary(&self) -> bool {
-        crate::oids::is_temporary_schema(self.namespace)
-    }
-
     /// Returns the position and the column with this name.
     pub fn column_named(&self, name: &str) -> Option<(i16, &Attribute)> {
         (1..).zip(&self.columns).find(|(_, column)| column.name == name)

@@ -172,7 +172,7 @@ fn sort_group_items(query: &mut Query) -> impl Iterator<Item = &mut SortGroup> {
 
 /// Returns true if values of the type may contain values of an extension-defined type.
 fn has_extension_type(type_oid: u32) -> bool {
-    if oids::definer_of_type(type_oid).is_none() {
+    if !oids::is_user_defined(type_oid) {
         return matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY);
     }
     find_through_domains(type_oid).is_some()

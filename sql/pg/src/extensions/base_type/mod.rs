@@ -16,20 +16,18 @@ pub(crate) use crate::kernel::{
     forms,
 };
 use crate::{
-    catalog::{self, Catalog, Definition, Type, TypeKind, extension_types},
+    catalog::{self, Catalog, Definition, Part, PartOids, Type, TypeKind, extension_types},
     collation::{self, LetterRules},
-    kernel,
     node::{Expr, ExprKind},
-    oids,
 };
 
 /// Returns the rows that `CREATE TYPE name` makes in an extension's script: the type, its array and its operators.
 /// Returns `None` if no extension has such a base type.
-pub fn definition(catalog: &dyn Catalog, id: u32, namespace: u32, name: &str) -> Option<Definition> {
+pub fn definition(catalog: &dyn Catalog, id: u32, parts: &PartOids, namespace: u32, name: &str) -> Option<Definition> {
     let base = super::ALL.iter().flat_map(|extension| extension.types).find(|base| base.name == name)?;
-    let array = oids::oid_of_relation(id);
+    let array = parts.get_or_provisional(&Part::Array);
     let text = catalog::type_of(rupg_types::oid::TEXT)?;
-    let mut row = Type { array, functions: text.functions, ..Type::new(array + 1, namespace, name, TypeKind::Base) };
+    let mut row = Type { array, functions: text.functions, ..Type::new(id, namespace, name, TypeKind::Base) };
 
     if base.is_text {
         row.category = text.category;
@@ -45,10 +43,11 @@ pub fn definition(catalog: &dyn Catalog, id: u32, namespace: u32, name: &str) ->
     }
 
     let rules = LetterRules::of_collation(catalog.default_collation().rules);
-    kernel::base_type::install(row.oid, super::citext::variant_for_rules(base, rules));
-
     let mut definition = Definition::new(id);
-    let operators = extension_types::operators(&row);
+    definition.base_type = Some(super::citext::variant_for_rules(base, rules));
+    definition.parts = extension_types::cast_oids(name, parts);
+
+    let operators = extension_types::operators(&row, parts);
     definition.push_with_array(row);
     for operator in operators {
         definition.push(operator);

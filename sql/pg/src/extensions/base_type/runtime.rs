@@ -8,7 +8,6 @@ use rupg_func::Call;
 use rupg_types::{Array, Value, oid};
 
 use crate::{
-    catalog::extension_types::first_helper,
     extensions::{NativeFunction, int_argument, text_argument},
     kernel::{
         base_type::{BaseType, Cast, find_through_arrays, find_through_domains},
@@ -69,7 +68,7 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, NativeFunction); 18] = [
 impl HelperFunction {
     /// Returns the helper function's `pg_proc` oid, which comes from a reserved range that no real object uses.
     pub(super) fn oid(self) -> u32 {
-        first_helper() + self as u32
+        crate::oids::FIRST_HELPER + self as u32
     }
 
     /// Builds a call of this function with the result type `result_type`.

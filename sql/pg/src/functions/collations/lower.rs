@@ -26,7 +26,7 @@ use crate::{
         overrides,
     },
     node::{Aggref, Expr, ExprKind, Func, FuncForm},
-    oids::{OWN_FUNCTIONS, PLPGSQL, SQL, object_of},
+    oids::{OWN_FUNCTIONS, PLPGSQL, SQL, is_user_defined},
     parse::{parsed::not_yet, regex_locale},
 };
 
@@ -46,7 +46,7 @@ const SUBSTRING_SEARCHES: [&str; 7] =
 /// Returns the number of parameters of a user-defined function whose body is a string. Returns `None` for other
 /// functions: a parsed body had its collations fixed at creation.
 pub(super) fn string_body_arity(function: u32, catalog: &dyn Catalog) -> Option<usize> {
-    let definition = object_of(function).and_then(|_| catalog.function(function))?;
+    let definition = Some(function).filter(|oid| is_user_defined(*oid)).and_then(|oid| catalog.function(oid))?;
     let is_string = matches!(definition.language, SQL | PLPGSQL) && definition.sql_body.is_none();
     (is_string && definition.kind == FunctionKind::Function).then_some(definition.input_types.len())
 }
@@ -127,7 +127,7 @@ impl CollatedOperation<'_> {
             ExprKind::Func(call) => return self.rewrite_call(call),
             ExprKind::Distinct { equal: function, operator, args, .. }
             | ExprKind::ScalarArrayOp { func: function, operator, args, .. } => {
-                if object_of(*function).is_some() && !extensions::is_native(*function) && self.has_non_default_order() {
+                if is_user_defined(*function) && !extensions::is_native(*function) && self.has_non_default_order() {
                     return Err(not_yet("a user-defined operator in this place under another collation"));
                 }
                 self.check_pattern(*function)?;
@@ -174,7 +174,7 @@ impl CollatedOperation<'_> {
 
     /// Returns the collation to pass to the functions of an aggregate, if it is user-defined and needs one.
     fn aggregate_collation(&self, function: u32) -> Option<Collation> {
-        let row = object_of(function).and_then(|_| self.catalog.aggregate(function))?;
+        let row = Some(function).filter(|oid| is_user_defined(*oid)).and_then(|oid| self.catalog.aggregate(oid))?;
         let is_routine = |function_oid: u32| string_body_arity(function_oid, self.catalog).is_some();
         self.inputs.collation().filter(|_| {
             self.has_non_default_order() && (is_routine(row.plain.function) || is_routine(row.plain.final_function))

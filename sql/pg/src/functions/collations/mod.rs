@@ -21,7 +21,7 @@ use crate::{
     collation::{C, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
     functions::overrides,
     node::{Expr, ExprKind, Func, Query},
-    oids::{self, OWN_FUNCTIONS, object_of},
+    oids::{self, OWN_FUNCTIONS, is_user_defined},
     parse::regex_locale,
 };
 
@@ -31,21 +31,19 @@ pub use pass::ExprCollation;
 
 /// `pg_proc.oid` of `pg_collation_for`, which implements COLLATION FOR.
 const COLLATION_FOR: u32 = 3162;
-/// An SQL function is analysed and cached for the types of its arguments. So a call passes its collation as an extra
-/// argument with a made-up type: this oid plus that of a predefined collation, or plus the id of a user-defined one.
-const PREDEFINED_TYPES: u32 = 3_070_000_000;
-const USER_TYPES: u32 = 3_080_000_000;
 
+/// An SQL function is analysed and cached for the types of its arguments. So a call passes its collation as an extra
+/// argument with a made-up type. That of a user-defined collation is its own oid, which no type has.
 fn collation_to_type(collation: u32) -> u32 {
-    object_of(collation).map_or(PREDEFINED_TYPES + collation, |id| USER_TYPES + id)
+    if is_user_defined(collation) { collation } else { oids::COLLATION_TYPES.start + collation }
 }
 
 fn type_to_collation(type_oid: u32) -> Option<u32> {
-    match type_oid {
-        PREDEFINED_TYPES..USER_TYPES => Some(type_oid - PREDEFINED_TYPES),
-        USER_TYPES.. if type_oid - USER_TYPES < oids::MAX_OBJECTS => Some(oids::oid_of_relation(type_oid - USER_TYPES)),
-        _ => None,
+    if oids::COLLATION_TYPES.contains(&type_oid) {
+        return Some(type_oid - oids::COLLATION_TYPES.start);
     }
+    let may_be_collation = is_user_defined(type_oid) && crate::catalog::type_of(type_oid).is_none();
+    may_be_collation.then(|| crate::catalog::collation(type_oid)).flatten().map(|_| type_oid)
 }
 
 /// For a call of a user-defined function, returns the argument types without the one that [`apply_to_query`] added, and the oid

@@ -15,7 +15,7 @@ use crate::{
     extensions::base_type,
     functions::collations::values::{is_row, scalar_type},
     node::{Aggref, CastForm, Expr, ExprKind, Query, Relation, SetOp, SetTree, SortGroup, SubLinkKind, Var},
-    oids::{FIRST_USER, object_of},
+    oids::{FIRST_USER, is_user_defined},
     parse::parsed::not_yet,
 };
 
@@ -287,7 +287,7 @@ impl<'a> CollationPass<'a> {
             };
         }
 
-        let is_routine = matches!(&expr.kind, ExprKind::Func(call) if object_of(call.oid).is_some());
+        let is_routine = matches!(&expr.kind, ExprKind::Func(call) if is_user_defined(call.oid));
         let is_opaque = is_routine && matches!(inputs, ExprCollation::Container(_));
         Ok(self.result(marked, type_oid, if is_opaque { ExprCollation::None } else { inputs }))
     }

@@ -43,8 +43,9 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     let Some(row) = builtin::proc_by_oid(function) else { return text_search::call(function, call, arguments) };
 
     let is_filter = |oid: u32| {
-        crate::oids::object_of(oid)
-            .and_then(|_| catalog.text_search_dictionary(oid))
+        Some(oid)
+            .filter(|oid| crate::oids::is_user_defined(*oid))
+            .and_then(|oid| catalog.text_search_dictionary(oid))
             .is_some_and(|row| unaccent::is_unaccent_dictionary(&row))
     };
 

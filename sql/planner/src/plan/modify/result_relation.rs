@@ -124,7 +124,7 @@ impl ResultRelation {
     /// triggers are looked up in `names`, which must describe the same version of the table.
     pub fn prepare(&self, table: &Table, names: &Arc<dyn Catalog>) -> SqlResult<ResultTable> {
         let named_table = self.table.as_ref().unwrap_or(table);
-        let oid = pg::oids::oid_of(table.id);
+        let oid = table.id;
         let positions =
             named_table.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
 

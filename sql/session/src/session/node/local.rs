@@ -9,11 +9,12 @@ use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::Format,
+    user_types::TypeScope,
 };
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{backend::Backend, thread::SessionThread};
 
-use crate::session::{Session, Step};
+use crate::session::{Session, StatementDescription, Step};
 
 /// A [`Session`] bundled with its [`SessionThread`], so that callers need not manage the thread themselves.
 ///
@@ -23,12 +24,14 @@ pub struct LocalSession {
     session: Option<Box<Session>>,
     backend: Arc<Backend>,
     thread: SessionThread,
+    types: TypeScope,
 }
 
 impl LocalSession {
     pub(crate) fn new(session: Session) -> Self {
         let backend = Arc::clone(session.backend());
-        LocalSession { session: Some(Box::new(session)), backend, thread: SessionThread::default() }
+        let types = TypeScope::new(backend.database.id);
+        LocalSession { session: Some(Box::new(session)), backend, thread: SessionThread::default(), types }
     }
 
     /// Makes the session run only while one of its methods is being polled. On a single-threaded runtime, sessions then
@@ -44,13 +47,11 @@ impl LocalSession {
         method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
     ) -> SqlResult<T> {
         let mut session = self.session.take().ok_or_else(session_ended_error)?;
-        let (result, session) = self
-            .thread
-            .run(async move {
-                let result = method(&mut session).await.inspect_err(|error| session.count_error(error));
-                (result, session)
-            })
-            .await;
+        let call = async move {
+            let result = method(&mut session).await.inspect_err(|error| session.count_error(error));
+            (result, session)
+        };
+        let (result, session) = self.thread.run(self.types().run(call)).await;
         self.session = Some(session);
         result
     }
@@ -60,6 +61,11 @@ impl LocalSession {
         &self.backend
     }
 
+    /// Returns the user-defined types that the session sees.
+    pub fn types(&self) -> TypeScope {
+        self.types.clone()
+    }
+
     /// Returns the sequential round trips of all statements so far; see [`kv::critical_path`].
     pub fn sequential_round_trips(&self) -> u64 {
         self.thread.sequential_round_trips()
@@ -67,12 +73,12 @@ impl LocalSession {
 
     /// Handles a Query message; see [`Session::simple`].
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
-        self.session.as_mut().ok_or_else(session_ended_error)?.simple(sql).await
+        self.types().run(self.session.as_mut().ok_or_else(session_ended_error)?.simple(sql)).await
     }
 
     /// Handles a Parse message; see [`Session::parse`].
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        self.session.as_mut().ok_or_else(session_ended_error)?.parse(name, sql, param_oids).await
+        self.types().run(self.session.as_mut().ok_or_else(session_ended_error)?.parse(name, sql, param_oids)).await
     }
 
     /// Handles a Bind message; see [`Session::bind`].
@@ -84,11 +90,14 @@ impl LocalSession {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<()> {
-        self.session
-            .as_mut()
-            .ok_or_else(session_ended_error)?
-            .bind(portal, statement, param_formats, params, result_formats)
-            .await
+        let types = self.types();
+        let session = self.session.as_mut().ok_or_else(session_ended_error)?;
+        types.run(session.bind(portal, statement, param_formats, params, result_formats)).await
+    }
+
+    /// Handles a Describe message for a statement; see [`Session::describe_statement`].
+    pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
+        self.types().run(self.session.as_mut().ok_or_else(session_ended_error)?.describe_statement(name)).await
     }
 
     /// Handles an Execute message; see [`Session::execute`].
@@ -100,7 +109,11 @@ impl LocalSession {
 
     /// Returns the next protocol response; see [`Session::next`].
     pub async fn next(&mut self) -> SqlResult<Option<Step>> {
-        self.call_session_method(|session| session.next()).await
+        let mut step = self.call_session_method(|session| session.next()).await?;
+        if let Some(Step::Rows(batch)) = &mut step {
+            batch.set_type_scope(self.types());
+        }
+        Ok(step)
     }
 
     /// Handles a Sync message; see [`Session::sync`].

@@ -28,6 +28,7 @@ impl StatementPreparer<'_> {
     pub(crate) fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
         let type_of = |oid: &u32| {
             PgType::from_oid(*oid)
+                .filter(|_| !pg::oids::is_user_defined(*oid) || pg::catalog::type_of(*oid).is_some())
                 .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
         };
         let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;

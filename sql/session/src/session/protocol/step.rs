@@ -6,6 +6,7 @@ use bytes::{BufMut, BytesMut};
 use catalog::{
     error::SqlResult,
     types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text, values},
+    user_types::TypeScope,
 };
 use copy_format::CopyMessages;
 use interchange::{Encoder, RecordBatch};
@@ -73,22 +74,36 @@ pub struct RowBatch {
     shape: Arc<RowShape>,
     row_count: usize,
     data: RowData,
+    /// The user-defined types of the session, if the batch is read outside its task.
+    type_scope: Option<TypeScope>,
 }
 
 impl RowBatch {
     /// Creates a batch from `rows` rows of datums, stored row after row.
     pub fn from_datums(shape: Arc<RowShape>, rows: usize, datums: Vec<Datum>) -> Self {
         debug_assert_eq!(datums.len(), rows * shape.types.len());
-        RowBatch { shape, row_count: rows, data: RowData::Datums(datums) }
+        RowBatch { shape, row_count: rows, data: RowData::Datums(datums), type_scope: None }
     }
 
     pub(crate) fn from_stored_rows(shape: Arc<RowShape>, rows: StoredRows) -> Self {
-        RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows) }
+        RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows), type_scope: None }
     }
 
     pub(crate) fn from_record_batch(batch: RecordBatch, types: Vec<ColumnType>, settings: FormatSettings) -> Self {
         let shape = Arc::new(RowShape { types, settings });
-        RowBatch { shape, row_count: batch.num_rows(), data: RowData::Columns(batch) }
+        RowBatch { shape, row_count: batch.num_rows(), data: RowData::Columns(batch), type_scope: None }
+    }
+
+    /// Lets a task outside the session read the batch's values of user-defined types.
+    pub(crate) fn set_type_scope(&mut self, scope: TypeScope) {
+        self.type_scope = Some(scope);
+    }
+
+    fn with_types<T>(&self, work: impl FnOnce() -> T) -> T {
+        match &self.type_scope {
+            Some(scope) => scope.call(work),
+            None => work(),
+        }
     }
 
     /// Returns the columnar engine's batch, if the rows are one.
@@ -130,7 +145,7 @@ impl RowBatch {
             RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
             RowData::Columns(batch) => RowData::Columns(std::mem::replace(batch, batch.slice(0, at)).slice(at, rest)),
         };
-        RowBatch { shape: Arc::clone(&self.shape), row_count: rest, data }
+        RowBatch { shape: Arc::clone(&self.shape), row_count: rest, data, type_scope: self.type_scope.clone() }
     }
 
     /// Returns a copy of `count` rows from `at` on. The range must be within the batch.
@@ -141,7 +156,7 @@ impl RowBatch {
             RowData::Stored(rows) => RowData::Stored(rows.slice(at..at + count)),
             RowData::Columns(batch) => RowData::Columns(batch.slice(at, count)),
         };
-        RowBatch { shape: Arc::clone(&self.shape), row_count: count, data }
+        RowBatch { shape: Arc::clone(&self.shape), row_count: count, data, type_scope: self.type_scope.clone() }
     }
 
     /// About how many bytes of memory the rows take.
@@ -155,6 +170,10 @@ impl RowBatch {
 
     /// Returns the value at this row and column. `row` must be less than [`RowBatch::len`].
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
+        self.with_types(|| self.read_datum(row, column))
+    }
+
+    fn read_datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         match &self.data {
             RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),
             RowData::Stored(rows) => rows.datum(row, column),
@@ -169,6 +188,10 @@ impl RowBatch {
     ///
     /// As in a Bind message, `formats` is empty (all text), has one element for all columns, or one per column.
     pub fn encode_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
+        self.with_types(|| self.write_row(row, formats, out))
+    }
+
+    fn write_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
         let width = self.shape.types.len();
         out.put_i16(width as i16);
 
