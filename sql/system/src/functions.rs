@@ -131,12 +131,12 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     }),
     ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
     ("pg_is_other_temp_schema", |names, a| {
-        let others = oids::temporary_schemas(&names.0).into_iter().filter(|schema| *schema != names.own_temp_schema());
-        Ok(Datum::Bool(others.into_iter().any(|schema| Some(oids::temporary(schema)) == as_oid(&a[0]))))
+        let schema = as_oid(&a[0]).and_then(|oid| names.0.temporary_schema_name(oid));
+        let own_schema = names.own_temp_schema();
+        Ok(Datum::Bool(schema.is_some_and(|name| name != own_schema && name != catalog::toast::temporary_schema(own_schema))))
     }),
     ("pg_my_temp_schema", |names, _| {
-        let temporary_schema = Some(names.own_temp_schema()).filter(|schema| !schema.is_empty());
-        Ok(Datum::Oid(temporary_schema.map_or(0, oids::temporary)))
+        Ok(Datum::Oid(names.0.temporary_schema_oid(names.own_temp_schema()).unwrap_or(0)))
     }),
     ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("pg_operator_is_visible", |names, a| Ok(names.is_visible_as(pg::oid::REGOPERATOR, &a[0]))),

@@ -1,12 +1,13 @@
 //! `pg_shdepend`: the uses of roles as owners, grantees or targets of policies, in all databases.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     Address, CatalogSnapshot,
     access::Class,
     error::SqlResult,
     name::PG_CATALOG,
+    role::LAST_SYSTEM_OID,
     system_table::{SystemTable, int4, oid, text},
 };
 use pg::catalog::PG_SUBSCRIPTION;
@@ -43,10 +44,6 @@ pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
 
 /// Returns each object that uses a role, with the role and the letter of `deptype`.
 fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str)>> {
-    let roles = Vec::from_iter(
-        snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > catalog::role::LAST_SYSTEM_OID),
-    );
-
     let mut uses = Vec::new();
     for (object, protection) in snapshot.protected() {
         let addresses = match object.class {
@@ -56,7 +53,7 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
             _ => snapshot.addresses_of(&object)?,
         };
 
-        for role in roles.iter().copied().filter(|role| protection.mentions(*role)) {
+        for role in protection.roles() {
             let lists = protection.acl.iter().map(|acl| (&0, acl)).chain(&protection.columns);
             let granted = lists.filter(|(_, acl)| role != protection.owner && acl.mentions(role));
             let kinds = granted.map(|(column, _)| (*column, "a")).chain((role == protection.owner).then_some((0, "o")));
@@ -69,7 +66,8 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
     }
 
     for (oid, _, default) in pg_default_acl::entries(snapshot) {
-        for role in roles.iter().copied().filter(|role| default.role == *role || default.acl.mentions(*role)) {
+        let listed = default.acl.items.iter().flat_map(|item| [item.grantee, item.grantor]);
+        for role in BTreeSet::from_iter(listed.chain([default.role]).filter(|role| *role > LAST_SYSTEM_OID)) {
             uses.push((Address::new(pg_default_acl::CLASS, oid), role, if default.role == role { "o" } else { "a" }));
         }
     }

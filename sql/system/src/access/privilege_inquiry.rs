@@ -208,7 +208,7 @@ fn is_own_view(argument: &Datum) -> bool {
 fn resolve_object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResult<Option<Securable>> {
     let Datum::Text(name) = argument else {
         let oid = oid_argument(argument);
-        let temporary = || oids::temporary_schemas(catalog).into_iter().find(|schema| oids::temporary(schema) == oid);
+        let temporary = || catalog.temporary_schema_name(oid);
         return Ok(match class {
             Class::Database => catalog.database_by_id(oid).map(Securable::database),
             Class::Schema => catalog.securable(oid).or_else(|| catalog.securable_schema(temporary()?).ok()),

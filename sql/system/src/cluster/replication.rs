@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    oids,
     role::READ_ALL_STATS,
     system_table::{SystemTable, int4, text, truth},
     types::Datum,

@@ -51,7 +51,10 @@ fn empty_table(view: View) -> SystemTable {
 /// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
 pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
     let names_tables = matches!(view, View::Regions | View::Jobs | View::Locks | View::PgLocks);
-    let tables: &[Table] = &if names_tables { catalog.tables().cloned().collect() } else { Vec::new() };
+    let mut tables: Vec<Table> = if names_tables { catalog.tables().cloned().collect() } else { Vec::new() };
+    tables.sort_unstable_by_key(|table| table.storage_id);
+    let tables = tables.as_slice();
+
     let pd = &**client.pd();
     let mut rows = empty_table(view);
 
@@ -176,14 +179,11 @@ fn hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the table whose key range contains `key`.
+/// Returns the table whose key range contains `key`. `tables` are ordered by storage id.
 pub(super) fn table_containing_key<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table> {
-    let head: [u8; 8] = key.get(..8)?.try_into().ok()?;
-    let (space, storage) = head.split_at(4);
-    let word = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap_or_default());
-    let space = word(space);
-    let storage = word(storage);
-    tables.iter().find(|t| space == keyspace::SQL_KEYSPACE && t.storage_id == storage)
+    let range = |table: &Table| keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id);
+    let following = tables.partition_point(|table| range(table).start[..] <= *key);
+    tables[..following].last().filter(|table| range(table).contains(key))
 }
 
 /// Formats a key as its columns' values, if the current user may read them.
@@ -211,10 +211,10 @@ fn add_region_row(
 
     // The names of all tables that overlap the region, in key order.
     let whole = KeyRange::from(range.clone());
-    let inside = |t: &&Table| keyspace::table_range(keyspace::SQL_KEYSPACE, t.storage_id).intersect(&whole).is_some();
-    let mut overlapping_tables: Vec<_> = tables.iter().filter(inside).collect();
-    overlapping_tables.sort_by_key(|t| t.storage_id);
-    let names: Vec<_> = overlapping_tables.into_iter().map(|t| t.shown_name()).collect();
+    let range_of = |table: &Table| keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id);
+    let first = tables.partition_point(|table| range_of(table).end <= whole.start);
+    let overlapping_tables = tables[first..].iter().take_while(|table| range_of(table).intersect(&whole).is_some());
+    let names = Vec::from_iter(overlapping_tables.map(|table| table.shown_name()));
 
     let RegionPlacement { policy, violations } = status.placement.as_deref().cloned().unwrap_or_default();
     let index = table.filter(|_| range.start_key.len() >= keyspace::PREFIX_LEN).and_then(|t| {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, oids,
+    CatalogSnapshot,
     role::READ_ALL_STATS,
     system_table::{SystemTable, int4, text},
     types::Datum,

@@ -16,7 +16,7 @@ use catalog::{
     types::Datum,
 };
 
-use super::{FunctionCatalog, as_oid, id_of};
+use super::{FunctionCatalog, as_oid};
 
 impl FunctionCatalog {
     fn table_by_primary_key_oid(

@@ -180,7 +180,7 @@ impl NameResolver<'_> {
         let (mut schemas, name) = self.search_path(names, table == "pg_class")?;
         // The search path finds only relations and types in the temporary schema.
         if names.len() == 1 && !matches!(table, "pg_class" | "pg_type") {
-            schemas.retain(|schema| *schema != oids::temporary(&self.0.searched().temporary));
+            schemas.retain(|schema| Some(*schema) != self.0.temporary_schema_oid(&self.0.searched().temporary));
         }
 
         let rank = |row: &Row| schemas.iter().position(|schema| *schema == row.oid(columns[1]));

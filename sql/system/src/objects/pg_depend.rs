@@ -8,8 +8,8 @@ use pg::{
     DependencyKind::{self, Auto, Internal, Normal, PartitionPri, PartitionSec},
     ObjectKind, Value,
     catalog::{
-        Function, PG_CAST, PG_COLLATION, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_OPERATOR, PG_PROC,
-        PG_TRIGGER, PG_TYPE, RelationKind, Trigger, extension_types,
+        Function, Operator, PG_CAST, PG_COLLATION, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_OPERATOR,
+        PG_PROC, PG_TRIGGER, PG_TYPE, RelationKind, Trigger, extension_types,
     },
     oids::PLPGSQL,
 };
@@ -98,7 +98,8 @@ fn of_type_members(selection: Selection<'_>) -> SqlResult<Vec<Dependency>> {
             continue;
         };
         let referenced = Address::new(PG_EXTENSION, extension);
-        let operators = extension_types::operators(&base).into_iter().map(|row| Address::new(PG_OPERATOR, row.oid));
+        let definition = snapshot.definition_or_outline(base.oid)?;
+        let operators = definition.all::<Operator>().map(|row| Address::new(PG_OPERATOR, row.oid));
         let casts =
             extension_types::listed_casts(snapshot, &base).into_iter().map(|row| Address::new(PG_CAST, row.oid));
         rows.extend(operators.chain(casts).map(|dependent| Dependency {

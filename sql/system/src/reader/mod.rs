@@ -29,7 +29,7 @@ pub const PAGE_BYTES: u64 = 8192;
 pub async fn pg_shdepend(databases: &[Arc<CatalogSnapshot>], txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
     let mut rows = crate::access::pg_shdepend::rows(databases)?;
     for snapshot in databases {
-        let objects = LargeObjects::new(txn.clone(), snapshot.searched().database);
+        let objects = LargeObjects::new(txn.clone(), snapshot.large_object_storage());
         if let Some(extended) = large_objects::with_roles(&rows, &objects, snapshot).await? {
             rows = extended;
         }
@@ -131,7 +131,7 @@ pub async fn of_scan(
         return Err(unsupported());
     }
 
-    let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
+    let objects = || LargeObjects::new(txn.clone(), snapshot.large_object_storage());
     let Some(mut source) = crate::keyed_source(snapshot, name) else {
         let rows = match name {
             "pg_largeobject_metadata" => large_objects::metadata(&objects(), snapshot).await?,

@@ -198,7 +198,7 @@ pub fn builtin_rows() -> SystemTable {
             rows.amend(&[("relreplident", text("n"))]);
         }
         if let Some(toast) = ToastTable::of_system_tables().find(|toast| toast.owner == relation.oid) {
-            push_toast(&mut rows, toast, None, None);
+            push_toast(&mut rows, toast, catalog::oids::TOAST_NAMESPACE, None, None);
         }
     }
     for index in super::system_indexes::ALL.iter() {
@@ -285,7 +285,8 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     ]);
 
     if let Some(toast) = ToastTable::of(table) {
-        push_toast(rows, toast, persistence, table.annotation(AnnotationKind::ToastParameters, WHOLE));
+        let options = table.annotation(AnnotationKind::ToastParameters, WHOLE);
+        push_toast(rows, toast, toast.namespace(snapshot), persistence, options);
     }
 
     let members = partition_members(snapshot, table);
@@ -339,10 +340,16 @@ static TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 });
 
 /// Links the table of the last row to its TOAST table, and adds the rows of that and of its index.
-fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>, persistence: Option<&str>, options: Option<&str>) {
+fn push_toast(
+    rows: &mut SystemTable,
+    toast: ToastTable<'_>,
+    schema_oid: u32,
+    persistence: Option<&str>,
+    options: Option<&str>,
+) {
     rows.amend(&[("reltoastrelid", oid(toast.oid))]);
     for (model, (toast_oid, name)) in TOAST.iter().zip(toast.relations()) {
-        let namespace = oid(toast.namespace());
+        let namespace = oid(schema_oid);
         rows.push_like(
             model,
             &[
