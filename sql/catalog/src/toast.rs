@@ -49,11 +49,6 @@ impl<'a> ToastTable<'a> {
         pg::relations::TOAST_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, index: oid + 1, owner, temporary_schema: None })
     }
 
-    /// Returns the TOAST tables of a database.
-    pub fn all(catalog: &'a CatalogSnapshot) -> impl Iterator<Item = Self> {
-        catalog.tables().filter_map(|table| Self::of(table)).chain(Self::of_system_tables())
-    }
-
     /// Returns the TOAST table that has this oid, or whose index has it.
     pub fn with_oid(catalog: &'a CatalogSnapshot, oid: u32) -> Option<Self> {
         let is_it = |toast: &Self| oid == toast.oid || oid == toast.index();

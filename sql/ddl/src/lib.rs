@@ -85,7 +85,7 @@ pub struct PendingDdl {
     /// must be deleted.
     pub discarded_indexes: Vec<(u64, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
-    index_ready_ts: BTreeMap<(u64, u32), Timestamp>,
+    index_ready_ts: BTreeMap<(u32, u32), Timestamp>,
     /// The snapshot at which the tables in `unpublished` are read: a timestamp after their last bulk load. The first
     /// reader sets it. Whoever ends a load replaces it with an empty cell.
     pub loaded_ts: Arc<OnceLock<Timestamp>>,

@@ -31,7 +31,8 @@ impl PendingDdl {
     pub async fn draw_part_oids(&mut self, gateway: &Gateway, before: &CatalogSnapshot) -> SqlResult<()> {
         self.stage_trigger_copies(before);
 
-        let mut tables = Vec::from_iter(self.tables_since(before).filter(|table| count_provisional(table) > 0).cloned());
+        let mut tables =
+            Vec::from_iter(self.tables_since(before).filter(|table| count_provisional(table) > 0).cloned());
         let count: usize = tables.iter().map(count_provisional).sum();
         if count == 0 {
             return Ok(());

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table, TableDescriptor, dependency::references::Signature, error::SqlResult,
-    oids, snapshot::schemas::INITIAL_SCHEMA_ID,
+    snapshot::schemas::INITIAL_SCHEMA_ID,
 };
 use pg::ObjectKind;
 

@@ -14,14 +14,14 @@ use super::PendingDdl;
 impl PendingDdl {
     /// Returns the data to delete on a rollback to the earlier state `kept_pending`: the storage ids (key prefixes) of
     /// the tables created since, and the indexes built since on existing tables.
-    pub fn made_since(&self, kept_pending: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
-        let all = |pending: &PendingDdl| -> BTreeSet<u32> {
+    pub fn made_since(&self, kept_pending: Option<&PendingDdl>) -> (Vec<u64>, Vec<(u64, u32)>) {
+        let all = |pending: &PendingDdl| -> BTreeSet<u64> {
             pending.unpublished.iter().chain(&pending.discarded).copied().collect()
         };
         let all_indexes =
             |pending: &PendingDdl| [&pending.unpublished_indexes[..], &pending.discarded_indexes].concat();
         let (storage, indexes) = kept_pending.map(|saved| (all(saved), all_indexes(saved))).unwrap_or_default();
-        let index = |index: &(u32, u32)| !indexes.contains(index);
+        let index = |index: &(u64, u32)| !indexes.contains(index);
         (all(self).difference(&storage).copied().collect(), all_indexes(self).into_iter().filter(index).collect())
     }
 }

@@ -55,13 +55,13 @@ async fn read_stage(txn: &Txn, backup: Timestamp) -> SqlResult<RestoreStage> {
 /// node has cached or written anything under an id that the backup uses.
 async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
     let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
-    for storage_id in Vec::from_iter(store::load_cluster(txn).await?.databases().map(|database| database.large_objects)) {
+    for storage_id in Vec::from_iter(store::load_cluster(txn).await?.databases().map(|database| database.large_objects))
+    {
         if !catalog::large_object::LargeObjects::new(txn.clone(), storage_id).is_empty().await? {
             return Ok(false);
         }
     }
-    Ok(store::ids::are_unused(txn).await?
-        && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
+    Ok(store::ids::are_unused(txn).await? && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
 }
 
 /// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use

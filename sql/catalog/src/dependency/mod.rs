@@ -50,13 +50,6 @@ pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<
     rows.0.into_iter().collect()
 }
 
-/// All dependencies of a database.
-pub fn all(catalog: &CatalogSnapshot) -> Vec<Dependency> {
-    let tables = catalog.tables().map(|table| table.id);
-    let sequences = catalog.sequences().map(|sequence| sequence.id);
-    of(catalog, tables.chain(sequences).chain(catalog.objects().map(|object| object.id)))
-}
-
 /// Returns the dependencies of other objects on `address`. For a relation, includes those on its columns.
 pub fn on(catalog: &CatalogSnapshot, address: Address) -> Vec<Dependency> {
     Graph::new(catalog).dependents(address)

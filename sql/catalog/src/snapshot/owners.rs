@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use pg::ObjectKind;
 
 use super::directory::DirectoryKey;
-use crate::{CatalogSnapshot, Object, Table, TableDescriptor, descriptor::parts::TablePart, role::protection::Protection};
+use crate::{
+    CatalogSnapshot, Object, Table, TableDescriptor, descriptor::parts::TablePart, role::protection::Protection,
+};
 
 impl CatalogSnapshot {
     /// Returns the id of the table, sequence or object that has this oid itself, or as an index, a constraint, a policy

@@ -27,8 +27,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use analyzer::ddl::{CreateIndex, IndexKey, KeyClause};
 use bytes::Bytes;
 use catalog::{
-    RelationId,
-    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, RelationId, Table, TableDescriptor,
     annotation::AnnotationKind,
     changes::{CatalogChanges, ChangeBase},
     dependency::references::References,

@@ -202,8 +202,10 @@ impl Counters {
 
     /// Returns the oids whose `counter` has reached `least`, in ascending order.
     pub fn oids_from(&self, counter: Counter, least: u64) -> BTreeSet<u32> {
-        let reached =
-            self.values.iter().filter(|entry| entry.key().0 == counter as u32 && entry.load(Ordering::Relaxed) >= least);
+        let reached = self
+            .values
+            .iter()
+            .filter(|entry| entry.key().0 == counter as u32 && entry.load(Ordering::Relaxed) >= least);
         reached.filter_map(|entry| u32::try_from(entry.key().1).ok()).collect()
     }
 
@@ -220,7 +222,8 @@ impl Counters {
 
         let tables = objects.iter().filter_map(|oid| catalogs.iter().find_map(|catalog| catalog.by_id(*oid)));
         let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
-        self.values.retain(|(_, id), _| contents.contains(id) || u32::try_from(*id).is_ok_and(|oid| objects.contains(&oid)));
+        self.values
+            .retain(|(_, id), _| contents.contains(id) || u32::try_from(*id).is_ok_and(|oid| objects.contains(&oid)));
         self.values.shrink_to_fit();
     }
 }

@@ -10,7 +10,10 @@ mod write_host;
 
 use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
 
-use catalog::{error::SqlResult, system_table::{FixedSource, SystemSource}};
+use catalog::{
+    error::SqlResult,
+    system_table::{FixedSource, SystemSource},
+};
 use executor::{backend::Backend, plan_cache::CachedQuery};
 use gateway::cancel::StatementGuard;
 use pg::{CallScope, Catalog, Runtime};
@@ -149,7 +152,10 @@ impl Backend for SessionHost<'_> {
             if name == "pg_shdepend" {
                 let cluster = session.catalog.current();
                 let databases = catalogs(snapshot.databases().collect(), &|id| cluster.mentions_roles_in(id))?;
-                return self.statement_guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?.map(FixedSource::boxed);
+                return self
+                    .statement_guard
+                    .block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?
+                    .map(FixedSource::boxed);
             }
             if name == "pg_replication_origin_status" {
                 origins::check_origin_status_privilege(&session.snapshot())?;

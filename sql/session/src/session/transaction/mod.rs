@@ -236,7 +236,7 @@ pub(super) struct Transaction {
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
     /// For each table that was rewritten after the transaction's snapshot: how to read it at that snapshot, or `None`
     /// if an ordinary read works. The key is the table's storage id (key prefix).
-    pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
+    pub old_snapshots: BTreeMap<u64, Option<Arc<OldSnapshot>>>,
     /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
     /// The transaction's counts for the `pg_stat_*` views, and what it has read of those views.
@@ -828,7 +828,7 @@ impl TransactionAccess<'_> {
 
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
-        let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
+        let is_filled = |id: &u64| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let depends_on_rows = pending
             .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
         let floor = if explicit || depends_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
