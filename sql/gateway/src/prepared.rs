@@ -29,9 +29,7 @@ use bytes::Bytes;
 use catalog::{
     FenceOutcome, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
-    store::{
-        prepared::{self, PreparedRecord, SERIALIZABLE_LOCK},
-    },
+    store::prepared::{self, PreparedRecord, SERIALIZABLE_LOCK},
     table_locks::Mode,
 };
 use futures::future::BoxFuture;

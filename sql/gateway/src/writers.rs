@@ -72,7 +72,12 @@ fn has_mode(used: &TableUse, mode: Mode) -> bool {
 impl Gateway {
     /// Waits until the transactions that currently write `table`, on any node, have ended. `waiter` is the caller's
     /// transaction, which has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
-    pub async fn writers_ended(&self, table: RelationId, waiter: Option<&Txn>, request: &TableLockRequest) -> SqlResult<()> {
+    pub async fn writers_ended(
+        &self,
+        table: RelationId,
+        waiter: Option<&Txn>,
+        request: &TableLockRequest,
+    ) -> SqlResult<()> {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
         }
@@ -113,7 +118,8 @@ impl Gateway {
     /// transaction, which has not locked the table.
     pub async fn users_ended(&self, table: RelationId, waiter: &Txn, request: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
-        let locks = |used: &TableUse| RelationId::from(used.table) == table && !Modes::from_bits(used.modes as u8).is_empty();
+        let locks =
+            |used: &TableUse| RelationId::from(used.table) == table && !Modes::from_bits(used.modes as u8).is_empty();
         self.wait_for_holders(locks, Some(waiter), NO_TABLE, request).await
     }
 

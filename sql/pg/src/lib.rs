@@ -74,7 +74,6 @@ pub use compat::pg19;
 pub use encoding::Encoding;
 
 pub use functions::current_of::NAME as CURRENT_OF;
-pub use functions::partition_hash::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
 pub use functions::record_functions::SLOT_FUNCTIONS;
 pub use functions::statistics;
 pub use functions::{

@@ -30,7 +30,9 @@ use gateway::{Gateway, backup_hold as hold, thread::yield_now};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
-    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, PREFIX_LEN, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
+    keyspace::{
+        FIRST_USER_TABLE, NAMESPACES_KEYSPACE, PREFIX_LEN, SQL_KEYSPACE, keyspace_range, table_prefix, table_range,
+    },
 };
 
 pub use self::{

@@ -45,7 +45,7 @@ pub enum Note {
     /// Definitions that apply to the transaction's later changes, in place of those that were committed last.
     Definitions(Definitions),
     /// The storage ids of tables that have left all publications since the transaction wrote their write histories.
-    Unpublished(Vec<u32>),
+    Unpublished(Vec<u64>),
 }
 
 /// One write in [`Note::Rows`].
@@ -129,8 +129,8 @@ struct NoteRecord {
     objects: Vec<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "6")]
     tables: Vec<Bytes>,
-    #[prost(uint32, repeated, tag = "7")]
-    unpublished: Vec<u32>,
+    #[prost(uint64, repeated, tag = "7")]
+    unpublished: Vec<u64>,
 }
 
 impl NoteRecord {
@@ -180,7 +180,7 @@ pub fn rows_in(stored: &Bytes) -> SqlResult<Option<Vec<RowWrite>>> {
 }
 
 /// Returns the storage ids of a stored [`Note::Unpublished`], and none for another note. Fails as [`Note::decode`] does.
-pub fn unpublished_in(stored: &Bytes) -> SqlResult<Vec<u32>> {
+pub fn unpublished_in(stored: &Bytes) -> SqlResult<Vec<u64>> {
     Ok(NoteRecord::from_bytes(stored)?.unpublished)
 }
 

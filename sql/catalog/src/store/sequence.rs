@@ -78,7 +78,12 @@ pub fn flush_all(client: &Client) -> BoxFuture<'_, SqlResult<()>> {
 }
 
 /// Draws `count` values, or fewer if the sequence's limit comes first. Fails with 2200H if it has reached its limit.
-pub fn draw<'a>(client: &'a Client, database: u32, sequence: &'a Sequence, count: u64) -> BoxFuture<'a, SqlResult<Draw>> {
+pub fn draw<'a>(
+    client: &'a Client,
+    database: u32,
+    sequence: &'a Sequence,
+    count: u64,
+) -> BoxFuture<'a, SqlResult<Draw>> {
     Box::pin(async move {
         match client.call_sequence(request(sequence, count.max(1))).await? {
             Some(state) if state.count == 0 => Err(sequence.limit_error()),

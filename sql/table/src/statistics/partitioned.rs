@@ -30,7 +30,10 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
     for id in tables.iter().copied().filter(|id| catalog.by_id(*id).is_some()) {
         let members = Vec::from_iter(catalog.visible_descendants(id).into_iter().map(|member| member.storage_id));
         let rows: u64 = super::summaries(client, &members).await?.values().map(|summary| summary.rows).sum();
-        txn.put(statistics_key(PARTITIONED_ROWS, catalog.relation_id(id).into()), record::versioned(&RowCountRecord { rows }))?;
+        txn.put(
+            statistics_key(PARTITIONED_ROWS, catalog.relation_id(id).into()),
+            record::versioned(&RowCountRecord { rows }),
+        )?;
     }
 
     match store::commit(&txn).await {

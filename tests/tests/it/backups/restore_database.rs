@@ -140,7 +140,8 @@ async fn a_restored_database_keeps_its_oids_beside_namesakes() {
 
     output(home.command("backup").arg("--to").arg(&place)).unwrap();
     // Other objects of that cluster have the same oids.
-    rows(&open(away, "postgres").await, "CREATE DOMAIN a AS int; CREATE TYPE b AS (t text); CREATE TABLE c (b b)").await;
+    rows(&open(away, "postgres").await, "CREATE DOMAIN a AS int; CREATE TYPE b AS (t text); CREATE TABLE c (b b)")
+        .await;
     restore(away, &place, "shop", "copy").unwrap();
 
     let query = "SELECT concat(pg_typeof(p)::oid, p) FROM t";

@@ -36,7 +36,8 @@ async fn started(scan: Scan) -> SqlResult<BoxStream<'static, SqlResult<Records>>
 
 impl RecordSource for Txn {
     fn read(&mut self, ranges: Vec<KeyRange>) -> BoxStream<'_, SqlResult<Records>> {
-        let start = move |range| started(self.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() }));
+        let start =
+            move |range| started(self.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() }));
         stream::iter(ranges).map(start).buffered(SCANS_AHEAD).try_flatten().boxed()
     }
 }

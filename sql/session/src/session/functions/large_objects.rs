@@ -481,7 +481,8 @@ pub(crate) async fn check_no_large_object_dependencies(
 
         let mut lines = Vec::new();
         for database in &databases {
-            let objects = LargeObjects::new(txn.clone(), database.large_objects).list(|metadata| metadata.mentions(role)).await?;
+            let objects =
+                LargeObjects::new(txn.clone(), database.large_objects).list(|metadata| metadata.mentions(role)).await?;
             let line = |(oid, metadata): &(u32, Metadata)| {
                 format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
             };

@@ -93,7 +93,7 @@ struct SessionPlanMaker<'a> {
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
     /// See [`PlanRequest::missing_indexes`].
-    indexes_invisible_to_reader: &'a [(u32, u32)],
+    indexes_invisible_to_reader: &'a [(u64, u32)],
     /// Whether the snapshot may see several rows with the same unique key ([`PlanRequest::has_dead_rows`]).
     may_see_duplicate_keys: bool,
 }
@@ -111,6 +111,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
         // A generic plan has no parameter values. It uses those of this execution for its estimates.
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let gateway = Arc::clone(&self.session.gateway);
+        let database = self.session.backend.database.id;
         let statement = query.statement();
 
         self.session.node.planner.count_run();
@@ -121,7 +122,6 @@ impl PlanMaker for SessionPlanMaker<'_> {
                 // The planner's callback cannot fail. So it notes its error, which is raised after planning.
                 let versions = RefCell::new(Vec::<(Table, u64)>::new());
                 let failure = RefCell::new(Ok(()));
-                let database = statement.catalog().database_id();
                 let statistics = |table: &Table| {
                     let load = || host.statement_guard.block_on(gateway.statistics().of_table(database, table))?;
                     let statistics = match gateway.statistics().cached(database, table).map_or_else(load, Ok) {
@@ -179,7 +179,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
         self.session
             .gateway
             .statistics()
-            .cached(database, table)
+            .cached(self.session.backend.database.id, table)
             .map_or(u64::MAX, |cached| cached.map_or(0, |statistics| statistics.version()))
     }
 }
@@ -245,7 +245,7 @@ impl Session {
 
     /// Returns the indexes that the transaction has built on the uncommitted ones of `tables` since `reader` was made,
     /// as (storage id, index id). A STABLE function has the reader of its caller, but the current catalog.
-    fn indexes_built_after_reader(&mut self, reader: &Reader, tables: &[Table]) -> Vec<(u32, u32)> {
+    fn indexes_built_after_reader(&mut self, reader: &Reader, tables: &[Table]) -> Vec<(u64, u32)> {
         let Some(open) = self.transaction.as_open_mut() else { return Vec::new() };
         let Some(pending) = &open.pending else { return Vec::new() };
 
