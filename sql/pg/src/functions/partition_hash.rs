@@ -14,8 +14,6 @@ use crate::{
     types,
 };
 
-/// The name of the function that tests whether a key belongs into a hash partition.
-pub const SATISFIES_NAME: &str = "satisfies_hash_partition";
 /// The `pg_proc.oid` of `satisfies_hash_partition`.
 pub const SATISFIES: u32 = 5028;
 /// The made-up oid of the version of `satisfies_hash_partition` that statements call, which reads the catalog.
