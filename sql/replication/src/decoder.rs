@@ -1,7 +1,7 @@
 //! Drives the decoding: reads step after step, and gives each transaction its positions and its catalog.
 //!
-//! The feed has rows with pointers. Their long values are fetched at the commit's timestamp, one row at a time, and only
-//! if they are sent or tested.
+//! The feed has rows with pointers. Their long values are fetched at the commit's timestamp, one row at a time, and
+//! only if they are sent or tested.
 
 use std::time::Duration;
 

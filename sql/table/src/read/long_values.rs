@@ -64,8 +64,8 @@ impl Detoaster<'_> {
         Detoaster { txn: &txn, ..self }.row(value).await
     }
 
-    /// Removes the first rows of `pending_rows`, as many as fit into [`BATCH_BYTES`] and at least one. Returns them with
-    /// their wanted values inline. Fails like [`Detoaster::row`].
+    /// Removes the first rows of `pending_rows`, as many as fit into [`BATCH_BYTES`] and at least one. Returns them
+    /// with their wanted values inline. Fails like [`Detoaster::row`].
     pub async fn batch(self, pending_rows: &mut Vec<(Bytes, Bytes)>) -> SqlResult<Vec<(Bytes, Bytes)>> {
         if !pending_rows.iter().any(|(_, value)| has_pointers(value)) {
             return Ok(std::mem::take(pending_rows));
