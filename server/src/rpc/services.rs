@@ -229,7 +229,7 @@ impl Admin for Services {
         Ok(Response::new(FindTableResponse { range: Some((&range).into()) }))
     }
     async fn describe_keys(&self, request: Request<DescribeKeysRequest>) -> RpcResult<DescribeKeysResponse> {
-        let texts = key_text::describe_keys(&self.gateway()?, &request.get_ref().keys).await;
+        let texts = key_text::describe_keys(self.gateway()?, &request.get_ref().keys).await;
         Ok(Response::new(DescribeKeysResponse { texts }))
     }
     async fn verify_region(&self, request: Request<VerifyRegionRequest>) -> RpcResult<VerifyRegionResponse> {

@@ -20,7 +20,7 @@ impl TableDescriptor {
     }
 
     /// Returns the oids of the columns' user-defined types.
-    pub(crate) fn user_defined_types(&self) -> impl Iterator<Item = u32> {
+    pub fn user_defined_types(&self) -> impl Iterator<Item = u32> {
         self.columns.iter().map(|column| column.column_type.pg_type.oid()).filter(|oid| pg::oids::is_user_defined(*oid))
     }
 
