@@ -9,7 +9,8 @@ values     the CPU time of an UPDATE of a small column beside 1 MB ÷ beside 100
 age        after 200,000 temporary tables and 2,000 dropped databases, a dump and the count of regions are as before
 
 A tenant has ten tables with keys, indexes and defaults. During all DDL, a session on each node keeps a transaction and
-an advisory lock in another database; it would lose them with its node's lease. The command fails when a limit is missed.
+an advisory lock in another database; it would lose them with its node's lease.
+The command fails when a limit is missed.
 """
 
 import argparse

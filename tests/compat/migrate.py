@@ -280,12 +280,23 @@ def cron_jobs(migration):
     )
 
 
+def long_keys(migration):
+    migration.source("""
+        CREATE TABLE page (url text COLLATE "C" PRIMARY KEY, title text);
+        CREATE INDEX page_title ON page (lower(title)) WHERE url <> '';
+        INSERT INTO page VALUES (repeat('x', 9000), 'a'), ('b', repeat('y', 3000)), ('', repeat('z', 9000))""")
+    findings = ["page_pkey of public.page has entries (1) of more", "page_title of public.page has entries (1) that may"]
+    migration.run("long keys are reported", ["--check"], False, *findings)
+    migration.source("DROP TABLE page")
+
+
 def extensions(migration, options):
     available = migration.source("SELECT name FROM pg_available_extensions").splitlines()
     for name in {"pg_cron", "postgis"} - set(available):
         migration.checks.say(f"the source lacks {name}, so that is not tried")
     queries = ["TABLE place"]
     migration.source("CREATE TABLE place (id int PRIMARY KEY); INSERT INTO place VALUES (1)")
+    long_keys(migration)
     has_spare_node = options.nodes >= 3
     if has_spare_node:
         migration.cluster.kill(2)

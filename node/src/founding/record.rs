@@ -82,7 +82,7 @@ fn ranges(user_regions: u32) -> Vec<KeyRange> {
     let pd = keyspace::keyspace_range(keyspace::PD_KEYSPACE);
     let cut = |i| keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + i);
     let mut borders = vec![pd.end.clone()];
-    borders.extend((1..user_regions).map(cut));
+    borders.extend((1..u64::from(user_regions)).map(cut));
     borders.push(Bytes::new());
     let user = borders.windows(2).map(|w| KeyRange::new(w[0].clone(), w[1].clone()));
     std::iter::once(pd.clone()).chain(user).collect()

@@ -125,7 +125,7 @@ pub struct TableNames(Vec<(KeyRange, String)>);
 
 impl TableNames {
     /// Builds the lookup table from (storage id, table name) pairs. The storage id is the table id used in keys.
-    pub fn new(tables: impl Iterator<Item = (u32, String)>) -> TableNames {
+    pub fn new(tables: impl Iterator<Item = (u64, String)>) -> TableNames {
         let mut tables: Vec<_> = tables.collect();
         tables.sort_unstable();
         TableNames(Vec::from_iter(
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(labels, ["system", "a", "no table", "b"]);
         assert_eq!(tables.label(&keyspace::keyspace_range(keyspace::NAMESPACES_KEYSPACE)), "KV service");
         assert_eq!([range(101, 106), range(0, 102)].map(|r| tables.label(&r)), ["2 tables: a, b", "system and a"]);
-        let many = TableNames::new((101..110_u32).map(|id| (id, format!("t{id}"))));
+        let many = TableNames::new((101..110_u64).map(|id| (id, format!("t{id}"))));
         assert_eq!(many.label(&range(100, 200)), "9 tables: t101, t102, t103, t104, …");
     }
 

@@ -34,7 +34,7 @@ pub struct SequenceDescriptor {
     /// The sequence id, which determines its oid in `pg_class`.
     pub id: u32,
     /// The id under which the current value is stored. RESTART assigns a new one.
-    pub value_id: u32,
+    pub value_id: u64,
     /// The name of the sequence's schema.
     pub schema: String,
     /// The sequence's name, without its schema.

@@ -122,7 +122,7 @@ impl ExecutedCommand {
             ReindexScope::Table((schema, name)) => {
                 catalog.resolve(schema.as_deref(), name).map_or(Vec::new(), |table| catalog.with_partitions(table.id))
             }
-            ReindexScope::Schema(name) => catalog.tables().filter(|table| table.schema == *name).collect(),
+            ReindexScope::Schema(name) => catalog.members_of(name).iter().filter_map(|id| catalog.by_id(*id)).collect(),
             ReindexScope::Database(_) => catalog.tables().filter(|table| !catalog.is_other_temporary(table)).collect(),
             ReindexScope::System(_) => Vec::new(),
         };

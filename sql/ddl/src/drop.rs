@@ -88,7 +88,7 @@ impl Request {
                 database: catalog.own_database().name,
                 ..pg::SessionSnapshot::default()
             };
-            let resolved = analyzer::define::dropped(&droppable(catalog, drop.removeType), &session_snapshot, drop);
+            let resolved = analyzer::define::dropped(&droppable(catalog, drop), &session_snapshot, drop);
             let (targets, skipped) = resolved.map_err(|error| SqlError::located(error, sql))?;
             request.named = targets;
             request.skipped = skipped.into_iter().map(object::notice).collect();
@@ -117,14 +117,24 @@ impl Request {
     }
 }
 
-/// Returns the catalog in which the DROP of this kind of object resolves its names. Unlike any other statement, it also
+/// Returns the catalog in which a DROP resolves its names. Unlike any other statement, it also
 /// finds the types whose definitions cannot be read.
-fn droppable(catalog: &CatalogSnapshot, kind: ObjectType) -> Arc<dyn Catalog> {
-    if !matches!(kind, ObjectType::OBJECT_TYPE | ObjectType::OBJECT_DOMAIN) {
+fn droppable(catalog: &CatalogSnapshot, drop: &pg::ast::DropStmt) -> Arc<dyn Catalog> {
+    if !matches!(drop.removeType, ObjectType::OBJECT_TYPE | ObjectType::OBJECT_DOMAIN) {
         return catalog.shared();
     }
 
-    let unreadable = catalog.of_kind(ObjectKind::Type).filter(|object| catalog.definition_of(object.id).is_err());
+    let mut namesakes = BTreeSet::new();
+    for node in drop.objects.iter().flatten() {
+        if let Node::TypeName(type_name) = node
+            && let [.., Some(Node::String(name))] = &type_name.names[..]
+        {
+            namesakes.extend(catalog.candidates(name));
+        }
+    }
+
+    let types = namesakes.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind == ObjectKind::Type);
+    let unreadable = types.filter(|object| catalog.definition_of(object.id).is_err());
     let outlines = Vec::from_iter(unreadable.filter_map(|object| catalog.definition_or_outline(object.id).ok()));
     if outlines.is_empty() {
         return catalog.shared();

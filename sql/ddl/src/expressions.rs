@@ -66,7 +66,7 @@ impl Dependents {
         Dependents { tables, ..Dependents::objects_of(catalog, ids) }
     }
 
-    /// Like [`Dependents::of`] without the tables, which only a scan of the catalog finds.
+    /// Like [`Dependents::of`] without the tables.
     pub fn objects_of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Self {
         let users = ids.into_iter().flat_map(|id| catalog.users_of(id)).filter(|user| user.is_bindable());
         Dependents { objects: users.map(|user| user.id).collect(), tables: BTreeSet::new() }

@@ -36,6 +36,7 @@ use tokio::sync::Notify;
 use crate::{
     advisory::SessionAdvisoryLocks,
     cancel::CancelToken,
+    client_queues::{NoticeQueue, NotificationQueue},
     config::Startup,
     notification::{Notification, PendingNotifications},
     sequence::Sequences,
@@ -47,10 +48,6 @@ pub const SQL_LOG: &str = "sql_log";
 
 /// Bytes of a statement's text that other sessions can see: PostgreSQL's `track_activity_query_size`.
 const MAX_QUERY_BYTES: usize = 1024;
-/// Maximum bytes of notifications queued for one client.
-const MAX_INBOX_BYTES: usize = 16 << 20;
-/// Maximum number of notices from functions (as by RAISE NOTICE) queued for the client. Further ones are dropped.
-const MAX_NOTICES: usize = 1000;
 /// The number of low bits of a process id that hold a per-node counter. That allows two million concurrent sessions.
 /// The console's `sessions.js` finds a session's node by the bits above them.
 const NUMBER_BITS: u32 = 21;
@@ -91,7 +88,7 @@ pub struct Backend {
     /// The NOTIFY messages queued for the client, and the signal that wakes the session to send them.
     inbox: (Mutex<NotificationQueue>, Notify),
     cancel_key: OnceLock<Bytes>,
-    notices: Mutex<Vec<SqlError>>,
+    notices: Mutex<NoticeQueue>,
     activity: Mutex<Activity>,
 }
 
@@ -113,13 +110,6 @@ impl std::fmt::Debug for ExportedSnapshot {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "ExportedSnapshot({})", self.0.start_ts())
     }
-}
-
-/// Notifications that have not been sent to the client yet.
-#[derive(Debug, Default)]
-struct NotificationQueue {
-    notifications: Vec<Notification>,
-    bytes: usize,
 }
 
 /// A session's data for `pg_stat_activity`. Times are microseconds since 1970 UTC.
@@ -384,22 +374,20 @@ impl Backend {
         (database.parse() == Ok(self.database.id)).then_some(name)
     }
 
-    /// Queues a notification for the client. Terminates the session if the queue exceeds `MAX_INBOX_BYTES`.
+    /// Queues a notification for the client. Terminates the session if the node has no memory for its queue.
     pub(crate) fn queue_notification(&self, mut notification: Notification) {
         if let Some(name) = self.own_channel(&notification.channel) {
             notification.channel = name.to_owned();
         }
 
         let mut inbox = self.inbox.0.lock();
-        inbox.bytes += notification.channel.len() + notification.payload.len() + size_of::<Notification>();
-        if inbox.bytes > MAX_INBOX_BYTES {
+        if !inbox.push(notification, table::memory::operator_headroom) {
             *inbox = NotificationQueue::default();
             let message = "terminating connection because it takes no notifications";
             self.cancel.terminate(SqlError::new(SqlState::OUT_OF_MEMORY, message).fatal());
             return;
         }
 
-        inbox.notifications.push(notification);
         self.inbox.1.notify_one();
     }
 
@@ -417,10 +405,7 @@ impl Backend {
 
     /// Queues a notice that a function raised, for the client.
     pub fn notice(&self, notice: SqlError) {
-        let mut notices = self.notices.lock();
-        if notices.len() < MAX_NOTICES {
-            notices.push(notice);
-        }
+        self.notices.lock().push(notice);
     }
 
     /// Returns how many notices are queued. Pass it to [`Self::truncate_notices`] to drop those that come later.
@@ -435,7 +420,7 @@ impl Backend {
 
     /// Empties the queue of notices for the client, and returns them oldest first.
     pub fn take_notices(&self) -> Vec<SqlError> {
-        std::mem::take(&mut self.notices.lock())
+        self.notices.lock().take()
     }
 
     /// Records the start of a statement.

@@ -20,6 +20,7 @@ pub mod advisory;
 pub mod backend;
 pub mod backup_hold;
 pub mod cancel;
+mod client_queues;
 pub mod config;
 pub mod garbage;
 pub mod liveness;

@@ -15,7 +15,7 @@ use proto::{
 };
 
 /// The system table of notifications.
-const TABLE: u32 = proto::keyspace::NOTIFICATIONS_TABLE;
+const TABLE: u64 = proto::keyspace::NOTIFICATIONS_TABLE;
 /// The index id (a part of the key prefix) of the counter row, which holds the newest notification's number. Every
 /// transaction with a NOTIFY updates that row.
 const NEWEST: u32 = 0;
@@ -26,8 +26,6 @@ const VERSION: u8 = 1;
 const MAX_CHANNEL: usize = 63;
 /// Maximum bytes of a payload, as in PostgreSQL.
 const MAX_PAYLOAD: usize = 7999;
-/// Maximum number of notifications per transaction. They are all written by that transaction's commit.
-const MAX_PENDING: usize = 10_000;
 
 /// A notification, as delivered to listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,8 +114,7 @@ pub struct PendingNotifications {
 pub struct NotificationSavepoint(usize, usize);
 
 impl PendingNotifications {
-    /// Queues a NOTIFY, unless an identical one is pending. Fails with 22023 for a bad channel or payload length, and
-    /// 53400 if too many are pending.
+    /// Queues a NOTIFY, unless an identical one is pending. Fails with 22023 for a bad channel or payload length.
     pub fn notify(&mut self, channel: &str, payload: &str) -> SqlResult<()> {
         let bad = |message: &str| Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         if channel.is_empty() {
@@ -128,10 +125,6 @@ impl PendingNotifications {
         }
         if payload.len() > MAX_PAYLOAD {
             return bad("payload string too long");
-        }
-        if self.notifications.len() >= MAX_PENDING {
-            let message = format!("a transaction sends at most {MAX_PENDING} notifications");
-            return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
 
         let notification = (channel.to_owned(), payload.to_owned());

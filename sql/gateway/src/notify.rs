@@ -37,6 +37,8 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 const KEPT: Duration = Duration::from_secs(60);
 /// How long a COMMIT waits for its notifications to reach the listeners of its own gateway.
 const OWN_PATIENCE: Duration = Duration::from_secs(1);
+/// How many notifications are written before the transaction may spill them, and how many one transaction deletes.
+const BATCH_SIZE: usize = 2048;
 
 fn corrupt_record_error() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a notification's record is damaged")
@@ -55,13 +57,29 @@ pub async fn write(txn: &Txn, backend: &Backend, notifications: Vec<(String, Str
     let locked = txn.lock_rows(&[newest_key()], &lock).await?;
 
     let mut newest = decode_counter(locked.into_iter().next().and_then(|row| row.value))?;
-    for (channel, payload) in notifications {
+    for (position, (channel, payload)) in notifications.into_iter().enumerate() {
+        if (position + 1).is_multiple_of(BATCH_SIZE) {
+            txn.make_room().await?;
+        }
+
         newest += 1;
         let channel = backend.qualified_channel(&channel);
         txn.put(sent_key(newest), encode(&Notification { pid: backend.pid, channel, payload }))?;
     }
     txn.put(newest_key(), newest.to_be_bytes().to_vec())?;
     Ok(newest)
+}
+
+/// Deletes the stored notifications `first` to `last`.
+async fn delete(client: &kv::Client, first: u64, last: u64) -> Result<(), kv::Error> {
+    for start in (first..=last).step_by(BATCH_SIZE) {
+        let txn = client.begin().await?;
+        for number in (start..=last).take(BATCH_SIZE) {
+            txn.delete(sent_key(number))?;
+        }
+        txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await?;
+    }
+    Ok(())
 }
 
 /// The listening sessions of a gateway, and the delivery of notifications to them.
@@ -167,12 +185,7 @@ impl Channels {
         let GatewayConfig { client, clock, .. } = self.config.clone();
         let forget = async move {
             clock.sleep(KEPT).await;
-            let forgotten = async {
-                let txn = client.begin().await?;
-                (first..=last).try_for_each(|number| txn.delete(sent_key(number)))?;
-                txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
-            };
-            if let Err(error) = forgotten.await {
+            if let Err(error) = delete(&client, first, last).await {
                 // The old notifications stay stored. That is harmless, because listeners only read newer ones.
                 tracing::warn!(first, last, %error, "old notifications were not deleted");
             }
@@ -194,45 +207,43 @@ impl Channels {
                 self.last_delivered.borrow().unwrap_or_default()
             };
 
-            match self.notifications_after(position).await {
-                Ok(None) => {}
-                Ok(Some(notifications)) => {
-                    let last = position + notifications.len() as u64;
-                    self.deliver_to_listeners(&notifications);
-                    self.last_delivered.send_replace(Some(last));
-                }
+            match self.deliver_after(position).await {
+                Ok(()) => {}
                 Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.terminate_listeners(&error),
                 Err(error) => tracing::warn!(%error, "notifications were not read; they are asked for again"),
             }
         }
     }
 
-    /// Returns all notifications after `position`, or `None` if there are none. Fails with 53200 if some are already
-    /// deleted.
-    async fn notifications_after(&self, position: u64) -> SqlResult<Option<Vec<Notification>>> {
+    /// Delivers all notifications after `position`, a page at a time. Fails with 53200 if some are already deleted.
+    async fn deliver_after(&self, mut position: u64) -> SqlResult<()> {
         let client = &self.config.client;
         if decode_counter(client.get_latest(&newest_key()).await?)? == position {
-            return Ok(None);
+            return Ok(());
         }
 
         let txn = client.begin().await?;
         let newest = decode_counter(txn.get(&newest_key()).await?)?;
         let mut scan = txn.scan(ScanOptions { range: sent_after(position), ..ScanOptions::default() });
 
-        let mut notifications = Vec::new();
         while let Some(page) = scan.next_page().await? {
+            let mut notifications = Vec::new();
             for (key, value) in page.rows {
-                if number_of(&key) != Some(position + notifications.len() as u64 + 1) {
+                position += 1;
+                if number_of(&key) != Some(position) {
                     return Err(lost_notifications_error());
                 }
                 notifications.push(decode(value).ok_or_else(corrupt_record_error)?);
             }
+
+            self.deliver_to_listeners(&notifications);
+            self.last_delivered.send_replace(Some(position));
         }
 
-        if position + (notifications.len() as u64) < newest {
+        if position < newest {
             return Err(lost_notifications_error());
         }
-        Ok(Some(notifications))
+        Ok(())
     }
 
     fn deliver_to_listeners(&self, news: &[Notification]) {

@@ -83,11 +83,10 @@ pub fn is_reserved(oid: u32) -> bool {
 }
 
 /// Returns an oid for a new part, which serves until its owner's descriptor is staged. The process repeats one only
-/// after 9 million others.
+/// after 19 million others.
 pub fn provisional() -> u32 {
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    // The upper half of the range is for the parts of tables.
-    let count = u64::from(PROVISIONAL.end - PROVISIONAL.start) / 2;
+    let count = u64::from(PROVISIONAL.end - PROVISIONAL.start);
     PROVISIONAL.start + (NEXT.fetch_add(1, Ordering::Relaxed) % count) as u32
 }
 

@@ -13,9 +13,9 @@ use crate::{
 /// The tables that a transaction has created, truncated or rewritten, and that no other transaction knows yet.
 #[derive(Clone)]
 struct UnpublishedTables {
-    storage_ids: Arc<[u32]>,
+    storage_ids: Arc<[u64]>,
     /// The indexes that the transaction had built before `snapshot`, as (storage id, index id).
-    built_indexes: Arc<[(u32, u32)]>,
+    built_indexes: Arc<[(u64, u32)]>,
     /// A snapshot after the last bulk load into these tables, which may be later than the transaction's own.
     snapshot: Arc<kv::SubstituteSnapshot>,
     txn: kv::Txn,
@@ -31,7 +31,7 @@ pub struct Reader {
     unpublished: Option<UnpublishedTables>,
     /// The tables that were rewritten after the transaction's snapshot. Each entry has the table's storage id, the rows
     /// to add and hide when reading it, and the transaction handle to read it through.
-    old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
+    old_snapshots: Vec<(u64, Arc<OldSnapshot>, kv::Txn)>,
     counters: Arc<SessionCounters>,
 }
 
@@ -61,7 +61,7 @@ impl Reader {
     /// Registers the storage ids of the tables that other transactions cannot see yet. All bulk loads into them must
     /// have ended before `loaded_ts`. `built_indexes` are the indexes that the transaction has built so far, as (storage
     /// id, index id).
-    pub fn with_unpublished(mut self, storage_ids: &[u32], built_indexes: &[(u32, u32)], loaded_ts: Timestamp) -> Self {
+    pub fn with_unpublished(mut self, storage_ids: &[u64], built_indexes: &[(u64, u32)], loaded_ts: Timestamp) -> Self {
         let snapshot = kv::SubstituteSnapshot::for_private_keys(self.main_txn.client(), loaded_ts);
         self.unpublished = Some(UnpublishedTables {
             storage_ids: storage_ids.into(),
@@ -72,14 +72,14 @@ impl Reader {
         self
     }
     /// The handle through which a table's rows are read and written.
-    pub fn txn(&self, storage_id: u32) -> &kv::Txn {
+    pub fn txn(&self, storage_id: u64) -> &kv::Txn {
         match &self.unpublished {
             Some(unpublished) if unpublished.storage_ids.contains(&storage_id) => &unpublished.txn,
             _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main_txn, |(.., txn)| txn),
         }
     }
     /// Registers how to read a table that was rewritten or truncated after the transaction's snapshot.
-    pub fn add_old_snapshot(&mut self, storage_id: u32, snapshot: &Arc<OldSnapshot>) {
+    pub fn add_old_snapshot(&mut self, storage_id: u64, snapshot: &Arc<OldSnapshot>) {
         if self.old_snapshot(storage_id).is_none() {
             self.old_snapshots.push((
                 storage_id,
@@ -90,7 +90,7 @@ impl Reader {
     }
     /// For a table that was rewritten after the transaction's snapshot, returns the read instructions that
     /// [`Reader::add_old_snapshot`] has registered.
-    pub fn old_snapshot(&self, storage_id: u32) -> Option<&OldSnapshot> {
+    pub fn old_snapshot(&self, storage_id: u64) -> Option<&OldSnapshot> {
         self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map(|(_, snapshot, _)| &**snapshot)
     }
     /// Returns true if a plain scan of some table might not match the transaction's snapshot, so that rows must be
@@ -99,12 +99,12 @@ impl Reader {
         self.main_txn.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
     }
     /// Whether the table's key range (storage) is unpublished: created by this transaction, and unknown to all others.
-    pub fn is_unpublished(&self, storage_id: u32) -> bool {
+    pub fn is_unpublished(&self, storage_id: u64) -> bool {
         self.unpublished.as_ref().is_some_and(|unpublished| unpublished.storage_ids.contains(&storage_id))
     }
     /// Whether an index that the transaction has built, given as (storage id, index id), belongs to an unpublished
     /// table and is newer than this reader, which therefore does not see its entries.
-    pub fn misses_index(&self, index: (u32, u32)) -> bool {
+    pub fn misses_index(&self, index: (u64, u32)) -> bool {
         let (storage_id, _) = index;
         self.is_unpublished(storage_id)
             && self.unpublished.as_ref().is_some_and(|unpublished| !unpublished.built_indexes.contains(&index))

@@ -13,7 +13,7 @@ use gateway::{Gateway, thread};
 use kv::{Job, ScanOptions};
 use replication::subscription::state;
 use session::SqlNode;
-use table::{codec::TableCodec, expression::Expression};
+use table::{codec::TableCodec, expression::Expression, read::long_values::decode_fetching};
 
 use crate::{
     deletion::{self, DeletionOutcome, RowKey},
@@ -130,10 +130,11 @@ async fn scan_page(
     let condition = Expression::check(&policy.condition, &catalog.saying(table, &policy.condition))?;
     let settings = FormatSettings { now_us, ..FormatSettings::default() };
     let codec = TableCodec::new(table);
+    let tested_columns = Vec::from_iter(condition.columns());
 
     let mut keys = Vec::new();
     for (key, value) in &rows {
-        let row = codec.decode(key, value)?;
+        let row = decode_fetching(&txn, table, &codec, (&key[..], value), &tested_columns).await?;
         // If the expression fails for a row, its DELETE fails too, and reports the error.
         if !matches!(condition.eval(&row, &settings), Ok(Datum::Bool(false))) {
             keys.push(deletion::row_key(table, &codec, (key, value), &row, &settings)?);

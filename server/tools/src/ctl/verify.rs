@@ -140,7 +140,7 @@ mod tests {
         key.push(0x80);
         let ranges = vec![KeyRange { start_key: key.into(), end_key: Default::default() }];
         let found = ReplicaDifference { store_id: 3, than_store_id: 1, ranges, ..Default::default() };
-        let expected = "s3 differs from s1 in 00000001000000670000000280 (table 103 index 2 key 80) .. the end";
+        let expected = "s3 differs from s1 in 00010000000000670000000280 (table 103 index 2 key 80) .. the end";
         assert_eq!(describe_difference(&found), [expected]);
     }
 }

@@ -16,6 +16,7 @@ mod cut_over;
 mod dump;
 mod extensions;
 mod follow;
+mod long_keys;
 mod older_source;
 mod report;
 mod schema;

@@ -10,6 +10,7 @@ use indicatif::HumanBytes;
 use super::{
     dump::SchemaDump,
     extensions::{self, HAS_USER_ROWS},
+    long_keys,
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
     servers::{ClusterConnection, Locale, SourceDatabase, TargetDatabase, digest, query_texts},
     state::{NAME_PREFIX, State},
@@ -174,6 +175,10 @@ pub(super) async fn assess(
     let mut blockers = source_problems(source, &tables).await?;
     let mut remarks = remarks(source, cluster, &tables).await?;
     let mut locale = Locale::of_source(source).await?;
+
+    let long_keys = long_keys::find(source).await?;
+    blockers.extend(long_keys.blockers);
+    remarks.extend(long_keys.remarks);
 
     if let Some(target) = cluster.open_existing().await? {
         if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {

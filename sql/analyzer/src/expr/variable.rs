@@ -16,6 +16,8 @@ use crate::{
 
 /// The greatest number of a parameter.
 const MAX_PARAMETER: usize = (1 << 28) - 1;
+/// The most parameters whose types are inferred. The protocol describes and binds them with a 16-bit count.
+const MAX_INFERRED_PARAMETERS: usize = u16::MAX as usize;
 
 fn has_star(name: &ColumnRef) -> bool {
     matches!(name.fields.last(), Some(Some(Node::A_Star(_))))
@@ -34,6 +36,11 @@ impl Analyzer<'_> {
         }
 
         if self.parameters.is_open {
+            if number > MAX_INFERRED_PARAMETERS {
+                let message = format!("statements can have at most {MAX_INFERRED_PARAMETERS} parameters");
+                return Err(error_at(SqlState::PROGRAM_LIMIT_EXCEEDED, message, at));
+            }
+
             let is_call = self.level().place == Place::CallArgument;
             let types = &mut self.parameters.types;
             types.resize(types.len().max(number), 0);

@@ -51,7 +51,7 @@ impl ReferencedRoutines {
 
 /// Returns the functions and operators among `objects`, plus those that their definitions name, in dependency order.
 fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
-    let mut collector = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
+    let mut collector = CalleeCollector { catalog, visited: BTreeSet::new(), ordered: Vec::new() };
     for object in objects.filter(|object| is_callable(object)) {
         collector.visit_object(object);
     }
@@ -60,16 +60,16 @@ fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &Catalog
 
 struct CalleeCollector<'a> {
     catalog: &'a CatalogSnapshot,
-    visited: Vec<u32>,
+    visited: BTreeSet<u32>,
     ordered: Vec<Object>,
 }
 
 impl CalleeCollector<'_> {
     fn visit_object(&mut self, object: &Object) {
-        if self.visited.contains(&object.id) {
+        if !self.visited.insert(object.id) {
             return;
         }
-        self.visited.push(object.id);
+
         let catalog = self.catalog;
         let needed = object.objects.iter().filter_map(|id| catalog.object(*id));
         needed.filter(|needed| is_callable(needed)).for_each(|needed| self.visit_object(needed));
@@ -108,5 +108,31 @@ mod tests {
         assert_eq!(called("a > pg_object_1.f(b)"), [2, 1]);
         assert_eq!(called("pg_object_3.h(1)"), [3]);
         assert!(called("f(g, 'x')").is_empty());
+    }
+
+    #[test]
+    fn a_new_or_changed_function_reaches_only_the_tables_that_call_it() {
+        let function = |id: u32, objects: Vec<u32>| {
+            let descriptor = ObjectDescriptor::with_properties(id, ObjectKind::Function, format!("f{id}"), None);
+            Arc::new(ObjectDescriptor { objects, ..descriptor })
+        };
+        let mut catalog = CatalogSnapshot::default();
+        for (id, check) in [(20_001, "pg_object_1.f1()"), (20_002, "pg_object_3.f3()")] {
+            let mut table = TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new());
+            table.family.partitioned_by = Some(check.to_owned());
+            catalog.put(Arc::new(table));
+        }
+        catalog.put_object(function(1, vec![2]));
+        catalog.put_object(function(3, Vec::new()));
+        let bystander = Arc::clone(catalog.by_id(20_002).unwrap());
+
+        // As when a database is loaded, the indirect callees come after the table.
+        catalog.put_object(function(2, Vec::new()));
+        catalog.put_object(function(4, Vec::new()));
+        catalog.put_object(function(2, vec![4]));
+
+        let callees = &catalog.by_id(20_001).unwrap().family.callable.objects;
+        assert_eq!(Vec::from_iter(callees.iter().map(|callee| callee.id)), [4, 2, 1]);
+        assert!(Arc::ptr_eq(&bystander, catalog.by_id(20_002).unwrap()));
     }
 }

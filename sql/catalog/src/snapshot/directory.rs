@@ -10,7 +10,7 @@ use std::{
 
 use pg::{ObjectKind, hash::FastHasher};
 
-use crate::{ObjectDescriptor, SequenceDescriptor, TableDescriptor, relationships::OnCommit, shared_map::SharedMap};
+use crate::{annotation::AnnotationKind, ObjectDescriptor, SequenceDescriptor, TableDescriptor, relationships::OnCommit, shared_map::SharedMap};
 
 /// A key of the in-memory index that finds descriptors by name, kind or dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,8 +49,14 @@ pub(crate) enum DirectoryKey {
     /// Looks up the [records of the initial schema](ObjectDescriptor::is_initial_schema), of which a database has at
     /// most one.
     InitialSchema,
-    /// Looks up the tables whose expressions call user-defined functions or operators.
-    Callers,
+    /// Looks up the tables whose expressions call a function or an operator that names the object with this id.
+    CallsThrough(u32),
+    /// Looks up the tables with an index on an expression of the user-defined type with this oid.
+    IndexKeyOf(u32),
+    /// Looks up the tables with an index that was built with another version of its collation.
+    OldCollator,
+    /// The hash of the name of a schema, for the objects that have it on their stored search path.
+    OnPath(u64),
     /// Looks up the table or object that has an index, a constraint, a policy or another part with this oid.
     Member(u32),
 }
@@ -84,6 +90,13 @@ impl DirectoryKey {
         DirectoryKey::InSchema(hasher.finish())
     }
 
+    /// Returns the lookup key for the objects that have a schema on their stored search path.
+    pub(crate) fn on_path(schema: &str) -> Self {
+        let mut hasher = FastHasher::default();
+        hasher.write(schema.as_bytes());
+        DirectoryKey::OnPath(hasher.finish())
+    }
+
     pub(crate) fn of_sequence(sequence: &SequenceDescriptor) -> impl Iterator<Item = Self> {
         let schema = &sequence.schema;
         let name = &sequence.name;
@@ -105,6 +118,9 @@ impl DirectoryKey {
         let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
         let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
         let parts = table.oids().filter(|oid| *oid != table.id);
+        let indirect_ids = table.family.callable.objects().iter().flat_map(|routine| &routine.objects);
+        let index_keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
+        let key_types = index_keys.map(|key| key.column_type.pg_type.oid());
 
         (names.map(Self::name).chain(parts.map(DirectoryKey::Member)).chain(routine_keys))
             .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
@@ -115,7 +131,9 @@ impl DirectoryKey {
             .chain(table.has_placement().then_some(DirectoryKey::Placement))
             .chain(table.family.detach_pending.map(|_| DirectoryKey::DetachPending))
             .chain(table.referenced_oids().map(DirectoryKey::TablesUsing))
-            .chain((!table.family.callable.objects().is_empty()).then_some(DirectoryKey::Callers))
+            .chain(indirect_ids.map(|id| DirectoryKey::CallsThrough(*id)))
+            .chain(key_types.filter(|oid| pg::oids::is_user_defined(*oid)).map(DirectoryKey::IndexKeyOf))
+            .chain(table.family.has_annotation(AnnotationKind::CollatorVersion).then_some(DirectoryKey::OldCollator))
             .chain((table.family.on_commit != OnCommit::PreserveRows).then(|| Self::on_commit(&table.schema)))
     }
 
@@ -134,6 +152,7 @@ impl DirectoryKey {
             .chain(object.oids().filter(|oid| *oid != object.id).map(DirectoryKey::Member))
             .chain(object.extension.map(DirectoryKey::OfExtension))
             .chain([Self::schema(Some(&object.schema))])
+            .chain(object.path.iter().map(|schema| Self::on_path(schema)))
             .chain(has_multirange.then(|| Self::schema(None)))
             .chain(object.is_initial_schema().then_some(DirectoryKey::InitialSchema))
             .chain(is_extension_type.then_some(DirectoryKey::ExtensionTypes))

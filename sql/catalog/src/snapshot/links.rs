@@ -1,6 +1,9 @@
 //! Navigation between the tables of a snapshot, along partitioning, inheritance and foreign keys. Pure logic, without
 //! I/O.
 
+use std::collections::BTreeSet;
+
+use super::directory::DirectoryKey;
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
@@ -37,16 +40,26 @@ impl CatalogSnapshot {
     }
     fn descendants_where(&self, table: u32, is_wanted: impl Fn(&Table) -> bool) -> Vec<&Table> {
         let mut descendants: Vec<&Table> = self.by_id(table).into_iter().collect();
+        let mut seen_ids = BTreeSet::new();
         let mut at = 0;
         while let Some(table) = descendants.get(at).copied() {
             at += 1;
             for child in table.family.children.iter().filter_map(|id| self.by_id(*id)) {
-                if is_wanted(child) && !descendants.iter().any(|candidate| candidate.id == child.id) {
+                // Only a child with several parents can be reached twice.
+                if is_wanted(child) && (child.family.parents.len() == 1 || seen_ids.insert(child.id)) {
                     descendants.push(child);
                 }
             }
         }
         descendants
+    }
+    /// Fails with 55000 if `table`, or a descendant that its scans include, has an index that was built with another
+    /// version of its collation.
+    pub fn check_collator_versions_from(&self, table: u32) -> SqlResult<()> {
+        if self.directory.ids_for_key(DirectoryKey::OldCollator).next().is_none() {
+            return Ok(());
+        }
+        self.visible_descendants(table).into_iter().try_for_each(|member| member.check_collator_versions())
     }
     /// Returns true for a temporary table of another session. Statements on its parents skip its rows.
     pub fn is_other_temporary(&self, table: &TableDescriptor) -> bool {
@@ -65,37 +78,38 @@ impl CatalogSnapshot {
     /// directly or indirectly, get ROW EXCLUSIVE. The tables that any of these reference get ROW SHARE.
     pub fn reached_from(&self, table: u32) -> Vec<(u32, Mode)> {
         let mut reached = vec![table];
+        let mut reached_ids = BTreeSet::from([table]);
         let mut written = vec![table];
+        let mut written_ids = BTreeSet::from([table]);
         let mut at = 0;
         while let Some(table) = written.get(at).and_then(|id| self.by_id(*id)) {
             at += 1;
-            for parent in
-                table.foreign_keys.iter().flat_map(|key| self.referenced_partitions(key.parent)).map(|parent| parent.id)
-            {
-                if !reached.contains(&parent) {
-                    reached.push(parent);
+            for parent in table.foreign_keys.iter().flat_map(|key| self.referenced_partitions(key.parent)) {
+                if reached_ids.insert(parent.id) {
+                    reached.push(parent.id);
                 }
             }
 
             for child in &table.family.referrers {
-                if !written.contains(child) {
+                if written_ids.insert(*child) {
                     written.push(*child);
                 }
-                if !reached.contains(child) {
+                if reached_ids.insert(*child) {
                     reached.push(*child);
                 }
             }
         }
 
-        let mode = |id: u32| if written.contains(&id) { Mode::RowExclusive } else { Mode::RowShare };
+        let mode = |id: u32| if written_ids.contains(&id) { Mode::RowExclusive } else { Mode::RowShare };
         reached.into_iter().map(|id| (id, mode(id))).collect()
     }
     /// Returns the table locks that an INSERT needs: on `table` first, then on the tables that it references.
     pub fn reached_by_insert(&self, table: u32) -> Vec<(u32, Mode)> {
         let keys = self.by_id(table).into_iter().flat_map(|table| &table.foreign_keys);
         let mut reached = vec![(table, Mode::RowExclusive)];
+        let mut reached_ids = BTreeSet::from([table]);
         for parent in keys.flat_map(|key| self.referenced_partitions(key.parent)).map(|parent| parent.id) {
-            if !reached.iter().any(|(candidate, _)| *candidate == parent) {
+            if reached_ids.insert(parent) {
                 reached.push((parent, Mode::RowShare));
             }
         }

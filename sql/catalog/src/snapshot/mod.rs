@@ -532,10 +532,9 @@ impl CatalogSnapshot {
     pub fn put_object(&mut self, object: Object) {
         if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
             self.directory.remove(old.id, DirectoryKey::of_object(&old));
-            // The operators of an object get other oids when one of them is dropped, so their users are loaded again.
+            // The definitions of an operator's users have its links and its function, so they are loaded again.
             if old.kind == ObjectKind::Operator {
-                let users = self.users_of(old.id).chain(self.of_kind(ObjectKind::Operator));
-                let ids = Vec::from_iter(users.map(|user| user.id));
+                let ids = Vec::from_iter(self.users_of(old.id).map(|user| user.id));
                 for id in ids {
                     self.definitions.replace(id, true);
                 }
@@ -590,12 +589,8 @@ impl CatalogSnapshot {
             return;
         }
 
-        let may_call_changed = |table: &&Table| {
-            let called = table.family.callable.objects();
-            called.iter().any(|function| function.id == changed.id || function.objects.contains(&changed.id))
-        };
-        let callers = self.directory.ids_for_key(DirectoryKey::Callers).filter_map(|id| self.by_id(id));
-        let callers: Vec<Table> = callers.filter(may_call_changed).cloned().collect();
+        let caller_ids = self.directory.ids_for_key(DirectoryKey::CallsThrough(changed.id));
+        let callers = Vec::from_iter(caller_ids.filter_map(|id| self.by_id(id)).cloned());
         for table in callers {
             self.put(table);
         }
@@ -604,14 +599,24 @@ impl CatalogSnapshot {
     /// `functions`, or an operator named in `operators`. A better match of the argument types wins from any schema. An
     /// extension's operators take its own types, so they count only before `pg_catalog`.
     pub fn hides_builtins(&self, functions: &[&str], operators: &[&str]) -> bool {
+        let has_operators = self.of_kind(ObjectKind::Operator).next().is_some();
         self.name_context.path.iter().enumerate().any(|(at, schema)| {
-            let competes = |operator: &Object| {
-                let mut names = std::iter::once(&operator.name).chain(&operator.others);
-                at < self.name_context.builtins_at
-                    || (operator.extension.is_none() && names.any(|name| operators.contains(&name.as_str())))
-            };
-            functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
-                || self.of_kind(ObjectKind::Operator).any(|operator| operator.schema == *schema && competes(operator))
+            let is_operator = |object: &Object| object.kind == ObjectKind::Operator && object.schema == *schema;
+            if functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some()) {
+                return true;
+            }
+            if !has_operators {
+                return false;
+            }
+            if at < self.name_context.builtins_at {
+                return self.ids_in_schema(schema).filter_map(|id| self.object(id)).any(is_operator);
+            }
+
+            let candidate_ids = operators.iter().flat_map(|name| self.ids_named(schema, name));
+            candidate_ids.filter_map(|id| self.object(id)).any(|object| {
+                let mut names = std::iter::once(&object.name).chain(&object.others);
+                is_operator(object) && object.extension.is_none() && names.any(|name| operators.contains(&name.as_str()))
+            })
         })
     }
     /// Looks up an object by its kind, schema and name.

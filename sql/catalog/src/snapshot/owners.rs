@@ -76,6 +76,11 @@ impl CatalogSnapshot {
         self.tables_under(id, DirectoryKey::ColumnOf)
     }
 
+    /// Returns the tables with an index on an expression of a type that the table or object `id` defines.
+    pub fn tables_with_index_key_of(&self, id: u32) -> impl Iterator<Item = &Table> {
+        self.tables_under(id, DirectoryKey::IndexKeyOf)
+    }
+
     /// Returns the tables that the directory lists under `key` of `id`, or of a type that `id` defines.
     pub(super) fn tables_under(&self, id: u32, key: fn(u32) -> DirectoryKey) -> impl Iterator<Item = &Table> {
         let mut oids = vec![id];

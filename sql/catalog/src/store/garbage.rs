@@ -19,7 +19,7 @@ use proto::{
 use crate::{
     changes::CatalogChanges,
     error::SqlResult,
-    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, storage_key, number},
+    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, number, storage_key},
     temporary::storage,
 };
 
@@ -74,7 +74,6 @@ impl Garbage {
         Ok(tables.values().any(|(_, table)| self.is_part_of(table)))
     }
 
-
     fn is_part_of(self, table: &crate::TableDescriptor) -> bool {
         match self {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
@@ -110,9 +109,12 @@ pub(crate) fn put_record(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<(
     Ok(txn.put(garbage.record_key(), owner.to_be_bytes().to_vec())?)
 }
 
+/// Returns the garbage of `changes` that needs a note. Temporary storage has that of its block: a second one would be
+/// taken for a block's, and delete other tables' rows.
 fn garbage_from_changes(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
-    storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
+    let indexes = changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index));
+    storage.chain(indexes).filter(|garbage| !garbage.is_temporary())
 }
 
 /// Returns the keys under which [`put`] records the pending deletions for `changes`. The caller must lock these keys

@@ -7,7 +7,6 @@ use std::ops::Range;
 
 use kv::{Client, Txn};
 use parking_lot::Mutex;
-use proto::keyspace::LAST_TABLE;
 
 use super::{COUNTER_ATTEMPTS, NEXT_STORAGE_ID, commit, corrupt, counter, next_id, set_counter};
 use crate::error::{SqlError, SqlResult, SqlState};
@@ -60,7 +59,7 @@ async fn allocate(client: &Client, count: u64) -> SqlResult<u64> {
         let txn = client.begin().await?;
         next_id(&txn).await?;
         let first = next(&txn).await?;
-        let Some(end) = first.checked_add(count).filter(|end| *end <= LAST_TABLE) else {
+        let Some(end) = first.checked_add(count).filter(|end| *end <= crate::temporary::storage::FIRST_STORAGE_ID) else {
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the cluster's storage ids are used up"));
         };
 

@@ -164,7 +164,9 @@ pub fn datum_at(array: &dyn Array, at: usize) -> SqlResult<Datum> {
         }
         DataType::Date32 => Datum::Date(array.as_primitive::<Date32Type>().value(at)),
         DataType::Timestamp(unit, zone) => {
-            let micros = timestamp_micros(array, *unit, at);
+            let micros = timestamp_micros(array, *unit, at).ok_or_else(|| {
+                SqlError::new(crate::error::SqlState::DATETIME_FIELD_OVERFLOW, "timestamp out of range")
+            })?;
             if zone.is_some() { Datum::TimestampTz(micros) } else { Datum::Timestamp(micros) }
         }
         DataType::Dictionary(..) => {
@@ -190,12 +192,13 @@ fn bytes_at(array: &dyn Array, at: usize) -> SqlResult<Datum> {
     })
 }
 
-fn timestamp_micros(array: &dyn Array, unit: TimeUnit, at: usize) -> i64 {
+/// Returns a timestamp in microseconds; `None` if they overflow.
+fn timestamp_micros(array: &dyn Array, unit: TimeUnit, at: usize) -> Option<i64> {
     match unit {
-        TimeUnit::Second => array.as_primitive::<TimestampSecondType>().value(at).saturating_mul(1_000_000),
-        TimeUnit::Millisecond => array.as_primitive::<TimestampMillisecondType>().value(at).saturating_mul(1000),
-        TimeUnit::Microsecond => array.as_primitive::<TimestampMicrosecondType>().value(at),
-        TimeUnit::Nanosecond => array.as_primitive::<TimestampNanosecondType>().value(at).div_euclid(1000),
+        TimeUnit::Second => array.as_primitive::<TimestampSecondType>().value(at).checked_mul(1_000_000),
+        TimeUnit::Millisecond => array.as_primitive::<TimestampMillisecondType>().value(at).checked_mul(1000),
+        TimeUnit::Microsecond => Some(array.as_primitive::<TimestampMicrosecondType>().value(at)),
+        TimeUnit::Nanosecond => Some(array.as_primitive::<TimestampNanosecondType>().value(at).div_euclid(1000)),
     }
 }
 

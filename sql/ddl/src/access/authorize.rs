@@ -264,18 +264,17 @@ pub fn expression(catalog: &CatalogSnapshot, table: &TableDescriptor, kind: Text
         catalog.check_schema_usage(&part)?;
     }
 
-    let types = catalog.of_kind(ObjectKind::Type).filter_map(|object| Securable::object(object));
-    let forbidden_types = Vec::from_iter(types.filter(|securable| catalog.check(securable, acl::USAGE).is_err()));
-    if forbidden_types.is_empty() {
+    if catalog.is_superuser() || catalog.of_kind(ObjectKind::Type).next().is_none() {
         return Ok(());
     }
 
     let references = catalog.references(table, (kind, bound))?;
     let types = references.into_iter().filter(|address| address.class == PG_TYPE);
-    let refused = types
-        .filter_map(|address| catalog.securable(address.oid))
-        .find(|securable| forbidden_types.contains(securable));
-    refused.map_or(Ok(()), |securable| Err(securable.refusal()))
+    let types = types.filter_map(|address| catalog.object_with(address.oid));
+    types
+        .filter(|object| object.kind == ObjectKind::Type)
+        .filter_map(|object| Securable::object(object))
+        .try_for_each(|securable| catalog.check(&securable, acl::USAGE))
 }
 
 /// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or

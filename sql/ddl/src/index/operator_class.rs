@@ -32,10 +32,8 @@ pub(crate) fn authorize(catalog: &CatalogSnapshot, statement: &Node) -> SqlResul
 /// families. PostgreSQL allows that, and then fails on each use of the table.
 pub(crate) fn check_partition_keys(catalog: &CatalogSnapshot, changed: impl IntoIterator<Item = u32>) -> SqlResult<()> {
     let affected = catalog::dependency::with_users(changed, catalog);
-    for table in catalog.tables().take_while(|_| !affected.is_empty()) {
-        if table.family.partitioned_by.as_deref().is_none_or(|key| pg::aliases::ids(key).is_disjoint(&affected)) {
-            continue;
-        }
+    let users = affected.iter().flat_map(|id| catalog::dependency::tables_using(catalog, *id));
+    for table in users.filter(|table| table.family.partitioned_by.is_some()) {
         catalog.bounds_of(table.id).map_err(|error| {
             SqlError::unsupported(format!("removing a member of an operator family that table {} needs", table.name))
                 .with_detail(error.message())

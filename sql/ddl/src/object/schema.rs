@@ -4,7 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, TableDescriptor,
+    CatalogSnapshot, Object, ObjectDescriptor, Table, TableDescriptor,
+    dependency::tables_using,
     error::{SqlError, SqlResult},
     oids,
     role::acl,
@@ -55,6 +56,27 @@ pub(super) fn rename_initial(pending: &mut PendingDdl, id: u32, name: &str) -> S
     rename(pending, old, &record, &super::overlay(&before.shared(), [&definition]))
 }
 
+/// Returns the tables with SQL texts that are among `ids`, or that name one of those or an index of one.
+fn tables_naming<'a>(catalog: &'a CatalogSnapshot, ids: &BTreeSet<u32>) -> Vec<&'a Table> {
+    let mut named_ids = ids.clone();
+    for table in ids.iter().filter_map(|id| catalog.by_id(*id)) {
+        named_ids.extend(table.oids());
+    }
+
+    let mut table_ids = ids.clone();
+    table_ids.extend(named_ids.into_iter().flat_map(|id| tables_using(catalog, id)).map(|table| table.id));
+    let tables = table_ids.into_iter().filter_map(|id| catalog.by_id(id));
+    tables.filter(|table| table.expressions().next().is_some() || table.family.partitioned_by.is_some()).collect()
+}
+
+/// Returns the ids of the tables whose expressions may name one of `ids`, or an index or a constraint of one of them.
+fn tables_naming(catalog: &CatalogSnapshot, ids: &BTreeSet<u32>) -> BTreeSet<u32> {
+    let tables = || ids.iter().filter_map(|id| catalog.by_id(*id));
+    let named_ids = ids.iter().copied().chain(tables().flat_map(|table| table.oids()));
+    let users = named_ids.flat_map(|id| catalog::dependency::tables_using(catalog, id));
+    users.chain(tables()).filter(|table| table.expressions().next().is_some()).map(|table| table.id).collect()
+}
+
 /// Stores the schema that is named `old` under its new name. `names` is the catalog in which it already has that name.
 pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names: &Arc<dyn Catalog>) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
@@ -72,7 +94,9 @@ pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names
     let affected = catalog::dependency::with_users(members.iter().copied(), &before);
 
     let mut objects = vec![Arc::clone(schema)];
-    for object in before.objects().filter(|object| object.id != schema.id) {
+    let candidate_ids = before.ids_in_schema(old).chain(before.ids_with_path_through(old));
+    let candidate_ids = BTreeSet::from_iter(candidate_ids.chain(affected.iter().copied()));
+    for object in candidate_ids.into_iter().filter(|id| *id != schema.id).filter_map(|id| before.object(id)) {
         let is_generated = object.is_bindable() || object.kind == ObjectKind::Collation;
         let now = if is_generated && affected.contains(&object.id) {
             super::restated(object, super::stored_form(&*before.definition_of(object.id)?, &analysed, names)?)
@@ -104,9 +128,7 @@ pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names
 
     let lost = |error: SqlError| SqlError::unsupported("RENAME of this schema").with_detail(error.message.clone());
     let moved = Arc::clone(&pending.catalog);
-    for table in
-        before.tables().filter(|table| table.expressions().next().is_some() || table.family.partitioned_by.is_some())
-    {
+    for table in tables_naming(&before, &affected) {
         if let Some(now) = before.rebound_table(table.id, &moved).map_err(lost)?
             && moved.by_id(table.id).is_some_and(|current| **current != now)
         {

@@ -232,11 +232,9 @@ impl ValueConverter {
             tables.entry(table.id).or_insert((table, Vec::new())).1.push(at);
         }
 
-        let has_key = |table: &&Table| {
-            let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
-            keys.any(|key| catalog.parts_of_type(key.column_type.pg_type.oid()).contains(&self.type_id))
-        };
-        if let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key) {
+        let containers = catalog::dependency::containing_types(&catalog, self.type_id);
+        let mut indexed_tables = containers.iter().flat_map(|id| catalog.tables_with_index_key_of(*id));
+        if let Some(table) = indexed_tables.find(|table| !tables.contains_key(&table.id)) {
             let description =
                 format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
             return Err(SqlError::unsupported(description).with_hint("Drop the index, and create it again afterwards."));

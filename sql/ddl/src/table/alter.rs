@@ -150,7 +150,8 @@ impl AlterScope<'_> {
         if draws.is_some() || column.generated.is_some() || column.default.is_some() || has_domain {
             super::row_type::check_unused(table, &pending.catalog)?;
         }
-        if table.columns.len() >= MAX_COLUMNS {
+        // As in PostgreSQL, dropped columns count: their numbers are never used again.
+        if table.next_column_id as usize > MAX_COLUMNS {
             let message = format!("tables can have at most {MAX_COLUMNS} columns");
             return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
         }

@@ -261,7 +261,7 @@ struct TableDefinition {
 
 /// Fails with 54011 for too many columns.
 pub fn check_width(create: &CreateTable) -> SqlResult<()> {
-    if create.columns.len() < MAX_COLUMNS {
+    if create.columns.len() <= MAX_COLUMNS {
         Ok(())
     } else {
         Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))

@@ -240,12 +240,13 @@ fn copy_statistics_statements(
     new: &RelationName,
     has_comments: bool,
 ) -> SqlResult<Vec<String>> {
-    let all = || catalog.of_kind(pg::ObjectKind::Statistics);
-    let neighbours = all().filter(|object| Some(&object.schema) == new.schema.as_ref());
+    let is_statistics = |object: &&catalog::Object| object.kind == pg::ObjectKind::Statistics;
+    let members = new.schema.iter().flat_map(|schema| catalog.ids_in_schema(schema));
+    let neighbours = members.filter_map(|id| catalog.object(id)).filter(is_statistics);
     let mut taken_names = Vec::from_iter(neighbours.map(|neighbour| neighbour.name.clone()));
 
     let mut statements = Vec::new();
-    for object in all().filter(|object| object.goes_with(table.id)) {
+    for object in catalog.attached_to(table.id).filter(is_statistics).filter(|object| object.goes_with(table.id)) {
         let stored = catalog.definition_of(object.id)?;
         let Some(row) = stored.first::<Statistics>() else { continue };
         let words = row.columns.iter().map(String::as_str).chain(row.expressions.iter().map(|_| "expr"));

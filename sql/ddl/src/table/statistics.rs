@@ -8,7 +8,7 @@ use table::statistics::object::{Definition, objects_of};
 use crate::PendingDdl;
 
 /// Returns the old and the new storage id of each table that has got a new one since `before`.
-pub fn storage_moves(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<(u32, u32)> {
+pub fn storage_moves(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<(u64, u64)> {
     let ids = |table: &Table| Some((before.by_id(table.id)?.storage_id, table.storage_id));
     pending.tables_since(before).filter_map(ids).filter(|(old, new)| old != new).collect()
 }

@@ -95,14 +95,10 @@ impl CachedPlan {
         }
 
         // A scanned partition needs the statement's lock mode on itself and on its ancestors.
-        let mode_of = |id: u32| {
-            let index = query.tables.binary_search_by_key(&id, |(candidate, _)| *candidate).ok()?;
-            Some(query.tables[index].1)
-        };
         let mut locks = BTreeMap::new();
         for id in scanned.keys() {
             locks.insert(*id, Mode::AccessShare);
-            locks.extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, mode_of(table.id)?))));
+            locks.extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, query.lock_mode_of(table.id)?))));
         }
 
         CachedPlan {

@@ -38,9 +38,8 @@ pub struct CachedQuery {
     catalog: Arc<CatalogSnapshot>,
     /// The ids of the tables and views that the statement names, with their lock modes (PostgreSQL manual, 13.3.1).
     pub locks: Vec<(u32, Mode)>,
-    /// The entries of `locks`, plus all their partitions and inheritance children, sorted by id. An execution locks a
-    /// partition or child only if its plan scans it.
-    pub tables: Vec<(u32, Mode)>,
+    /// The result of [`CachedQuery::tables`]. A read of one partition among thousands does not need it.
+    tables: std::sync::OnceLock<Vec<(u32, Mode)>>,
     /// `pg_type.oid` of the result's columns.
     pub column_types: Vec<u32>,
     /// The kind of write that the top-level statement performs, if any.
@@ -77,14 +76,12 @@ impl CachedQuery {
         let row_locked_oids = statement.locked_tables();
 
         let mut locks = Vec::new();
-        let mut tables = BTreeMap::new();
         let mut unpopulated_view = None;
         for oid in statement.named_objects() {
             // Of the objects other than tables, only views are locked.
             if let Some(object) = catalog.object(oid) {
                 if object.kind == ObjectKind::View {
                     locks.push((oid, Mode::AccessShare));
-                    tables.insert(oid, Mode::AccessShare);
                 }
                 continue;
             }
@@ -108,17 +105,14 @@ impl CachedQuery {
             }
 
             locks.push((table.id, mode));
-            for member in catalog.visible_descendants(table.id) {
-                member.check_collator_versions()?;
-                tables.entry(member.id).and_modify(|entry| *entry = mode.max(*entry)).or_insert(mode);
-            }
+            catalog.check_collator_versions_from(table.id)?;
         }
 
         Ok(Arc::new(CachedQuery {
             text,
             catalog: Arc::clone(catalog),
             locks,
-            tables: tables.into_iter().collect(),
+            tables: std::sync::OnceLock::new(),
             column_types: statement.columns().iter().map(|column| column.oid).collect(),
             write_kind: query.write.as_ref().map(|write| write.kind),
             writes: !written_oids.is_empty(),
@@ -131,6 +125,28 @@ impl CachedQuery {
             query_variant_for_cursor: std::sync::OnceLock::new(),
             statement,
         }))
+    }
+
+    /// Returns the entries of `locks`, plus all their partitions and inheritance children, sorted by id. An execution
+    /// locks a partition or child only if its plan scans it.
+    pub fn tables(&self) -> &[(u32, Mode)] {
+        self.tables.get_or_init(|| {
+            let mut tables = BTreeMap::new();
+            for &(id, mode) in &self.locks {
+                let descendants = self.catalog.visible_descendants(id);
+                for member in descendants.iter().map(|table| table.id).chain([id]) {
+                    tables.entry(member).and_modify(|entry| *entry = mode.max(*entry)).or_insert(mode);
+                }
+            }
+            tables.into_iter().collect()
+        })
+    }
+
+    /// Returns the strongest of the `locks` on a table and its ancestors; `None` if the statement names none of them.
+    fn lock_mode_of(&self, table: u32) -> Option<Mode> {
+        let own_modes = self.locks.iter().filter(|(id, _)| *id == table).map(|(_, mode)| *mode);
+        let parents = self.catalog.by_id(table).into_iter().flat_map(|table| &table.family.parents);
+        parents.filter_map(|parent| self.lock_mode_of(*parent)).chain(own_modes).max()
     }
 
     /// Returns the query that a cursor runs. Its rows may end with hidden columns for WHERE CURRENT OF, which

@@ -55,7 +55,7 @@ impl CachedQuery {
     pub fn is_repeatable(&self) -> bool {
         let has_lasting_effect =
             |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
-        let mut tables = self.tables.iter().filter_map(|(id, _)| self.catalog.by_id(*id));
+        let mut tables = self.tables().iter().filter_map(|(id, _)| self.catalog.by_id(*id));
         !self.statement.calls_users()
             && !self.statement.functions().any(has_lasting_effect)
             && !tables.any(|table| table.family.callable.has_session_expression())

@@ -30,7 +30,10 @@ impl CachedPlan {
         catalog: &CatalogSnapshot,
         client: &kv::Client,
     ) -> Option<u64> {
-        let tables = || query.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
+        // A write may reach any partition, and a read only those that its plan scans.
+        let named_tables = if query.writes { query.tables() } else { &query.locks };
+        let partitions = || self.locks.iter().filter(|(id, _)| query.lock_mode_of(*id).is_some());
+        let tables = || named_tables.iter().chain(partitions()).filter_map(|(id, _)| catalog.by_id(*id));
 
         // A speculative run saves round trips, but may be undone and repeated. So it must be short, and must call
         // nothing whose effects outlast it.

@@ -63,11 +63,11 @@ impl CachedQuery {
             return false;
         }
 
-        let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id));
+        let mut tables = BTreeSet::from_iter(self.tables().iter().map(|(id, _)| *id));
         tables.extend(owners().filter(|id| before.object(*id).is_none()));
         if self.writes {
             // A write also reaches the tables that foreign keys link to its tables, or to their ancestors.
-            for (id, _) in &self.tables {
+            for (id, _) in self.tables() {
                 for table in before.upwards(*id) {
                     tables.extend(before.reached_from(table.id).into_iter().map(|(id, _)| id));
                 }

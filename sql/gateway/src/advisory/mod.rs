@@ -49,7 +49,7 @@ use crate::{
 pub use self::{holders::Scope, name::Name};
 
 /// Maximum number of advisory locks per session. Each takes a row lock in some leader's memory.
-const MAX_LOCKS: usize = 10_000;
+const MAX_LOCKS: usize = 20_000;
 /// The first pause between polls of an advisory lock's stored list of holders. Waiters poll when a leader change has
 /// lost the lock's in-memory wait queue.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);

@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use proto::keyspace::{SQL_KEYSPACE, index_prefix};
 
 /// The id of the system table that stores advisory locks.
-pub const TABLE: u32 = proto::keyspace::ADVISORY_LOCKS_TABLE;
+pub const TABLE: u64 = proto::keyspace::ADVISORY_LOCKS_TABLE;
 /// The index id (a part of the key prefix) of the records that list the sessions holding each advisory lock.
 const HOLDERS: u32 = 0;
 /// The index id in the key prefix of the advisory locks' wait queues. A session queues by requesting a row lock on such

@@ -70,7 +70,7 @@ pub use self::weak::WeakLockRequest;
 
 /// Maximum number of DDL or LOCK TABLE locks per transaction. Each costs a stored record, and a row lock in a region
 /// leader's memory.
-const MAX_LOCKS: usize = 10_000;
+const MAX_LOCKS: usize = 20_000;
 /// The first pause between polls of a table lock's holders. Waiters poll because a release is not always announced.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);

@@ -52,7 +52,8 @@ pub fn set_task_catalogs(callbacks: TaskCatalogs) {
     TASK_CATALOGS.get_or_init(|| callbacks);
 }
 
-fn task_database() -> Option<u32> {
+/// Returns the oid of the running task's database, if it has one.
+pub(crate) fn task_database() -> Option<u32> {
     (TASK_CATALOGS.get()?.database)()
 }
 

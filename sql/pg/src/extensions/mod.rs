@@ -281,10 +281,10 @@ pub fn is_native(function: u32) -> bool {
 
 /// Returns the row of an extension's C function.
 fn native_function(function: u32) -> Option<Arc<Function>> {
-    Some(function)
-        .filter(|oid| is_user_defined(*oid))
-        .and_then(|oid| catalog::function(oid))
-        .filter(|row| row.language == C)
+    if !is_user_defined(function) {
+        return None;
+    }
+    catalog::function(function).filter(|row| row.language == C)
 }
 
 /// Returns the symbol (`pg_proc.prosrc`) of an extension's function.

@@ -48,6 +48,8 @@ pub(crate) enum Representation {
 
 #[derive(Default)]
 struct Registry {
+    /// The database of the registered types. In another one, their oids may mean other types.
+    database: Option<u32>,
     /// The generations of the thread's catalog and of the visible types under which those in `checked` were found to be
     /// current. A thread may keep the catalog of an earlier statement.
     generation: (u64, u64),
@@ -92,8 +94,13 @@ impl Drop for RetainTypesGuard {
 impl Registry {
     fn trim(&mut self, limit: usize) {
         if self.entries.len() > limit {
-            *self = Registry { version: self.version + 1, ..Registry::default() };
+            self.restart();
         }
+    }
+
+    fn restart(&mut self) {
+        let database = catalog::task_database();
+        *self = Registry { database, version: self.version + 1, is_changed: true, ..Registry::default() };
     }
 
     /// Removes the types that were not used since the catalog last changed, such as those of dropped temporary tables.
@@ -180,6 +187,9 @@ fn look_up_representation(type_oid: u32) -> Representation {
 fn register_user_type(type_oid: u32) {
     let generation = catalog_generations();
     let is_known = REGISTRY.with_borrow_mut(|registry| {
+        if registry.generation != generation && registry.database != catalog::task_database() {
+            registry.restart();
+        }
         if std::mem::replace(&mut registry.generation, generation) != generation {
             registry.checked.clear();
             registry.representations.clear();

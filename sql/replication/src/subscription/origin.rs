@@ -25,8 +25,8 @@ use prost::Message;
 use super::records;
 use crate::Lsn;
 
-const DEFINITIONS: (u32, u32) = (REPLICATION_ORIGINS, 0);
-const PROGRESS: (u32, u32) = (REPLICATION_ORIGINS, 1);
+const DEFINITIONS: (u64, u32) = (REPLICATION_ORIGINS, 0);
+const PROGRESS: (u64, u32) = (REPLICATION_ORIGINS, 1);
 /// The highest id of an origin, as in PostgreSQL.
 const MAX_ID: u32 = 65_534;
 /// The maximum length of an origin's name, in bytes, as in PostgreSQL 18.
@@ -114,7 +114,7 @@ pub async fn remove(txn: &Txn, name: &str) -> SqlResult<()> {
 }
 
 impl Origin {
-    fn key(&self, index: (u32, u32)) -> Bytes {
+    fn key(&self, index: (u64, u32)) -> Bytes {
         records::key(index, &[self.id])
     }
 

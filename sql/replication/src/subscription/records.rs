@@ -14,7 +14,7 @@ use proto::{
 };
 
 /// Returns the key that consists of `ids` in an index of a system table.
-pub(crate) fn key((table, index): (u32, u32), ids: &[u32]) -> Bytes {
+pub(crate) fn key((table, index): (u64, u32), ids: &[u32]) -> Bytes {
     let mut key = index_prefix(SQL_KEYSPACE, table, index).to_vec();
     key.extend(ids.iter().flat_map(|id| id.to_be_bytes()));
     key.into()

@@ -17,8 +17,8 @@ use prost::Message;
 
 use super::records;
 
-const REPORTS: (u32, u32) = (SUBSCRIPTION_STATE, 0);
-const TABLES: (u32, u32) = (SUBSCRIPTION_STATE, 1);
+const REPORTS: (u64, u32) = (SUBSCRIPTION_STATE, 0);
+const TABLES: (u64, u32) = (SUBSCRIPTION_STATE, 1);
 
 /// How far a table of a subscription is. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]

@@ -49,12 +49,12 @@ pub struct ExecutionState<'a> {
 
 impl ExecutionState<'_> {
     /// Returns how to lock a table's rows. `None` if only this transaction can see the table, so it needs no locks.
-    pub fn locking(&self, storage_id: u32) -> Option<&RowLocking> {
+    pub fn locking(&self, storage_id: u64) -> Option<&RowLocking> {
         self.locking.as_ref().filter(|_| !self.reader.is_unpublished(storage_id))
     }
 
     /// Returns the options for writing a table's rows.
-    pub fn options(&self, storage_id: u32) -> WriteOptions<'_> {
+    pub fn options(&self, storage_id: u64) -> WriteOptions<'_> {
         // Choose when conflicts with other transactions are found. A speculative transaction has read rows without
         // locks, so only its commit can verify them.
         let conflict_check = match self.locking(storage_id) {

@@ -306,7 +306,7 @@ impl StatementPlanner {
         scope: CacheScope<'_>,
     ) {
         let valid_plan = cached.valid_plan(scope.catalog);
-        let version = Some(scope.catalog.version);
+        let version = Some(scope.catalog.plan_version());
         // A key plan (direct key accesses) already serves every statement of its shape.
         if valid_plan.as_ref().is_some_and(|valid_plan| matches!(valid_plan.kind, PlanKind::Key(_))) {
             return;

@@ -72,7 +72,8 @@ pub struct StatementPlan {
     pub param_types: Vec<PgType>,
     /// The result's columns; `None` when it has none.
     pub fields: Option<Arc<[Field]>>,
-    /// The ids of the tables that the statement reads or writes, with their lock modes.
+    /// The ids of the tables that the statement reads or writes, with their lock modes. For their partitions and
+    /// inheritance children see [`Self::tables_with_descendants`].
     pub tables: Vec<(u32, Mode)>,
     /// Whether the statement changes or locks rows.
     pub writes: bool,
@@ -220,7 +221,7 @@ impl StatementPlan {
             |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::overrides::is_sessions);
         Ok(StatementPlan {
             fields: statement.result_fields()?,
-            tables: statement.queries.iter().flat_map(|query| &query.tables).copied().collect(),
+            tables: statement.queries.iter().flat_map(|query| &query.locks).copied().collect(),
             writes: statement.queries.iter().any(|query| query.writes || query.locks_rows),
             volatile: statement.queries.iter().any(has_effects),
             param_types: statement.parameter_types.clone(),
@@ -233,6 +234,14 @@ impl StatementPlan {
     /// Returns the queries that the executor runs for the statement.
     pub fn queries(&self) -> &[Arc<CachedQuery>] {
         if let PlanKind::Query(statement) = &self.kind { &statement.queries } else { &[] }
+    }
+
+    /// Returns the entries of `tables`, and the partitions and inheritance children that the statement may reach.
+    pub fn tables_with_descendants(&self) -> Vec<(u32, Mode)> {
+        if self.queries().is_empty() {
+            return self.tables.clone();
+        }
+        self.queries().iter().flat_map(|query| query.tables()).copied().collect()
     }
 
     /// Returns the table locks to take before the statement is planned.

@@ -28,7 +28,6 @@ mod supervisor;
 mod support;
 mod system_tables;
 mod temporary;
-mod toast_reads;
 mod toast;
 mod unreadable;
 mod write_paths;

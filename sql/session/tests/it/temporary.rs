@@ -114,6 +114,19 @@ async fn an_object_that_names_a_permanent_one_is_published_with_what_it_needs() 
 }
 
 #[tokio::test]
+async fn another_sessions_cascade_writes_no_garbage_note_for_a_temporary_table() {
+    let local = local();
+    let node = node(&local).await;
+    let mut session = connect(&node);
+    run(&mut session, "CREATE TYPE pair AS (a int, b int)").await;
+    run(&mut session, "CREATE TEMP TABLE first (a int); CREATE TEMP TABLE typed OF pair").await;
+
+    run(&mut connect(&node), "DROP TYPE pair CASCADE").await;
+    assert_eq!(error_code(&mut session, "TABLE typed").await, "42P01");
+    assert_eq!(garbage_note_count(&local).await, 1, "only the block has a note");
+}
+
+#[tokio::test]
 async fn on_commit_delete_rows_changes_no_catalog() {
     let local = local();
     let node = node(&local).await;

@@ -28,6 +28,8 @@ use super::{ConstraintEnforcer, Event, EventKind};
 use crate::{
     codec::{ExclusionKey, GuardKeys, IndexCodec},
     expression::Evaluator,
+    read::long_values::decode_fetching,
+    toast::has_pointers,
     write::{
         Target,
         locking::{MAX_ROUNDS, check_duplicate, rows_keep_changing_error},
@@ -74,19 +76,32 @@ pub struct ExclusionSearch<'a, E> {
 }
 
 impl<E: Evaluator> ExclusionSearch<'_, E> {
-    fn key_of(&self, row_key: &[u8], value: &Bytes) -> SqlResult<Option<ExclusionKey>> {
-        self.index.exclusion_key(&self.target.codec.decode(row_key, value)?, self.evaluator)
+    /// Decodes a stored row with the long values that the index reads.
+    async fn decode(&self, txn: &Txn, row_key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let codec = &self.target.codec;
+        if !has_pointers(value) {
+            return codec.decode(row_key, value);
+        }
+        let positions = self.index.input_columns();
+        Box::pin(decode_fetching(txn, &self.target.table, codec, (row_key, value), &positions)).await
+    }
+
+    async fn key_of(&self, txn: &Txn, row_key: &[u8], value: &Bytes) -> SqlResult<Option<ExclusionKey>> {
+        let row = self.decode(txn, row_key, value).await?;
+        self.index.exclusion_key(&row, self.evaluator)
     }
 
     /// Returns the conflict between `probes[probe]` and a stored row, if there is one.
-    fn conflict_with_row(
+    async fn conflict_with_row(
         &self,
+        txn: &Txn,
         probes: &[Probe],
         probe: usize,
         row_key: Bytes,
         value: &Bytes,
     ) -> SqlResult<Option<Conflict>> {
-        let (own_key, Some(other)) = (&probes[probe].key, self.key_of(&row_key, value)?) else { return Ok(None) };
+        let Some(other) = self.key_of(txn, &row_key, value).await? else { return Ok(None) };
+        let own_key = &probes[probe].key;
         Ok(self.index.conflicts(own_key, &other)?.then(|| Conflict { probe, keys: [own_key.clone(), other], row_key }))
     }
 
@@ -128,7 +143,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             let values = txn.get_many(&row_keys).await?;
             for ((at, row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
                 if let Some(value) = value.filter(|_| first.as_ref().is_none_or(|first| at < first.probe)) {
-                    first = self.conflict_with_row(probes, at, row_key, &value)?.or(first);
+                    first = self.conflict_with_row(txn, probes, at, row_key, &value).await?.or(first);
                 }
             }
 
@@ -171,7 +186,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             let values = txn.get_many(&row_keys).await?;
             for (((at, key), row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
                 let Some(value) = value else { continue };
-                let row = self.target.codec.decode(&row_key, &value)?;
+                let row = self.decode(txn, &row_key, &value).await?;
                 if let Some(other) = self.index.exclusion_key(&row, self.evaluator)?
                     && self.index.conflicts(key, &other)?
                 {
@@ -190,7 +205,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
                 let mut probes = Vec::new();
                 let mut positions = BTreeMap::new();
                 for (position, (row_key, value)) in rows.iter().enumerate() {
-                    probes.extend(self.key_of(row_key, value)?.map(|key| Probe { position, key }));
+                    let key = self.key_of(txn, row_key, value).await?;
+                    probes.extend(key.map(|key| Probe { position, key }));
                     positions.insert(row_key.clone(), position);
                 }
 
@@ -247,9 +263,10 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
     }
 
     /// Fails with 40001 if a serializable transaction has read the place where another has since put the row `found`.
-    fn check_read_conflict(&self, txn: &Txn, row_key: &Bytes, found: &LockedRow) -> SqlResult<()> {
+    async fn check_read_conflict(&self, txn: &Txn, row_key: &Bytes, found: &LockedRow) -> SqlResult<()> {
         let Some(value) = found.value.as_ref().filter(|_| txn.is_serializable()) else { return Ok(()) };
-        let entries = self.index.entries(&self.target.codec.decode(row_key, value)?, row_key, self.evaluator)?;
+        let row = self.decode(txn, row_key, value).await?;
+        let entries = self.index.entries(&row, row_key, self.evaluator)?;
         entries.iter().map(|entry| &entry.key).chain([row_key]).try_for_each(|key| check_duplicate(txn, key, found))
     }
 }
@@ -302,11 +319,12 @@ impl ConstraintEnforcer<'_> {
             let mut probes = Vec::new();
             for ((position, row_key), value) in batch.iter().zip(values) {
                 let Some(value) = value else { continue };
-                probes.extend(search.key_of(row_key, &value)?.map(|key| Probe { position: *position, key }));
+                let key = search.key_of(fresh.txn(table.storage_id), row_key, &value).await?;
+                probes.extend(key.map(|key| Probe { position: *position, key }));
             }
 
             if let Some((conflict, newest_row)) = self.find_conflict(search, &probes, &positions).await? {
-                search.check_read_conflict(self.reader.txn(table.storage_id), &conflict.row_key, &newest_row)?;
+                search.check_read_conflict(self.reader.txn(table.storage_id), &conflict.row_key, &newest_row).await?;
                 let message = "conflicting key value violates exclusion constraint";
                 return Err(search.violation(&conflict, message, "existing key", &self.state.catalog, settings));
             }
@@ -369,7 +387,8 @@ impl ConstraintEnforcer<'_> {
             let newest_row =
                 txn.lock_rows(std::slice::from_ref(&conflict.row_key), &wait).await?.pop().unwrap_or_default();
             if let Some(value) = &newest_row.value
-                && let Some(conflict) = search.conflict_with_row(probes, conflict.probe, conflict.row_key, value)?
+                && let Some(conflict) =
+                    search.conflict_with_row(txn, probes, conflict.probe, conflict.row_key, value).await?
             {
                 return Ok(Some((conflict, newest_row)));
             }

@@ -194,6 +194,14 @@ impl SessionCounters {
         }
     }
 
+    /// Notes that the commit leaves out all rows that the transaction has written to `table`, which was empty before.
+    pub fn discarded_rows(&self, table: &TableDescriptor) {
+        self.truncated(table.id);
+        for level in self.levels.lock().iter_mut() {
+            level.counts.remove(&(Counter::LiveRows, table.contents_id()));
+        }
+    }
+
     /// Returns the open transaction's count, or `None` if it has counted nothing.
     pub fn get(&self, counter: Counter, oid: u32) -> Option<u64> {
         self.levels

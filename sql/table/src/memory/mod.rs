@@ -149,6 +149,23 @@ pub fn check_room(bytes: usize) -> SqlResult<()> {
     Account::default().check(bytes)
 }
 
+/// Checks that a session, which keeps `count` objects of one kind, may keep one more. Fails with 53200 if it has many
+/// and the process is at its memory limit. No [`Account`] sees them add up, because they outlast their transactions.
+pub fn check_room_to_keep(count: usize) -> SqlResult<()> {
+    /// A session may always keep this many, so that it can work while others have filled the memory.
+    const GUARANTEED_COUNT: usize = 1024;
+    /// The process is measured once for this many objects. A refusal leaves the count, so it is measured again.
+    const CHECK_INTERVAL: usize = 32;
+
+    if count < GUARANTEED_COUNT || !count.is_multiple_of(CHECK_INTERVAL) {
+        return Ok(());
+    }
+    if METER.get().is_some_and(|meter| meter.lacks(STEP_BYTES as usize)) {
+        return Err(out_of_memory().with_hint("Close unused prepared statements and cursors, or connect again."));
+    }
+    Ok(())
+}
+
 /// Tracks the memory growth of a session's transaction and of its running statement. One thread uses it at a time.
 #[derive(Debug, Default)]
 pub struct Account {

@@ -65,11 +65,11 @@ impl Application for FeedApplication {
 }
 
 fn key((table, index): Index, number: u64) -> Bytes {
-    [&index_prefix(SQL_KEYSPACE, FIRST_USER_TABLE + table, index)[..], &number.to_be_bytes()].concat().into()
+    [&index_prefix(SQL_KEYSPACE, FIRST_USER_TABLE + u64::from(table), index)[..], &number.to_be_bytes()].concat().into()
 }
 
 fn range((table, index): Index) -> KeyRange {
-    index_range(SQL_KEYSPACE, FIRST_USER_TABLE + table, index)
+    index_range(SQL_KEYSPACE, FIRST_USER_TABLE + u64::from(table), index)
 }
 
 /// Returns the range that a row of the directory makes visible; `None` for other keys.

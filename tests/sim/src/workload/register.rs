@@ -249,7 +249,7 @@ fn decode(value: &[u8]) -> u64 {
 
 /// Returns the key of register `n`. Each register lies in its own table, and so initially in its own region.
 fn register_key(n: usize) -> Bytes {
-    let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + n, 1).to_vec();
+    let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + n as u64, 1).to_vec();
     key.extend(b"register");
     key.into()
 }

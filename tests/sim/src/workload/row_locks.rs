@@ -124,8 +124,8 @@ async fn withdraw(
         if environment.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
 
     lock_and_read(&txn, key(0, pair), RowLockMode::Update).await?;
-    let balance = lock_and_read(&txn, key(own_side as u32, pair), RowLockMode::NoKeyUpdate).await?;
-    let other_balance = decode_amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
+    let balance = lock_and_read(&txn, key(own_side as u64, pair), RowLockMode::NoKeyUpdate).await?;
+    let other_balance = decode_amount(txn.at_fresh_snapshot().get(&key(other as u64, pair)).await?);
 
     // Often withdraw the pair's whole balance. If a second transaction wrongly holds the same row lock, the pair's sum
     // then becomes negative.
@@ -141,7 +141,7 @@ async fn withdraw(
         txn.rollback();
         return Ok(false);
     }
-    txn.put(key(own_side as u32, pair), encode_amount(balance - withdrawal))?;
+    txn.put(key(own_side as u64, pair), encode_amount(balance - withdrawal))?;
     guard.commit(&txn, pair, -withdrawal).await.map(|()| true)
 }
 
@@ -159,17 +159,17 @@ async fn deposit(
     if environment.rng.random_bool(0.3) {
         lock_and_read(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
-    let balance = lock_and_read(&txn, key(side as u32, pair), RowLockMode::NoKeyUpdate).await?;
+    let balance = lock_and_read(&txn, key(side as u64, pair), RowLockMode::NoKeyUpdate).await?;
 
     let deposit = environment.rng.random_range(1..=AMOUNT_MAX);
     let think_time = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     environment.world.sleep(environment.owner, think_time).await;
-    txn.put(key(side as u32, pair), encode_amount(balance + deposit))?;
+    txn.put(key(side as u64, pair), encode_amount(balance + deposit))?;
     guard.commit(&txn, pair, deposit).await
 }
 
 async fn read_pair_sum(client: &Client, pair: u64) -> Result<i64, Error> {
-    let keys = [key(Side::Left as u32, pair), key(Side::Right as u32, pair)];
+    let keys = [key(Side::Left as u64, pair), key(Side::Right as u64, pair)];
     let found = client.begin().await?.get_many(&keys).await?;
     Ok(found.into_iter().map(decode_amount).sum())
 }

@@ -40,7 +40,7 @@ struct WorkloadState {
 pub struct SequenceWorkload(Mutex<WorkloadState>);
 
 fn key(sequence: usize, suffix: &[u8]) -> Bytes {
-    let prefix = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + sequence, 1);
+    let prefix = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + sequence as u64, 1);
     [&prefix[..], suffix].concat().into()
 }
 

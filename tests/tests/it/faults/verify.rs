@@ -110,7 +110,7 @@ async fn ctl_check_fails_for_a_row_without_its_parent() {
 async fn a_comparison_of_all_regions_goes_on_after_a_merge() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
-    let keys: Vec<String> = (1..=40).map(|n| format!("00000001000001{n:02x}")).collect();
+    let keys: Vec<String> = (1..=40).map(|n| format!("00010000000001{n:02x}")).collect();
     let mut split = vec!["region", "split"];
     for key in &keys {
         split.extend(["--key", key.as_str()]);

@@ -226,7 +226,8 @@ impl DatabaseCopy<'_> {
         let mut copied_ids = BTreeSet::from_iter(self.objects.iter().map(|object| object.id));
         copied_ids.extend(self.sequences.iter().map(|(sequence, _)| sequence.id));
         copied_ids.extend(self.tables.iter().map(|table| table.old.id));
-        let mut of_objects = Vec::from_iter(catalog.protections().iter().filter(|(key, _)| key.0 == database.id));
+        // The database's own records come first, so those of all other databases are not visited.
+        let mut of_objects = Vec::from_iter(catalog.protections().iter().take_while(|(key, _)| key.0 == database.id));
         of_objects.retain(|(key, _)| catalog.owner_of(key.1).is_none_or(|owner| copied_ids.contains(&owner)));
 
         let missing = self.roles.missing(|role| {

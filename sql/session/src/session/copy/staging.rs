@@ -87,7 +87,7 @@ pub(crate) async fn try_begin_bulk_load(
     if !may_stage || !can_replace_storage(gateway.client(), table).await? {
         return Ok(None);
     }
-    let staged = allocate_staged_table(&gateway, table).await?;
+    let staged = allocate_staged_table(&gateway, &access.snapshot(), table).await?;
     Ok(Some(writer(&access.get_or_begin_transaction()?.staged.insert(staged).staging_table)))
 }
 
@@ -126,7 +126,7 @@ async fn attach_staged_table_to_transaction(
 
     // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
     if can_replace_storage(gateway.client(), &table).await? && try_lock_exclusive(access, &table).await? {
-        let catalog = access.catalog.of(access.backend.database.id);
+        let catalog = access.name_resolution.committed_catalog(access.catalog.of(access.backend.database.id));
         let is_unchanged = catalog.by_id(table.id).is_some_and(|current| current.version == table.version);
         if is_unchanged && can_replace_storage(gateway.client(), &table).await? {
             // Point the table's descriptor to the staged rows, as a schema change that commits with the transaction.
@@ -167,10 +167,14 @@ async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -
 }
 
 /// Allocates a new key prefix for a bulk load into `table`.
-async fn allocate_staged_table(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<StagedTable> {
+async fn allocate_staged_table(
+    gateway: &Arc<Gateway>,
+    catalog: &catalog::CatalogSnapshot,
+    table: &Table,
+) -> SqlResult<StagedTable> {
     // The copy is the next version of the table's descriptor, with a storage id of its own.
     let mut staging_copy = foreign_key::next(table);
-    staging_copy.reset_storage(gateway.new_ids(1).await?);
+    staging_copy.reset_storage(gateway.draw_storage_id(catalog, &table.schema).await?);
     if table.origin() != table.storage_id {
         // The empty table comes from a rewrite, and older snapshots may have rows in the storage before that.
         staging_copy.annotate(AnnotationKind::Origin, WHOLE, Some(table.origin().to_string()));

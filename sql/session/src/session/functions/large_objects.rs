@@ -16,8 +16,6 @@ use crate::session::TransactionAccess;
 /// The flags of `lo_open`.
 const INV_WRITE: i64 = 0x2_0000;
 const INV_READ: i64 = 0x4_0000;
-/// The maximum number of large objects that a transaction may have open at once.
-const MAX_DESCRIPTORS: usize = 65_536;
 /// The maximum number of bytes that one call reads: PostgreSQL's limit for a `bytea`.
 const MAX_READ_BYTES: u64 = (1 << 30) - 5;
 /// New large objects get oids from this range, which stays within an `integer` and above the oids in most dumps.
@@ -66,11 +64,6 @@ impl Descriptors {
     /// Stores a descriptor under the lowest free number, and returns that number.
     fn add(&mut self, descriptor: LargeObjectDescriptor) -> SqlResult<i32> {
         let at = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());
-        if at == MAX_DESCRIPTORS {
-            let message = format!("a transaction can have at most {MAX_DESCRIPTORS} open large objects");
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-        }
-
         self.0.resize_with(self.0.len().max(at + 1), || None);
         self.0[at] = Some(descriptor);
         Ok(at as i32)

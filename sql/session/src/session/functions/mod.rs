@@ -32,8 +32,8 @@ use super::{
 };
 use crate::session::settings::identity;
 
-/// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
-const MAX_SLEEP_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The duration that stands for an endless sleep or wait: a century, which no clock overflows on.
+const MAX_SLEEP_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MICROS_PER_DAY: i64 = 24 * 3600 * 1_000_000;

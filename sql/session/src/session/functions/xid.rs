@@ -23,6 +23,8 @@ pub(crate) const PG_SNAPSHOT_OID: u32 = 5038;
 /// The oid of the type `txid_snapshot`.
 pub(crate) const TXID_SNAPSHOT_OID: u32 = 2970;
 
+/// The least `xid` of a transaction. The type `xid` has the low 32 bits of an id, and its lower values are special.
+const FIRST_NORMAL_XID: u32 = 3;
 /// The placeholder that other sessions see while a transaction is still fetching its id from PD.
 const XID_BEING_ASSIGNED_MARKER: u64 = u64::MAX;
 /// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
@@ -153,7 +155,7 @@ pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResul
     let mut assignment = PublishXidOnDrop { backend, xid: 0 };
     assignment.backend.set_xid(XID_BEING_ASSIGNED_MARKER);
     let mut xid = 0;
-    while !is_valid_xid(xid) {
+    while (xid as u32) < FIRST_NORMAL_XID {
         xid = gateway.config().pd.timestamp().await?.0;
     }
     assignment.xid = xid;

@@ -24,9 +24,6 @@ use crate::{
     },
 };
 
-/// Maximum number of prepared statements of a session, and also of its portals.
-pub(crate) const MAX_STATEMENTS_OR_PORTALS: usize = 10_000;
-
 #[derive(Clone, Debug)]
 pub(crate) struct PreparedStatement {
     pub sql: String,
@@ -365,17 +362,4 @@ pub(crate) fn no_statement_error(name: &str) -> SqlError {
 /// Returns error 34000 for an unknown portal.
 pub(crate) fn no_portal_error(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
-}
-
-/// Fails with 53400 if `count` has reached `MAX_STATEMENTS_OR_PORTALS`. `what` is "prepared statements" or "portals",
-/// for the message.
-pub(crate) fn check_statement_or_portal_limit(count: usize, what: &str) -> SqlResult<()> {
-    if count < MAX_STATEMENTS_OR_PORTALS {
-        return Ok(());
-    }
-    Err(SqlError::new(
-        SqlState::CONFIGURATION_LIMIT_EXCEEDED,
-        format!("a session has at most {MAX_STATEMENTS_OR_PORTALS} {what}"),
-    )
-    .with_hint("Close those that are not used any more."))
 }

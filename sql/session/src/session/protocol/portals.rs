@@ -9,8 +9,9 @@ use catalog::{
 use executor::plan_cache::CachedQuery;
 use pg::Value;
 use syntax::Command;
+use table::memory::check_room_to_keep;
 
-use super::portal::{CursorHoldState, Portal, PortalState, check_statement_or_portal_limit};
+use super::portal::{CursorHoldState, Portal, PortalState};
 use crate::session::{cursor::no_cursor_error, query::query_portal::ExecutorRowSource};
 
 /// The portals of the extended protocol and the cursors, which share one name space. `""` is the unnamed portal.
@@ -49,7 +50,7 @@ impl Portals {
         self.0.clear();
     }
 
-    /// Stores the portal of a Bind message, which replaces only the unnamed one. Fails with 42P03 or 53400.
+    /// Stores the portal of a Bind message, which replaces only the unnamed one. Fails with 42P03 or 53200.
     pub fn bind(&mut self, name: &str, portal: Portal) -> SqlResult<()> {
         if !name.is_empty() {
             self.check_new_name(name)?;
@@ -115,12 +116,12 @@ impl Portals {
         Ok(())
     }
 
-    /// Fails with 42P03 if the name is taken, and with 53400 if there are too many portals.
+    /// Fails with 42P03 if the name is taken, and with 53200 if the node has no memory for another portal.
     pub fn check_new_name(&self, name: &str) -> SqlResult<()> {
         if self.0.contains_key(name) {
             return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        check_statement_or_portal_limit(self.0.len(), "portals")
+        check_room_to_keep(self.0.len())
     }
 
     /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.

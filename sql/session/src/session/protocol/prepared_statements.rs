@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use syntax::Command;
+use table::memory::check_room_to_keep;
 
-use super::portal::{PreparedStatement, check_statement_or_portal_limit};
+use super::portal::PreparedStatement;
 use crate::{
     plan::PlanKind,
     session::{host::tables::StatementOrCursorMetadata, settings::log_settings::LogClass},
@@ -33,7 +34,7 @@ impl PreparedStatements {
     }
 
     /// Stores a statement, which replaces only the unnamed one. `source` is called for a named statement. Fails with
-    /// 42P05 or 53400.
+    /// 42P05 or 53200.
     pub fn add(
         &mut self,
         name: &str,
@@ -45,7 +46,7 @@ impl PreparedStatements {
                 let message = format!("prepared statement \"{name}\" already exists");
                 return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
             }
-            check_statement_or_portal_limit(self.0.len(), "prepared statements")?;
+            check_room_to_keep(self.0.len())?;
         }
 
         let named = (!name.is_empty()).then(source);

@@ -344,7 +344,7 @@ impl Session {
 
             // Tables that were rewritten after the snapshot must be read from their old storage.
             let mut access = self.transaction();
-            access.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
+            access.make_readable(if query.writes { query.tables() } else { &query.locks }, &mut reader).await?;
             access.make_readable(&plan.locks, &mut reader).await.map(|()| reader)
         })??;
 

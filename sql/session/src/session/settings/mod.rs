@@ -51,8 +51,6 @@ use self::{
 pub(super) use self::system::AlterSystemAssignment;
 
 pub use pg::session_snapshot::SERVER_VERSION;
-/// Maximum number of custom settings, such as `app.user`, in a session.
-const MAX_CUSTOM_SETTINGS: usize = 1000;
 
 /// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -821,9 +819,8 @@ impl Settings {
                 Ok(None)
             }
             SettingLocation::Custom(key) => {
-                if self.values.custom.len() >= MAX_CUSTOM_SETTINGS && !self.values.custom.contains_key(&key) {
-                    let message = format!("a session has at most {MAX_CUSTOM_SETTINGS} settings of its own");
-                    return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+                if !self.values.custom.contains_key(&key) {
+                    table::memory::check_room_to_keep(self.values.custom.len())?;
                 }
 
                 let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);

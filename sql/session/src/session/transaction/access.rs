@@ -204,7 +204,7 @@ impl TransactionAccess<'_> {
 
     /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
     pub(crate) fn rebase_schema_changes(&mut self) {
-        let current = self.catalog.of(self.backend.database.id);
+        let current = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
         if let TransactionState::Open(open) = &mut self.transaction.state
             && let Some(pending) = &mut open.pending
             && pending.base_version != current.version

@@ -81,7 +81,7 @@ impl TransactionAccess<'_> {
             let stale_ms = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
             let read_ts = Timestamp::new(stale_ms, recent.logical());
             // Rows are decoded with the current definitions. If those may have changed since, read from the leaders.
-            if !self.snapshot().same_since(&plan.tables, read_ts) {
+            if !self.snapshot().same_since(&plan.tables_with_descendants(), read_ts) {
                 return Ok(());
             }
 
@@ -106,7 +106,7 @@ impl TransactionAccess<'_> {
                 let message = "AS OF SYSTEM TIME of a statement in a transaction block";
                 return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
             }
-            self.begin_as_of(as_of_time, Some(&plan.tables)).await
+            self.begin_as_of(as_of_time, Some(&plan.tables_with_descendants())).await
         })
     }
 

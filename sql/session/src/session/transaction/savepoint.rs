@@ -11,9 +11,6 @@ use table::write::recorder::ChangeRecorder;
 use super::{ChangedSettings, OpenTransaction, Savepoint, Transaction, TransactionState};
 use crate::session::{Session, TransactionAccess, TransactionStatus};
 
-/// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
-const MAX_SAVEPOINTS: usize = 100_000;
-
 /// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
 pub(crate) fn exception_block_savepoint_name(position: usize) -> String {
     format!("\0{position}")
@@ -61,11 +58,6 @@ impl Session {
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
 
         let open = self.ensure_open_transaction()?;
-        if open.savepoints.len() == MAX_SAVEPOINTS {
-            let message = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
-            return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
-        }
-
         let pending = open.pending.clone();
         let settings = (values, open.settings.clone());
         let deferred = open.deferred.lock().place();

@@ -51,7 +51,7 @@ impl Session {
 
         let actual = self.snapshot();
         // Every table is pointed at a new storage id, under which no row exists.
-        let empty_storage_id = self.gateway.new_ids(1).await?;
+        let empty_storage_id = self.gateway.new_storage_ids(1).await?;
         let mut emptied = actual.seen_from(self.view().search_path_and_role(&actual, true));
         for table in actual.tables() {
             emptied.put(Arc::new(TableDescriptor { storage_id: empty_storage_id, ..TableDescriptor::clone(table) }));

@@ -236,6 +236,7 @@ fn difference_statement(view: &Table, key: &IndexDescriptor, query: &str, is_tex
          inserted AS (INSERT INTO {name} SELECT * FROM new_rows new_row WHERE NOT EXISTS (TABLE duplicate) \
              AND (SELECT pg_catalog.count(*) FROM deleted) OPERATOR(pg_catalog.>=) 0 \
              AND NOT EXISTS (SELECT FROM {name} old_row WHERE {is_same}) RETURNING 1) \
-         SELECT (TABLE duplicate), (SELECT pg_catalog.count(*) FROM inserted)"
+         SELECT (TABLE duplicate), (SELECT pg_catalog.count(*) FROM deleted), \
+             (SELECT pg_catalog.count(*) FROM inserted)"
     )
 }

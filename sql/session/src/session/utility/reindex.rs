@@ -261,7 +261,8 @@ fn indexes_to_rebuild(
     single: bool,
 ) -> SqlResult<Vec<ReindexTarget>> {
     let catalog = access.snapshot();
-    let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
+    let is_visible = |table: &&Table| !catalog.is_other_temporary(table);
+    let tables = catalog.tables().filter(is_visible);
     let with_all_indexes = |table: &Table| (table.id, None);
     let maintains_all = catalog.acts_as(catalog.user(), catalog::role::MAINTAIN_ALL);
     let check_container = |container: &Securable| if maintains_all { Ok(()) } else { catalog.check_owner(container) };
@@ -299,7 +300,7 @@ fn indexes_to_rebuild(
                 let message = "cannot reindex system catalogs concurrently, skipping all";
                 access.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            Ok(tables.filter(|table| table.schema == *name).map(with_all_indexes).collect())
+            Ok(catalog.tables_in_schema(name).into_iter().filter(is_visible).map(with_all_indexes).collect())
         }
         scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
             let is_system = matches!(scope, ReindexScope::System(_));

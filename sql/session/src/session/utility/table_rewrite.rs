@@ -69,7 +69,7 @@ fn scan_reads_altered_columns(scan: &Scan, new: &TableDescriptor) -> bool {
 
 /// Returns the ids of the tables that a query may write, also by the actions of foreign keys.
 fn table_ids_written_by_query(query: &CachedQuery) -> BTreeSet<u32> {
-    let targets = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
+    let targets = query.tables().iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
     let mut to_visit = Vec::from_iter(targets.map(|(id, _)| *id));
 
     let mut written = BTreeSet::new();

@@ -136,7 +136,7 @@ impl Session {
             if txn.may_have_written(&keys) {
                 return Ok(false);
             }
-            self.transaction.cumulative.counters.truncated(table.id);
+            self.transaction.cumulative.counters.discarded_rows(table);
         }
         Ok(true)
     }

@@ -1,3 +1,4 @@
 //! Tests of long values, which lie beside their rows.
 
+mod reads;
 mod writes;

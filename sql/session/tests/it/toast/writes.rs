@@ -24,7 +24,7 @@ impl Database {
         database
     }
 
-    /// Runs statements, and returns the values of the last one.
+    /// Runs statements, and returns the values of the last one, which must be of type text.
     async fn run(&mut self, script: &str) -> Vec<String> {
         let mut values = Vec::new();
         for sql in script.split(';') {
@@ -74,7 +74,8 @@ async fn an_update_rewrites_only_the_long_values_that_it_changes() {
         database.run(update).await;
         assert_eq!(database.chunk_keys().await, original_keys, "{update}");
     }
-    assert_eq!(database.run("SELECT id, n, v = repeat('x', 5000000) FROM d").await, ["2", "7", "t"]);
+    let intact_rows = "SELECT id::text, n::text FROM d WHERE v = repeat('x', 5000000)";
+    assert_eq!(database.run(intact_rows).await, ["2", "7"]);
 
     for (update, chunk_count) in [
         ("UPDATE d SET v = repeat('y', 8193)", 1),
@@ -93,7 +94,7 @@ async fn a_wide_row_moves_its_largest_values_out() {
     let columns = Vec::from_iter((0..10).map(|number| format!("repeat('{number}', 8000) AS c{number}"))).join(", ");
     let mut database = Database::with(&format!("CREATE TABLE w AS SELECT {columns}")).await;
     assert_eq!(database.chunk_keys().await.len(), 2);
-    assert_eq!(database.run("SELECT length(w::text) FROM w").await, ["80011"]);
+    assert_eq!(database.run("SELECT length(w::text)::text FROM w").await, ["80011"]);
 }
 
 #[tokio::test]
@@ -119,19 +120,38 @@ async fn each_path_keeps_rows_and_chunks_together() {
     ] {
         database.run(statement).await;
         assert!(database.faults("d").await.is_empty(), "{statement}");
-        let intact_rows = "SELECT count(*) FROM d WHERE v = repeat('v', 9000 + id % 1000) AND length(b) = size";
+        let intact_rows = "SELECT count(*)::text FROM d WHERE v = repeat('v', 9000 + id % 1000) AND length(b) = size";
         assert_eq!(database.run(intact_rows).await, [row_count], "{statement}");
     }
-    assert_eq!(database.run("SELECT id FROM d WHERE b = convert_to(repeat('b', 9007), 'UTF8')").await, ["7"]);
+    assert_eq!(database.run("SELECT id::text FROM d WHERE b = convert_to(repeat('b', 9007), 'UTF8')").await, ["7"]);
+}
+
+#[tokio::test]
+async fn an_exclusion_constraint_checks_rows_with_long_values() {
+    let mut database = Database::with(
+        "CREATE TABLE d (r int4range, v text); INSERT INTO d VALUES ('[1,5)', repeat('x', 9000));
+        ALTER TABLE d ADD EXCLUDE USING gist (r WITH &&); ALTER TABLE d ADD EXCLUDE ((md5(v)) WITH =);
+        INSERT INTO d VALUES ('[5,9)', repeat('y', 9000))",
+    )
+    .await;
+
+    for write in [
+        "INSERT INTO d VALUES ('[4,5)', 'short')",
+        "INSERT INTO d VALUES ('[20,21)', repeat('x', 9000))",
+        "UPDATE d SET r = '[1,6)' WHERE r = '[1,5)'",
+    ] {
+        assert_eq!(rows(&mut database.session, write).await.expect_err(write).sqlstate.0, "23P01", "{write}");
+    }
+    assert!(database.faults("d").await.is_empty());
 }
 
 #[tokio::test]
 async fn a_written_row_has_the_ctid_that_a_scan_finds() {
     let mut database = Database::with("CREATE TABLE d (n int, v text)").await;
     for write in ["INSERT INTO d VALUES (1, repeat('x', 9000))", "UPDATE d SET n = 2"] {
-        let ctid = database.run(&format!("{write} RETURNING ctid")).await;
-        assert_eq!(database.run("SELECT ctid FROM d").await, ctid);
-        assert_eq!(database.run("SELECT ctid FROM d WHERE v LIKE 'x%'").await, ctid);
+        let ctid = database.run(&format!("{write} RETURNING ctid::text")).await;
+        assert_eq!(database.run("SELECT ctid::text FROM d").await, ctid);
+        assert_eq!(database.run("SELECT ctid::text FROM d WHERE v LIKE 'x%'").await, ctid);
     }
 }
 

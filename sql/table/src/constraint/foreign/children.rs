@@ -20,10 +20,9 @@ use super::{
     removed_keys,
 };
 use crate::{
-    codec::KeyForm,
-    codec::Pointers,
+    codec::{KeyForm, Pointers},
     constraint::{ConstraintEnforcer, Event},
-    read::bounds::prefix_end,
+    read::{bounds::prefix_end, long_values::Detoaster},
     write::{Isolation, RowLocking, Target, locking::RowVersion, target::Change},
 };
 
@@ -134,7 +133,7 @@ impl ChildScan<'_> {
         for (at, is_wanted) in wanted_columns.iter_mut().enumerate() {
             *is_wanted |= read_by_update[at] || self.key.columns.contains(&at);
         }
-        crate::toast::detoast(&self.view, &self.target.table, value, Some(&wanted_columns)).await
+        Detoaster { txn: &self.view, table: &self.target.table, wanted_columns: Some(&wanted_columns) }.row(value).await
     }
 
     /// Returns the next batch of children as of the snapshot, which may be empty. `None` at the end.

@@ -128,7 +128,7 @@ impl Casts {
     /// Compiles the casts. Returns `None` if the types cannot be compared.
     fn new(catalog: &CatalogSnapshot, child: ColumnType, parent: ColumnType) -> SqlResult<Option<Self>> {
         let Some(equality) = equality(catalog, child.pg_type, parent.pg_type) else { return Ok(None) };
-        let common = PgType::of_column(equality.common).ok_or_else(|| unsupported_cast_error(child, parent))?.plain();
+        let common = PgType::from_oid(equality.common).ok_or_else(|| unsupported_cast_error(child, parent))?.plain();
         if has_same_form(child, parent) || have_same_fields(catalog, child, parent) {
             return Ok(Some(Casts { common, child: None, parent: None }));
         }

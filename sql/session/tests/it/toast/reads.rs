@@ -7,7 +7,7 @@ use proto::{
 };
 use session::LocalSession;
 
-use super::support::{connect, local, node, rows, spilling};
+use crate::support::{connect, local, node, rows, spilling};
 
 /// Rows 1 to 12 have 600 kB, so that they take two batches. Row 13 has a short value.
 const SETUP: &str = "CREATE TABLE d (id int PRIMARY KEY, n int, u int UNIQUE, v text); CREATE INDEX ON d (n);
