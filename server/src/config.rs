@@ -380,7 +380,11 @@ impl Placement {
         let gc_retention = duration_flag("--gc-retention", gc_retention, SECOND..=GC_RETENTION_MAX)?;
 
         Ok(Placement {
-            initial_counters: if options.old_counters == Some(true) { InitialCounters::OLD } else { InitialCounters::NEW },
+            initial_counters: if options.old_counters == Some(true) {
+                InitialCounters::OLD
+            } else {
+                InitialCounters::NEW
+            },
             labels: by_name,
             down_after: down_after.unwrap_or(Duration::from_millis(defaults.down_after_ms)),
             split_bytes: split_bytes.unwrap_or(defaults.split_bytes),

@@ -181,8 +181,7 @@ impl Namespaces {
         let txn = self.client.begin().await?;
         let key = keys::registry_key(name);
         if let Some(record) = txn.get(&key).await? {
-            let (existing_mode, id) =
-                keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
+            let (existing_mode, id) = keys::decode_namespace(&record).ok_or_else(|| corruption_error("a namespace"))?;
             let namespace = self.cache_namespace(Namespace { name: name.into(), mode: existing_mode, id });
             return if existing_mode == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
         }

@@ -11,12 +11,7 @@ use proto::{
 };
 use sql_port::Phase;
 use tokio::{sync::MutexGuard, time::timeout};
-use web_console::{
-    COLUMN_MS,
-    cluster::Snapshot,
-    events::EventLog,
-    heat_map::HeatMap,
-};
+use web_console::{COLUMN_MS, cluster::Snapshot, events::EventLog, heat_map::HeatMap};
 
 use crate::Console;
 

@@ -114,7 +114,6 @@ impl CatalogChanges {
         self.garbage.is_empty() && self.records().next().is_none()
     }
 
-
     fn dropped_ids(&self) -> impl Iterator<Item = u32> {
         self.dropped.iter().map(|table| &table.id).chain(&self.dropped_sequences).chain(&self.dropped_objects).copied()
     }
@@ -205,7 +204,10 @@ impl CatalogChanges {
     fn check_databases(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
         let id = newest.database_id();
         if id != crate::database::NONE && newest.database_by_id(id).is_none() {
-            return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database with OID {id} does not exist")));
+            return Err(SqlError::new(
+                SqlState::INVALID_CATALOG_NAME,
+                format!("database with OID {id} does not exist"),
+            ));
         }
 
         for (id, change) in &self.databases {

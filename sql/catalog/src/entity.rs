@@ -260,7 +260,9 @@ impl CatalogSnapshot {
             (ObjectKind::Query, Some(table)) => {
                 format!("rule _RETURN on {}", self.described(Address::relation(table)))
             }
-            (ObjectKind::View, _) if address.oid == object.part_oid(&Part::Rule) => format!("rule _RETURN on {}", view()),
+            (ObjectKind::View, _) if address.oid == object.part_oid(&Part::Rule) => {
+                format!("rule _RETURN on {}", view())
+            }
             (ObjectKind::View, _) if address == Address::relation(object.id) => view(),
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
             (ObjectKind::EventTrigger, _) => format!("event trigger {}", object.name),

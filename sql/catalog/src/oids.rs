@@ -73,7 +73,11 @@ pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> 
 pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
     (table.primary_key.iter().map(|name| (primary_constraint(table), name)))
         .chain(
-            table.indexes.iter().filter(|index| index.constraint).map(|index| (key_constraint(table, index.id), &index.name)),
+            table
+                .indexes
+                .iter()
+                .filter(|index| index.constraint)
+                .map(|index| (key_constraint(table, index.id), &index.name)),
         )
         .chain(table.exclusions().map(|(index, _)| (key_constraint(table, index.id), &index.name)))
         .chain(table.checks.iter().map(|check| (check.id, &check.name)))

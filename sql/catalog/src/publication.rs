@@ -49,8 +49,7 @@ impl TableDescriptor {
             Some(oid) => oid.parse().ok()?,
         };
 
-        let plain =
-            self.indexes.iter().map(|index| (index.id, index.columns.iter().map(|key| key.at).collect()));
+        let plain = self.indexes.iter().map(|index| (index.id, index.columns.iter().map(|key| key.at).collect()));
         let others = (self.expression_indexes.iter()).map(|index| (index.id, self.key_columns(index)));
         primary.into_iter().chain(plain).chain(others).find(|(oid, _)| *oid == chosen)
     }

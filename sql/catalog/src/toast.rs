@@ -46,7 +46,12 @@ impl<'a> ToastTable<'a> {
 
     /// Returns the TOAST tables of the system tables.
     pub fn of_system_tables() -> impl Iterator<Item = Self> {
-        pg::relations::TOAST_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, index: oid + 1, owner, temporary_schema: None })
+        pg::relations::TOAST_TABLES.into_iter().map(|(owner, oid)| ToastTable {
+            oid,
+            index: oid + 1,
+            owner,
+            temporary_schema: None,
+        })
     }
 
     /// Returns the TOAST table that has this oid, or whose index has it.

@@ -43,7 +43,8 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
     if holder.is_builtin() {
         return Err(SqlError::unsupported("a comment on a system table"));
     }
-    let subject = catalog.by_id(holder.oid).map_or(Ok(Address::relation(holder.oid)), |table| subject_in(table, commented))?;
+    let subject =
+        catalog.by_id(holder.oid).map_or(Ok(Address::relation(holder.oid)), |table| subject_in(table, commented))?;
     Ok(Some((subject, holder)))
 }
 

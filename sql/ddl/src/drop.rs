@@ -240,7 +240,10 @@ pub async fn run(
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
     let whole = BTreeSet::from_iter(
-        closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| Some(before.object_with(address.oid)?.id)),
+        closure
+            .addresses()
+            .filter(|candidate| !is_subobject(*candidate))
+            .filter_map(|address| Some(before.object_with(address.oid)?.id)),
     );
 
     let mut steps = Vec::new();
@@ -293,7 +296,10 @@ pub async fn run(
     }
     operator_class::check_partition_keys(&pending.catalog, changed)?;
 
-    let reshaped = parts.iter().filter(|address| address.column != 0).filter_map(|address| Some(before.object_with(address.oid)?.id));
+    let reshaped = parts
+        .iter()
+        .filter(|address| address.column != 0)
+        .filter_map(|address| Some(before.object_with(address.oid)?.id));
     if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
         let column = pending.catalog.described(table.column_address(at));
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))

@@ -136,8 +136,7 @@ impl TriggerQueue {
         };
         let [old, new] = std::mem::take(rows);
         let kind = EventKind::Trigger(TriggerEvent { operation, slot, role, old, new });
-        let event =
-            Event { table: relation, constraint: trigger.id(), deferral, kind };
+        let event = Event { table: relation, constraint: trigger.id(), deferral, kind };
         self.events.push(&event)?;
 
         // The event only borrowed the rows: hand them back.

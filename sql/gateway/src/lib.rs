@@ -54,7 +54,7 @@ use catalog::{
     journal::Version,
     planted::PlantedSlot,
     role::MONITOR,
-    store::{self, storage_ids::StorageIdAllocator, ids::OidAllocator},
+    store::{self, ids::OidAllocator, storage_ids::StorageIdAllocator},
     table_locks::{Modes, SessionId, record::Holder},
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -190,7 +190,11 @@ impl Gateway {
             config,
             catalog: OnceLock::new(),
             seen_catalogs: SeenCatalogs::default(),
-            id_allocators: IdAllocators { oids: OidAllocator::default(), storage_ids: StorageIdAllocator::default(), row_ids },
+            id_allocators: IdAllocators {
+                oids: OidAllocator::default(),
+                storage_ids: StorageIdAllocator::default(),
+                row_ids,
+            },
             garbage: Default::default(),
             sequence_pools: pools,
             backends: Arc::default(),

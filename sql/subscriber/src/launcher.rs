@@ -90,7 +90,8 @@ impl Launcher for SubscriptionLauncher {
     fn launch(&mut self) -> BoxFuture<'_, Round> {
         Box::pin(async move {
             let gateway = self.node.gateway();
-            let desired = if gateway.check_connected().is_ok() { enabled_subscriptions(gateway).await } else { Ok(Vec::new()) };
+            let desired =
+                if gateway.check_connected().is_ok() { enabled_subscriptions(gateway).await } else { Ok(Vec::new()) };
             let Ok(desired) = desired else { return Round::repeat_after(POLL) };
             self.terminate_all_except(&desired);
 

@@ -133,7 +133,9 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("pg_is_other_temp_schema", |names, a| {
         let schema = as_oid(&a[0]).and_then(|oid| names.0.temporary_schema_name(oid));
         let own_schema = names.own_temp_schema();
-        Ok(Datum::Bool(schema.is_some_and(|name| name != own_schema && name != catalog::toast::temporary_schema(own_schema))))
+        Ok(Datum::Bool(
+            schema.is_some_and(|name| name != own_schema && name != catalog::toast::temporary_schema(own_schema)),
+        ))
     }),
     ("pg_my_temp_schema", |names, _| {
         Ok(Datum::Oid(names.0.temporary_schema_oid(names.own_temp_schema()).unwrap_or(0)))

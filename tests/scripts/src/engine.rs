@@ -130,7 +130,11 @@ impl EmbeddedCluster {
                 join: Some(ports.iter().map(|[grpc, ..]| grpc.address()).collect()),
                 insecure: Some(true),
                 memory: Some(Budget::default().shared_by(nodes)),
-                placement: PlacementOptions { user_regions: Some(USER_REGIONS), old_counters: Some(true), ..Default::default() },
+                placement: PlacementOptions {
+                    user_regions: Some(USER_REGIONS),
+                    old_counters: Some(true),
+                    ..Default::default()
+                },
                 ..Default::default()
             };
             servers.push(runtime.block_on(Server::open(options.settle()?))?);

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pg::{
-    authority::{Authority, Policy, RelationUse, RoleNames},
-};
+use pg::authority::{Authority, Policy, RelationUse, RoleNames};
 
 use super::{Class, Securable, denied};
 use crate::{

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use pg::{
-    ObjectKind, TableName,
-};
+use pg::{ObjectKind, TableName};
 
 use super::Class;
 use crate::{
@@ -152,9 +150,8 @@ impl Securable {
             _ => return None,
         };
 
-        let schema = Some(object.schema.as_str()).filter(|_| {
-            object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Extension)
-        });
+        let schema = Some(object.schema.as_str())
+            .filter(|_| object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Extension));
         Some(Securable::new(class, object.id, schema, &object.name))
     }
 
@@ -256,7 +253,9 @@ impl CatalogSnapshot {
             if !table.member_ids().any(|id| id == oid) {
                 return Some(Securable::table(table));
             }
-            return oids::indexes(table).find(|(index, _)| *index == oid).map(|(_, name)| Securable::index(table, name));
+            return oids::indexes(table)
+                .find(|(index, _)| *index == oid)
+                .map(|(_, name)| Securable::index(table, name));
         }
 
         let builtin = |class, name: &str| Securable::new(class, oid, Some(PG_CATALOG), name);

@@ -103,7 +103,8 @@ impl DependencyCollector<'_> {
         }
         for index in &table.indexes {
             let address = Address::relation(index.id);
-            let constraint = index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::key_constraint(table, index.id)));
+            let constraint =
+                index.constraint.then(|| Address::new(PG_CONSTRAINT, oids::key_constraint(table, index.id)));
             self.depend_on_columns(constraint.unwrap_or(address), index.positions());
             self.rows.add(address, Internal, constraint);
         }
@@ -164,9 +165,8 @@ impl DependencyCollector<'_> {
             self.depend_on_columns(address, key.columns.iter().copied());
 
             let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
-            let constraint_for = |parent: &Table| {
-                parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, id))
-            };
+            let constraint_for =
+                |parent: &Table| parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, id));
             for parent in catalog.with_partitions(key.parent).into_iter().take(count) {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
                 let dependent = constraint_for(parent).unwrap_or(address);

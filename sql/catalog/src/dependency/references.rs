@@ -21,10 +21,7 @@ use pg::{
 };
 
 use super::tables_using;
-use crate::{
-    CatalogSnapshot, oids,
-    snapshot::schemas::INITIAL_SCHEMA_ID,
-};
+use crate::{CatalogSnapshot, oids, snapshot::schemas::INITIAL_SCHEMA_ID};
 
 /// The properties of a table, index, sequence or object on which the meaning of its dependents rests.
 #[derive(Debug, Default)]

@@ -215,7 +215,8 @@ impl TryFrom<RelationshipsRecord> for TableRelationships {
         } = record;
         let partition = partition.map(|PartitionRecord { bound, constraint }| Partition { bound, constraint });
         let callable = ReferencedRoutines::default();
-        let parts: Option<PartOids> = parts.into_iter().map(|(key, oid)| Some((TablePart::decode(key)?, oid))).collect();
+        let parts: Option<PartOids> =
+            parts.into_iter().map(|(key, oid)| Some((TablePart::decode(key)?, oid))).collect();
         let parts = parts.ok_or_else(|| corruption_error("it has a part of no known kind"))?;
 
         Ok(TableRelationships {

@@ -143,7 +143,18 @@ fn primary_key_index(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
     let unique = true;
     let nulls_distinct = true;
     let immediate = true;
-    Index { oid, id: oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
+    Index {
+        oid,
+        id: oid,
+        name,
+        method: oids::BTREE,
+        primary,
+        unique,
+        nulls_distinct,
+        immediate,
+        columns,
+        on_expressions: None,
+    }
 }
 
 fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column {

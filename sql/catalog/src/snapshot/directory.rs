@@ -10,7 +10,10 @@ use std::{
 
 use pg::{ObjectKind, hash::FastHasher};
 
-use crate::{annotation::AnnotationKind, ObjectDescriptor, SequenceDescriptor, TableDescriptor, relationships::OnCommit, shared_map::SharedMap};
+use crate::{
+    ObjectDescriptor, SequenceDescriptor, TableDescriptor, annotation::AnnotationKind, relationships::OnCommit,
+    shared_map::SharedMap,
+};
 
 /// A key of the in-memory index that finds descriptors by name, kind or dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

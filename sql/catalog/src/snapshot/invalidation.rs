@@ -3,9 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use pg::{
-    ObjectKind,
-};
+use pg::ObjectKind;
 
 use crate::{CatalogSnapshot, snapshot::SearchPathAndRole};
 

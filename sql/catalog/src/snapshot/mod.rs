@@ -25,7 +25,6 @@ use self::{
 };
 use crate::{
     database::{Database, Databases, FIRST},
-    summary::{Summaries, Summary},
     descriptor::{
         Table, TableDescriptor,
         callable::ReferencedRoutines,
@@ -43,6 +42,7 @@ use crate::{
     sequence::Sequence,
     shared_map::SharedMap,
     snapshot::callees::is_callable,
+    summary::{Summaries, Summary},
     table_locks::{Mode, Modes},
 };
 
@@ -62,7 +62,11 @@ pub(crate) enum Record {
     Database(u32, Option<Database>),
     Summary(u32, Option<Arc<Summary>>),
     /// The number of objects in a database whose owner, ACLs or policies name a role.
-    MentionCount { role: u32, database: u32, count: u64 },
+    MentionCount {
+        role: u32,
+        database: u32,
+        count: u64,
+    },
 }
 
 /// The cluster part of a snapshot, apart from the privileges on databases.
@@ -463,9 +467,7 @@ impl CatalogSnapshot {
     }
     /// The policies of the table with this id.
     pub fn policies_of(&self, table: u32) -> &[Policy] {
-        self.protections
-            .get(&(self.name_context.database, table))
-            .map_or(&[], |protection| &protection.policies)
+        self.protections.get(&(self.name_context.database, table)).map_or(&[], |protection| &protection.policies)
     }
     /// Returns the table that has an index with this name. Searches the search path if `schema` is `None`.
     pub fn table_of_index(&self, schema: Option<&str>, name: &str) -> Option<&Table> {
@@ -615,7 +617,9 @@ impl CatalogSnapshot {
             let candidate_ids = operators.iter().flat_map(|name| self.ids_named(schema, name));
             candidate_ids.filter_map(|id| self.object(id)).any(|object| {
                 let mut names = std::iter::once(&object.name).chain(&object.others);
-                is_operator(object) && object.extension.is_none() && names.any(|name| operators.contains(&name.as_str()))
+                is_operator(object)
+                    && object.extension.is_none()
+                    && names.any(|name| operators.contains(&name.as_str()))
             })
         })
     }

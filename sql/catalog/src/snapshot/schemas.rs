@@ -45,7 +45,6 @@ impl CatalogSnapshot {
         objects.chain(tables_using(self, INITIAL_SCHEMA_ID).map(|table| table.id))
     }
 
-
     fn initial_schema_records(&self) -> impl Iterator<Item = &Object> {
         self.directory.ids_for_key(DirectoryKey::InitialSchema).filter_map(|id| self.object(id))
     }

@@ -107,7 +107,20 @@ const SUMMARIES_OF_DATABASES: u64 = 41;
 const ROLE_MENTIONS: u64 = 42;
 const STORAGE_OWNERS: u64 = 43;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
-pub const BACKED_UP: [u64; 12] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STORAGE_OWNERS];
+pub const BACKED_UP: [u64; 12] = [
+    DESCRIPTORS,
+    NAMES,
+    COUNTERS,
+    SEQUENCES,
+    SEQUENCE_VALUES,
+    OBJECTS,
+    ROLES,
+    PROTECTIONS,
+    DATABASES,
+    SUMMARIES_OF_DATABASES,
+    ROLE_MENTIONS,
+    STORAGE_OWNERS,
+];
 
 /// The id of the stored counter that holds the catalog version.
 pub const CATALOG_VERSION: u32 = 0;
@@ -229,9 +242,6 @@ pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
     next_id(&client.begin().await?).await.map(drop)
 }
 
-
-
-
 /// The catalog's version.
 pub async fn version(txn: &Txn) -> SqlResult<u64> {
     decode_version(txn.get(&version_key()).await?)
@@ -249,9 +259,6 @@ pub(crate) fn version_key() -> Bytes {
 pub(crate) fn decode_version(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
-
-
-
 
 /// Returns the key range of all rows and index entries of the table with this storage id.
 pub fn rows_of(storage_id: u64) -> KeyRange {

@@ -59,7 +59,8 @@ async fn allocate(client: &Client, count: u64) -> SqlResult<u64> {
         let txn = client.begin().await?;
         next_id(&txn).await?;
         let first = next(&txn).await?;
-        let Some(end) = first.checked_add(count).filter(|end| *end <= crate::temporary::storage::FIRST_STORAGE_ID) else {
+        let Some(end) = first.checked_add(count).filter(|end| *end <= crate::temporary::storage::FIRST_STORAGE_ID)
+        else {
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the cluster's storage ids are used up"));
         };
 

@@ -28,7 +28,10 @@ fn target(columns: Vec<ColumnDescriptor>, hidden: bool) -> Target {
 
     let key = vec![if hidden { columns.len() - 1 } else { 0 }];
     let primary_key = (!hidden).then(|| "t_pkey".into());
-    Target::new(Arc::new(TableDescriptor { primary_key, ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, "t", columns, key) }))
+    Target::new(Arc::new(TableDescriptor {
+        primary_key,
+        ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, "t", columns, key)
+    }))
 }
 
 fn three() -> Target {

@@ -227,8 +227,11 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
 
-    let owned =
-        catalog.protected_for(role).into_iter().filter(|(_, protection)| protection.owner == role).map(|(object, _)| object);
+    let owned = catalog
+        .protected_for(role)
+        .into_iter()
+        .filter(|(_, protection)| protection.owner == role)
+        .map(|(object, _)| object);
     Ok(owned.filter(|object| table_of_sequence(catalog, object).is_none()).collect())
 }
 

@@ -36,8 +36,7 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
         _ => error,
     })?;
 
-    let table =
-        catalog.by_id(relation.oid).filter(|_| relation.class == Class::Table);
+    let table = catalog.by_id(relation.oid).filter(|_| relation.class == Class::Table);
     table
         .cloned()
         .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", relation.name)))

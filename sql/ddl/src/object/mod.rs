@@ -74,7 +74,8 @@ pub async fn run(
 
     operator_class::authorize(&pending.catalog, parsed.node())?;
     // An operator class may come with a new family.
-    let id = gateway.new_oids(&pending.catalog, 1 + u32::from(matches!(parsed.node(), Node::CreateOpClassStmt(_)))).await?;
+    let id =
+        gateway.new_oids(&pending.catalog, 1 + u32::from(matches!(parsed.node(), Node::CreateOpClassStmt(_)))).await?;
     if let Some((commented, text)) = analyzer::ddl::comment::CommentTarget::of(parsed)
         && let Some(target) = comment::find(&pending.catalog, &commented)?
     {

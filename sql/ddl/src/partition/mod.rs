@@ -627,9 +627,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
     let has_transition_rows = |trigger: &Arc<pg::catalog::Trigger>| {
         trigger.has(pg::catalog::Trigger::ROW) && (trigger.old_table.is_some() || trigger.new_table.is_some())
     };
-    if let Some(trigger) =
-        pending.catalog.shared().triggers(table.id).into_iter().find(has_transition_rows)
-    {
+    if let Some(trigger) = pending.catalog.shared().triggers(table.id).into_iter().find(has_transition_rows) {
         let (one, many) = if parent.family.partitioned_by.is_some() {
             ("a partition", "on partitions")
         } else {

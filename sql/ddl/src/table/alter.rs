@@ -327,7 +327,8 @@ impl AlterScope<'_> {
             DefaultSequence::New(options) => {
                 let id = self.gateway.new_oids(&pending.catalog, 1).await?;
                 let value_id = self.gateway.draw_storage_id(&pending.catalog, &table.schema).await?;
-                let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, (id, value_id), &[])?;
+                let sequence =
+                    create_table::owned_sequence(&pending.catalog, table, at, &options, (id, value_id), &[])?;
                 if table.columns[at].identity.is_none() {
                     table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
                 }

@@ -322,7 +322,12 @@ fn build_definition(
     let (primary_key, key, beside) = choose_row_key(key, &name, &mut columns);
     uniques.splice(0..0, beside);
 
-    let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, name, columns, key) };
+    let mut table = TableDescriptor {
+        schema,
+        primary_key,
+        hash_shards,
+        ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, name, columns, key)
+    };
     super::hint::of_primary_key(&mut table, &included, &hints);
     Ok(TableDefinition { table, sequence_defaults: draws, uniques, checks, foreign_keys: references })
 }

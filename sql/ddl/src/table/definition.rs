@@ -139,9 +139,7 @@ pub fn of_table(
 
     if like.comments {
         let oid = table.id;
-        for comment in
-            user_objects::descriptions(catalog, oid)?.iter().filter(|comment| comment.subject.oid == oid)
-        {
+        for comment in user_objects::descriptions(catalog, oid)?.iter().filter(|comment| comment.subject.oid == oid) {
             let Some((_, column)) = table.visible().find(|(_, column)| column.id == comment.subject.column) else {
                 continue;
             };
@@ -205,9 +203,8 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
 
     let index = |name: &str| format!("INDEX {}", RelationName::qualified(&copy.schema, name));
     let checks = source.checks.iter().filter(|_| like.constraints);
-    let mut subjects = Vec::from_iter(
-        checks.map(|check| (check.id, format!("CONSTRAINT {} ON {new}", quoted(&check.name)))),
-    );
+    let mut subjects =
+        Vec::from_iter(checks.map(|check| (check.id, format!("CONSTRAINT {} ON {new}", quoted(&check.name)))));
     subjects.extend(source.not_nulls().map(|constraint| {
         (oids::not_null(source, constraint.at), format!("CONSTRAINT {} ON {new}", quoted(constraint.name)))
     }));
@@ -265,10 +262,7 @@ fn copy_statistics_statements(
         statements.push(format!("CREATE STATISTICS {relation_name} {definition} FROM {new}"));
 
         let comments = user_objects::descriptions(catalog, object.id)?;
-        for comment in comments
-            .iter()
-            .filter(|candidate| has_comments && candidate.subject.oid == object.id)
-        {
+        for comment in comments.iter().filter(|candidate| has_comments && candidate.subject.oid == object.id) {
             statements.push(format!("COMMENT ON STATISTICS {relation_name} IS '{}'", comment.text.replace('\'', "''")));
         }
         taken_names.push(name);

@@ -83,8 +83,7 @@ pub(crate) fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlRe
     let types = table.read_by(text).into_iter().map(|at| table.columns[at].column_type.pg_type.oid());
     let types = Vec::from_iter(types.flat_map(|oid| catalog.parts_of_type(oid)));
     let is_foreign = |address: &pg::Address| {
-        catalog.entity(*address).is_some()
-            && catalog.owner_of(address.oid).is_none_or(|id| !types.contains(&id))
+        catalog.entity(*address).is_some() && catalog.owner_of(address.oid).is_none_or(|id| !types.contains(&id))
     };
     let references = catalog.references(table, (TextKind::Expression, text))?;
     if references.iter().any(is_foreign) || !catalog.collations_in(text).is_empty() {

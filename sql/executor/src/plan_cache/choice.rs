@@ -98,7 +98,8 @@ impl CachedPlan {
         let mut locks = BTreeMap::new();
         for id in scanned.keys() {
             locks.insert(*id, Mode::AccessShare);
-            locks.extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, query.lock_mode_of(table.id)?))));
+            locks
+                .extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, query.lock_mode_of(table.id)?))));
         }
 
         CachedPlan {

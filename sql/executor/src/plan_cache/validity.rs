@@ -76,9 +76,7 @@ impl CachedQuery {
 
         let mut used_oids = self.statement.named_objects();
         // The statement does not name the views that a write has passed through, but their rules and triggers count.
-        used_oids.extend(
-            dependencies().filter(|oid| before.object(*oid).is_some()),
-        );
+        used_oids.extend(dependencies().filter(|oid| before.object(*oid).is_some()));
         used_oids.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).copied());
 
         // `invalidates` covers the privileges on tables.

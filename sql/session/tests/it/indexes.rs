@@ -265,7 +265,12 @@ async fn a_build_that_ends_early_leaves_nothing() {
     let rows = "INSERT INTO t SELECT g, g, repeat('x', 200) || g FROM generate_series(1, 200000) AS g";
     run(&mut maker, rows).await.expect("rows");
     let txn = local.client.begin().await.expect("a snapshot");
-    let storage_id = store::load(&txn, catalog::database::FIRST).await.expect("the catalog").table("public", "t").expect("the table").storage_id;
+    let storage_id = store::load(&txn, catalog::database::FIRST)
+        .await
+        .expect("the catalog")
+        .table("public", "t")
+        .expect("the table")
+        .storage_id;
 
     for build in
         ["CREATE INDEX t_s ON t (s, v)", "CREATE UNIQUE INDEX t_s ON t (s)", "CREATE INDEX CONCURRENTLY t_s ON t (s)"]

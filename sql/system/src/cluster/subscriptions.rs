@@ -6,7 +6,6 @@ use catalog::{
     CatalogSnapshot, Object,
     error::{SqlResult, SqlState},
     name::PG_CATALOG,
-    
     subscription::origin_name,
     system_table::{SystemTable, int8, oid, text},
     types::Datum,

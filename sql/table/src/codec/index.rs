@@ -818,7 +818,11 @@ mod tests {
 
         let column = |id: u32, pg_type: PgType| ColumnDescriptor::new(id, format!("c{id}"), pg_type.plain());
         let columns = vec![column(1, PgType::Int8), column(2, PgType::Int4), column(3, PgType::Text)];
-        TableDescriptor { storage_id: 101, indexes: vec![index], ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, "t", columns, vec![0]) }
+        TableDescriptor {
+            storage_id: 101,
+            indexes: vec![index],
+            ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, "t", columns, vec![0])
+        }
     }
 
     #[test]

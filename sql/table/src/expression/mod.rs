@@ -151,8 +151,7 @@ impl Expression {
             _ if is_immutable(&expr) => Volatility::Immutable,
             _ => Volatility::Stable,
         };
-        let is_of_user =
-            |function: u32| pg::oids::is_user_defined(function) && !pg::extensions::is_native(function);
+        let is_of_user = |function: u32| pg::oids::is_user_defined(function) && !pg::extensions::is_native(function);
         let calls_users = expr.find_local(&|part| called_function(part).is_some_and(is_of_user)).is_some();
         let checks_domain = expr.find_local(&|part| matches!(part.kind, ExprKind::CoerceToDomain(..))).is_some();
 
@@ -301,7 +300,12 @@ impl Expression {
         let cast = Analyzer::new(&shared, &session).coerce(operand, to.pg_type.oid(), to.type_mod, context, None)?;
         let Some(cast) = cast else { return Ok(None) };
 
-        let table = TableDescriptor::new(TableDescriptor::UNSTORED_ID, "cast", vec![ColumnDescriptor::new(1, "operand", from)], Vec::new());
+        let table = TableDescriptor::new(
+            TableDescriptor::UNSTORED_ID,
+            "cast",
+            vec![ColumnDescriptor::new(1, "operand", from)],
+            Vec::new(),
+        );
         let result = ColumnDescriptor::new(1, "result", stored_type);
         Self::new((Arc::clone(&shared), cast), &table.family.callable, Some(&table), Some(&result)).map(Some)
     }

@@ -353,7 +353,10 @@ mod tests {
         let counters = Arc::new(Counters::default());
         let space = SpillSpace::in_memory(0).counted_in(Arc::clone(&counters), 5);
         space.file().unwrap().append(b"abc").unwrap();
-        assert_eq!([Counter::TemporaryFiles, Counter::TemporaryBytes].map(|counter| counters.get(counter, 5u32)), [1, 3]);
+        assert_eq!(
+            [Counter::TemporaryFiles, Counter::TemporaryBytes].map(|counter| counters.get(counter, 5u32)),
+            [1, 3]
+        );
     }
 
     #[test]

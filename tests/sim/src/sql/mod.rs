@@ -30,8 +30,8 @@ mod warehouse;
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::store::ids::InitialCounters;
 use bytes::{BufMut, Bytes, BytesMut};
+use catalog::store::ids::InitialCounters;
 use futures::future::BoxFuture;
 use gateway::{Gateway, config::GatewayConfig};
 use proto::keyspace::{self, SQL_KEYSPACE};

@@ -227,7 +227,10 @@ async fn temporary_tables_end_with_their_process() {
     let mut cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.expect("the node serves");
     // The column's type makes the table known to the cluster.
-    client.batch_execute("CREATE DOMAIN d AS int; CREATE TEMP TABLE scratch (id serial, value d)").await.expect("the table is made");
+    client
+        .batch_execute("CREATE DOMAIN d AS int; CREATE TEMP TABLE scratch (id serial, value d)")
+        .await
+        .expect("the table is made");
     assert_eq!(tests::cluster::rows(&client, COUNT).await, "1");
     cluster.kill(0);
     cluster.start(0);

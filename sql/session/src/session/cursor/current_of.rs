@@ -9,10 +9,7 @@ use catalog::{
     types::values,
 };
 use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Txn};
-use pg::{
-    Statement, Value, WriteKind,
-    current_of::CursorTable,
-};
+use pg::{Statement, Value, WriteKind, current_of::CursorTable};
 use planner::plan::{NodeKind, Plan};
 use proto::{Timestamp, keyspace::PREFIX_LEN};
 use table::{

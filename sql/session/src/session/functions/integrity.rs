@@ -35,7 +35,11 @@ fn table_by_oid(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
         return Ok(table);
     }
 
-    let index = catalog.table_with(oid).into_iter().flat_map(|table| oids::indexes(table)).find(|(index_oid, _)| *index_oid == oid);
+    let index = catalog
+        .table_with(oid)
+        .into_iter()
+        .flat_map(|table| oids::indexes(table))
+        .find(|(index_oid, _)| *index_oid == oid);
     let name = index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name));
     let Some(name) = name else {
         return Err(SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")));

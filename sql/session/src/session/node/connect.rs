@@ -81,7 +81,9 @@ impl SqlNode {
             let message = format!("database \"{name}\" is not currently accepting connections");
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).fatal());
         }
-        if current.empty_database(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT == 0 {
+        if current.empty_database(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT
+            == 0
+        {
             let error = denied(format!("permission denied for database \"{name}\""));
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }

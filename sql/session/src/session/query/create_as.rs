@@ -290,17 +290,14 @@ fn result_column_definitions(create: &CreateTableAs, query: &PreparedStatement) 
     }
 
     let analysed_types = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
-    let is_row_type_of_table = |oid: &&u32| {
-        query.plan.queries().last().is_some_and(|query| query.catalog().table_of_type(**oid).is_some())
-    };
+    let is_row_type_of_table =
+        |oid: &&u32| query.plan.queries().last().is_some_and(|query| query.catalog().table_of_type(**oid).is_some());
     let column = |(index, field): (usize, &crate::field::Field)| {
         let name = create.columns.get(index).cloned().unwrap_or_else(|| field.name.to_string());
         let column_type = match field.column_type.pg_type {
             PgType::Unknown => PgType::Text.plain(),
             // The client sees a table's row type as `record`, unless a column has that type already.
-            _ if let Some(oid) = analysed_types.get(index).filter(is_row_type_of_table) => {
-                PgType::Other(*oid).plain()
-            }
+            _ if let Some(oid) = analysed_types.get(index).filter(is_row_type_of_table) => PgType::Other(*oid).plain(),
             _ => field.column_type,
         };
         let collation = collations.get(index).cloned().flatten();

@@ -163,7 +163,10 @@ impl Session {
         let changes = self.ensure_open_transaction()?.pending.as_ref().map(|pending| &pending.changes);
         let changes_schema = changes.is_some_and(|changes| !changes.is_empty());
         if changes.is_some_and(has_temporary_object)
-            || uses.iter().filter_map(|used| catalog.by_id(RelationId::from(used.table).oid)).any(|table| table.is_temporary())
+            || uses
+                .iter()
+                .filter_map(|used| catalog.by_id(RelationId::from(used.table).oid))
+                .any(|table| table.is_temporary())
         {
             let message = "cannot PREPARE a transaction that has operated on temporary objects";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -52,7 +52,8 @@ impl OpenTransaction {
 /// VALUE then counts as a read-write conflict with this transaction.
 pub(crate) async fn add_enums_to_read_set(txn: &Txn, database: u32, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
-        let keys = ids.iter().map(|id| store::record_key(store::OBJECTS, database, *id)).filter(|key| !txn.has_read(key));
+        let keys =
+            ids.iter().map(|id| store::record_key(store::OBJECTS, database, *id)).filter(|key| !txn.has_read(key));
         for key in Vec::from_iter(keys) {
             txn.get(&key).await?;
         }

@@ -71,8 +71,7 @@ fn relations_to_lock(
     };
 
     // The relation is not a table. Of the other kinds, only a view can be locked, with all that it reads.
-    let view_of =
-        |oid: u32| catalog.object(oid).filter(|object| object.kind == pg::ObjectKind::View);
+    let view_of = |oid: u32| catalog.object(oid).filter(|object| object.kind == pg::ObjectKind::View);
     let Some(view) = view_of(securable.oid) else {
         return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", securable.class.noun(), securable.name)));
     };
@@ -280,12 +279,19 @@ impl TransactionAccess<'_> {
         let dropped_earlier = earlier.as_ref().map_or(0, |earlier| earlier.changes.dropped_objects.len());
         let dropped = pending.changes.dropped_objects.get(dropped_earlier..).unwrap_or_default();
         let dropped = Vec::from_iter(dropped.iter().copied().filter(|id| !layer.has(*id)));
-        keys.extend(altered.iter().map(|new| &new.id).chain(&dropped).map(|id| store::record_key(store::OBJECTS, database, *id)));
+        keys.extend(
+            altered
+                .iter()
+                .map(|new| &new.id)
+                .chain(&dropped)
+                .map(|id| store::record_key(store::OBJECTS, database, *id)),
+        );
         keys.extend(overloads.iter().map(|new| store::name_key(database, &new.schema, &new.name)));
 
         let mut databases = Vec::from_iter(&pending.changes.databases);
         databases.retain(|(id, change)| {
-            change.before.is_some() && earlier.as_ref().is_none_or(|earlier| !earlier.changes.databases.contains_key(*id))
+            change.before.is_some()
+                && earlier.as_ref().is_none_or(|earlier| !earlier.changes.databases.contains_key(*id))
         });
         keys.extend(databases.iter().map(|(id, _)| store::id_key(store::DATABASES, **id)));
         if keys.is_empty() {

@@ -68,8 +68,9 @@ impl Session {
         };
         let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
         let active = self.transaction.active_queries.iter().flat_map(|query| query.tables()).copied();
-        let query_tables =
-            Vec::from_iter(cursors.flat_map(|cursor| cursor.plan.tables_with_descendants()).chain(active).map(|(id, _)| id));
+        let query_tables = Vec::from_iter(
+            cursors.flat_map(|cursor| cursor.plan.tables_with_descendants()).chain(active).map(|(id, _)| id),
+        );
 
         for table in query_tables.iter().chain(&trigger_tables).chain(&check_tables).filter_map(|id| before.by_id(*id))
         {

@@ -95,8 +95,7 @@ impl Session {
         if position == cache.len() {
             let catalog = catalog.shared();
             let updated = (0..table.columns.len()).collect();
-            let triggers =
-                triggers(&catalog, &Event { relation: table.id, operation, updated }, Timing::AfterRow)?;
+            let triggers = triggers(&catalog, &Event { relation: table.id, operation, updated }, Timing::AfterRow)?;
             cache.push(DeferredTriggerDefinitions {
                 table_oid_and_operation: (table.id, operation),
                 catalog,

@@ -331,9 +331,7 @@ impl Session {
             SchemaStatement::Role(statement) => {
                 apply_role_statement(&mut self.transaction(), pending, statement).await?
             }
-            SchemaStatement::Database(statement) => {
-                ("DATABASE", database::run(&gateway, pending, statement).await?)
-            }
+            SchemaStatement::Database(statement) => ("DATABASE", database::run(&gateway, pending, statement).await?),
             SchemaStatement::Materialized(change) => {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
             }

@@ -157,8 +157,11 @@ impl Session {
     ) -> SqlResult<()> {
         let client = self.gateway.client().clone();
         // VACUUM resets each table's count of dead rows, for which it needs the cluster's present totals.
-        let totals =
-            if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client, self.backend.database.id)).await?) } else { None };
+        let totals = if statement.tag == "VACUUM" {
+            Some(self.guard().run(Totals::fetch(&client, self.backend.database.id)).await?)
+        } else {
+            None
+        };
 
         let mut parents = Vec::new();
         let mut partitioned = Vec::new();
@@ -330,7 +333,10 @@ async fn update_metadata_after_analyze(
     let Some(table) = catalog.by_id(id) else { return Ok(()) };
 
     if columns.is_empty() {
-        access.guard().run(table::counters::clear_modified_rows(gateway.client(), catalog.relation_id(table.id))).await?;
+        access
+            .guard()
+            .run(table::counters::clear_modified_rows(gateway.client(), catalog.relation_id(table.id)))
+            .await?;
     }
 
     // A table that has lost its last child keeps `relhassubclass` until the next ANALYZE, as in PostgreSQL.

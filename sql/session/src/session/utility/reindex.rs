@@ -168,7 +168,12 @@ impl Session {
                     let guard = self.guard();
                     let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
                     let built = guard
-                        .run(Rebuild { target, index, evaluator }.concurrently(&gateway, database, &holder, &lock_request))
+                        .run(Rebuild { target, index, evaluator }.concurrently(
+                            &gateway,
+                            database,
+                            &holder,
+                            &lock_request,
+                        ))
                         .await;
                     // After a failure, an invalid index returns to the state in which it constrains no write.
                     if built.is_err() && !index.descriptor.public {

@@ -168,8 +168,7 @@ impl Session {
     /// the schema, because the command works on its own copy of the catalog and would overwrite that change.
     pub(crate) fn fire_rewrite_events_before_scan(&mut self, table: u32) -> SqlResult<()> {
         let frame = self.transaction.routines.ddl_commands.last().filter(|frame| frame.event.is_none());
-        let position =
-            frame.and_then(|frame| frame.rewrites.pending_events.iter().position(|(oid, _)| *oid == table));
+        let position = frame.and_then(|frame| frame.rewrites.pending_events.iter().position(|(oid, _)| *oid == table));
         let Some(position) = position else { return Ok(()) };
 
         // Compare the transaction's uncommitted schema changes before and after the triggers.
