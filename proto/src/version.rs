@@ -16,9 +16,9 @@
 use crate::wire::{Build, ClusterVersion, Store};
 
 /// The oldest cluster version that this build supports.
-pub const OLDEST: u32 = 7;
+pub const OLDEST: u32 = 8;
 /// The newest cluster version that this build supports.
-pub const LATEST: u32 = 7;
+pub const LATEST: u32 = 8;
 /// The cluster version of an imagined next release, which adds only [`Feature::UpgradeTest`]. Tests of rolling upgrades
 /// make a node claim it with `--cluster-versions`.
 pub const NEXT_FOR_TESTS: u32 = LATEST + 1;
