@@ -240,7 +240,7 @@ mod tests {
     fn key(table: u64, row: u32) -> Vec<u8> {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
-    fn cuts(rows: &[(u32, u32)], parts: usize) -> Vec<Bytes> {
+    fn cuts(rows: &[(u64, u32)], parts: usize) -> Vec<Bytes> {
         let mut outline = SizeHistogram::default();
         rows.iter().for_each(|(table, row)| outline.push(&key(*table, *row), 10));
         outline.cuts(range(), parts)

@@ -58,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    fn fullest_disk(writes: &[(u32, MutationKind)]) -> DiskRoom {
+    fn fullest_disk(writes: &[(u64, MutationKind)]) -> DiskRoom {
         let mutation = |&(table, kind): &(u64, MutationKind)| Mutation {
             kind: kind as i32,
             key: index_prefix(SQL_KEYSPACE, table, 0),

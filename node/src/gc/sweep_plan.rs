@@ -134,7 +134,7 @@ mod tests {
     }
 
     /// Returns the tables that a sweep reads.
-    fn plan(engine: &MemoryEngine) -> Vec<u32> {
+    fn plan(engine: &MemoryEngine) -> Vec<u64> {
         let mut plan = SweepPlan::new(KeyRange::default());
         while !plan.is_finished() {
             plan.advance(engine).unwrap();

@@ -152,7 +152,7 @@ impl EmbeddedCluster {
 
         runtime.block_on(async {
             let next_id = gateway.new_storage_ids(1).await? + 1;
-            let keys = (1..USER_REGIONS).map(|offset| table_prefix(SQL_KEYSPACE, next_id + offset));
+            let keys = (1..USER_REGIONS).map(|offset| table_prefix(SQL_KEYSPACE, next_id + u64::from(offset)));
             gateway::split::split_at(gateway.config().clone(), keys.collect()).await?;
             Ok(())
         })

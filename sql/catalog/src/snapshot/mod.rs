@@ -927,7 +927,7 @@ mod tests {
             Arc::new(TableDescriptor {
                 // Give each table version a new storage id, so that a new version counts as a table rewrite
                 // (`Change::Rows`).
-                storage_id: 10 * id + version as u32,
+                storage_id: 10 * u64::from(id) + version,
                 version,
                 ..TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new())
             })

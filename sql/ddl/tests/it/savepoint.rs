@@ -5,11 +5,11 @@ use std::sync::Arc;
 use catalog::{CatalogSnapshot, TableDescriptor};
 use ddl::PendingDdl;
 
-fn pending(storage_ids: &[u64]) -> PendingDdl {
+fn pending(storage_ids: &[u32]) -> PendingDdl {
     let mut pending = PendingDdl::new(&CatalogSnapshot::new(1, []));
     for id in storage_ids {
         let table = TableDescriptor::new(10 * id, format!("t{id}"), Vec::new(), Vec::new());
-        pending.create(Arc::new(TableDescriptor { storage_id: *id, ..table }));
+        pending.create(Arc::new(TableDescriptor { storage_id: u64::from(*id), ..table }));
     }
     pending
 }

@@ -1,6 +1,8 @@
 //! Tests that a change feed has a transaction's changes of published tables in the order of execution, also if the
 //! transaction spills its writes.
 
+use std::sync::Arc;
+
 use catalog::{
     CatalogSnapshot,
     store::decoding_notes,
@@ -17,7 +19,7 @@ use super::support::{connect, flushing, local, node, rows, spilling};
 /// The start of an interval with at most one transaction that changes the schema, which must be the last.
 pub struct Observation {
     client: kv::Client,
-    catalog: CatalogSnapshot,
+    catalog: Arc<CatalogSnapshot>,
     since: Timestamp,
 }
 

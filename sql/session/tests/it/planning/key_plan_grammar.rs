@@ -12,7 +12,7 @@ use proptest::{
 };
 use session::{LocalSession, Step};
 
-use super::support::{connect, local, node, rows};
+use crate::support::{connect, local, node, rows};
 
 /// The number of mutated statements in a short run.
 const MUTANTS: usize = 1000;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use session::LocalSession;
 use session::SqlNode;
 
-use super::support::{connect, local, node, rows};
+use crate::support::{connect, local, node, rows};
 
 const SETUP: &str = "
     CREATE TABLE owner (id int PRIMARY KEY, name text UNIQUE, doc jsonb);

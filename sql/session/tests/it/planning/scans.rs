@@ -3,7 +3,7 @@
 
 use session::LocalSession;
 
-use super::support::{connect, local, node, rows};
+use crate::support::{connect, local, node, rows};
 
 const SETUP: &str = "
     CREATE TABLE job (id int PRIMARY KEY, owner int, parent int, ready bool, at date, name text, cost numeric);

@@ -7,7 +7,7 @@ use session::LocalSession;
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
 
-use super::support::{connect, local, node, rows};
+use crate::support::{connect, local, node, rows};
 
 /// The schema of the golden plans. ANALYZE is never run, so the plans do not depend on sampled statistics.
 const SCHEMA: &str = "

@@ -2,7 +2,7 @@
 
 use syntax::normalise::query_id;
 
-use super::support::{connect, local, node, rows};
+use crate::support::{connect, local, node, rows};
 
 #[tokio::test]
 async fn a_statement_of_a_function_reports_its_query_id_on_request() {

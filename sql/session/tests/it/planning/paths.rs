@@ -14,7 +14,7 @@ use proptest::{
 use session::SqlNode;
 use session::{LocalSession, Step};
 
-use super::support::{connect, local, node};
+use crate::support::{connect, local, node};
 
 /// Number of generated expressions that one run compares.
 const GENERATED: u32 = 200;
