@@ -69,14 +69,6 @@ fn tables_naming<'a>(catalog: &'a CatalogSnapshot, ids: &BTreeSet<u32>) -> Vec<&
     tables.filter(|table| table.expressions().next().is_some() || table.family.partitioned_by.is_some()).collect()
 }
 
-/// Returns the ids of the tables whose expressions may name one of `ids`, or an index or a constraint of one of them.
-fn tables_naming(catalog: &CatalogSnapshot, ids: &BTreeSet<u32>) -> BTreeSet<u32> {
-    let tables = || ids.iter().filter_map(|id| catalog.by_id(*id));
-    let named_ids = ids.iter().copied().chain(tables().flat_map(|table| table.oids()));
-    let users = named_ids.flat_map(|id| catalog::dependency::tables_using(catalog, id));
-    users.chain(tables()).filter(|table| table.expressions().next().is_some()).map(|table| table.id).collect()
-}
-
 /// Stores the schema that is named `old` under its new name. `names` is the catalog in which it already has that name.
 pub(super) fn rename(pending: &mut PendingDdl, old: &str, schema: &Object, names: &Arc<dyn Catalog>) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
