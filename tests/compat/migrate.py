@@ -284,9 +284,13 @@ def long_keys(migration):
     migration.source("""
         CREATE TABLE page (url text COLLATE "C" PRIMARY KEY, title text);
         CREATE INDEX page_title ON page (lower(title)) WHERE url <> '';
-        INSERT INTO page VALUES (repeat('x', 9000), 'a'), ('b', repeat('y', 3000)), ('', repeat('z', 9000))""")
-    findings = ["page_pkey of public.page has entries (1) of more", "page_title of public.page has entries (1) that may"]
-    migration.run("long keys are reported", ["--check"], False, *findings)
+        INSERT INTO page VALUES (repeat('x', 9000), 'a'), ('b', repeat('y', 9000)), ('', repeat('z', 40 << 20))""")
+    findings = [
+        "page_pkey of public.page has entries (1) of more",
+        "page_title of public.page has entries (1) that may",
+        "public.page has a value of 40.00 MiB",
+    ]
+    migration.run("long keys and values are reported", ["--check"], False, *findings)
     migration.source("DROP TABLE page")
 
 

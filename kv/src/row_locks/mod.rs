@@ -711,6 +711,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_short_list_of_locks_still_has_the_waits() {
+        let now = Instant(std::time::Duration::ZERO);
+        let scope = LockScope { region: RegionId(2), term: Term(1) };
+        let mut locks = RowLocks::default();
+        for (owner, key) in [(1, "a"), (1, "b"), (1, "c"), (1, "z"), (2, "z")] {
+            let request = LockRequest {
+                owner: Timestamp(owner),
+                mode: RowLockMode::Update,
+                until: now + std::time::Duration::from_secs(9),
+                label: Bytes::new(),
+                twin: Timestamp(0),
+                downgrades: 0,
+            };
+            locks.claim(&Bytes::from(key), scope, request, now, &mut Vec::new());
+        }
+
+        let listed = Vec::from_iter(locks.list(3).into_iter().map(|lock| (lock.key[0], lock.waits_for)));
+        assert_eq!(listed, [(b'z', vec![]), (b'z', vec![1]), (b'a', vec![])]);
+    }
+
+    #[test]
     fn a_place_continues_through_splits_but_through_no_election() {
         let scope = |region, term| LockScope { region: RegionId(region), term: Term(term) };
         let mut locks = RowLocks::default();

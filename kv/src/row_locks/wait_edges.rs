@@ -8,6 +8,9 @@ use proto::{Timestamp, wire::RowLockStatus};
 
 use super::{LockHolder, RowLockState, RowLocks, conflicts, must_queue_behind};
 
+/// Maximum bytes of keys and statement texts in a list of locks. The list must fit into one message.
+const MAX_LISTED_BYTES: usize = 16 << 20;
+
 /// One transaction that waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaitEdge {
@@ -37,7 +40,8 @@ fn rows_with_lowest_keys<'a, T>(rows: impl Iterator<Item = (&'a Bytes, T)>, limi
 }
 
 impl RowLocks {
-    /// Returns the first `limit` held or awaited locks, in key order.
+    /// Returns up to `limit` held or awaited locks, and fewer if they exceed `MAX_LISTED_BYTES`. The locks of rows
+    /// with a waiter come first, so that a transaction with many locks hides no wait. Both parts are in key order.
     pub fn list(&self, limit: usize) -> Vec<RowLockStatus> {
         let mut waits: BTreeMap<(Timestamp, Bytes), Vec<u64>> = BTreeMap::new();
         for wait in self.waits() {
@@ -58,11 +62,30 @@ impl RowLocks {
             }
         };
 
-        let locks = rows_with_lowest_keys(self.locks_by_key.iter(), limit).into_iter().flat_map(|(key, row)| {
+        let has_waiter = |key: &Bytes, row: &RowLockState| {
+            !row.wait_queue.is_empty() || row.holders.iter().any(|lock| self.waits_for_txns(lock.owner, key))
+        };
+        let (awaited_rows, other_rows): (Vec<_>, Vec<_>) =
+            self.locks_by_key.iter().partition(|(key, row)| has_waiter(key, row));
+        let mut rows = rows_with_lowest_keys(awaited_rows.into_iter(), limit);
+        rows.extend(rows_with_lowest_keys(other_rows.into_iter(), limit));
+
+        let locks = rows.into_iter().flat_map(|(key, row)| {
             let holders = row.holders.iter().map(move |lock| (key, lock, true));
             holders.chain(row.wait_queue.iter().map(move |lock| (key, lock, false)))
         });
-        locks.take(limit).map(|(key, lock, is_holder)| status(key, lock, is_holder)).collect()
+
+        let mut listed = Vec::new();
+        let mut bytes = 0;
+        for (key, lock, is_holder) in locks.take(limit) {
+            let entry = status(key, lock, is_holder);
+            bytes += entry.key.len() + entry.label.len() + size_of_val(entry.waits_for.as_slice());
+            if bytes > MAX_LISTED_BYTES {
+                break;
+            }
+            listed.push(entry);
+        }
+        listed
     }
 
     /// Returns the edges of the wait-for graph for all waiters.

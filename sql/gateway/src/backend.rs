@@ -405,7 +405,7 @@ impl Backend {
 
     /// Queues a notice that a function raised, for the client.
     pub fn notice(&self, notice: SqlError) {
-        self.notices.lock().push(notice);
+        self.notices.lock().push(notice, table::memory::operator_headroom);
     }
 
     /// Returns how many notices are queued. Pass it to [`Self::truncate_notices`] to drop those that come later.

@@ -1,16 +1,21 @@
-//! The notices and notifications that wait for a session's client. Both queues are bounded in bytes, and neither loses
-//! a message in silence.
+//! The notices and notifications that wait for a session's client. Both queues grow while the node has memory, and
+//! neither loses a message in silence.
 
 use catalog::error::{Report, Severity, SqlError, SqlState};
 
 use crate::notification::Notification;
 
-/// The bytes of notifications that may wait for one client however short of memory the node is.
-const GUARANTEED_NOTIFICATION_BYTES: usize = 16 << 20;
-/// The node's memory is measured each time a queue of notifications has grown by this many bytes.
+/// The bytes that a queue may hold however short of memory the node is.
+const GUARANTEED_BYTES: usize = 16 << 20;
+/// The node's memory is measured each time a queue has grown by this many bytes.
 const MEMORY_CHECK_BYTES: usize = 1 << 20;
-/// Maximum bytes of notices that wait for one client. They are sent only when a statement returns rows or ends.
-const MAX_NOTICE_BYTES: usize = 32 << 20;
+
+/// Returns whether a queue may grow from `old_bytes` to `new_bytes`. Sending it takes as much memory again, so a large
+/// queue must not exceed the bytes by which the process may still grow, which `headroom` measures.
+fn may_grow(old_bytes: usize, new_bytes: usize, headroom: impl FnOnce() -> isize) -> bool {
+    let is_check_due = new_bytes / MEMORY_CHECK_BYTES > old_bytes / MEMORY_CHECK_BYTES;
+    !is_check_due || new_bytes <= GUARANTEED_BYTES || new_bytes.cast_signed() <= headroom()
+}
 
 /// Notifications that have not been sent to the client yet.
 #[derive(Debug, Default)]
@@ -20,12 +25,10 @@ pub(crate) struct NotificationQueue {
 }
 
 impl NotificationQueue {
-    /// Adds a notification. Returns false instead if the queue is large, and exceeds the bytes by which the process may
-    /// still grow, which `headroom` measures.
+    /// Adds a notification. Returns false instead if the queue may not grow; see [`may_grow`].
     pub fn push(&mut self, notification: Notification, headroom: impl FnOnce() -> isize) -> bool {
         let bytes = self.bytes + notification.channel.len() + notification.payload.len() + size_of::<Notification>();
-        let is_check_due = bytes / MEMORY_CHECK_BYTES > self.bytes / MEMORY_CHECK_BYTES;
-        if is_check_due && bytes > GUARANTEED_NOTIFICATION_BYTES && bytes.cast_signed() > headroom() {
+        if !may_grow(self.bytes, bytes, headroom) {
             return false;
         }
 
@@ -35,25 +38,24 @@ impl NotificationQueue {
     }
 }
 
-/// Notices of functions that have not been sent to the client yet. Each is stored with the queue's bytes up to its end.
+/// Notices of functions that have not been sent to the client yet. They are sent when a statement returns rows or ends.
+///
+/// Each is stored with the queue's bytes up to its end. The warning that closes a full queue has `None`.
 #[derive(Debug, Default)]
-pub(crate) struct NoticeQueue(Vec<(SqlError, usize)>);
+pub(crate) struct NoticeQueue(Vec<(SqlError, Option<usize>)>);
 
 impl NoticeQueue {
-    /// Adds a notice. The one that fills the queue is followed by a warning, and later ones are dropped.
-    pub fn push(&mut self, notice: SqlError) {
-        let earlier_bytes = self.0.last().map_or(0, |(_, bytes)| *bytes);
-        if earlier_bytes > MAX_NOTICE_BYTES {
-            return;
-        }
+    /// Adds a notice. Once the queue may not grow (see [`may_grow`]), a warning follows, and later ones are dropped.
+    pub fn push(&mut self, notice: SqlError, headroom: impl FnOnce() -> isize) {
+        let Some(earlier_bytes) = self.0.last().map_or(Some(0), |(_, bytes)| *bytes) else { return };
 
         let details: usize = [&notice.detail, &notice.hint].into_iter().flatten().map(String::len).sum();
         let bytes = earlier_bytes + size_of::<Report>() + notice.message.len() + details;
-        self.0.push((notice, bytes));
+        self.0.push((notice, Some(bytes)));
 
-        if bytes > MAX_NOTICE_BYTES {
-            let message = format!("notices exceed {} MiB; further ones are dropped", MAX_NOTICE_BYTES >> 20);
-            self.0.push((SqlError::notice(Severity::Warning, SqlState::WARNING, message), bytes));
+        if !may_grow(earlier_bytes, bytes, headroom) {
+            let message = "the node has no memory for more notices of this statement; further ones are dropped";
+            self.0.push((SqlError::notice(Severity::Warning, SqlState::WARNING, message), None));
         }
     }
 
@@ -80,16 +82,18 @@ mod tests {
     fn a_full_queue_of_notices_ends_with_a_warning() {
         let notice = || SqlError::notice(Severity::Notice, SqlState::SUCCESS, "x".repeat(1 << 20));
         let mut queue = NoticeQueue::default();
-        for _ in 0..40 {
-            queue.push(notice());
+        for _ in 0..20 {
+            queue.push(notice(), || -1);
         }
 
         let notices = queue.take();
-        assert_eq!(notices.len(), 33);
-        assert_eq!(notices[32].severity, Severity::Warning);
+        assert_eq!(notices.len(), 17);
+        assert_eq!(notices[16].severity, Severity::Warning);
 
-        queue.push(notice());
-        assert_eq!(queue.len(), 1);
+        for _ in 0..20 {
+            queue.push(notice(), || 1 << 30);
+        }
+        assert_eq!(queue.len(), 20);
     }
 
     #[test]

@@ -20,10 +20,19 @@ const RESERVED_BYTES: usize = 512;
 /// Selects the B-tree indexes that may have long entries: the table, the index's name and predicate, and expressions for
 /// the lower bound and the estimate of an entry's bytes. Indexes that call a user's function are left out, because it
 /// would run with the rights of the migration's role.
+///
+/// The cluster may cut a text short in an index that is not unique, unless that index is on plain columns of common
+/// types. Such a text does not count for the lower bound.
 const INDEXES: &str = "
     SELECT n.nspname::text, c.relname::text, i.indexrelid::regclass::text,
            coalesce(pg_get_expr(i.indpred, i.indrelid), 'true'), sizes.lower_bound, sizes.estimate
     FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid JOIN pg_namespace n ON n.oid = c.relnamespace,
+    LATERAL (
+        SELECT i.indisunique OR i.indexprs IS NULL AND i.indpred IS NULL AND bool_and(opcname IN (
+            'text_ops', 'bpchar_ops', 'bytea_ops', 'int2_ops', 'int4_ops', 'int8_ops', 'bool_ops', 'uuid_ops',
+            'date_ops', 'timestamp_ops', 'timestamptz_ops')) AS keeps_whole_texts
+        FROM pg_opclass WHERE oid = ANY (i.indclass)
+    ) AS layout,
     LATERAL (
         SELECT coalesce(string_agg(bytes, ' + ') FILTER (WHERE is_verbatim), '0') AS lower_bound,
                string_agg(factor || ' * ' || bytes, ' + ') AS estimate, sum(factor * declared_bytes) AS declared_bytes
@@ -32,7 +41,7 @@ const INDEXES: &str = "
                                WHEN is_bytea THEN 'coalesce(octet_length(%s), 0)::int8'
                                ELSE 'octet_length(concat(%s))::int8' END,
                           pg_get_indexdef(i.indexrelid, a.attnum, false)) AS bytes,
-                   is_bytea OR is_text AND o.collisdeterministic AS is_verbatim,
+                   is_bytea OR is_text AND o.collisdeterministic AND keeps_whole_texts AS is_verbatim,
                    CASE WHEN is_text AND o.collname IN ('C', 'POSIX') THEN 1 WHEN o.oid IS NULL THEN 2 ELSE 5 END
                        AS factor,
                    CASE WHEN a.atttypmod > 0 AND is_text THEN 4::int8 * a.atttypmod ELSE {LIMIT} END AS declared_bytes

@@ -17,6 +17,7 @@ mod dump;
 mod extensions;
 mod follow;
 mod long_keys;
+mod long_values;
 mod older_source;
 mod report;
 mod schema;

@@ -10,7 +10,7 @@ use indicatif::HumanBytes;
 use super::{
     dump::SchemaDump,
     extensions::{self, HAS_USER_ROWS},
-    long_keys,
+    long_keys, long_values,
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
     servers::{ClusterConnection, Locale, SourceDatabase, TargetDatabase, digest, query_texts},
     state::{NAME_PREFIX, State},
@@ -152,6 +152,7 @@ async fn remarks(
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(query_texts(&source.client, &query).await?);
     remarks.extend(super::older_source::remarks(source).await?);
+    remarks.extend(long_values::remarks(source).await?);
     remarks.extend(extensions::cron_remarks(source, cluster).await?);
 
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, TypeRow};
 use rupg_types::oid;
 
-use crate::extensions::base_type;
+use crate::{extensions::base_type, stack::too_deep};
 
 /// The maximum nesting of rows, arrays and ranges. A row's binary form names the types of its fields, so a client could
 /// nest without end.
@@ -55,7 +55,8 @@ fn copy_u32(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<u32> {
     copy(4, rest, out)?.try_into().map(u32::from_be_bytes).map_err(|_| malformed_error())
 }
 
-/// A conversion of each scalar in a value. Its methods fail with 22P03 for malformed bytes.
+/// A conversion of each scalar in a value. Its methods fail with 22P03 for malformed bytes, and with
+/// 54001 for too many levels.
 pub(super) trait ScalarConversion {
     /// Appends the new bytes of a scalar of this type.
     fn convert_scalar(&self, scalar_type: &TypeRow, bytes: &[u8], out: &mut Vec<u8>) -> Result<()>;
@@ -64,7 +65,7 @@ pub(super) trait ScalarConversion {
     fn convert_value(&self, type_oid: u32, mut bytes: &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
         let rest = &mut bytes;
         let element = match layout(type_oid)? {
-            _ if depth > MAX_DEPTH => return Err(malformed_error()),
+            _ if depth > MAX_DEPTH => return Err(too_deep()),
             BinaryLayout::Scalar(scalar_type) => return self.convert_scalar(scalar_type, rest, out),
             BinaryLayout::Row => {
                 for _ in 0..copy_u32(rest, out)? {

@@ -23,7 +23,7 @@ use crate::{
 type Result<T> = std::result::Result<T, Report>;
 
 /// The deepest nesting of statements. The parser and the interpreter recurse on it.
-const MAX_NESTING: usize = 200;
+const MAX_NESTING: usize = 1000;
 
 /// The words that cannot name a variable without quotes.
 const RESERVED: [&str; 24] = [

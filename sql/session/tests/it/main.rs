@@ -8,6 +8,7 @@ mod foreign_keys;
 mod functions;
 mod indexes;
 mod integrity;
+mod limits;
 mod liveness;
 mod loads;
 mod object_oids;

@@ -96,7 +96,8 @@ pub fn box_text(bounds: Bounds, has_z: bool) -> String {
 }
 
 /// Returns the geohash of the centre of a shape's box with this many characters. With 0, it is the longest whose cell
-/// contains the box. Returns `None` for an empty shape. Fails unless the coordinates are degrees.
+/// contains the box. Returns `None` for an empty shape. Fails unless the coordinates are degrees, and
+/// for more than 100 characters.
 pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
     const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     /// Further characters would tell nothing about a double-precision number.
@@ -109,8 +110,12 @@ pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
     }
 
     let requested_length = usize::try_from(characters).ok().filter(|count| *count > 0);
+    if requested_length.is_some_and(|length| length > MAX_CHARACTERS) {
+        return Err(crate::unsupported(format!("a geohash of more than {MAX_CHARACTERS} characters")));
+    }
+
     let mut hash = String::new();
-    for place in 0..requested_length.unwrap_or(MAX_GEOHASH).min(MAX_CHARACTERS) {
+    for place in 0..requested_length.unwrap_or(MAX_GEOHASH) {
         let mut code = 0;
         for axis in (5 * place..5 * place + 5).map(|bit| bit % 2) {
             let middle = cell.min[axis].midpoint(cell.max[axis]);

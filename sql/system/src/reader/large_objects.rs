@@ -2,20 +2,21 @@
 
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::SqlResult,
     large_object::{LargeObjects, PG_LARGEOBJECT},
     name::PG_CATALOG,
     role::LAST_SYSTEM_OID,
     system_table::SystemTable,
 };
 use pg::Value;
+use table::memory::check_room;
 
 use crate::access::privileges;
 
 /// `pg_class.oid` of `pg_authid`.
 const PG_AUTHID: u32 = 1260;
-/// The maximum number of bytes of a scan of `pg_largeobject`, whose rows are all held in memory.
-const MAX_PAGE_TABLE_BYTES: usize = 256 << 20;
+/// A scan of `pg_largeobject` holds all rows in memory. It checks for room each time it has grown by this many bytes.
+const MEMORY_CHECK_BYTES: usize = 8 << 20;
 /// The memory that a row of `pg_largeobject` takes besides its data, in bytes.
 const ROW_BYTES: usize = 128;
 
@@ -32,18 +33,15 @@ pub async fn metadata(objects: &LargeObjects, snapshot: &CatalogSnapshot) -> Sql
     Ok(table)
 }
 
-/// Returns `pg_largeobject`, whose column `data` is NULL unless `with_data` is set. Fails with 54000 if too large.
+/// Returns `pg_largeobject`, whose column `data` is NULL unless `with_data` is set. Fails with 53200 if too large.
 pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemTable> {
     let mut rows = Vec::new();
-    let mut bytes = 0;
+    let mut unchecked_bytes = 0;
     let listing = objects.each_page(|oid, page, data| {
-        bytes += ROW_BYTES + if with_data { data.len() } else { 0 };
-        if bytes > MAX_PAGE_TABLE_BYTES {
-            return Err(SqlError::new(
-                SqlState::PROGRAM_LIMIT_EXCEEDED,
-                "pg_largeobject is too large to be read as a table",
-            )
-            .with_hint("Use lo_get or loread."));
+        unchecked_bytes += ROW_BYTES + if with_data { data.len() } else { 0 };
+        if unchecked_bytes > MEMORY_CHECK_BYTES {
+            unchecked_bytes = 0;
+            check_room(MEMORY_CHECK_BYTES).map_err(|error| error.with_hint("Use lo_get or loread."))?;
         }
 
         let data = if with_data { Value::Bytea(data.to_vec()) } else { Value::Null };

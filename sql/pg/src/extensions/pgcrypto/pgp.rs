@@ -332,18 +332,26 @@ fn decrypt_packet(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>
     Ok(body.split_off(size + 2))
 }
 
+fn inflate_error(status: inflate::TINFLStatus) -> Error {
+    if status != inflate::TINFLStatus::HasMoreOutput {
+        return corrupt_data_error();
+    }
+    let message = format!("a compressed PGP message has more than {MAX_INFLATED_BYTES} bytes");
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}
+
 /// Returns the format letter and the data of the literal packet in `packets`, which may be compressed once.
 fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
     let (mut tag, mut body) = read_packet(&mut packets)?;
     if tag == COMPRESSED {
         let inflated = match body.split_first() {
-            Some((0, data)) => Some(data.to_vec()),
-            Some((1, data)) => inflate::decompress_to_vec_with_limit(data, MAX_INFLATED_BYTES).ok(),
-            Some((2, data)) => inflate::decompress_to_vec_zlib_with_limit(data, MAX_INFLATED_BYTES).ok(),
+            Some((0, data)) => Ok(data.to_vec()),
+            Some((1, data)) => inflate::decompress_to_vec_with_limit(data, MAX_INFLATED_BYTES),
+            Some((2, data)) => inflate::decompress_to_vec_zlib_with_limit(data, MAX_INFLATED_BYTES),
             Some((3, _)) => return Err(crypto_error("Unsupported compression algorithm")),
-            _ => None,
+            _ => return Err(corrupt_data_error()),
         };
-        (tag, body) = read_packet(&mut inflated.ok_or_else(corrupt_data_error)?.as_slice())?;
+        (tag, body) = read_packet(&mut inflated.map_err(|error| inflate_error(error.status))?.as_slice())?;
     }
 
     if tag != LITERAL || !packets.is_empty() {

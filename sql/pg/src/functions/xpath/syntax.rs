@@ -6,7 +6,8 @@ use super::document::NodeKind;
 use crate::parse::parsed::not_yet;
 
 /// The greatest nesting of parentheses, predicates and calls. It bounds the recursion of parsing and of evaluation.
-const MAX_DEPTH: usize = 64;
+/// libxml2 has the same limit.
+const MAX_DEPTH: usize = 500;
 const XML_NAMESPACE: &str = "http://www.w3.org/XML/1998/namespace";
 
 /// The binary operators by ascending precedence. An operator stands before any other that is its prefix.

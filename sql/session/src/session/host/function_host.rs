@@ -262,7 +262,11 @@ impl pg::Host for SessionHost<'_> {
 
     fn notice(&self, notice: pg::Error) {
         let severity = severity_of(&notice);
-        self.session.borrow().backend.notice(SqlError::from(notice).with_severity(severity));
+        let session = self.session.borrow();
+        // Notices that the client does not ask for must not fill its queue.
+        if session.settings.shows_severity(severity) {
+            session.backend.notice(SqlError::from(notice).with_severity(severity));
+        }
     }
 
     fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {

@@ -1,0 +1,142 @@
+//! Checks FlareDB's own bounds on both sides, and that a session keeps many notifications, notices and prepared
+//! statements. `tests/psql/queries/limits.sql` has the bounds that PostgreSQL shares.
+
+use session::LocalSession;
+
+use super::support::{connect, local, node, rows, spilling};
+
+async fn run(session: &mut LocalSession, sql: &str) -> Vec<String> {
+    rows(session, sql).await.expect(sql).concat()
+}
+
+/// Checks that `statement` runs at `limit`, and fails with `sqlstate` one beyond it.
+async fn check_bound(session: &mut LocalSession, limit: usize, sqlstate: &str, statement: impl Fn(usize) -> String) {
+    let subject = statement(1);
+    assert_eq!(rows(session, &statement(limit)).await.err(), None, "{subject}");
+
+    let error = rows(session, &statement(limit + 1)).await.expect_err(&subject);
+    assert_eq!(error.sqlstate.0, sqlstate, "{subject}: {}", error.message);
+}
+
+fn nested(open: &str, inner: &str, close: &str, levels: usize) -> String {
+    format!("{}{inner}{}", open.repeat(levels), close.repeat(levels))
+}
+
+/// Updates `row_count` rows whose trigger notifies, and checks that a listener gets each key once.
+async fn check_notifying_update(local: &kv::local::LocalKv, row_count: usize) {
+    let node = node(local).await;
+    let mut listener = connect(&node);
+    let mut writer = connect(&node);
+    let schema = format!(
+        "CREATE TABLE job (id int PRIMARY KEY, n int);
+         INSERT INTO job SELECT generate_series(1, {row_count}), 0;
+         CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS
+             $$ BEGIN PERFORM pg_notify('jobs', NEW.id::text); RETURN NULL; END $$;
+         CREATE TRIGGER tell AFTER UPDATE ON job FOR EACH ROW EXECUTE FUNCTION tell()"
+    );
+    run(&mut writer, &schema).await;
+    run(&mut listener, "LISTEN jobs").await;
+    run(&mut writer, "UPDATE job SET n = 1").await;
+
+    let mut keys: Vec<usize> = Vec::new();
+    while keys.len() < row_count {
+        let delivery = tokio::time::timeout(std::time::Duration::from_secs(30), listener.backend().told());
+        delivery.await.expect("all notifications arrive");
+        keys.extend(listener.backend().take_notifications().iter().map(|sent| sent.payload.parse::<usize>().unwrap()));
+    }
+    keys.sort_unstable();
+    assert!(keys.into_iter().eq(1..=row_count));
+}
+
+#[tokio::test]
+async fn a_transaction_notifies_for_each_of_12_000_rows() {
+    check_notifying_update(&local(), 12_000).await;
+}
+
+#[tokio::test]
+async fn notifications_spill_with_their_transaction() {
+    check_notifying_update(&spilling(), 2_100).await;
+}
+
+#[tokio::test]
+async fn a_session_keeps_more_than_10_000_prepared_statements() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    for number in 0..=10_000 {
+        session.parse(&format!("s{number}"), "SELECT 'x'::text", &[]).await.expect("the statement is prepared");
+    }
+
+    assert_eq!(run(&mut session, "EXECUTE s0").await, ["x"]);
+    assert_eq!(run(&mut session, "EXECUTE s10000").await, ["x"]);
+}
+
+#[tokio::test]
+async fn every_notice_that_the_client_asks_for_is_kept() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let block = "DO $$ BEGIN FOR n IN 1..2000 LOOP RAISE DEBUG 'hidden'; RAISE NOTICE '%', n; END LOOP; END $$";
+    run(&mut session, block).await;
+
+    assert_eq!(session.backend().notice_count(), 2000);
+    assert_eq!(session.take_notices()[1999].message, "2000");
+}
+
+#[tokio::test]
+async fn keys_and_messages_have_a_greatest_length() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TABLE page (url text COLLATE \"C\" PRIMARY KEY)").await;
+
+    // A key has a prefix, and two bytes that end the text.
+    let longest_text = 8192 - proto::keyspace::PREFIX_LEN - 2;
+    let insert = |bytes| format!("INSERT INTO page VALUES (repeat('x', {bytes}))");
+    check_bound(&mut session, longest_text, "54000", insert).await;
+
+    let message = |bytes| format!("SELECT pg_logical_emit_message(true, '', repeat('x', {bytes})) IS NULL");
+    check_bound(&mut session, 8_000_000, "54000", message).await;
+
+    let shards = |count| format!("CREATE INDEX ON page (url) WITH (hash_shards = {count})");
+    run(&mut session, "DELETE FROM page").await;
+    check_bound(&mut session, 128, "22023", shards).await;
+}
+
+#[tokio::test]
+async fn nesting_has_a_greatest_depth() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE EXTENSION ltree").await;
+
+    let blocks = |levels| format!("DO '{}'", nested("BEGIN ", "", "END; ", levels));
+    check_bound(&mut session, 1000, "54001", blocks).await;
+
+    let xpath = |levels| format!("SELECT xpath_exists('{}', '<a/>')", nested("(", "/a", ")", levels));
+    check_bound(&mut session, 499, "54001", xpath).await;
+
+    let text_query = |levels| format!("SELECT '{}'::ltxtquery IS NULL", nested("(", "a", ")", levels));
+    check_bound(&mut session, 256, "54000", text_query).await;
+}
+
+#[tokio::test]
+async fn shapes_have_bounds() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE EXTENSION postgis").await;
+
+    let geohash = |characters| format!("SELECT ST_GeoHash(ST_Point(10, 50), {characters})");
+    check_bound(&mut session, 100, "0A000", geohash).await;
+
+    let coordinate = |exponent| format!("SELECT ST_AsText('POINT(1e{exponent} 0)'::geometry)");
+    check_bound(&mut session, 100, "0A000", coordinate).await;
+}
+
+#[tokio::test]
+async fn a_cluster_has_200_replication_slots() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let create = |number| format!("SELECT FROM pg_create_logical_replication_slot('s{number}', 'pgoutput')");
+    for number in 1..200 {
+        run(&mut session, &create(number)).await;
+    }
+
+    check_bound(&mut session, 200, "53400", create).await;
+}
