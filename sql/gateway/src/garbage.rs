@@ -10,7 +10,8 @@
 //! longer while a backup runs, or while a service safe point, such as that of a replication slot, lies before the drop.
 //!
 //! PD decides when a gateway is dead, and that gateway's commits are refused from then on. So a catalog that is loaded
-//! afterwards contains all schema changes of the dead gateway.
+//! afterwards contains all schema changes of the dead gateway. Such a gateway may only be paused or cut off, and its
+//! sessions may go on. So the rows of its temporary tables stay until its process is known to have ended.
 //!
 //! A gateway deletes its garbage with one task, in batches. Each batch is a background job, and scans the locks of the
 //! whole SQL keyspace once.
@@ -23,11 +24,11 @@ use std::{
 
 use catalog::{
     error::SqlResult,
-    garbage::{self, Garbage},
+    garbage::{self, Garbage, GarbageRecord},
     store,
 };
 use futures::FutureExt;
-use proto::Timestamp;
+use proto::{Timestamp, wire::StoreState};
 use table::write::Isolation;
 
 use crate::{Gateway, backup_hold as hold, config::GatewayConfig, temporary::TemporaryStorage};
@@ -79,8 +80,8 @@ impl GarbageQueue {
     }
 }
 
-/// Dead gateways whose garbage awaits deletion, and a timestamp after all their drops.
-type DeadGateways = (BTreeSet<u64>, Timestamp);
+/// The notes of dead gateways whose garbage awaits deletion, and a timestamp after all their drops.
+type OrphanedGarbage = (BTreeSet<GarbageRecord>, Timestamp);
 
 /// Returns whether no backup and no service safe point needs the data of tables that were dropped up to `dropped`.
 async fn may_delete(client: &kv::Client, dropped: Timestamp) -> SqlResult<bool> {
@@ -209,32 +210,50 @@ impl Gateway {
     }
 
     /// Deletes the dropped tables and indexes that dead gateways have left undeleted. If their data is still needed,
-    /// leaves the gateways in `postponed` for the next call.
-    pub async fn sweep_garbage(&self, postponed: &mut Option<DeadGateways>) -> SqlResult<()> {
+    /// leaves their notes in `postponed` for the next call.
+    pub async fn sweep_garbage(&self, postponed: &mut Option<OrphanedGarbage>) -> SqlResult<()> {
         if postponed.is_none() {
-            *postponed = self.dead_gateways().await?;
+            *postponed = self.find_orphaned_garbage().await?;
         }
-        let Some((gone, dropped)) = postponed.clone() else { return Ok(()) };
+        let Some((notes, dropped)) = postponed.clone() else { return Ok(()) };
         if may_delete(self.client(), dropped).await? {
             *postponed = None;
-            garbage::take_over(self.client(), &gone).await?;
+            garbage::take_over(self.client(), &notes).await?;
         }
         Ok(())
     }
 
-    /// Finds the dead gateways that have left garbage, and waits until no transaction can use it.
-    async fn dead_gateways(&self) -> SqlResult<Option<DeadGateways>> {
-        let GatewayConfig { client, pd, clock, .. } = self.config();
-        let owners: BTreeSet<u64> =
-            garbage::notes(&client.begin().await?).await?.iter().map(|note| note.owner).collect();
+    /// Returns the ids of the gateways whose processes are running. `None` unless all nodes answer, because the
+    /// sessions of a silent node may still be running.
+    pub async fn running_gateways(&self) -> SqlResult<Option<BTreeSet<u64>>> {
+        let stores = self.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
+        let answers = self.client().gateways().await?;
 
-        let mut gone = BTreeSet::new();
-        for owner in owners {
+        let has_answered = |store: u64| answers.iter().any(|(id, answer)| id.0 == store && answer.gateway_id != 0);
+        let is_complete =
+            stores.filter(|store| store.state() != StoreState::Removed).all(|store| has_answered(store.id));
+        Ok(is_complete.then(|| answers.iter().map(|(_, answer)| answer.gateway_id).collect()))
+    }
+
+    /// Finds the garbage that dead gateways have left, and waits until no transaction can use it.
+    async fn find_orphaned_garbage(&self) -> SqlResult<Option<OrphanedGarbage>> {
+        let GatewayConfig { client, pd, clock, .. } = self.config();
+        let mut notes = BTreeSet::from_iter(garbage::notes(&client.begin().await?).await?);
+
+        let mut dead_owners = BTreeSet::new();
+        for owner in BTreeSet::from_iter(notes.iter().map(|note| note.owner)) {
             if owner != self.id() && !pd.gateway_alive(owner).await? {
-                gone.insert(owner);
+                dead_owners.insert(owner);
             }
         }
-        if gone.is_empty() {
+        notes.retain(|note| dead_owners.contains(&note.owner));
+
+        if notes.iter().any(|note| note.garbage.is_temporary()) {
+            let running = self.running_gateways().await?;
+            let has_ended = |owner: u64| running.as_ref().is_some_and(|running| !running.contains(&owner));
+            notes.retain(|note| !note.garbage.is_temporary() || has_ended(note.owner));
+        }
+        if notes.is_empty() {
             return Ok(None);
         }
 
@@ -244,7 +263,7 @@ impl Gateway {
 
         let dropped = client.timestamp().await?;
         clock.sleep(AGE).await;
-        Ok(Some((gone, dropped)))
+        Ok(Some((notes, dropped)))
     }
 }
 

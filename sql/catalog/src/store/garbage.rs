@@ -67,6 +67,11 @@ impl Garbage {
         }
     }
 
+    /// Returns true if `txn` sees a note for these keys, which it does until they are deleted.
+    pub async fn has_note(self, txn: &Txn) -> SqlResult<bool> {
+        Ok(txn.get(&self.record_key()).await?.is_some())
+    }
+
     /// Returns true if a table that `txn` sees uses this storage id or index, so that its data must not be deleted.
     pub async fn is_published(self, txn: &Txn) -> SqlResult<bool> {
         let (Garbage::Storage(storage_id) | Garbage::Index(storage_id, _)) = self else { return Ok(false) };
@@ -97,7 +102,7 @@ pub fn sentinel_key(storage_id: u64) -> Bytes {
 }
 
 /// A garbage note: a stored reminder that some table or index data has to be deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GarbageRecord {
     /// The dropped table or index whose data is to be deleted.
     pub garbage: Garbage,
@@ -225,11 +230,11 @@ async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Deletes the dropped tables and indexes whose deletion the dead SQL nodes in `dead_gateways` did not finish. If a
-/// table or index is in the catalog after all, its pending deletion is cancelled instead.
-pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlResult<()> {
+/// Deletes the garbage of `orphaned_notes`, whose owners are dead. If a table or index is in the catalog after all, its
+/// pending deletion is cancelled instead. A note that has got another owner meanwhile stays.
+pub async fn take_over(client: &Client, orphaned_notes: &BTreeSet<GarbageRecord>) -> SqlResult<()> {
     let reader = client.begin().await?;
-    for note in notes(&reader).await?.into_iter().filter(|note| dead_gateways.contains(&note.owner)) {
+    for note in notes(&reader).await?.into_iter().filter(|note| orphaned_notes.contains(note)) {
         let txn = client.begin().await?;
         let key = note.garbage.record_key();
         // Lock the record of this pending deletion, and skip it if another SQL node is already deleting the data.

@@ -60,18 +60,19 @@ impl LocalObject {
         catalog.put_protection(protection_key(catalog, id), self.protection.clone());
     }
 
-    /// Adds this to `changes` as a new object.
-    fn publish(self, changes: &mut CatalogChanges, key: ProtectionKey) {
+    /// Adds this to `changes` as a new object. `catalog` is the transaction's, in which it has this id.
+    fn publish(self, changes: &mut CatalogChanges, catalog: &CatalogSnapshot, id: u32) {
         match self.descriptor {
             Descriptor::Table(table) => changes.put.push(table),
             Descriptor::Sequence(sequence) => changes.put_sequences.push(sequence),
             Descriptor::Object(object) => {
-                changes.namesakes.insert(object.id);
+                changes.namesakes.extend(catalog.namesakes(&object).chain([id]));
                 changes.put_objects.push(object);
             }
         }
 
         if self.protection.is_some() {
+            let key = protection_key(catalog, id);
             changes.protections.insert(key, ProtectionChange { before: None, after: self.protection });
         }
     }
@@ -99,6 +100,13 @@ pub struct LayerChanges {
     pub used_storage_ids: BTreeSet<u64>,
     /// The temporary storage ids that are no longer used after the commit.
     pub dropped_storage_ids: Vec<u64>,
+}
+
+impl LayerChanges {
+    /// Returns true if a local object is created, altered, dropped or published.
+    pub fn changes_objects(&self) -> bool {
+        !self.put.is_empty() || !self.removed_ids.is_empty()
+    }
 }
 
 impl TemporaryLayer {
@@ -162,7 +170,7 @@ impl TemporaryLayer {
 
         for id in published_ids {
             if let Some(object) = LocalObject::find(catalog, id) {
-                object.publish(changes, protection_key(catalog, id));
+                object.publish(changes, catalog, id);
             }
             local.removed_ids.push(id);
         }
@@ -191,7 +199,7 @@ impl TemporaryLayer {
 
     /// Applies the changes of a transaction that has committed.
     pub fn commit(&mut self, changes: LayerChanges) {
-        if changes.put.is_empty() && changes.removed_ids.is_empty() {
+        if !changes.changes_objects() {
             return;
         }
 

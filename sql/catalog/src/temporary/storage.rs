@@ -1,8 +1,8 @@
 //! The storage ids of temporary tables and sequences.
 //!
 //! They are the upper half of all storage ids, so their rows lie in one key range, which backups leave out. A gateway
-//! reserves them in blocks. Each block has one garbage note from the start, so whatever it holds is deleted if the
-//! gateway dies, and no table in it needs a note of its own.
+//! reserves them in blocks. Each block has one garbage note from the start, so whatever it holds is deleted once the
+//! gateway's process has ended, and no table in it needs a note of its own.
 
 use std::ops::Range;
 

@@ -398,7 +398,10 @@ impl Session {
             self.backend.cancel.begin_closing();
             self.settings.parsed.lock_timeout = None;
             self.statement_deadline = Some(self.gateway.config().clock.now() + TEMP_CLEANUP_TIMEOUT);
-            self.drop_temp_objects().await;
+            let single = true;
+            if let Err(error) = self.drop_temp_objects(single).await {
+                tracing::warn!(%error, "temporary objects could not be dropped");
+            }
             self.log().log_disconnection();
         })
     }

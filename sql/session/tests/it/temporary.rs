@@ -114,6 +114,28 @@ async fn an_object_that_names_a_permanent_one_is_published_with_what_it_needs() 
 }
 
 #[tokio::test]
+async fn a_function_is_published_beside_an_overload_that_is_published_already() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TYPE mood AS ENUM ('glad'); CREATE TABLE p (a int); INSERT INTO p VALUES (1)").await;
+    run(&mut session, "CREATE FUNCTION pg_temp.f(int) RETURNS text RETURN 'number'").await;
+    run(&mut session, "CREATE FUNCTION pg_temp.f(mood) RETURNS text RETURN 'mood'").await;
+
+    run(&mut session, "CREATE TEMP VIEW v AS SELECT pg_temp.f(a) FROM p").await;
+    assert_eq!(run(&mut session, "TABLE v").await, "number");
+}
+
+#[tokio::test]
+async fn discard_temp_is_part_of_an_implicit_transaction() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TEMP TABLE t (a int)").await;
+
+    assert_eq!(error_code(&mut session, "INSERT INTO t VALUES (1); DISCARD TEMP; SELECT 1 / 0").await, "22012");
+    assert_eq!(run(&mut session, "SELECT count(*)::text FROM t").await, "0");
+}
+
+#[tokio::test]
 async fn another_sessions_cascade_writes_no_garbage_note_for_a_temporary_table() {
     let local = local();
     let node = node(&local).await;

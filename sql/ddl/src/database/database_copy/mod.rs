@@ -111,9 +111,10 @@ pub async fn copy(
     (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
     new: &Database,
 ) -> SqlResult<Vec<String>> {
-    let is_copied = |object: &&Object| {
-        is_permanent(&object.schema) && !matches!(object.kind, ObjectKind::Subscription | ObjectKind::TemporarySchema)
-    };
+    if original.kind == SourceKind::Backup {
+        store::ids::skip_past(gateway.client(), original.catalog).await?;
+    }
+
     let mut job = DatabaseCopy {
         gateway,
         backend,
@@ -122,7 +123,7 @@ pub async fn copy(
         pending,
         source: original,
         new_database: new,
-        objects: original.catalog.objects().filter(is_copied).cloned().collect(),
+        objects: original.catalog.objects().filter(|object| is_copied(object, original.catalog)).cloned().collect(),
         sequences: Vec::new(),
         tables: Vec::new(),
     };
@@ -145,6 +146,20 @@ pub async fn copy(
     changes.put_sequences = job.sequences.into_iter().map(|(_, sequence)| sequence).collect();
     changes.put = job.tables.into_iter().map(|table| table.new).collect();
     Ok(job.roles.created)
+}
+
+/// Returns whether a copy of the database with this `catalog` has the object.
+fn is_copied(object: &Object, catalog: &CatalogSnapshot) -> bool {
+    // Comments and the conditions of policies are not in the schema of their relation.
+    let is_temporary_owner = |id: u32| {
+        let schema = catalog.by_id(id).map(|table| &table.schema);
+        let schema = schema.or_else(|| catalog.sequence(id).map(|sequence| &sequence.schema));
+        object.goes_with(id) && schema.is_some_and(|schema| !is_permanent(schema))
+    };
+
+    is_permanent(&object.schema)
+        && !matches!(object.kind, ObjectKind::Subscription | ObjectKind::TemporarySchema)
+        && !object.referenced_ids().any(is_temporary_owner)
 }
 
 fn is_permanent(schema: &str) -> bool {

@@ -623,7 +623,10 @@ impl Session {
                     self.gateway.settle_temporary_storage(self.backend.pid, |_| true, &[]);
                 }
                 self.clean_up_after_abort(pending.filter(|_| !may_have_committed), queues);
-                Err(error)
+
+                // The session cannot tell which definitions of its temporary objects fit their rows, so it must end.
+                let changes_layer = local_changes.is_some_and(|changes| changes.changes_objects());
+                Err(if may_have_committed && changes_layer { error.fatal() } else { error })
             }
         }
     }

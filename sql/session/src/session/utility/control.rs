@@ -32,7 +32,7 @@ impl Session {
         let tag = match statement {
             ControlStatement::Transaction(control) => self.run_transaction_statement(control, single).await?,
             ControlStatement::Show(name) => return self.run_show(name),
-            ControlStatement::Discard(target) => Box::pin(self.run_discard(*target)).await?,
+            ControlStatement::Discard(target) => Box::pin(self.run_discard(*target, single)).await?,
             ControlStatement::Deallocate(None) => {
                 self.prepared_statements.clear();
                 "DEALLOCATE ALL"
@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// Runs DISCARD, and returns its command tag.
-    async fn run_discard(&mut self, target: DiscardTarget) -> SqlResult<&'static str> {
+    async fn run_discard(&mut self, target: DiscardTarget, single: bool) -> SqlResult<&'static str> {
         Ok(match target {
             DiscardTarget::All => {
                 self.transaction.prevent_in_transaction_block("DISCARD ALL", &self.backend)?;
@@ -99,7 +99,7 @@ impl Session {
                 self.backend.advisory.unlock_all().await;
                 self.gateway.channels().unlisten(self.backend.pid, None);
                 self.settings_editor().reset_all();
-                self.drop_temp_objects().await;
+                self.drop_temp_objects(single).await?;
                 "DISCARD ALL"
             }
             DiscardTarget::Plans => {
@@ -111,7 +111,7 @@ impl Session {
                 "DISCARD SEQUENCES"
             }
             DiscardTarget::Temporary => {
-                self.drop_temp_objects().await;
+                self.drop_temp_objects(single).await?;
                 "DISCARD TEMP"
             }
         })

@@ -16,7 +16,6 @@ use catalog::{
     user_types,
 };
 use ddl::{PendingDdl, drop::Request};
-use proto::wire::StoreState;
 
 use super::command::SchemaStatement;
 use crate::session::{Session, node::SqlNode};
@@ -141,24 +140,24 @@ impl Session {
         Ok(true)
     }
 
-    /// Drops all objects in the session's temporary schema.
-    pub(crate) async fn drop_temp_objects(&mut self) {
-        if self.name_resolution.has_temporary {
-            let schema = self.view().temporary_schema();
-            self.drop_temporary_schema(&schema).await;
-
-            // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
-            let has_schema = self.snapshot().temporary_schema_records(&schema).next().is_some();
-            self.name_resolution.has_temporary = has_schema || self.transaction.in_block();
+    /// Drops all objects in the session's temporary schema. `single` means that this is its own transaction.
+    pub(crate) async fn drop_temp_objects(&mut self, single: bool) -> SqlResult<()> {
+        if !self.name_resolution.has_temporary {
+            return Ok(());
         }
+
+        let schema = self.view().temporary_schema();
+        self.drop_temporary_schema(&schema, single).await?;
+        // In a longer transaction `has_temporary` stays set, because a rollback would bring the objects back.
+        self.name_resolution.has_temporary = !single;
+        Ok(())
     }
 
-    /// Drops a temporary schema and its objects, with what depends on them. A failure is only logged.
-    async fn drop_temporary_schema(&mut self, schema: &str) {
+    /// Drops a temporary schema and its objects, with what depends on them.
+    async fn drop_temporary_schema(&mut self, schema: &str, single: bool) -> SqlResult<()> {
         let catalog = self.snapshot();
-        let single = !self.transaction.in_block();
         if catalog.temporary_schema_records(schema).next().is_none() {
-            return;
+            return Ok(());
         }
 
         let members = catalog.members_of(schema).into_iter();
@@ -167,14 +166,13 @@ impl Session {
 
         // The cleanup also runs in a read-only transaction, and the client gets none of its notices.
         let notice_count = self.outbox.notice_count();
-        let was_read_only = self.ensure_open_transaction().is_ok_and(|open| std::mem::take(&mut open.read_only));
-        if let Err(error) = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await {
-            tracing::warn!(schema, %error, "temporary objects could not be dropped");
-        }
+        let was_read_only = std::mem::take(&mut self.ensure_open_transaction()?.read_only);
+        let outcome = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await;
         if let Some(open) = self.transaction.as_open_mut() {
             open.read_only = was_read_only;
         }
         self.outbox.truncate_notices(notice_count);
+        outcome.map(drop)
     }
 }
 
@@ -194,24 +192,20 @@ impl SqlNode {
             return Ok(());
         }
 
-        // A schema's name has the id of its gateway (SQL node). It is orphaned if all nodes answer, and none has that
-        // id.
-        let stores = self.gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
-        let answers = self.gateway.client().gateways().await?;
-        let mut members = stores.filter(|store| store.state() != StoreState::Removed);
-        if !members.all(|store| answers.iter().any(|(id, answer)| id.0 == store.id && answer.gateway_id != 0)) {
-            return Ok(());
-        }
+        let Some(running) = self.gateway.running_gateways().await? else { return Ok(()) };
+        schemas.retain(|(_, schema)| temp_schema_gateway_id(schema).is_some_and(|id| !running.contains(&id)));
 
         for (database, schema) in schemas {
-            if temp_schema_gateway_id(&schema)
-                .is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id))
-            {
-                self.open_database(&database).await?;
-                let mut session = self.superuser_session(&database)?;
-                let types = catalog::user_types::TypeScope::new(session.backend().database.id);
-                gateway::thread::drive(types.run(async move { session.drop_temporary_schema(&schema).await })).await;
-            }
+            self.open_database(&database).await?;
+            let mut session = self.superuser_session(&database)?;
+            let types = user_types::TypeScope::new(session.backend().database.id);
+            let cleanup = async move {
+                let single = true;
+                if let Err(error) = session.drop_temporary_schema(&schema, single).await {
+                    tracing::warn!(schema, %error, "temporary objects could not be dropped");
+                }
+            };
+            gateway::thread::drive(types.run(cleanup)).await;
         }
         Ok(())
     }
