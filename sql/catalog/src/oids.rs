@@ -37,6 +37,12 @@ pub const TABLESPACE: u32 = 1663;
 /// pg_global, PostgreSQL's tablespace for shared catalogs.
 pub const GLOBAL_TABLESPACE: u32 = 1664;
 
+/// Returns how many oids after `base` the counter has yielded `oid`; negative if before. As a sort key, it orders oids by
+/// their age even where the counter has wrapped between them, provided that they are within 2³¹ of `base`.
+pub fn drawn_after(base: u32, oid: u32) -> i32 {
+    oid.wrapping_sub(base).cast_signed()
+}
+
 /// Returns the oid of a table's primary key index.
 pub fn primary_index(table: &TableDescriptor) -> u32 {
     table.part_oid(TablePart::PrimaryIndex)
@@ -99,7 +105,7 @@ pub fn column_of_default(snapshot: &CatalogSnapshot, oid: u32) -> Option<(&Table
 
 /// Returns the oid of the unique index that a foreign key references.
 pub fn index_of_key(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> u32 {
-    if key.index == PRIMARY_INDEX { primary_index(parent) } else { key.index }
+    index(parent, key.index)
 }
 
 /// The collation that columns of a type have.

@@ -39,13 +39,10 @@ impl PendingDdl {
         }
 
         let mut next_oid = gateway.new_oids(&self.catalog, count as u32).await?;
-        let mut draw = || {
-            next_oid += 1;
-            next_oid - 1
-        };
         for table in &mut tables {
             for oid in Arc::make_mut(table).family.parts.values_mut().filter(|oid| is_provisional(**oid)) {
-                *oid = draw();
+                *oid = next_oid;
+                next_oid += 1;
             }
         }
 

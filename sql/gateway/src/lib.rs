@@ -509,7 +509,20 @@ impl Gateway {
     /// Allocates `count` consecutive oids that are free in `catalog`, the caller's view of its database, and returns
     /// the first.
     pub async fn new_oids(&self, catalog: &CatalogSnapshot, count: u32) -> SqlResult<u32> {
-        self.id_allocators.oids.take(self.client(), catalog, count).await
+        let committed = self.catalog.get().and_then(|leased| leased.loaded(catalog.database_id()));
+        self.id_allocators.oids.take(self.client(), catalog, committed.as_deref().unwrap_or(catalog), count).await
+    }
+
+    /// Allocates the oid for a new index of the table with this storage id. The oid is part of the index's keys, so it
+    /// is not that of a dropped index whose entries await their deletion.
+    pub async fn new_index_oid(&self, catalog: &CatalogSnapshot, storage_id: u64) -> SqlResult<u32> {
+        loop {
+            let oid = self.new_oids(catalog, 1).await?;
+            let entries = catalog::garbage::Garbage::Index(storage_id, oid);
+            if entries.is_temporary() || !entries.has_note(&self.client().begin().await?).await? {
+                return Ok(oid);
+            }
+        }
     }
 
     /// Allocates `count` consecutive storage ids, which no one has had before, and returns the first.

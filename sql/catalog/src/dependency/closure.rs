@@ -8,6 +8,7 @@ use super::Graph;
 use crate::{
     Address, CatalogSnapshot,
     error::{Severity, SqlError, SqlResult, SqlState},
+    oids::drawn_after,
 };
 
 /// The maximum number of dependents listed in a message, as in PostgreSQL.
@@ -24,12 +25,6 @@ struct DependencyFlags {
     with_partition: bool,
     /// True if the object has a normal dependency on another one that the DROP removes.
     is_normal: bool,
-}
-
-/// Returns how many oids after `base` the counter has yielded `oid`; negative if before. It orders oids by their age
-/// even where the counter has wrapped between them.
-fn drawn_after(base: u32, oid: u32) -> i32 {
-    oid.wrapping_sub(base).cast_signed()
 }
 
 /// The entities named in a DROP, and everything that depends on them.

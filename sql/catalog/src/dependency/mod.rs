@@ -129,12 +129,10 @@ struct Graph<'a> {
 
 impl<'a> Graph<'a> {
     fn new(catalog: &'a CatalogSnapshot) -> Self {
-        let read = BTreeSet::new();
-        let searched = BTreeSet::new();
         Graph {
             catalog,
-            loaded_ids: read,
-            dependents_loaded: searched,
+            loaded_ids: BTreeSet::new(),
+            dependents_loaded: BTreeSet::new(),
             incoming: BTreeMap::new(),
             outgoing: BTreeMap::new(),
         }

@@ -5,6 +5,7 @@ use super::{
     PRIMARY_INDEX, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
 };
+use crate::oids::drawn_after;
 
 /// An index of a partition, and the index of the partitioned table to which it is attached. The id of a primary key's
 /// index is [`PRIMARY_INDEX`].
@@ -22,7 +23,7 @@ impl TableDescriptor {
         let mut ids = Vec::from_iter(self.primary_key.as_ref().map(|_| PRIMARY_INDEX));
         ids.extend(self.indexes.iter().map(|index| index.id));
         ids.extend(self.expression_indexes.iter().map(|index| index.id));
-        ids.sort_unstable();
+        ids.sort_unstable_by_key(|id| (*id != PRIMARY_INDEX, drawn_after(self.id, *id)));
         ids
     }
 

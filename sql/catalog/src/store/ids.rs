@@ -6,6 +6,10 @@
 //! A gateway reserves a block of counter values, which saves a commit for each object. Oids should follow the order of
 //! creation, so it gives up its block once another gateway has reserved a later one. It looks for that only after the
 //! catalog has changed.
+//!
+//! Where the counter passes the oids of old objects, the next free oid is often that of the object dropped last. Its
+//! traces may outlast it, so a transaction does not draw the oids that it has freed, an index does not get the oid of
+//! one whose entries are still there, and the restore of a database moves the counter past its oids.
 
 use std::ops::Range;
 
@@ -17,6 +21,7 @@ use super::{COUNTER_ATTEMPTS, NEXT_ID, commit, next_id, set_counter, storage_ids
 use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
+    oids::drawn_after,
 };
 
 /// The counter values that a gateway reserves in advance. The number doubles while no other gateway reserves any.
@@ -49,6 +54,24 @@ pub async fn are_unused(txn: &Txn) -> SqlResult<bool> {
     Ok([InitialCounters::NEW, InitialCounters::OLD].contains(&counters))
 }
 
+/// Moves the counter past the oids of a restored database that lie ahead of it, so that later objects sort after the
+/// restored ones. Fails with 55000 during the restore of a whole cluster.
+pub async fn skip_past(client: &Client, restored: &CatalogSnapshot) -> SqlResult<()> {
+    let next_oid = next_id(&client.begin().await?).await? as u32;
+    if let Some(distance) = distance_to_last_oid(restored, next_oid) {
+        reserve(client, distance + 1).await?;
+    }
+    Ok(())
+}
+
+/// Returns how far the last oid of a database lies ahead of `next_oid`, or `None` if all lie behind it.
+fn distance_to_last_oid(catalog: &CatalogSnapshot, next_oid: u32) -> Option<u64> {
+    let oids = (catalog.tables().flat_map(|table| table.oids()))
+        .chain(catalog.sequences().map(|sequence| sequence.id))
+        .chain(catalog.objects().flat_map(|object| object.oids()));
+    oids.filter_map(|oid| u64::try_from(drawn_after(next_oid, oid)).ok()).max()
+}
+
 /// The oids that this gateway has reserved in advance.
 #[derive(Default)]
 pub struct OidAllocator(tokio::sync::Mutex<Block>);
@@ -64,9 +87,16 @@ struct Block {
 }
 
 impl OidAllocator {
-    /// Allocates `count` consecutive oids that are free in `catalog`, and returns the first. Fails with 54000 if there
-    /// is no such run, and with 55000 while a backup is being restored.
-    pub async fn take(&self, client: &Client, catalog: &CatalogSnapshot, count: u32) -> SqlResult<u32> {
+    /// Allocates `count` consecutive oids, and returns the first. They are free in a transaction's `catalog` and in
+    /// `committed`, the newest one of its database. Fails with 54000 if there is no such run, and with 55000 while a
+    /// backup is being restored.
+    pub async fn take(
+        &self,
+        client: &Client,
+        catalog: &CatalogSnapshot,
+        committed: &CatalogSnapshot,
+        count: u32,
+    ) -> SqlResult<u32> {
         let mut block = self.0.lock().await;
         let version = (catalog.database_id(), catalog.version);
         if block.latest_in != version
@@ -77,9 +107,10 @@ impl OidAllocator {
         }
         block.latest_in = version;
 
+        let is_in_use = |oid: u32| catalog.is_oid_in_use(oid) || committed.is_oid_in_use(oid);
         let mut searched_count = 0;
         while searched_count < CYCLE {
-            if let Some(first) = take_run(&mut block.remaining, count, |oid| catalog.is_oid_in_use(oid)) {
+            if let Some(first) = take_run(&mut block.remaining, count, is_in_use) {
                 return Ok(first);
             }
 

@@ -70,7 +70,7 @@ pub async fn add(
         _ => {}
     }
 
-    let id = gateway.new_oids(&pending.catalog, 1).await?;
+    let id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;
     Box::pin(expression_index::create(gateway, pending, table, create, id, transaction)).await?;
     crate::partition::check_keys(pending, table.id)?;
 

@@ -203,7 +203,7 @@ pub async fn add(
     unique: UniqueClause,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let id = gateway.new_oids(&pending.catalog, 1).await?;
+    let id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;
     let mut new = (**table).clone();
     new.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
 
@@ -261,7 +261,7 @@ pub async fn create(
             }
             Some(name) => Err(store::duplicate_relation(&name)),
             None => {
-                let id = gateway.new_oids(&pending.catalog, 1).await?;
+                let id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;
                 expression_index::create(gateway, pending, &table, create, id, transaction).await
             }
         };
@@ -278,7 +278,7 @@ pub async fn create(
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
 
-    index.id = gateway.new_oids(&pending.catalog, 1).await?;
+    index.id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;
     let mut new = foreign_key::next(&table);
     new.indexes.push(index.clone());
     crate::table::hint::of_new_index(&mut new, create)?;

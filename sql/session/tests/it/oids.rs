@@ -21,6 +21,7 @@ const OBJECTS: &str = "
     CREATE TRIGGER keep BEFORE INSERT ON parent FOR EACH ROW EXECUTE FUNCTION keep();
     CREATE POLICY everyone ON orders USING (true);
     CREATE VIEW states AS SELECT state FROM orders;
+    CREATE OR REPLACE VIEW states AS SELECT state, feeling FROM orders;
     ALTER TYPE mood ADD VALUE 'calm'";
 
 const ALL_OIDS: &str = "
@@ -106,4 +107,64 @@ async fn objects_and_databases_work_at_any_age() {
         assert_eq!(error.sqlstate, catalog::error::SqlState::INSUFFICIENT_PRIVILEGE);
         run(&mut session, "RESET ROLE").await;
     }
+}
+
+#[tokio::test]
+async fn an_index_does_not_take_over_the_entries_of_a_dropped_one() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TABLE t (a int, b int); INSERT INTO t VALUES (1, 2)").await;
+
+    let mut oids = Vec::new();
+    for (cycle, column) in [(1, "a"), (2, "b")] {
+        set_counter(&local, &mut session, cycle * CYCLE + 50_000).await;
+        run(&mut session, &format!("CREATE INDEX i ON t ({column})")).await;
+        oids.extend(run(&mut session, "SELECT 'i'::regclass::oid::text").await);
+        run(&mut session, "DROP INDEX i").await;
+    }
+    assert_ne!(oids[0], oids[1]);
+}
+
+#[tokio::test]
+async fn a_transaction_does_not_draw_the_oids_that_it_has_freed() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let table_oid = "SELECT 't'::regclass::oid::text";
+    set_counter(&local, &mut session, CYCLE + 50_000).await;
+    run(&mut session, "CREATE TABLE t (a int)").await;
+    let dropped_oid = run(&mut session, table_oid).await;
+
+    set_counter(&local, &mut session, 2 * CYCLE + 50_000).await;
+    run(&mut session, "DROP TABLE t; CREATE TABLE t (b text)").await;
+    assert_ne!(run(&mut session, table_oid).await, dropped_oid);
+}
+
+#[tokio::test]
+async fn children_stay_in_the_order_of_their_creation_across_the_wrap() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    set_counter(&local, &mut session, 2 * CYCLE - 100).await;
+    run(&mut session, "CREATE TABLE parent (a text); CREATE TABLE older () INHERITS (parent)").await;
+    set_counter(&local, &mut session, 2 * CYCLE).await;
+    run(&mut session, "CREATE TABLE newer () INHERITS (parent)").await;
+
+    run(&mut session, "INSERT INTO newer VALUES ('newer'); INSERT INTO older VALUES ('older')").await;
+    assert_eq!(run(&mut session, "TABLE parent").await, ["older", "newer"]);
+}
+
+#[tokio::test]
+async fn the_counter_moves_past_the_oids_of_a_restored_database() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    set_counter(&local, &mut session, CYCLE + 50_000).await;
+    run(&mut session, "CREATE TABLE restored (a int DEFAULT 1)").await;
+    set_counter(&local, &mut session, 2 * CYCLE - 100).await;
+
+    let txn = local.client.begin().await.expect("a transaction");
+    let catalog = store::load(&txn, catalog::database::FIRST).await.expect("the catalog");
+    store::ids::skip_past(&local.client, &catalog).await.expect("the counter is moved");
+    run(&mut session, "CREATE TABLE later (a int)").await;
+
+    let is_next = "SELECT ('later'::regclass::oid::int8 - max(oid)::int8 = 1)::text FROM pg_attrdef";
+    assert_eq!(run(&mut session, is_next).await, ["true"]);
 }

@@ -10,8 +10,8 @@ use super::privileges;
 
 /// `pg_class.oid` of `pg_default_acl`.
 pub(crate) const CLASS: u32 = 826;
-/// The oids of `pg_default_acl`'s rows begin here, below those of users' objects.
-const FIRST_DEFAULT: u32 = 900_000;
+/// The oid of the first row. The rows have no stored oids, so they are numbered from one that the counter skips.
+const FIRST_DEFAULT: u32 = pg::oids::SYSTEM_TYPES.start;
 
 /// Returns the default privileges of the snapshot's database, each with its oid and its schema.
 pub(crate) fn entries(snapshot: &CatalogSnapshot) -> Vec<(u32, Option<String>, DefaultAcl)> {

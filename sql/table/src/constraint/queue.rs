@@ -277,7 +277,7 @@ impl ConstraintEnforcer<'_> {
             .filter(|(child, key)| key.enforced && child.family.partitioned_by.is_none());
         let mut referrers =
             keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
-        referrers.sort_by_key(|(_, key)| key.id);
+        referrers.sort_by_key(|(_, key)| catalog::oids::drawn_after(table.id, key.id));
 
         if queue.is_bulk_load {
             for index in table.indexes.iter().filter(|index| index.is_deferrable()) {

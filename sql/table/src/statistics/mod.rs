@@ -1,11 +1,11 @@
 //! Statistics for the planner (PostgreSQL manual, 14.2): row counts, distinct values, and a sample of rows.
 //!
 //! ```text
-//!   system table 15, index 0    storage id u32 → Summary
-//!                    index 1    storage id u32 → the sample, a sorted run of stored rows
-//!                    index 2    object id u32  → the data of a statistics object (CREATE STATISTICS)
-//!                    index 3    storage id u32 → the distributions of the columns and of the indexes' expressions
-//!                    index 8    table id u32   → the row count of a partitioned table
+//!   system table 15, index 0    storage id    → Summary
+//!                    index 1    storage id    → the sample, a sorted run of stored rows
+//!                    index 2    database, oid → the data of a statistics object (CREATE STATISTICS)
+//!                    index 3    storage id    → the distributions of the columns and of the indexes' expressions
+//!                    index 8    database, oid → the row count of a partitioned table
 //! ```
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::expression::{Evaluator, Expression};
 
-/// Returns the statistics objects of the table with this id, oldest first.
+/// Returns the statistics objects of the table with this id, ordered by id.
 pub fn objects_of(catalog: &CatalogSnapshot, table: u32) -> impl Iterator<Item = &Object> {
     catalog.attached_to(table).filter(move |object| object.kind == ObjectKind::Statistics && object.goes_with(table))
 }

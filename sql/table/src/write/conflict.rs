@@ -10,6 +10,7 @@ use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
+    oids::drawn_after,
     types::Datum,
 };
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
@@ -26,8 +27,8 @@ pub struct Arbiters {
     indexes: Vec<u32>,
     /// The index ids of the exclusion constraints on which conflicts are handled.
     exclusions: Vec<u32>,
-    /// Whether a deferrable constraint is among the arbiters. If so, `indexes` holds only the indexes with lower ids
-    /// than that constraint's.
+    /// Whether a deferrable constraint is among the arbiters. If so, `indexes` holds only the indexes that are older
+    /// than that constraint.
     has_deferrable: bool,
 }
 
@@ -74,9 +75,9 @@ impl Arbiters {
         let exclusions = || table.exclusions().filter(|(index, _)| is_chosen(index));
         let deferrable =
             exclusions().filter(|(_, exclusion)| exclusion.deferral != Deferral::Never).map(|(index, _)| index.id);
-        let deferrable =
-            plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).chain(deferrable).min();
-        let is_earlier = |id: &u32| deferrable.is_none_or(|first| *id < first);
+        let deferrable = plain.clone().filter(|index| index.is_deferrable()).map(|index| index.id).chain(deferrable);
+        let deferrable = deferrable.map(|id| drawn_after(table.id, id)).min();
+        let is_earlier = |id: &u32| deferrable.is_none_or(|first| drawn_after(table.id, *id) < first);
 
         let ids = plain.map(|index| index.id).chain(on_expressions.map(|index| index.id));
         Arbiters {
