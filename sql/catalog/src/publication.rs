@@ -1,6 +1,8 @@
 //! Which tables a publication includes, and what that requires of their replica identity (PostgreSQL manual, 31.1).
 //! Pure logic, without I/O.
 
+use std::collections::BTreeMap;
+
 use pg::{ObjectKind, Operation};
 
 use crate::{
@@ -84,8 +86,10 @@ impl CatalogSnapshot {
 
     /// Returns true if the publication with this id includes all tables of the schema.
     pub fn lists_schema(&self, publication: u32, schema: &str) -> bool {
-        self.of_kind(ObjectKind::PublishedSchema)
-            .any(|object| object.objects == [publication] && object.schema == schema)
+        // The record of a listed schema lies in that schema, and has no name.
+        self.ids_named(schema, "").filter_map(|id| self.object(id)).any(|object| {
+            object.kind == ObjectKind::PublishedSchema && object.objects == [publication] && object.schema == schema
+        })
     }
 
     /// Returns the entry of a table in a publication that lists it by name.
@@ -109,6 +113,19 @@ impl CatalogSnapshot {
             std::iter::successors(Some(table), |ancestor| self.partitioned(ancestor.id)).filter(is_member).last()?;
         let published_as = if parameters.via_root { topmost } else { table };
         Some(PublicationMembership { published_as, listed: self.listed_table(id, published_as.id) })
+    }
+
+    /// Returns the tables that a publication [includes](Self::inclusion), ordered by id.
+    pub fn included_tables(&self, publication: &Object) -> Vec<&Table> {
+        let mut members = Vec::from_iter(self.listed_tables(publication.id).map(|(_, table, _)| table));
+        members.extend(self.listed_schemas(publication.id).flat_map(|listed| self.tables_in_schema(&listed.schema)));
+        if publication.publication().is_some_and(|parameters| parameters.all_tables) {
+            members.extend(self.tables());
+        }
+
+        let tables = members.into_iter().flat_map(|member| self.with_partitions(member.id));
+        let tables = BTreeMap::from_iter(tables.map(|table| (table.id, table)));
+        tables.into_values().filter(|table| self.inclusion(publication, table.id).is_some()).collect()
     }
 
     /// Returns true if some publication includes the table with this id.
@@ -137,14 +154,13 @@ impl CatalogSnapshot {
     pub fn published_tables(&self, publication: &Object) -> Vec<(&Table, Option<&PublishedTable>)> {
         let via_root = publication.publication().is_some_and(|properties| properties.via_root);
         let mut tables = Vec::new();
-        for table in self.tables().filter(|table| via_root || table.family.partitioned_by.is_none()) {
+        let included = self.included_tables(publication);
+        for table in included.into_iter().filter(|table| via_root || table.family.partitioned_by.is_none()) {
             let inclusion =
                 self.inclusion(publication, table.id).filter(|candidate| candidate.published_as.id == table.id);
             let applies = !self.lists_schema(publication.id, &table.schema);
             tables.extend(inclusion.map(|inclusion| (table, inclusion.listed.filter(|_| applies))));
         }
-
-        tables.sort_by_key(|(table, _)| table.id);
         tables
     }
 

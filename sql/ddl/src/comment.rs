@@ -55,18 +55,19 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
     let relation = Some(holder.oid).filter(|id| catalog.by_id(*id).is_some() || catalog.sequence(*id).is_some());
     catalog.check_owner(&holder)?;
 
+    let numbers = [subject.class, subject.oid, subject.column].map(|number| number.to_string());
+    let name = numbers.join("_");
     let is_older = |note: &&Object| read_note(note).is_some_and(|stored_comment| stored_comment.subject == subject);
     let older = match relation {
         Some(relation) => catalog.users_of(relation).find(is_older),
-        None => catalog.of_kind(ObjectKind::Note).find(is_older),
+        None => catalog.named(ObjectKind::Note, "", &name),
     };
 
-    let numbers = [subject.class, subject.oid, subject.column].map(|number| number.to_string());
     pending.put_object(Arc::new(ObjectDescriptor {
         id: older.map_or(id, |older| older.id),
         kind: ObjectKind::Note,
         schema: String::new(),
-        name: numbers.join("_"),
+        name,
         version: older.map_or(0, |older| older.version) + 1,
         statements: Vec::new(),
         path: Vec::new(),

@@ -127,9 +127,13 @@ fn droppable(catalog: &CatalogSnapshot, drop: &pg::ast::DropStmt) -> Arc<dyn Cat
     let mut namesakes = BTreeSet::new();
     for node in drop.objects.iter().flatten() {
         if let Node::TypeName(type_name) = node
-            && let [.., Some(Node::String(name))] = &type_name.names[..]
+            && let [qualifiers @ .., Some(Node::String(name))] = &type_name.names[..]
         {
-            namesakes.extend(catalog.candidates(name));
+            let schemas = match qualifiers {
+                [.., Some(Node::String(schema))] => vec![catalog.searched().meant(schema)],
+                _ => Vec::from_iter(catalog.searched().schemas()),
+            };
+            namesakes.extend(schemas.into_iter().flat_map(|schema| catalog.ids_named(schema, name)));
         }
     }
 

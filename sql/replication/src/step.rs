@@ -58,10 +58,12 @@ pub(crate) struct CatalogVersion {
 
 impl CatalogVersion {
     fn new(catalog: CatalogSnapshot) -> Arc<Self> {
-        let publications = Vec::from_iter(catalog.publications().map(|(object, _)| object));
-        let is_published =
-            |table: &&Table| publications.iter().any(|publication| catalog.inclusion(publication, table.id).is_some());
-        let published = publishable_tables(&catalog).filter(is_published).map(|table| table.storage_id).collect();
+        let mut published = BTreeSet::new();
+        for (publication, _) in catalog.publications() {
+            let tables = catalog.included_tables(publication).into_iter();
+            published
+                .extend(tables.filter(|table| table.family.partitioned_by.is_none()).map(|table| table.storage_id));
+        }
         Arc::new(CatalogVersion { catalog, published_storage_ids: published })
     }
 }

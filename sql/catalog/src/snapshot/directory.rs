@@ -22,10 +22,15 @@ pub(crate) enum DirectoryKey {
     Name(u64),
     /// The hash of a whole name and its schema.
     Qualified(u64),
+    /// The hash of a schema and the name of a foreign key, a check or a NOT NULL constraint, for its table.
+    Constraint(u64),
+    /// The hash of the name of a partition constraint, for the referenced partition.
+    PartitionConstraint(u64),
     /// The hash of the name of a schema, for its members.
     InSchema(u64),
     /// Looks up the sequences that the table with this id owns.
     OwnedBy(u32),
+    /// Looks up the objects of one [`ObjectKind`].
     Kind(u8),
     /// Looks up the types of extensions, which come with operators and casts.
     ExtensionTypes,
@@ -64,40 +69,46 @@ pub(crate) enum DirectoryKey {
     Member(u32),
 }
 
+fn hash_of(value: impl Hash) -> u64 {
+    let mut hasher = FastHasher::default();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
 impl DirectoryKey {
     /// Returns the lookup key for an object name.
     pub(crate) fn name(name: &str) -> Self {
-        let mut hasher = FastHasher::default();
-        hasher.write(name.as_bytes());
-        DirectoryKey::Name(hasher.finish())
+        DirectoryKey::Name(hash_of(name))
     }
 
     /// Returns the lookup key for a name in a schema. `None` stands for an unknown schema.
     pub(crate) fn qualified(schema: Option<&str>, name: &str) -> Self {
-        let mut hasher = FastHasher::default();
-        (schema, name).hash(&mut hasher);
-        DirectoryKey::Qualified(hasher.finish())
+        DirectoryKey::Qualified(hash_of((schema, name)))
+    }
+
+    /// Returns the lookup key for the name of a constraint without an index, in the schema of its table.
+    pub(crate) fn constraint(schema: &str, name: &str) -> Self {
+        DirectoryKey::Constraint(hash_of((schema, name)))
+    }
+
+    /// Returns the lookup key for the name of a partition constraint, in any schema.
+    pub(crate) fn partition_constraint(name: &str) -> Self {
+        DirectoryKey::PartitionConstraint(hash_of(name))
     }
 
     /// Returns the lookup key for a temporary schema's tables with an ON COMMIT action.
     pub(crate) fn on_commit(schema: &str) -> Self {
-        let mut hasher = FastHasher::default();
-        hasher.write(schema.as_bytes());
-        DirectoryKey::OnCommit(hasher.finish())
+        DirectoryKey::OnCommit(hash_of(schema))
     }
 
     /// Returns the lookup key for the members of a schema. `None` stands for an unknown schema.
     pub(crate) fn schema(schema: Option<&str>) -> Self {
-        let mut hasher = FastHasher::default();
-        schema.hash(&mut hasher);
-        DirectoryKey::InSchema(hasher.finish())
+        DirectoryKey::InSchema(hash_of(schema))
     }
 
     /// Returns the lookup key for the objects that have a schema on their stored search path.
     pub(crate) fn on_path(schema: &str) -> Self {
-        let mut hasher = FastHasher::default();
-        hasher.write(schema.as_bytes());
-        DirectoryKey::OnPath(hasher.finish())
+        DirectoryKey::OnPath(hash_of(schema))
     }
 
     pub(crate) fn of_sequence(sequence: &SequenceDescriptor) -> impl Iterator<Item = Self> {
@@ -115,9 +126,12 @@ impl DirectoryKey {
     /// Returns the keys under which a table is indexed for lookups. They include the names of its indexes and
     /// constraints.
     pub(crate) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
-        let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
-        let names = names.chain(table.checks.iter().map(|check| &check.name));
-        let names = names.chain(table.not_nulls().map(|constraint| constraint.name));
+        let constraint_names = move || {
+            let names = table.foreign_keys.iter().map(|key| &key.name);
+            let names = names.chain(table.checks.iter().map(|check| &check.name));
+            names.chain(table.not_nulls().map(|constraint| constraint.name))
+        };
+        let names = table.relation_names().chain(constraint_names());
         let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
         let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
         let parts = table.oids().filter(|oid| *oid != table.id);
@@ -127,6 +141,8 @@ impl DirectoryKey {
 
         (names.map(Self::name).chain(parts.map(DirectoryKey::Member)).chain(routine_keys))
             .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
+            .chain(constraint_names().map(|name| Self::constraint(&table.schema, name)))
+            .chain(table.partition_constraints().map(|(.., name)| Self::partition_constraint(name)))
             .chain([Self::schema(Some(&table.schema))])
             .chain(table.user_defined_types().map(DirectoryKey::ColumnOf))
             .chain([DirectoryKey::Storage(table.storage_id)])
@@ -173,42 +189,40 @@ enum Ids {
 pub(crate) struct Directory(SharedMap<DirectoryKey, Ids>);
 
 impl Directory {
-    pub(crate) fn add(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
-        for heading in headings {
+    pub(crate) fn add(&mut self, id: u32, keys: impl IntoIterator<Item = DirectoryKey>) {
+        for key in keys {
+            // The ids are taken out, so that they change in place unless another snapshot shares them.
             let mut ids = SharedMap::default();
-            match self.0.get(&heading) {
-                None => {
-                    self.0.insert(heading, Ids::One(id));
-                    continue;
-                }
-                Some(Ids::One(other)) if *other == id => continue,
-                Some(Ids::One(other)) => _ = ids.insert(*other, ()),
-                Some(Ids::Many(others)) => ids = SharedMap::clone(others),
+            match self.0.insert(key, Ids::One(id)) {
+                None => continue,
+                Some(Ids::One(other)) if other == id => continue,
+                Some(Ids::One(other)) => _ = ids.insert(other, ()),
+                Some(Ids::Many(others)) => ids = Arc::unwrap_or_clone(others),
             }
             ids.insert(id, ());
-            self.0.insert(heading, Ids::Many(Arc::new(ids)));
+            self.0.insert(key, Ids::Many(Arc::new(ids)));
         }
     }
 
-    pub(crate) fn remove(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
-        for heading in headings {
-            let mut ids = match self.0.get(&heading) {
+    pub(crate) fn remove(&mut self, id: u32, keys: impl IntoIterator<Item = DirectoryKey>) {
+        for key in keys {
+            let mut ids = match self.0.get(&key) {
                 Some(Ids::Many(ids)) => SharedMap::clone(ids),
                 Some(Ids::One(only)) if *only == id => SharedMap::default(),
                 _ => continue,
             };
             ids.remove(&id);
             if ids.keys().next().is_none() {
-                self.0.remove(&heading);
+                self.0.remove(&key);
             } else {
-                self.0.insert(heading, Ids::Many(Arc::new(ids)));
+                self.0.insert(key, Ids::Many(Arc::new(ids)));
             }
         }
     }
 
     /// Returns the ids stored under a key, in ascending order.
-    pub(crate) fn ids_for_key(&self, heading: DirectoryKey) -> impl Iterator<Item = u32> {
-        let (one, many) = match self.0.get(&heading) {
+    pub(crate) fn ids_for_key(&self, key: DirectoryKey) -> impl Iterator<Item = u32> {
+        let (one, many) = match self.0.get(&key) {
             None => (None, None),
             Some(Ids::One(id)) => (Some(*id), None),
             Some(Ids::Many(ids)) => (None, Some(ids.keys().copied())),

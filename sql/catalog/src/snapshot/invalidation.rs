@@ -7,6 +7,15 @@ use pg::ObjectKind;
 
 use crate::{CatalogSnapshot, snapshot::SearchPathAndRole};
 
+/// The kinds of objects whose every change invalidates all statements.
+const KINDS_OF_ALL_STATEMENTS: [ObjectKind; 5] = [
+    ObjectKind::Cast,
+    ObjectKind::Operator,
+    ObjectKind::Schema,
+    ObjectKind::TextSearchConfiguration,
+    ObjectKind::TextSearchDictionary,
+];
+
 impl SearchPathAndRole {
     /// Returns true if `self` and `other` search the same schemas in the same order. Their users may differ.
     pub fn has_same_path(&self, other: &SearchPathAndRole) -> bool {
@@ -19,16 +28,8 @@ impl CatalogSnapshot {
     /// Returns true if a statement that was analysed against the catalog `earlier` must be analysed again for this
     /// catalog. `used` holds the oids of the relations and functions that the statement uses.
     pub fn invalidates(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> bool {
-        let differ = |kind| !self.of_kind(kind).eq(earlier.of_kind(kind));
-        if [ObjectKind::Cast, ObjectKind::TextSearchConfiguration, ObjectKind::TextSearchDictionary]
-            .into_iter()
-            .any(differ)
-        {
-            return true;
-        }
-
         !self.searched().has_same_path(earlier.searched())
-            || [ObjectKind::Schema, ObjectKind::Operator].into_iter().any(differ)
+            || !KINDS_OF_ALL_STATEMENTS.into_iter().all(|kind| self.has_same_objects(earlier, kind))
             || used.iter().any(|oid| self.has_changed(earlier, *oid))
     }
 
@@ -79,7 +80,8 @@ impl CatalogSnapshot {
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
         for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(self.owner_of(*oid)?)) {
-            for id in self.candidates(name).filter(|id| self.name_of_id(*id) != earlier.name_of_id(*id)) {
+            let namesakes = self.searched().schemas().flat_map(|schema| self.ids_named(schema, name));
+            for id in namesakes.filter(|id| self.name_of_id(*id) != earlier.name_of_id(*id)) {
                 if self.searched().schemas().any(|schema| self.name_of_id(id) == Some((schema, name, is_function))) {
                     let catalog = without.get_or_insert_with(|| self.clone());
                     catalog.private = true;

@@ -1,5 +1,7 @@
 //! Finds the members of a schema or an extension, and the sequences of a table in the directory. Pure logic, without I/O.
 
+use std::collections::BTreeSet;
+
 use super::directory::DirectoryKey;
 use crate::{CatalogSnapshot, Sequence, Table};
 
@@ -17,6 +19,14 @@ impl CatalogSnapshot {
         let mut tables = Vec::from_iter(candidates.filter(|table| table.schema == schema));
         tables.sort_by(|one, other| one.name.cmp(&other.name));
         tables
+    }
+
+    /// Returns the tables of a schema that have a constraint with this name, ordered by id.
+    pub fn tables_with_constraint(&self, schema: &str, name: &str) -> Vec<&Table> {
+        let without_index = self.directory.ids_for_key(DirectoryKey::constraint(schema, name));
+        let ids = BTreeSet::from_iter(without_index.chain(self.ids_named(schema, name)));
+        let tables = ids.into_iter().filter_map(|id| self.by_id(id));
+        tables.filter(|table| table.schema == schema && table.has_constraint(name)).collect()
     }
 
     /// Returns the ids of the objects that may have this schema on their stored search path. The caller must compare.

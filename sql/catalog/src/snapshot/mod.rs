@@ -5,6 +5,7 @@ pub(crate) mod callees;
 pub mod directory;
 mod extension;
 mod invalidation;
+mod kind_generations;
 pub mod links;
 mod members;
 mod owners;
@@ -12,16 +13,18 @@ pub mod partition_constraint;
 pub mod placement;
 pub mod schemas;
 pub(crate) mod slots;
+mod timeline;
 pub(crate) mod usage;
 
-use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Operation, authority::RoleNames};
-use proto::Timestamp;
 
 use self::{
     directory::{Directory, DirectoryKey},
+    kind_generations::KindGenerations,
     slots::DefinitionCache,
+    timeline::SchemaTimeline,
 };
 use crate::{
     database::{Database, Databases, FIRST},
@@ -29,7 +32,6 @@ use crate::{
         Table, TableDescriptor,
         callable::ReferencedRoutines,
         foreign_key::{Action, ForeignKeyDescriptor},
-        table_history::TableHistory,
     },
     error::{SqlError, SqlResult, SqlState},
     name::{PUBLIC_SCHEMA, RelationName},
@@ -205,6 +207,7 @@ pub struct CatalogSnapshot {
     sequences: SharedMap<u32, Sequence>,
     objects: SharedMap<u32, Object>,
     pub(crate) directory: Directory,
+    kind_generations: KindGenerations,
     /// The typed forms of the descriptors.
     pub(crate) definitions: DefinitionCache,
     pub(crate) cluster: Arc<ClusterPart>,
@@ -212,38 +215,6 @@ pub struct CatalogSnapshot {
     /// The session's database, search path and user.
     name_context: SearchPathAndRole,
     timeline: SchemaTimeline,
-}
-
-/// When this SQL node has learned of the changes to tables.
-#[derive(Clone, Debug, Default)]
-struct SchemaTimeline {
-    /// This SQL node has observed every change of the database since this timestamp.
-    known_from: Timestamp,
-    /// For each table that was created, or had a partition attached or detached: the timestamp at which this SQL node
-    /// learned of that.
-    made_by: SharedMap<u32, Timestamp>,
-    /// By table id: when each table's schema changed. Covers only the changes since `known_from`.
-    histories: SharedMap<u32, TableHistory>,
-}
-
-impl SchemaTimeline {
-    /// Records that a table has changed from `old` to `new` at `ts`.
-    fn record(&mut self, old: &Table, new: &Table, ts: Timestamp) {
-        let id = new.id;
-        if !old.family.has_same_children(&new.family) {
-            self.made_by.insert(id, ts);
-        }
-        if has_new_not_null(old, new) {
-            let history = self.histories.get(&id).cloned().unwrap_or_default();
-            self.histories.insert(id, TableHistory { not_null_at: ts, ..history });
-        }
-
-        if Change::between(old, new) == Change::Rows || new.has_index_beyond(old) {
-            let mut history = TableHistory { changed_at: ts, ..self.histories.get(&id).cloned().unwrap_or_default() };
-            history.record(old, new, ts);
-            self.histories.insert(id, history);
-        }
-    }
 }
 
 impl CatalogSnapshot {
@@ -262,6 +233,7 @@ impl CatalogSnapshot {
         empty.copy_cluster_part(self);
         // What is cached by generation must not be shared with another empty database, which may have another locale.
         empty.definitions.advance(false);
+        empty.kind_generations = KindGenerations::new();
         empty
     }
     /// Replaces the cluster part with that of `other`.
@@ -284,7 +256,7 @@ impl CatalogSnapshot {
     }
 
     /// Returns the ids of all tables, sequences and objects that may have this name. The name of an index or a foreign
-    /// key yields its table.
+    /// key yields its table. All schemas count, so prefer [`Self::ids_named`].
     pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
         self.directory.ids_for_key(DirectoryKey::name(name))
     }
@@ -317,7 +289,7 @@ impl CatalogSnapshot {
             (other.kind, &other.schema, &other.name, other.rule_of)
                 == (object.kind, &object.schema, &object.name, object.rule_of)
         };
-        self.candidates(&object.name).filter(move |id| self.object(*id).is_some_and(is_same))
+        self.ids_named(&object.schema, &object.name).filter(move |id| self.object(*id).is_some_and(is_same))
     }
 
     /// Returns the version under which plans are cached: normally the catalog version. With uncommitted DDL it is
@@ -472,7 +444,7 @@ impl CatalogSnapshot {
     /// Returns the table that has an index with this name. Searches the search path if `schema` is `None`.
     pub fn table_of_index(&self, schema: Option<&str>, name: &str) -> Option<&Table> {
         let inside = |schema: &str| {
-            self.candidates(name)
+            self.ids_named(schema, name)
                 .filter_map(|id| self.by_id(id))
                 .find(|table| table.schema == schema && table.has_index(name))
         };
@@ -489,7 +461,7 @@ impl CatalogSnapshot {
     /// and with 42809 if the relation is not a sequence.
     pub fn resolve_sequence(&self, schema: Option<&str>, name: &str) -> SqlResult<&Sequence> {
         let inside = |inside: &str| {
-            self.candidates(name)
+            self.ids_named(inside, name)
                 .filter_map(|id| self.sequence(id))
                 .find(|candidate| candidate.schema == inside && candidate.name == name)
         };
@@ -532,7 +504,14 @@ impl CatalogSnapshot {
     }
     /// Adds or replaces an object.
     pub fn put_object(&mut self, object: Object) {
-        if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
+        let old = self.objects.insert(object.id, Arc::clone(&object));
+        match &old {
+            None => self.kind_generations.record_creation(object.kind),
+            Some(old) if *old != object => self.kind_generations.record_alteration(old.kind),
+            Some(_) => {}
+        }
+
+        if let Some(old) = old {
             self.directory.remove(old.id, DirectoryKey::of_object(&old));
             // The definitions of an operator's users have its links and its function, so they are loaded again.
             if old.kind == ObjectKind::Operator {
@@ -551,6 +530,7 @@ impl CatalogSnapshot {
     /// Removes an object.
     pub fn remove_object(&mut self, id: u32) -> Option<Object> {
         let object = self.objects.remove(&id)?;
+        self.kind_generations.record_alteration(object.kind);
         self.directory.remove(id, DirectoryKey::of_object(&object));
         self.definitions.remove(id, self.affects_types(&object));
         self.refresh_tables_calling(&object);
@@ -735,16 +715,16 @@ impl CatalogSnapshot {
     /// Returns whether a NOT NULL constraint of a table in the schema has this name. `except` is the id of a table to
     /// leave out.
     pub fn has_not_null_named(&self, schema: &str, name: &str, except: u32) -> bool {
-        let mut tables = self.candidates(name).filter(|id| *id != except).filter_map(|id| self.by_id(id));
-        tables.any(|table| table.schema == schema && table.not_null_named(name).is_some())
+        let tables = self.tables_with_constraint(schema, name);
+        tables.iter().any(|table| table.id != except && table.not_null_named(name).is_some())
     }
 
     /// Generates a name as PostgreSQL does: `table_column_label`, with a number appended if that name is in use.
     /// `taken_names` lists further names to avoid.
     pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken_names: &[String]) -> String {
         let has_key = |name: &str| {
-            let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));
-            tables.any(|table| table.schema == schema && table.foreign_keys.iter().any(|key| key.name == name))
+            let tables = self.tables_with_constraint(schema, name);
+            tables.iter().any(|table| table.foreign_keys.iter().any(|key| key.name == name))
                 || self.partition_constraints_named(name).iter().any(|constraint| constraint.child.schema == schema)
         };
         let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken_names.contains(name);
@@ -776,79 +756,6 @@ impl CatalogSnapshot {
         let old = older.by_id(id)?;
         let Some(new) = self.by_id(id) else { return Some(Change::Rows) };
         Some(Change::between(old, new)).filter(|change| old.version != new.version && *change != Change::Nothing)
-    }
-
-    /// Starts the tables' change history: the database has not changed since `ts`.
-    pub(crate) fn start_history(&mut self, ts: Timestamp) {
-        self.timeline = SchemaTimeline { known_from: ts, ..SchemaTimeline::default() };
-    }
-
-    /// Makes this snapshot the successor of `older`. Copies the tables' change history from `older`, and records the
-    /// differences between the two snapshots as changes at `ts`.
-    ///
-    /// `touched` lists the ids of all tables that may differ. The history determines the earliest timestamp at which a
-    /// rewritten table or a new index can be read.
-    pub(crate) fn record_changes_since(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) {
-        self.timeline = older.timeline.clone();
-        for id in BTreeSet::from_iter(touched) {
-            match (older.by_id.get(&id), self.by_id.get(&id)) {
-                (Some(old), Some(new)) if old.version != new.version => self.timeline.record(old, new, ts),
-                (Some(_), None) => {
-                    self.timeline.made_by.remove(&id);
-                    self.timeline.histories.remove(&id);
-                }
-                (None, Some(_)) => _ = self.timeline.made_by.insert(id, ts),
-                _ => {}
-            }
-        }
-    }
-
-    /// Records that an index of a table is complete from `ts` on.
-    pub fn index_from(&mut self, (table, index): (u32, u32), ts: Timestamp) {
-        let mut history = self.timeline.histories.get(&table).cloned().unwrap_or_default();
-        history.changed_at = history.changed_at.max(ts);
-        history.indexed_at.insert(index, ts);
-        self.timeline.histories.insert(table, history);
-    }
-    /// Returns the earliest timestamp at which the table and all its indexes can be read with its current descriptor.
-    pub fn usable_from(&self, table: u32) -> Timestamp {
-        self.timeline.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
-    }
-    /// Returns true if the table was created after `ts`, or its set of partitions or children changed after `ts`.
-    pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.timeline.made_by.get(&table).is_some_and(|created_ts| *created_ts > ts.max(self.timeline.known_from))
-    }
-    /// Whether a table was truncated, loaded in bulk or rewritten after `ts`.
-    pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.timeline.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
-    }
-    /// Whether a column of a table became NOT NULL after `ts`.
-    pub fn has_not_null_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.timeline.histories.get(&table).is_some_and(|history| history.not_null_at > ts)
-    }
-    /// Returns true if the index may lack entries at `read_ts`, because its build finished later. `read_ts` is `None`
-    /// if the transaction has not taken its snapshot yet.
-    pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
-        self.timeline.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
-    }
-    /// Returns the table descriptor with which to plan a read at `read_ts`. Indexes whose build finished after that
-    /// timestamp are marked as unreadable in it.
-    pub fn readable_at<'a>(&self, table: &'a Table, read_ts: Option<Timestamp>) -> Cow<'a, Table> {
-        match self.timeline.histories.get(&table.id).zip(read_ts) {
-            Some((history, ts)) => history.readable_at(table, ts),
-            None => Cow::Borrowed(table),
-        }
-    }
-    /// Returns true if the rows of `tables` can be read at `ts` with their current descriptors. Always false if this
-    /// SQL node has not followed the database's changes since `ts`.
-    pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
-        // The changes of a temporary table may have no catalog version, and so are not recorded.
-        let existed = |table: &u32| {
-            self.by_id(*table).is_none_or(|table| !table.is_temporary())
-                && self.timeline.made_by.get(table).is_none_or(|created_ts| *created_ts <= ts)
-        };
-        self.timeline.known_from <= ts
-            && tables.iter().all(|(table, _)| existed(table) && self.usable_from(*table) <= ts)
     }
 }
 
@@ -901,12 +808,6 @@ impl Change {
     }
 }
 
-/// Returns whether a column that may have NULLs in the table version `old` has none in `new`.
-fn has_new_not_null(old: &TableDescriptor, new: &TableDescriptor) -> bool {
-    let mut nullable = old.columns.iter().filter(|column| column.nullable);
-    nullable.any(|column| new.columns.iter().any(|later| later.id == column.id && !later.nullable))
-}
-
 /// Returns whether two versions of a table have the same columns, apart from validated NOT NULL constraints.
 fn has_same_columns(old: &TableDescriptor, new: &TableDescriptor) -> bool {
     let mut columns = old.columns.clone();
@@ -920,39 +821,6 @@ fn has_same_columns(old: &TableDescriptor, new: &TableDescriptor) -> bool {
 mod tests {
     use super::*;
     use crate::descriptor::TableDescriptor;
-
-    #[test]
-    fn a_table_is_the_same_since_this_gateway_heard_of_its_form() {
-        let table = |id: u32, version: u64| {
-            Arc::new(TableDescriptor {
-                // Give each table version a new storage id, so that a new version counts as a table rewrite
-                // (`Change::Rows`).
-                storage_id: 10 * u64::from(id) + version,
-                version,
-                ..TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new())
-            })
-        };
-        let follow = |version, older: &CatalogSnapshot, tables: Vec<Table>, at: u64| {
-            let mut catalog = CatalogSnapshot::new(version, tables);
-            catalog.record_changes_since(older, vec![1, 2, 3], Timestamp(at));
-            catalog
-        };
-
-        let mut first = CatalogSnapshot::new(1, vec![table(1, 1), table(2, 1)]);
-        first.start_history(Timestamp(100));
-        let second = follow(2, &first, vec![table(1, 2), table(2, 1), table(3, 1)], 200);
-        let third = follow(3, &second, vec![table(1, 2), table(2, 1), table(3, 1)], 300);
-
-        let since = |table: u32| (0..400).find(|ts| third.same_since(&[(table, Mode::AccessShare)], Timestamp(*ts)));
-        assert_eq!([1, 2, 3].map(since), [Some(200), Some(100), Some(200)]);
-
-        let empty = follow(4, &third, Vec::new(), 400);
-        assert_eq!(
-            empty.timeline.histories.keys().chain(empty.timeline.made_by.keys()).count(),
-            0,
-            "dropped tables leave nothing"
-        );
-    }
 
     #[test]
     fn a_replaced_table_is_found_only_by_its_new_name() {

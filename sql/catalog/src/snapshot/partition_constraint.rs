@@ -3,6 +3,7 @@
 //! As in PostgreSQL, each is a constraint of the referencing table with a name of its own, which errors report. The
 //! foreign key alone is enforced. A name depends on what was free when it was chosen, so the partition stores it.
 
+use super::directory::DirectoryKey;
 use crate::{CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, error::SqlResult};
 
 /// The constraint of a foreign key for one referenced partition.
@@ -43,7 +44,8 @@ impl CatalogSnapshot {
 
     /// Returns the partition constraints with this name, of any table.
     pub fn partition_constraints_named(&self, name: &str) -> Vec<PartitionConstraint<'_>> {
-        let tables = self.candidates(name).filter_map(|id| self.by_id(id));
+        let tables =
+            self.directory.ids_for_key(DirectoryKey::partition_constraint(name)).filter_map(|id| self.by_id(id));
         let partitions = tables.filter(|table| table.partition_constraints().any(|constraint| constraint.2 == name));
         partitions
             .flat_map(|table| self.partition_constraints(table))

@@ -38,9 +38,9 @@ const SLOTS: u64 = 1024;
 const MAX_PART_BYTES: usize = 256 << 10;
 /// The most tables that an entry lists as changed. A larger change counts as one of all tables of its database.
 const MAX_CHANGED_TABLES: usize = 32_768;
-/// The system tables that hold a database's records, in the order of loading. Objects precede tables, because a table's
-/// expressions may call functions.
-pub(super) const DATABASE_TABLES: [u64; 4] = [OBJECTS, DESCRIPTORS, SEQUENCES, PROTECTIONS];
+/// The system tables that hold a database's records, in the order of loading. Objects and sequences precede tables,
+/// because a table's expressions may name them.
+pub(super) const DATABASE_TABLES: [u64; 4] = [OBJECTS, SEQUENCES, DESCRIPTORS, PROTECTIONS];
 /// The system tables of the cluster part, which also has the [`SHARED`] records of [`PROTECTIONS`].
 pub(super) const CLUSTER_TABLES: [u64; 4] = [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS];
 

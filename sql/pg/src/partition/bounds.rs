@@ -288,20 +288,26 @@ impl PartitionBounds {
         // The searched keys are the range from `low` to `high`. `covered` tracks how far the partitions cover that
         // range without a gap. If they cover all of it, the default partition can be pruned.
         let mut covered = &low;
-        let mut matches = Vec::with_capacity(self.bounds.len());
-        for bound in &self.bounds {
-            let Bound::Range { lower, upper } = bound else {
-                let may_be_null = (0..self.keys.len()).any(|key| tests.iter().all(|test| test.key != key));
-                matches.push(may_be_null || self.compare_range_bounds(covered, &high).is_lt());
-                continue;
-            };
+        let mut matches = vec![false; self.bounds.len()];
+        let is_below = |bound: &Bound| match bound {
+            Bound::Range { upper, .. } => self.compare_range_bounds(&low, upper).is_ge(),
+            _ => false,
+        };
+        for (at, bound) in self.bounds.iter().enumerate().skip(self.bounds.partition_point(is_below)) {
+            let Bound::Range { lower, upper } = bound else { break };
+            if self.compare_range_bounds(lower, &high).is_ge() {
+                break;
+            }
 
-            let overlaps =
-                self.compare_range_bounds(&low, upper).is_lt() && self.compare_range_bounds(lower, &high).is_lt();
-            if overlaps && self.compare_range_bounds(lower, covered).is_le() {
+            if self.compare_range_bounds(lower, covered).is_le() {
                 covered = upper;
             }
-            matches.push(overlaps);
+            matches[at] = true;
+        }
+
+        if let (Some(Bound::Default), Some(is_match)) = (self.bounds.last(), matches.last_mut()) {
+            let may_be_null = (0..self.keys.len()).any(|key| tests.iter().all(|test| test.key != key));
+            *is_match = may_be_null || self.compare_range_bounds(covered, &high).is_lt();
         }
         matches
     }

@@ -135,6 +135,8 @@ impl ChangeRecorder {
         let mut changed = changes.map(changed_ids).unwrap_or_default();
         if !Arc::ptr_eq(&state.initial_catalog, catalog) {
             changed.extend(state.initial_catalog.publication_changes(catalog));
+        }
+        if !catalog.keeps_objects_of(&state.initial_catalog, ObjectKind::PublishedTable) {
             // The commit may note the initial row filter of a table, which ALTER TABLE has rewritten or dropped by now.
             let members = state.initial_catalog.of_kind(ObjectKind::PublishedTable);
             changed.extend(members.filter(|member| catalog.object(member.id) != Some(member)).map(|member| member.id));

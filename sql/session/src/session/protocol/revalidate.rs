@@ -39,7 +39,7 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
 fn sql_with_renamed_enum_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> Option<String> {
     let Analysis { catalog: before, session_snapshot } = &**prepared.analysis.as_ref()?;
     if pg::Catalog::type_generation(&**before) == pg::Catalog::type_generation(catalog)
-        || before.of_kind(pg::ObjectKind::Type).all(|old_type| catalog.object(old_type.id) == Some(old_type))
+        || catalog.keeps_objects_of(before, pg::ObjectKind::Type)
         || catalog.invalidates_beside_labels(before, prepared.plan.dependencies())
     {
         return None;

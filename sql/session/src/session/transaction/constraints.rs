@@ -147,8 +147,7 @@ fn deferrable_constraint_ids(catalog: &CatalogSnapshot, name: &RelationName, def
 /// Returns one element for each constraint of a schema with this name: its id if it is deferrable, or else `None`.
 fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> SqlResult<Vec<Option<u32>>> {
     let mut ids = Vec::new();
-    let tables = catalog.ids_in_schema(schema).filter_map(|id| catalog.by_id(id));
-    for table in tables.filter(|table| table.schema == schema && table.has_constraint(name)) {
+    for table in catalog.tables_with_constraint(schema, name) {
         // Foreign keys, unique constraints and exclusion constraints can be deferrable. The last two go by their
         // index's id.
         let key = table.foreign_keys.iter().find(|key| key.name == name && key.is_deferrable());
@@ -164,7 +163,7 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
     }
 
     // A constraint trigger counts as a constraint too.
-    for trigger in catalog.candidates(name).filter_map(|id| catalog.object(id)) {
+    for trigger in catalog.ids_named(schema, name).filter_map(|id| catalog.object(id)) {
         if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {
             let definition = catalog.definition_of(trigger.id)?;
             let constraints = definition.all::<pg::catalog::Trigger>().filter_map(|row| row.constraint);
