@@ -94,6 +94,10 @@ class DatabaseTenants:
         """The database and the schema of a random tenant."""
         return f"tenant{random.randrange(self.count)}", "public"
 
+    def guest_statements(self):
+        """The statement that adds one more tenant, and the one that drops it."""
+        return "CREATE DATABASE guest TEMPLATE tenant_template", "DROP DATABASE guest"
+
 
 class SchemaTenants(DatabaseTenants):
     """A schema for each tenant."""
@@ -106,6 +110,9 @@ class SchemaTenants(DatabaseTenants):
 
     def any_tenant(self):
         return "tenants", f"tenant{random.randrange(self.count)}"
+
+    def guest_statements(self):
+        return f"CREATE SCHEMA guest; {tenant_script('guest')}", "DROP SCHEMA guest CASCADE"
 
 
 def start_cluster(folder, name):
@@ -139,10 +146,10 @@ def bystanders(cluster, checks):
     checks.holds("sessions in another database get no error", not errors, detail)
 
 
-def measure_tenant(tenants):
-    """The seconds of each step of one session of a random tenant."""
+def measure_tenant(tenants, node):
+    """The seconds of each step of one session of a random tenant on a node."""
     database, schema = tenants.any_tenant()
-    port = tenants.cluster.sql_port()
+    port = tenants.cluster.sql[node]
     seconds = {}
 
     began = time.monotonic()
@@ -154,9 +161,14 @@ def measure_tenant(tenants):
         migration = [
             *table_statements(schema, name, "t0"),
             f"ALTER TABLE {name} ADD COLUMN note text",
+            f"CREATE FUNCTION {name}() RETURNS int RETURN 1",
+            f"DROP FUNCTION {name}",
             f"DROP TABLE {name}",
         ]
         seconds["DDL"] = sum(seconds_of(session.execute, statement) for statement in migration)
+
+        for step, statement in zip(["adding a tenant", "dropping a tenant"], tenants.guest_statements()):
+            seconds[step] = seconds_of(session.execute, statement)
 
         scratch = "CREATE TEMP TABLE scratch (id int PRIMARY KEY) ON COMMIT DROP; INSERT INTO scratch VALUES (1)"
         seconds["a temporary table"] = seconds_of(session.execute, scratch)
@@ -210,7 +222,8 @@ def compare_sizes(layout, folder, options, checks):
 
         with bystanders(large_cluster, checks):
             checks.say(f"{options.tenants:,} tenants were created in {seconds_of(many.create):.0f} s")
-            rounds = [(measure_tenant(few), measure_tenant(many)) for _ in range(ROUNDS)]
+            nodes = itertools.islice(itertools.cycle(range(large_cluster.count)), ROUNDS)
+            rounds = [(measure_tenant(few, node), measure_tenant(many, node)) for node in nodes]
 
         for step in rounds[0][0]:
             few_ms, many_ms = (1000 * statistics.median(run[step] for run in runs) for runs in zip(*rounds))

@@ -524,9 +524,12 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));
     for table in BTreeSet::from_iter(changed.map(|table| table.id)).into_iter().filter_map(|id| catalog.by_id(id)) {
         let mut referrers = Vec::new();
+        let mut seen_ids = BTreeSet::new();
         for (child, key) in catalog.upwards(table.id).flat_map(|above| catalog.keys_on(above)) {
-            catalog.key_within(key, table)?;
-            if !referrers.contains(&child.id) {
+            if key.parent != table.id {
+                catalog.key_within(key, table)?;
+            }
+            if seen_ids.insert(child.id) {
                 referrers.push(child.id);
             }
         }

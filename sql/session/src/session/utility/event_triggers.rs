@@ -234,11 +234,8 @@ impl EventTriggerRunner<'_> {
         let statement = statement?;
 
         // Collect the ids of the objects that the command may have changed, for `pg_event_trigger_ddl_commands`.
+        // One that has committed itself creates no table, sequence or object.
         let mut written_ids = Vec::new();
-        if single {
-            // The command has committed, so its tables are no longer among the transaction's changes.
-            written_ids.extend(self.session.snapshot().tables().map(|table| table.id));
-        }
         if let Some(pending) = &self.session.ensure_open_transaction()?.pending {
             written_ids.extend(pending.changes.put.iter().map(|table| table.id));
             written_ids.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
