@@ -8,7 +8,7 @@
 //! | keys of recent writes, while a change feed is read | 1/64 | the feed scans the tables |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
-//! | long messages of clients | 1/8 | 53200 |
+//! | long messages of clients, while they arrive | 3/8 | 53200 |
 //!
 //! Sessions, locks, write buffers and cached plans use what is left. [`Budget::enforce`] bounds them by the resident memory of the whole process.
 
@@ -133,7 +133,7 @@ impl Budget {
     }
     /// The memory budget for large protocol messages from one node's SQL clients, in bytes.
     pub fn messages(self) -> usize {
-        self.bytes / 8 / self.nodes
+        self.bytes / 8 * 3 / self.nodes
     }
 
     /// Starts enforcing the limit. Under memory pressure, large statements take turns to allocate. Near the limit they

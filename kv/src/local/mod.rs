@@ -631,6 +631,8 @@ mod chaos;
 #[cfg(test)]
 mod feed;
 #[cfg(test)]
+mod long_rows;
+#[cfg(test)]
 mod order;
 #[cfg(test)]
 mod read_leases;

@@ -336,8 +336,8 @@ impl<'a> Reader<'a> {
         Ok(own_commit_ts)
     }
 
-    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. Examines at most `max_visits` lock
-    /// records. Also returns the key to resume at, if it stopped early.
+    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. Stops once their locks have 4 MiB,
+    /// or after `max_visits` lock records. Also returns the key to resume at, if it stopped early.
     pub fn own_locks(
         &self,
         start_ts: Timestamp,
@@ -345,12 +345,17 @@ impl<'a> Reader<'a> {
         limit: usize,
         max_visits: usize,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), MvccError> {
+        /// A commit copies the values of these locks in one batch of the engine, on every replica.
+        const MAX_LOCK_BYTES: usize = 4 << 20;
+
         let mut keys = Vec::new();
+        let mut lock_bytes = 0;
         let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         let mut visits = 0;
-        while is_valid && visits < max_visits && keys.len() < limit {
+        while is_valid && visits < max_visits && keys.len() < limit && lock_bytes < MAX_LOCK_BYTES {
             if lock::start_ts_of(cursor.value()) == Some(start_ts) {
+                lock_bytes += cursor.value().len();
                 keys.push(Bytes::copy_from_slice(cursor.key()));
             }
             visits += 1;

@@ -138,11 +138,9 @@ impl RequestContext<'_> {
 
         let bypass = self.with_known_committed_txns(bypassed_locks(request.own, request.passed.clone()));
         match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &bypass) {
-            Ok(Ok(pairs)) => Ok(Some(
-                self.mark_as_follower_read(reply_with_body(Body::Get(GetResponse { pairs, ..Default::default() }))),
-            )),
-            Ok(Err(_locked)) => self.fall_back_to_leader_on_lock(),
-            Err(fault) => Ok(Some(get_reply_from_error(fault.into()))),
+            Ok(response) => Ok(Some(self.mark_as_follower_read(reply_with_body(Body::Get(response))))),
+            Err(KeyError { kind: Some(key_error::Kind::Locked(_)) }) => self.fall_back_to_leader_on_lock(),
+            Err(fault) => Ok(Some(get_reply_from_error(fault))),
         }
     }
 

@@ -16,6 +16,8 @@
 //! A request that locks only existing rows does not wait for a key that has no committed row. It also waits only at its
 //! first key. If a later key is locked, it returns the results for the keys before it, and the client asks again.
 //!
+//! A response also ends at [`MAX_PAGE_BYTES`]. The later rows stay locked, so the next request gets them at once.
+//!
 //! A request waits at most [`MAX_LOCK_WAIT`], and the client then repeats it. It keeps its place in the queue, and the
 //! client notices if the leader has changed.
 
@@ -54,13 +56,14 @@ use crate::{
 use super::{
     RequestContext, check_keys_in_region,
     lock_table::{LockAttempt, WakeReason},
-    read::reply_with_body,
+    read::{MAX_PAGE_BYTES, reply_with_body},
 };
 
 /// Maximum number of rows in one request.
 const MAX_LOCK_KEYS: usize = 4096;
-/// Maximum number of locks that a store returns when asked to list them. The list must fit into one message.
-const MAX_LISTED_LOCKS: usize = 10_000;
+/// Maximum number of locks that a store returns when asked to list them. It exceeds a session's advisory locks, which
+/// sort before the rows of tables. `pg_stat_activity` asks for the list too, so it must stay cheap.
+const MAX_LISTED_LOCKS: usize = 25_000;
 /// When a transaction waits for many others to end, only this many are reported to deadlock detection. A deadlock with
 /// one of the rest is found later, once some of the reported transactions have ended.
 const MAX_AWAITED_TXNS: usize = 1_000;
@@ -121,6 +124,7 @@ impl RequestContext<'_> {
         let mut candidates = std::mem::take(&mut request.keys).into_iter().take(MAX_LOCK_KEYS);
         let mut response = LockRowsResponse::default();
         let mut missing = request.limit as usize;
+        let mut response_bytes = 0;
         loop {
             let keys = Vec::from_iter(candidates.by_ref().take(missing));
             if keys.is_empty() {
@@ -132,8 +136,9 @@ impl RequestContext<'_> {
             request.keys.sort_unstable();
             let step = self.lock_and_read(request).await?;
             // A step that is incomplete, or from another leader's term than the earlier ones, does not add up with
-            // them.
-            if step.rows.len() != keys.len() || (!response.rows.is_empty() && step.term != response.term) {
+            // them. Nor does one after a full response. The client then sends an ordinary request.
+            let has_new_term = !response.rows.is_empty() && step.term != response.term;
+            if step.rows.len() != keys.len() || has_new_term || response_bytes >= MAX_PAGE_BYTES {
                 return Ok(LockRowsResponse { waiting: true, ..Default::default() });
             }
 
@@ -143,6 +148,7 @@ impl RequestContext<'_> {
                 let row = &step.rows[request.keys.partition_point(|other| other < key)];
                 // The client follows a row that has moved, and locks it under its new key.
                 missing -= usize::from(row.exists || row.row_end.as_ref().is_some_and(|end| end.moved));
+                response_bytes += row.value.len() as u64;
                 response.rows.push(row.clone());
             }
         }
@@ -647,8 +653,9 @@ fn is_lock_compatible(lock: &Lock, request: &LockRowsRequest) -> bool {
     request.mode() == RowLockMode::KeyShare && lock.allows_key_share()
 }
 
-/// Reads the newest version of each requested row, as the requester sees it. Returns the first key and lock of another
-/// transaction instead, unless that is among `decided_commits`, or compatible and known to be running.
+/// Reads the newest version of each requested row, as the requester sees it, until they have [`MAX_PAGE_BYTES`].
+/// Returns the first key and lock of another transaction instead, unless that is among `decided_commits`, or compatible
+/// and known to be running.
 fn read_rows(
     reader: &Reader<'_>,
     request: &LockRowsRequest,
@@ -656,8 +663,13 @@ fn read_rows(
     decided_commits: &[Arc<CommitRequest>],
 ) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, MvccError> {
     let owner = Timestamp(request.start_ts);
-    let mut rows = Vec::with_capacity(request.keys.len());
+    let mut rows = Vec::<LockedRow>::with_capacity(request.keys.len());
+    let mut page_bytes = 0;
     for key in &request.keys {
+        page_bytes += rows.last().map_or(0, |row| row.value.len() as u64);
+        if page_bytes >= MAX_PAGE_BYTES {
+            break;
+        }
         if let Some(row) = unlocked.get(key) {
             rows.push(row.clone());
             continue;

@@ -1,5 +1,7 @@
 //! Reads: get and scan.
 
+use std::convert::Infallible;
+
 use bytes::{Bytes, BytesMut};
 use proto::{
     KeyRange, Timestamp,
@@ -27,7 +29,8 @@ use crate::{
 
 /// The default size of one scan response, in bytes.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
-/// The maximum size of one scan response, in bytes. Even with its encoding overhead it is below the message size limit.
+/// A response with rows ends once they have this many bytes. With its last row and its encoding overhead, it is still
+/// below the message size limit.
 pub(super) const MAX_PAGE_BYTES: u64 = 4 << 20;
 /// Maximum number of keys in a get.
 const MAX_GET_KEYS: usize = 4096;
@@ -37,7 +40,8 @@ const MAX_LOCKS_VISITED: usize = 4096;
 const ROW_ARENA_BYTES: usize = 64 << 10;
 
 impl RequestContext<'_> {
-    /// Reads keys at the request's timestamp, or with timestamp zero the newest version of one key.
+    /// Reads keys at the request's timestamp, or with timestamp zero the newest version of one key. The response may
+    /// cover only the first keys.
     pub(super) async fn get(&self, request: GetRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let reads_newest = read_ts == Timestamp::ZERO;
@@ -88,9 +92,9 @@ impl RequestContext<'_> {
             if reads_newest && request.wants_lease { self.grant_read_lease(&request.keys[0]) } else { None };
 
         let Some(snapshot) = snapshot else {
-            let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
-            let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
-            return Ok(reply_with_body(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })));
+            let mut cached = cached.into_iter();
+            let Ok(response) = read_get_page(request.keys, |_| Ok::<_, Infallible>(cached.next().flatten().flatten()));
+            return Ok(reply_with_body(Body::Get(GetResponse { lease_index, ..response })));
         };
 
         // A lock whose transaction is durably committed does not block the read, which takes the value from it.
@@ -98,19 +102,19 @@ impl RequestContext<'_> {
         let bypass = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         let uncached_keys = Vec::from_iter(misses.map(|(key, _)| key.clone()).take(MAX_FILLS_PER_REQUEST));
-        let pairs = match self.read_keys(&snapshot, request.keys, cached, version_ts, &bypass) {
-            Ok(Ok(pairs)) => pairs,
-            Ok(Err(error)) => return Ok(get_reply_from_error(error)),
-            Err(fault) => return Ok(get_reply_from_error(fault.into())),
+        let response = match self.read_keys(&snapshot, request.keys, cached, version_ts, &bypass) {
+            Ok(response) => response,
+            Err(error) => return Ok(get_reply_from_error(error)),
         };
 
+        let pairs = &response.pairs;
         let value_len = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
         self.queue_rows_for_caching(uncached_keys.iter().map(|key| (key, value_len(key))));
-        Ok(reply_with_body(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })))
+        Ok(reply_with_body(Body::Get(GetResponse { lease_index, ..response })))
     }
 
-    /// Reads `keys` at `read_ts`, or returns the error for the first blocking lock. `cached` has the row cache's
-    /// values, or is empty.
+    /// Reads as many of the first `keys` at `read_ts` as fit into a response. Fails at the first blocking lock or
+    /// corrupt record. `cached` has the row cache's values, or is empty.
     pub(super) fn read_keys(
         &self,
         snapshot: &RegionSnapshot,
@@ -118,23 +122,14 @@ impl RequestContext<'_> {
         cached: CachedRowValues,
         read_ts: Timestamp,
         bypass: &BypassedLocks,
-    ) -> Result<Result<Vec<KeyValue>, KeyError>, MvccError> {
+    ) -> Result<GetResponse, KeyError> {
         let reader = Reader::for_keys(snapshot.engine.as_ref(), &keys);
-        let mut pairs = Vec::with_capacity(keys.len());
         let mut cached = cached.into_iter();
-        for key in keys {
-            let read = match cached.next().flatten() {
-                Some(value) => Ok(value),
-                None if self.inner.planted_bug.has(Planted::IgnoreLocks) => Ok(reader.get(&key, read_ts)?),
-                None => reader.read(&key, read_ts, bypass)?,
-            };
-            match read {
-                Ok(None) => {}
-                Ok(Some(value)) => pairs.push(KeyValue { key, value }),
-                Err(lock) => return Ok(Err(KeyError { kind: Some(Kind::Locked(lock)) })),
-            }
-        }
-        Ok(Ok(pairs))
+        read_get_page(keys, |key| match cached.next().flatten() {
+            Some(value) => Ok(value),
+            None if self.inner.planted_bug.has(Planted::IgnoreLocks) => Ok(reader.get(key, read_ts)?),
+            None => reader.read(key, read_ts, bypass)?.map_err(|lock| KeyError { kind: Some(Kind::Locked(lock)) }),
+        })
     }
 
     /// Returns the first page of rows of a range at the request's timestamp.
@@ -339,6 +334,25 @@ impl RequestContext<'_> {
             }
         }
     }
+}
+
+/// Calls `read` for each of `keys` in order, until the response has [`MAX_PAGE_BYTES`].
+fn read_get_page<E>(
+    keys: Vec<Bytes>,
+    mut read: impl FnMut(&Bytes) -> Result<Option<Bytes>, E>,
+) -> Result<GetResponse, E> {
+    let mut pairs = Vec::with_capacity(keys.len());
+    let mut page_bytes = 0;
+    let mut unread_keys = keys.into_iter();
+    while page_bytes < MAX_PAGE_BYTES
+        && let Some(key) = unread_keys.next()
+    {
+        if let Some(value) = read(&key)? {
+            page_bytes += (key.len() + value.len()) as u64;
+            pairs.push(KeyValue { key, value });
+        }
+    }
+    Ok(GetResponse { pairs, unread_key_count: unread_keys.len() as u32, ..Default::default() })
 }
 
 pub(super) fn bypassed_locks(own_writes: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {

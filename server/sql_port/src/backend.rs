@@ -143,9 +143,10 @@ impl Backend<'_> {
     pub fn function_result(&mut self, value: &[u8]) {
         self.write_message(b'V', |b| b.put_slice(value));
     }
-    /// Appends CopyData for COPY TO STDOUT.
-    pub fn copy_data(&mut self, data: &[u8]) {
-        self.write_message(MESSAGE_TYPE_BYTE_COPY_DATA, |b| b.put_slice(data));
+    /// Appends the type and length of CopyData. The caller appends its `data_bytes`, which are at most 1 GB.
+    pub fn copy_data_header(&mut self, data_bytes: usize) {
+        self.0.put_u8(MESSAGE_TYPE_BYTE_COPY_DATA);
+        self.0.put_u32(u32::try_from(data_bytes + 4).expect("a message is shorter than 4 GiB"));
     }
     /// Appends CopyData whose content `body` writes.
     pub fn copy_data_with(&mut self, body: impl FnOnce(&mut BytesMut)) {

@@ -41,7 +41,7 @@ use super::{
     keepalive::Keepalive,
     listener::{Counters, Phase},
     startup::fatal,
-    wire::{MessageStream, WireError},
+    wire::{MessageStream, SkippedMessage, WireError},
 };
 use crate::trace;
 
@@ -135,7 +135,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn handle_message(&mut self) -> Result<(), MessageError> {
         // Yield now and then, because a pipelining client never makes this task wait.
         tokio::task::consume_budget().await;
-        let frame = self.next_message().await?;
+        let frame = match self.next_message().await {
+            Err(MessageError::Wire(WireError::Skipped(message))) => {
+                return Box::pin(self.handle_skipped_message(message)).await;
+            }
+            frame => frame?,
+        };
         // Check for pg_terminate_backend here, because a blocking read does not notice it.
         self.session.cancel_token().check_terminated()?;
 
@@ -169,6 +174,23 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             self.write_ready_for_query();
         }
         Ok(self.stream.relieve().await?)
+    }
+
+    /// Answers a message that did not fit into memory with 53200, as if its statement had failed.
+    async fn handle_skipped_message(&mut self, message: SkippedMessage) -> Result<(), MessageError> {
+        // Outside of a COPY, CopyData belongs to one that has already failed.
+        if self.ignore_till_sync || message.kind == b'd' {
+            return Ok(());
+        }
+
+        let is_extended = matches!(message.kind, b'P' | b'B');
+        self.session.fail_message(is_extended);
+        self.session.await_lock_release().await;
+        self.handle_statement_error(is_extended, message.into())?;
+        if !is_extended {
+            self.write_ready_for_query();
+        }
+        Ok(())
     }
 
     /// Fails with 08P01 if this is a replication connection, and takes no messages of this type.
@@ -449,9 +471,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 Step::CopyOut(format) => say.copy_response(false, format),
                 Step::CopyData(messages) => {
                     for data in messages.iter() {
-                        say.copy_data(data);
+                        self.stream.send_copy_data(data).await?;
                     }
-                    self.stream.relieve().await?;
                 }
                 Step::CopyEnd => say.message(CopyDone::new()),
             }
@@ -463,7 +484,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn copy_in(&mut self) -> Result<(), MessageError> {
         self.stream.flush().await?;
         loop {
-            let frame = self.next_message().await?;
+            let frame = match self.next_message().await {
+                Err(MessageError::Wire(WireError::Skipped(message))) if message.kind == b'd' => {
+                    return Ok(self.session.abort_copy(message.into())?);
+                }
+                frame => frame?,
+            };
             let kind = frame.kind();
             if !b"dcfHSX".contains(&kind) {
                 let message = format!("unexpected message type 0x{kind:02X} during COPY from stdin");

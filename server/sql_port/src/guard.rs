@@ -34,9 +34,8 @@ use pgwire::messages::{
     startup::{GssEncRequest, SslRequest},
 };
 
-/// The maximum size of a client's message, in bytes. It is lower than PostgreSQL's 1 GiB, so that one session cannot
-/// exhaust the memory that all sessions share. A value has to fit into a Raft entry anyway.
-pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of a client's message in bytes, as in PostgreSQL. The node's memory may allow less.
+pub const MESSAGE_BYTES_MAX: usize = (1 << 30) - 1;
 
 /// The maximum size of a short message such as Describe or Sync, including its length field. PostgreSQL has the same
 /// limit.

@@ -3,11 +3,17 @@
 //! Responses are buffered, and normally sent at ReadyForQuery and Flush. If the client's next message has already
 //! arrived, sending is postponed, so that a pipelining client gets few packets. The buffer is also sent whenever it
 //! reaches [`OUTPUT_BYTES_HIGH`], which bounds the memory of a long result.
+//!
+//! A long message is charged to the [`MessageBudget`] as its bytes arrive, so a client that only announces one takes
+//! nothing from others. If the budget or the node's memory runs out, the message is dropped, and its rest is read and
+//! discarded. The connection then goes on with the next message.
 
 use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
+use catalog::error::SqlError;
 use pgwire::messages::PgWireFrontendMessage;
+use table::memory;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -26,7 +32,7 @@ pub const OUTPUT_BYTES_HIGH: usize = 64 << 10;
 /// First size of the read buffer; most messages of most clients are shorter.
 const INPUT_BYTES: usize = 8 << 10;
 
-/// A message above this size counts against the memory budget that all sessions share.
+/// A message above this size counts against the memory budget that all sessions share, in steps of this size.
 const LONG_MESSAGE_BYTES: usize = 256 << 10;
 
 /// A buffer that has grown beyond this is freed once it is empty.
@@ -34,19 +40,70 @@ const KEEP_BYTES: usize = 1 << 20;
 
 /// The memory budget that all sessions share for reading large protocol messages.
 #[derive(Clone, Debug)]
-pub struct MessageBudget(Arc<Semaphore>);
+pub struct MessageBudget {
+    /// One permit stands for 1 KiB.
+    free_kib: Arc<Semaphore>,
+    total_bytes: usize,
+}
 
 impl MessageBudget {
     /// Creates a budget that allows `bytes` bytes of large messages at a time.
     pub fn new(bytes: usize) -> Self {
-        Self(Arc::new(Semaphore::new(bytes >> 10)))
+        Self { free_kib: Arc::new(Semaphore::new(bytes >> 10)), total_bytes: bytes }
     }
-    fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.0.clone().try_acquire_many_owned(u32::try_from(bytes >> 10).ok()?).ok()
+
+    /// Returns `permit`, enlarged if it does not cover the `arrived_bytes` of a message of `message_bytes`. Returns
+    /// `None` if the budget is used up, or if the node lacks the memory for the message's rest and for a decoded copy.
+    fn cover(
+        &self,
+        permit: Option<OwnedSemaphorePermit>,
+        arrived_bytes: usize,
+        message_bytes: usize,
+    ) -> Option<OwnedSemaphorePermit> {
+        let covered_bytes = permit.as_ref().map_or(0, |permit| permit.num_permits() << 10);
+        if arrived_bytes < covered_bytes {
+            return permit;
+        }
+        if message_bytes > self.total_bytes || memory::check_room(2 * message_bytes - arrived_bytes).is_err() {
+            return None;
+        }
+
+        let wanted_bytes = message_bytes.min(arrived_bytes + LONG_MESSAGE_BYTES);
+        let missing_kib = u32::try_from((wanted_bytes - covered_bytes) >> 10).ok()?;
+        let mut larger_permit = Arc::clone(&self.free_kib).try_acquire_many_owned(missing_kib).ok()?;
+        if let Some(permit) = permit {
+            larger_permit.merge(permit);
+        }
+        Some(larger_permit)
     }
 }
 
-/// An error that ends the connection.
+/// A long message that is being read.
+enum LongMessage {
+    /// The input buffer has room for all of it. The permit covers the part that has arrived.
+    Admitted(OwnedSemaphorePermit),
+    /// It does not fit into memory, and `unread_bytes` of it have yet to be discarded.
+    Refused { message: SkippedMessage, unread_bytes: usize },
+}
+
+/// A message that was discarded, because it does not fit into the node's memory.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+#[error("out of memory")]
+pub struct SkippedMessage {
+    /// The message's type byte.
+    pub kind: u8,
+    /// Its size in bytes.
+    pub bytes: usize,
+}
+
+impl From<SkippedMessage> for SqlError {
+    fn from(message: SkippedMessage) -> Self {
+        memory::out_of_memory()
+            .with_detail(format!("A message of {} bytes needs more memory than this node has left.", message.bytes))
+    }
+}
+
+/// Why no message could be read. All but [`WireError::Skipped`] end the connection.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// The client or the network failed.
@@ -58,9 +115,9 @@ pub enum WireError {
     /// The client sent an invalid startup packet.
     #[error(transparent)]
     Startup(#[from] BadStartup),
-    /// A large message cannot be read, because the memory for such messages ([`MessageBudget`]) is used up.
-    #[error("out of memory: too many long messages at once, this one has {0} bytes")]
-    Crowded(usize),
+    /// A long message was discarded. The next one can be read.
+    #[error(transparent)]
+    Skipped(SkippedMessage),
 }
 
 /// What [`MessageStream::exchange`] has waited for.
@@ -81,7 +138,7 @@ pub struct MessageStream<S> {
     output: BytesMut,
     flush_due: bool,
     budget: MessageBudget,
-    long_message: Option<OwnedSemaphorePermit>,
+    long_message: Option<LongMessage>,
     /// The encoding of the strings in the messages to the client.
     pub encoding: pg::Encoding,
 }
@@ -119,7 +176,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
 
     /// The next message, if all of it has been read already.
     pub fn buffered(&mut self) -> Result<Option<Frame>, WireError> {
-        Ok(Frame::cut(&mut self.input)?)
+        if let Some(LongMessage::Refused { message, unread_bytes }) = &mut self.long_message {
+            let discarded_bytes = self.input.len().min(*unread_bytes);
+            self.input.advance(discarded_bytes);
+            *unread_bytes -= discarded_bytes;
+            if *unread_bytes > 0 {
+                return Ok(None);
+            }
+
+            let message = *message;
+            self.long_message = None;
+            return Err(WireError::Skipped(message));
+        }
+
+        let frame = Frame::cut(&mut self.input)?;
+        // A long message takes its buffer along, so that an idle connection does not keep it.
+        if frame.is_some() && self.long_message.take().is_some() {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        Ok(frame)
     }
 
     /// Reads the next message; `None` if the client closed the connection. Cancel-safe.
@@ -129,7 +204,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
                 return Ok(Some(frame));
             }
 
-            self.admit_long_message()?;
+            self.admit_long_message();
             if self.flush_due {
                 self.flush().await?;
             }
@@ -150,7 +225,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
                 if let Some(frame) = self.buffered()? {
                     return Poll::Ready(Ok(DuplexEvent::Message(frame)));
                 }
-                self.admit_long_message()?;
+                self.admit_long_message();
                 let filled = pin!(self.fill()).poll(context)?;
                 match filled {
                     Poll::Ready(true) => {}
@@ -215,11 +290,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         if self.output.len() >= OUTPUT_BYTES_HIGH { self.flush().await } else { Ok(()) }
     }
 
+    /// Sends CopyData. A long one passes through the output buffer in pieces. Not cancel-safe.
+    pub async fn send_copy_data(&mut self, data: &[u8]) -> io::Result<()> {
+        self.say().copy_data_header(data.len());
+        for piece in data.chunks(OUTPUT_BYTES_HIGH) {
+            self.output.extend_from_slice(piece);
+            self.relieve().await?;
+        }
+        Ok(())
+    }
+
     /// Sends all buffered output. Cancel-safe: if the future is dropped, the next call sends the rest.
     pub async fn flush(&mut self) -> io::Result<()> {
         self.flush_due = false;
         if !self.output.is_empty() {
-            let is_large = self.output.capacity() > KEEP_BYTES;
             // `write_all_buf` would use writev, which costs more than send.
             while !self.output.is_empty() {
                 match self.stream.write(&self.output).await? {
@@ -227,7 +311,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
                     sent => self.output.advance(sent),
                 }
             }
-            if is_large {
+            if self.output.try_reclaim(KEEP_BYTES) {
                 self.output = BytesMut::with_capacity(INPUT_BYTES);
             }
         }
@@ -258,17 +342,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
             self.input = BytesMut::with_capacity(INPUT_BYTES);
         }
         self.input.reserve(INPUT_BYTES);
-        Ok(self.stream.read_buf(&mut self.input).await? > 0)
+        // A long message is charged between two reads, so one read must not bring more than one step of it.
+        let mut room = (&mut self.input).limit(LONG_MESSAGE_BYTES);
+        Ok(self.stream.read_buf(&mut room).await? > 0)
     }
 
-    fn admit_long_message(&mut self) -> Result<(), WireError> {
+    /// Charges the incomplete message in the input buffer for its next bytes, if it is long. Refuses it if that fails.
+    fn admit_long_message(&mut self) {
         let bytes = guard::announced(&self.input);
         if bytes <= LONG_MESSAGE_BYTES {
-            self.long_message = None;
-        } else if self.long_message.is_none() {
-            self.long_message = Some(self.budget.take(bytes).ok_or(WireError::Crowded(bytes))?);
+            return;
         }
-        Ok(())
+
+        let unread_bytes = bytes - self.input.len();
+        let permit = match self.long_message.take() {
+            Some(LongMessage::Admitted(permit)) => Some(permit),
+            _ => None,
+        };
+        if let Some(permit) = self.budget.cover(permit, self.input.len(), bytes) {
+            // The pages of the buffer take memory only once they are written.
+            self.input.reserve(unread_bytes + INPUT_BYTES);
+            self.long_message = Some(LongMessage::Admitted(permit));
+        } else {
+            let message = SkippedMessage { kind: self.input[0], bytes };
+            self.input = BytesMut::with_capacity(LONG_MESSAGE_BYTES);
+            self.long_message = Some(LongMessage::Refused { message, unread_bytes });
+        }
     }
 }
 
@@ -319,7 +418,7 @@ mod tests {
     async fn an_exchange_reads_while_the_output_is_stuck() {
         let (mut client, server) = duplex(64);
         let mut wire = MessageStream::new(server, MessageBudget::new(0));
-        wire.say().copy_data(&vec![0; 2 * OUTPUT_BYTES_HIGH]);
+        wire.say().copy_data_with(|out| out.extend_from_slice(&vec![0; 2 * OUTPUT_BYTES_HIGH]));
         client.write_all(b"c\0\0\0\x04").await.unwrap();
         assert_eq!(wire.exchange().await.unwrap(), DuplexEvent::Message(frame(b"c\0\0\0\x04")));
 
@@ -336,26 +435,31 @@ mod tests {
     #[tokio::test]
     async fn long_messages_share_a_budget() {
         let budget = MessageBudget::new(1 << 20);
-        let announce = [&b"d"[..], &(700u32 << 10).to_be_bytes()].concat();
+        let whole = [&b"d"[..], &(700u32 << 10).to_be_bytes(), &vec![0; (700 << 10) - 4]].concat();
+        let (most, last_byte) = whole.split_at(whole.len() - 1);
         let (mut first, server) = duplex(1 << 20);
         let mut one = MessageStream::new(server, budget.clone());
-        first.write_all(&announce).await.unwrap();
-        let reading = tokio::time::timeout(std::time::Duration::ZERO, one.message());
-        assert!(reading.await.is_err(), "the rest has not come");
-
         let (mut second, server) = duplex(1 << 20);
         let mut two = MessageStream::new(server, budget);
-        second.write_all(&announce).await.unwrap();
-        assert!(matches!(two.message().await, Err(WireError::Crowded(_))));
 
-        first.write_all(&vec![0; (700 << 10) - 4]).await.unwrap();
-        let whole = [&announce[..], &vec![0; (700 << 10) - 4]].concat();
+        // A message that is only announced leaves room for another.
+        first.write_all(&most[..5]).await.unwrap();
+        assert!(futures::FutureExt::now_or_never(one.message()).is_none());
+        second.write_all(&whole).await.unwrap();
+        assert_eq!(two.message().await.unwrap(), Some(frame(&whole)));
+
+        // One that has nearly arrived does not. The other is skipped, and its connection goes on.
+        first.write_all(&most[5..]).await.unwrap();
+        assert!(futures::FutureExt::now_or_never(one.message()).is_none());
+        second.write_all(&[&whole[..], &b"S\0\0\0\x04"[..]].concat()).await.unwrap();
+        let skipped = SkippedMessage { kind: b'd', bytes: whole.len() };
+        assert!(matches!(two.message().await, Err(WireError::Skipped(message)) if message == skipped));
+        assert_eq!(two.message().await.unwrap(), Some(frame(b"S\0\0\0\x04")));
+
+        first.write_all(last_byte).await.unwrap();
         assert_eq!(one.message().await.unwrap(), Some(frame(&whole)));
-
-        first.write_all(b"S").await.unwrap();
-        drop(first);
-        assert_eq!(one.message().await.unwrap(), None);
-        second.write_all(b"S").await.unwrap();
+        second.write_all(&whole).await.unwrap();
+        assert_eq!(two.message().await.unwrap(), Some(frame(&whole)));
     }
 
     #[tokio::test]

@@ -13,12 +13,14 @@ use tokio_postgres::fallible_iterator::FallibleIterator;
 
 use super::connection_failure;
 
-/// The maximum length of a message, in bytes. An update has two rows, whose texts may be far longer than stored values.
-const MAX_MESSAGE_BYTES: usize = 256 << 20;
+/// The maximum length of a message in bytes, with its header. PostgreSQL sends no longer one.
+const MAX_MESSAGE_BYTES: usize = (1 << 30) + HEADER_BYTES;
 /// The maximum number of bytes in the answer to a query. Those that a subscriber sends list tables or columns.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
 /// The room for each read from the socket, in bytes.
 const READ_BYTES: usize = 128 << 10;
+/// The buffer of a message of more bytes is not used again.
+const LONG_MESSAGE_BYTES: usize = 4 << 20;
 /// The length of a message's type and length.
 const HEADER_BYTES: usize = 5;
 
@@ -86,19 +88,40 @@ impl ReplicationConnection {
         Ok((self.input.len() >= length).then_some((header.tag(), length)))
     }
 
-    /// Waits until a whole message is read, and returns its type and length. Dropping the future loses nothing.
+    /// Waits until a whole message is read, and returns its type and length. Fails with 53200 if it does not fit into the
+    /// node's memory. Dropping the future loses nothing.
     async fn wait_for_message(&mut self) -> SqlResult<(u8, usize)> {
         loop {
             if let Some(next) = self.peek_header()? {
                 return Ok(next);
             }
-            self.input.reserve(READ_BYTES);
+            self.reserve_input()?;
             let bytes = self.socket.read_buf(&mut self.input).await.map_err(connection_failure)?;
             if bytes == 0 {
                 return Err(connection_failure("server closed the connection unexpectedly"));
             }
             self.received_bytes += bytes as u64;
         }
+    }
+
+    /// Makes room for a read, and for all of the incomplete message in `input`. Fails with 53200 if the node lacks the
+    /// memory for its rest and for the values that are parsed from it.
+    fn reserve_input(&mut self) -> SqlResult<()> {
+        let header = Header::parse(&self.input).map_err(protocol_violation)?;
+        let length = header.map_or(0, |header| header.len() as usize + 1);
+        let unread_bytes = length.saturating_sub(self.input.len());
+        table::memory::check_room(length + unread_bytes)?;
+        self.input.reserve(unread_bytes + READ_BYTES);
+        Ok(())
+    }
+
+    /// Removes a message of `length` bytes from `input`. A long one takes its buffer along, so that it is freed with it.
+    fn take_message(&mut self, length: usize) -> Bytes {
+        let message = self.input.split_to(length).freeze();
+        if length > LONG_MESSAGE_BYTES {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        message
     }
 
     /// Takes the next message. Dropping the future loses nothing.
@@ -161,7 +184,7 @@ impl Connection for ReplicationConnection {
 
             let mut contents = Vec::new();
             while let Ok(Some((b'd', length))) = self.peek_header() {
-                contents.push(self.input.split_to(length).freeze().slice(HEADER_BYTES..));
+                contents.push(self.take_message(length).slice(HEADER_BYTES..));
             }
             if !contents.is_empty() {
                 return Ok(Some(contents));

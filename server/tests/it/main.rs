@@ -6,6 +6,7 @@ mod copy;
 mod extended;
 mod flight;
 mod login;
+mod long_messages;
 mod many_sessions;
 mod panics;
 mod replication;

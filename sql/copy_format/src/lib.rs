@@ -25,7 +25,7 @@ mod tuples;
 pub use input::{Input, InputLine};
 pub use name_parser::NameParser;
 pub use options::CopyStatement;
-pub use out::{CopyMessages, RowWriter};
+pub use out::{CopyMessages, RowWriter, check_output_length, check_room_to_send};
 
 use catalog::{
     TableDescriptor,
@@ -91,11 +91,13 @@ fn bad_format(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
 }
 
-/// Fails with 54000 if `len` exceeds [`MAX_LINE_BYTES`].
+/// Fails with 54000 if an input line of `len` bytes exceeds [`MAX_LINE_BYTES`], and with 53200 if the node lacks the
+/// memory to parse it.
 fn check_length(len: usize) -> SqlResult<()> {
     if len > MAX_LINE_BYTES {
         let message = format!("a line of COPY data has more than {MAX_LINE_BYTES} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    Ok(())
+    // The line's buffer is copied when it grows, and its fields are copied when they are parsed.
+    table::memory::check_room(len + len / 2)
 }

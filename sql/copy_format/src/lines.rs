@@ -65,8 +65,8 @@ impl Lines {
     }
 
     /// Returns the next line without its terminator, or `None` if another chunk is needed or the input has ended. Fails
-    /// with 22P04 for mixed terminators or `\.` within a line, and with 54000 for a line longer than
-    /// [`super::MAX_LINE_BYTES`].
+    /// with 22P04 for mixed terminators or `\.` within a line, with 54000 for a line longer than
+    /// [`super::MAX_LINE_BYTES`], and with 53200 for one that does not fit into the node's memory.
     pub fn next_line(&mut self) -> SqlResult<Option<Bytes>> {
         if self.partial_line.is_empty() {
             self.quoted_line_breaks = 0;

@@ -3,13 +3,35 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
-    error::SqlResult,
+    error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum, Format, FormatSettings, binary, text},
 };
 
 use crate::options::{Header, Kind, Layout};
 
-use super::{forced_columns, tuples::SIGNATURE};
+use super::{MAX_LINE_BYTES, forced_columns, tuples::SIGNATURE};
+
+/// Fails with 53200 if the node lacks the memory to format a value for a client.
+#[inline]
+pub fn check_room_to_send(datum: &Datum, format: Format) -> SqlResult<()> {
+    // A text form is built in a buffer of its own, and that of `bytea` has two digits for each byte.
+    let copies = match (datum, format) {
+        (_, Format::Binary) => 1,
+        (Datum::Bytea(_), Format::Text) => 4,
+        (_, Format::Text) => 2,
+    };
+    table::memory::check_room(copies * datum.heap_bytes())
+}
+
+/// Fails with 54000 if a row of `row_bytes` is too long for a message, as in PostgreSQL.
+#[inline]
+pub fn check_output_length(row_bytes: usize) -> SqlResult<()> {
+    if row_bytes > MAX_LINE_BYTES {
+        let message = format!("a row of the result has more than {MAX_LINE_BYTES} bytes");
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    Ok(())
+}
 
 /// Formats rows as the output of COPY TO, in a form that [`super::Input`] can read back.
 ///
@@ -90,7 +112,8 @@ impl RowWriter {
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary
     }
-    /// Adds a row. `row` has a datum for each column. Fails with 22P05 for a character that the encoding lacks.
+    /// Adds a row. `row` has a datum for each column. Fails with 22P05 for a character that the encoding lacks, and
+    /// like [`check_room_to_send`] and [`check_output_length`].
     pub fn row<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>) -> SqlResult<()> {
         self.write_header_once();
 
@@ -101,7 +124,7 @@ impl RowWriter {
             self.write_tuple(row, &mut out)?;
             crate::recode::row(&mut out, start, &self.types, &[Format::Binary], encoding)?;
         } else {
-            self.write_line(row, &mut out);
+            self.write_line(row, &mut out)?;
             if encoding.converts() {
                 let line = encoding.encode(&out[start..])?.into_owned();
                 out.truncate(start);
@@ -109,6 +132,7 @@ impl RowWriter {
             }
         }
 
+        check_output_length(out.len() - start)?;
         self.message_ends.push(out.len());
         self.out = out;
         Ok(())
@@ -151,7 +175,7 @@ impl RowWriter {
         self.out = out;
     }
 
-    fn write_line<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) {
+    fn write_line<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) -> SqlResult<()> {
         let mut scratch = std::mem::take(&mut self.scratch);
         for (at, datum) in row.into_iter().enumerate() {
             if datum.is_null() {
@@ -162,6 +186,7 @@ impl RowWriter {
                 continue;
             }
 
+            check_room_to_send(datum, Format::Text)?;
             scratch.clear();
             text::format(datum, self.types[at], &self.settings, &mut scratch);
             self.layout.encoding.unwrap_or_default().fold_ascii(&mut scratch);
@@ -169,6 +194,7 @@ impl RowWriter {
         }
         self.scratch = scratch;
         out.put_u8(b'\n');
+        Ok(())
     }
 
     fn write_tuple<'a>(&self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) -> SqlResult<()> {
@@ -179,6 +205,7 @@ impl RowWriter {
                 continue;
             }
 
+            check_room_to_send(datum, Format::Binary)?;
             let at = out.len();
             out.put_i32(0);
             binary::send(datum, *column_type, &self.settings, out)?;

@@ -126,7 +126,9 @@ impl StatementGuard {
         }
 
         let account = self.cancel.memory();
-        let more = more.saturating_add(account.add_thread());
+        let predicted_bytes = account.add_thread();
+        table::memory::announce(more);
+        let more = more.saturating_add(predicted_bytes);
         if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
     }
 

@@ -18,7 +18,7 @@ use crate::{
     options::OutputOptions,
     relation::{PublishedRelation, SchemaMessages, WantedValues},
     sorted_writes::{CommitId, shared_copy},
-    values::{OutputSettings, ValueWriter},
+    values::{MAX_KEPT_BUFFER_BYTES, OutputSettings, ValueWriter},
 };
 
 /// The messages that FlareDB sends are the same in all versions of the protocol.
@@ -255,7 +255,11 @@ impl MessageStream {
         self.scratch.clear();
         pg_walstream::encode_message(message, PROTOCOL_VERSION, &mut self.scratch);
         self.pending_bytes += self.scratch.len();
-        let data = shared_copy(&mut self.buffer, &self.scratch);
+        let data = if self.scratch.len() > MAX_KEPT_BUFFER_BYTES {
+            std::mem::take(&mut self.scratch).freeze()
+        } else {
+            shared_copy(&mut self.buffer, &self.scratch)
+        };
         self.pending.push(Output::Message { lsn, xid, data, ends_transaction });
     }
 

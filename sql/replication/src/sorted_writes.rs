@@ -139,10 +139,14 @@ fn split_value<'a>(payload: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     }
 }
 
-/// Copies `bytes` into the spare room of `buffer`, which is empty. That saves an allocation for each value.
+/// Copies `bytes` into the spare room of `buffer`, which is empty. That saves an allocation for each value. A long
+/// value gets its own, so that `buffer` does not keep its memory.
 pub(crate) fn shared_copy(buffer: &mut BytesMut, bytes: &[u8]) -> Bytes {
+    if bytes.len() > BUFFER_BYTES {
+        return Bytes::copy_from_slice(bytes);
+    }
     if buffer.capacity() < bytes.len() {
-        buffer.reserve(bytes.len().max(BUFFER_BYTES));
+        buffer.reserve(BUFFER_BYTES);
     }
     buffer.extend_from_slice(bytes);
     buffer.split().freeze()

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
@@ -11,8 +11,12 @@ use catalog::{
 };
 use pg::{Catalog, Conversion, Encoding, SessionSnapshot};
 use pg_walstream::ColumnData;
+use table::memory::check_room;
 
 use crate::sorted_writes::shared_copy;
+
+/// A buffer for one value or message is not used again if it has grown beyond this many bytes.
+pub(crate) const MAX_KEPT_BUFFER_BYTES: usize = 1 << 20;
 
 /// The settings of the reading session that shape its messages.
 #[derive(Clone)]
@@ -61,8 +65,14 @@ impl ValueWriter {
         self.catalog = catalog.shared();
     }
 
-    /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks.
+    /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks, and with 53200 if the
+    /// node lacks the memory for the column and its message.
     pub fn column(&mut self, datum: &Datum, column_type: ColumnType) -> SqlResult<ColumnData> {
+        // The text of `bytea` has two digits for each byte.
+        let is_hex = matches!(datum, Datum::Bytea(_)) && !self.is_binary;
+        let column_bytes = if is_hex { 2 * datum.heap_bytes() } else { datum.heap_bytes() };
+        check_room(2 * column_bytes)?;
+
         let OutputSettings { format, session_snapshot, encoding } = &self.settings;
         let pg_type = column_type.pg_type;
         let bytes: &[u8] = match datum {
@@ -88,7 +98,7 @@ impl ValueWriter {
             }
         };
 
-        let data = if encoding.converts() && !bytes.is_ascii() {
+        let data: Bytes = if encoding.converts() && !bytes.is_ascii() {
             let oid = if self.is_binary { pg_type.oid() } else { pg::oid::TEXT };
             let mut converted = Vec::new();
             Conversion::To(*encoding).value(oid, bytes, &mut converted)?;
@@ -96,6 +106,10 @@ impl ValueWriter {
         } else {
             shared_copy(&mut self.buffer, bytes)
         };
+        if data.len() > MAX_KEPT_BUFFER_BYTES {
+            self.text = String::new();
+            self.binary = BytesMut::new();
+        }
         Ok(if self.is_binary { ColumnData::binary_bytes(data) } else { ColumnData::text_bytes(data) })
     }
 }

@@ -66,7 +66,10 @@ impl Worker {
         }
 
         while let Some(rows) = interruptible(&self.cancel, publisher.connection.receive()).await? {
-            self.session.copy_data(rows.concat().into()).await?;
+            // Only the first row can be long, so it is not copied. The others are joined, which saves calls.
+            let Some((first_row, later_rows)) = rows.split_first() else { continue };
+            self.session.copy_data(first_row.clone()).await?;
+            self.session.copy_data(later_rows.concat().into()).await?;
         }
         interruptible(&self.cancel, publisher.end_copy(&slot)).await?;
 

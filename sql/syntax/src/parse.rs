@@ -26,15 +26,8 @@ use super::{
     tokens::{is_character, tokenize},
 };
 
-/// Longest statement, in bytes; the parser needs many times as much memory.
-pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
-
-/// Parses one statement. Fails with 42601, with 54000 if it is too long, and with 54001 if it is nested too deeply.
+/// Parses one statement. Fails with 42601, and with 54001 if it is nested too deeply.
 pub fn parse_one(sql: &str) -> SqlResult<Command> {
-    if sql.len() > MAX_STATEMENT_BYTES {
-        let message = format!("the statement has {} bytes, at most {MAX_STATEMENT_BYTES} are taken", sql.len());
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-    }
     if let Some(command) = plain_transaction_command(skip_blank(sql)) {
         return Ok(command);
     }

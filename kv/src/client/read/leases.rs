@@ -124,7 +124,7 @@ impl Client {
             });
         }
 
-        Ok(parse_get_reply(reply)?.map(|pairs| pairs.into_iter().next().map(|pair| pair.value)))
+        Ok(parse_get_reply(reply)?.map(|response| response.pairs.into_iter().next().map(|pair| pair.value)))
     }
 
     /// Returns `None` unless `key` belongs to a user table, and this node follows its region.

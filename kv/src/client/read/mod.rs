@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use proto::{
     Timestamp,
-    wire::{GetRequest, KeyValue, OwnWrites, kv_request::Body, kv_response},
+    wire::{GetRequest, GetResponse, KeyValue, OwnWrites, kv_request::Body, kv_response},
 };
 
 use self::{barrier::ReadBarrier, follower_read::ReadSource};
@@ -106,12 +106,12 @@ impl Client {
     }
 
     /// Reads sorted keys that are expected to lie in one region, and returns those that exist. Uses several requests if
-    /// the region has been split meanwhile.
+    /// the rows do not fit into one response, or the region has been split meanwhile.
     async fn read_keys_in_region(
         &self,
         mut unread_keys: Vec<Bytes>,
         options: PointReadOptions<'_>,
-        deadline: Deadline,
+        mut deadline: Deadline,
     ) -> Result<Vec<KeyValue>, Error> {
         debug_assert!(unread_keys.is_sorted(), "the keys of a read are sorted");
 
@@ -137,12 +137,20 @@ impl Client {
             let Some(reply) = reply else { continue };
 
             match parse_get_reply(reply)? {
-                // Usually one answer covers all keys, and its pairs need not be copied.
-                Ok(region_pairs) if keys_in_region == unread_keys.len() && pairs.is_empty() => return Ok(region_pairs),
-                Ok(mut region_pairs) => {
-                    pairs.append(&mut region_pairs);
-                    unread_keys.drain(..keys_in_region);
+                Ok(mut response) => {
+                    let read_key_count = keys_in_region.saturating_sub(response.unread_key_count as usize);
+                    if read_key_count == 0 {
+                        return Err(unexpected_response_error("get"));
+                    }
+                    // Usually one answer covers all keys, and its pairs need not be copied.
+                    if read_key_count == unread_keys.len() && pairs.is_empty() {
+                        return Ok(response.pairs);
+                    }
+
+                    pairs.append(&mut response.pairs);
+                    unread_keys.drain(..read_key_count);
                     tries_follower = options.allows_follower();
+                    deadline = self.new_operation_deadline();
                 }
                 // The lock's transaction may commit below the snapshot. The keys stay unread, and are asked for again.
                 Err(KeyErrorClass::Locked(lock)) => self.resolve_lock_or_wait(&lock, &mut lock_wait, deadline).await?,
@@ -176,14 +184,14 @@ impl Client {
     }
 }
 
-/// Returns the pairs of a reply, or the store's refusal. Fails if the reply is of another kind.
-fn parse_get_reply(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
-    let Some(kv_response::Body::Get(response)) = reply.response.body else {
+/// Returns the response of a reply, or the store's refusal. Fails if the reply is of another kind.
+fn parse_get_reply(reply: Reply) -> Result<Result<GetResponse, KeyErrorClass>, Error> {
+    let Some(kv_response::Body::Get(mut response)) = reply.response.body else {
         return Err(unexpected_response_error("get"));
     };
-    match response.error {
+    match response.error.take() {
         Some(error) => Ok(Err(KeyErrorClass::from(error))),
-        None => Ok(Ok(response.pairs)),
+        None => Ok(Ok(response)),
     }
 }
 

@@ -42,6 +42,8 @@ const OVERDRAFT_BYTES: i64 = 32 << 20;
 thread_local! {
     /// The net bytes that this thread has added to any [`OperatorMemory`].
     static OPERATOR_BYTES: Cell<i64> = const { Cell::new(0) };
+    /// The largest allocation that this thread has announced since [`Account::add_thread`] last ran on it, in bytes.
+    static ANNOUNCED_BYTES: Cell<usize> = const { Cell::new(0) };
     /// This thread's usage when an [`Account`] was last charged for it.
     static CHARGED_USAGE: Cell<ThreadUsage> = const { Cell::new(ThreadUsage { allocated_bytes: 0, of_operators: 0 }) };
 }
@@ -145,8 +147,21 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
 }
 
 /// Fails with 53200 if allocating `bytes` at once would take the process beyond its limit. Never waits for memory.
+#[inline]
 pub fn check_room(bytes: usize) -> SqlResult<()> {
-    Account::default().check(bytes)
+    if bytes < STEP_BYTES as usize {
+        return Ok(());
+    }
+    Account::default().check(bytes)?;
+    announce(bytes);
+    Ok(())
+}
+
+/// Notes that this thread is about to allocate `bytes` for a value whose size is known. Unlike a buffer that grows, that
+/// value predicts no further growth.
+#[inline]
+pub fn announce(bytes: usize) {
+    ANNOUNCED_BYTES.set(ANNOUNCED_BYTES.get().max(bytes));
 }
 
 /// Checks that a session, which keeps `count` objects of one kind, may keep one more. Fails with 53200 if it has many
@@ -195,7 +210,9 @@ impl Account {
         let now = ThreadUsage::now();
         let grown = now.growth_since(CHARGED_USAGE.replace(now));
         self.add(grown);
-        if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH }
+
+        let unannounced = grown.saturating_sub_unsigned(ANNOUNCED_BYTES.take() as u64);
+        if unannounced < STEP_BYTES { 0 } else { unannounced as usize * UNSEEN_GROWTH }
     }
 
     /// Charges to this account the net bytes that the calling thread has allocated since `before`, in one poll of a
@@ -294,7 +311,8 @@ impl Drop for Account {
     }
 }
 
-fn out_of_memory() -> SqlError {
+/// Returns the error for a statement that does not fit into the node's memory (53200).
+pub fn out_of_memory() -> SqlError {
     SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
         .with_detail("The statement needs more memory than this node has left.")
         .with_hint("Work on fewer rows at a time, or start the node with a higher --memory.")

@@ -2,6 +2,7 @@
 
 mod cron;
 mod health;
+mod long_rows;
 mod membership;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 pub(crate) mod placement;

@@ -99,7 +99,19 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("web-console", &["proto"]),
     (
         "sql_port",
-        &["raftstore", "kv", "pg", "catalog", "replication", "gateway", "system", "session", "platform", "web-console"],
+        &[
+            "raftstore",
+            "kv",
+            "pg",
+            "catalog",
+            "table",
+            "replication",
+            "gateway",
+            "system",
+            "session",
+            "platform",
+            "web-console",
+        ],
     ),
     ("flight", &["kv", "pg", "catalog", "table", "interchange", "gateway", "session", "platform", "sql_port"]),
     (

@@ -615,8 +615,12 @@ impl Session {
 
     /// Handles CopyFail from the client: ends the COPY with 57014.
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
+        self.abort_copy(SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}")))
+    }
+
+    /// Ends the running COPY FROM, and always fails: with `error`, or with 08P01 if there is no such COPY.
+    pub fn abort_copy(&mut self, error: SqlError) -> SqlResult<()> {
         let Some(copy) = self.copy_in.take() else { return Err(no_copy_in_progress_error()) };
-        let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
         self.continue_or_abort_copy(copy, Err(error))
     }
 }

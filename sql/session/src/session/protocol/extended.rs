@@ -23,11 +23,17 @@ impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
+        self.check_room_to_prepare(sql)?;
         self.await_database().await?;
         let outcome = self.preparer().prepare(sql, param_oids).and_then(|prepared| {
             self.prepared_statements.add(name, prepared, || StatementOrCursorMetadata::new(sql, false, &self.gateway))
         });
         self.abort_on_error(outcome)
+    }
+
+    /// Fails with 53200, and aborts the transaction, if the node lacks the memory to parse and plan a message's text.
+    pub(crate) fn check_room_to_prepare(&mut self, sql: &str) -> SqlResult<()> {
+        self.abort_on_error(table::memory::check_room(syntax::memory_to_prepare(sql)))
     }
 
     /// Waits until this node has the newest catalog of the session's database, before a message's names are resolved.

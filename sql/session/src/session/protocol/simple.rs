@@ -72,6 +72,7 @@ impl Session {
     /// Handles a Query message. The caller then calls [`Session::next`] until it returns `None`. After an error the
     /// remaining statements are skipped.
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
+        self.check_room_to_prepare(sql)?;
         self.begin_statement(sql)?;
         self.await_database().await?;
         // As in PostgreSQL, a Query message closes the unnamed portal.
@@ -191,6 +192,11 @@ impl Session {
         queue.started_statement_count += 1;
         if queue.started_statement_count.is_multiple_of(STATEMENTS_PER_YIELD) {
             yield_now().await;
+        }
+
+        // An earlier statement may have waited for a schema change that is too large to arrive with its version.
+        if queue.started_statement_count > 1 {
+            self.await_database().await?;
         }
 
         // PREPARE and function definitions may contain `$n`, which get their values later.

@@ -8,9 +8,9 @@ use catalog::{
     types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text, values},
     user_types::TypeScope,
 };
-use copy_format::CopyMessages;
+use copy_format::{CopyMessages, check_output_length, check_room_to_send};
 use interchange::{Encoder, RecordBatch};
-use table::read::arrow_values::values_of;
+use table::{memory::check_room, read::arrow_values::values_of};
 
 use crate::{
     field::Field,
@@ -187,11 +187,13 @@ impl RowBatch {
     /// Appends the body of a DataRow message for `row`, which must be less than [`RowBatch::len`].
     ///
     /// As in a Bind message, `formats` is empty (all text), has one element for all columns, or one per column.
+    /// Fails with 53200 if the node lacks the memory for the message, and with 54000 if that would exceed 1 GB.
     pub fn encode_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
         self.with_types(|| self.write_row(row, formats, out))
     }
 
     fn write_row(&self, row: usize, formats: &[Format], out: &mut BytesMut) -> SqlResult<()> {
+        let start = out.len();
         let width = self.shape.types.len();
         out.put_i16(width as i16);
 
@@ -213,11 +215,12 @@ impl RowBatch {
                     self.encode_cell(&self.datum(row, column)?, column, format, &mut scratch, out)?;
                 }
                 RowData::Stored(rows) => match &stored[column] {
-                    Value::Text(text) if self.try_put_text_cell(text, column, out) => {}
+                    Value::Text(text) if self.try_put_text_cell(text, column, out)? => {}
                     Value::Text(_) => self.encode_cell(&rows.datum(row, column)?, column, format, &mut scratch, out)?,
                     Value::Datum(datum) => self.encode_cell(datum, column, format, &mut scratch, out)?,
                 },
             }
+            check_output_length(out.len() - start)?;
         }
         Ok(())
     }
@@ -232,20 +235,21 @@ impl RowBatch {
     /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
     /// `char(n)`, whose padding needs a character count.
     #[inline]
-    fn try_put_text_cell(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
+    fn try_put_text_cell(&self, text: &[u8], column: usize, out: &mut BytesMut) -> SqlResult<bool> {
         let column_type = self.shape.types[column];
         let blanks = match column_type.pg_type {
-            PgType::Bpchar if !text.is_ascii() => return false,
+            PgType::Bpchar if !text.is_ascii() => return Ok(false),
             PgType::Bpchar => (column_type.max_characters().unwrap_or(0) as usize).saturating_sub(text.len()),
             _ => 0,
         };
 
+        check_room(text.len())?;
         out.extend_from_slice(&((text.len() + blanks) as i32).to_be_bytes());
         out.extend_from_slice(text);
         if blanks > 0 {
             out.put_bytes(b' ', blanks);
         }
-        true
+        Ok(true)
     }
 
     /// Appends one cell of a DataRow: its length, or -1 for NULL, and its bytes. `scratch` is a reusable buffer.
@@ -260,15 +264,17 @@ impl RowBatch {
         let column_type = self.shape.types[column];
         match (datum, format) {
             (Datum::Null, _) => out.put_i32(-1),
-            (Datum::Text(text), _) if self.try_put_text_cell(text.as_bytes(), column, out) => {}
+            (Datum::Text(text), _) if self.try_put_text_cell(text.as_bytes(), column, out)? => {}
             (Datum::Int4(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (Datum::Int8(number), Format::Text) => put_cell(itoa::Buffer::new().format(*number), out),
             (_, Format::Text) => {
+                check_room_to_send(datum, format)?;
                 scratch.clear();
                 text::format(datum, column_type, &self.shape.settings, scratch);
                 put_cell(scratch, out);
             }
             (_, Format::Binary) => {
+                check_room_to_send(datum, format)?;
                 // The length is known only afterwards, so reserve its four bytes.
                 let start = out.len();
                 out.put_i32(0);
