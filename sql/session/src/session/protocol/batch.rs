@@ -25,6 +25,8 @@ use crate::session::{
 const MAX_BUFFERED_STEPS: usize = 1000;
 /// Maximum number of result rows that are buffered, unsent, so that a multi-statement Query can be retried.
 const MAX_BUFFERED_ROWS: usize = 10_000;
+/// Maximum bytes of those rows, which may have long values.
+const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
 /// The statements of a Query message, and their results, which are held back so that a retry is possible.
 pub struct Batch {
@@ -32,6 +34,7 @@ pub struct Batch {
     current_attempt_queue: Option<Box<SimpleQueryState>>,
     buffered_response_steps: VecDeque<Step>,
     buffered_row_count: usize,
+    buffered_bytes: usize,
     retry_count: u32,
     retry_backoff: Duration,
     retry_stage: BatchRetryStage,
@@ -68,6 +71,7 @@ impl Batch {
             current_attempt_queue: Some(queue),
             buffered_response_steps: VecDeque::new(),
             buffered_row_count: 0,
+            buffered_bytes: 0,
             retry_count: 0,
             retry_backoff: INITIAL_RETRY_BACKOFF,
             retry_stage: BatchRetryStage::Buffering,
@@ -78,9 +82,13 @@ impl Batch {
     fn buffer_response(&mut self, step: Step) {
         if let Step::Rows(batch) = &step {
             self.buffered_row_count += batch.len();
+            self.buffered_bytes += batch.bytes();
         }
         self.buffered_response_steps.push_back(step);
-        if self.buffered_response_steps.len() >= MAX_BUFFERED_STEPS || self.buffered_row_count >= MAX_BUFFERED_ROWS {
+        let is_full = self.buffered_response_steps.len() >= MAX_BUFFERED_STEPS
+            || self.buffered_row_count >= MAX_BUFFERED_ROWS
+            || self.buffered_bytes >= MAX_BUFFERED_BYTES;
+        if is_full {
             self.retry_stage = BatchRetryStage::Sending;
         }
     }
@@ -89,6 +97,7 @@ impl Batch {
     fn rewind_to_first_statement(&mut self) {
         self.buffered_response_steps.clear();
         self.buffered_row_count = 0;
+        self.buffered_bytes = 0;
         self.retry_count += 1;
         self.retry_backoff = (self.retry_backoff * 2).min(MAX_RETRY_BACKOFF);
         self.current_attempt_queue =
