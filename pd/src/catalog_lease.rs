@@ -9,9 +9,10 @@
 //!                  leases of an older PD, all end before i        wait for PD's time to pass i
 //! ```
 //!
-//! A lease is extended only for a gateway that has acknowledged the published version, so the wait is bounded by
-//! [`LEASE_MS`] even if a gateway keeps an old version. A new PD does not know its predecessor's leases, but none of
-//! them can end after the predecessor's timestamp bound + [`LEASE_MS`].
+//! A lease counts from a time at which the acknowledged version was the published one. So the wait is bounded by
+//! [`LEASE_MS`] even if a gateway keeps an old version, and a gateway that follows a steady stream of DDL one step behind
+//! keeps its lease. A new PD does not know its predecessor's leases, but none of them can end after the predecessor's
+//! timestamp bound + [`LEASE_MS`].
 //!
 //! All times here are PD timestamps; gateway clocks play no part. A lease ends early if the gateway's process is known
 //! to have exited.
@@ -30,6 +31,15 @@ pub const MAX_GATEWAYS: usize = 4_096;
 struct Lease {
     acknowledged: u64,
     /// The end of the catalog lease. The gateway's commit timestamps must be below it.
+    expires_at: Timestamp,
+    /// The first version beyond `acknowledged` that the gateway was told of.
+    offer: Option<Offer>,
+}
+
+/// A version that was once the published one, and the end of the lease that its acknowledgement earns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Offer {
+    version: u64,
     expires_at: Timestamp,
 }
 
@@ -77,16 +87,20 @@ impl CatalogLeases {
         self.inherited_until > Timestamp::ZERO
     }
 
-    /// Records a gateway's acknowledged version at PD's time `at`, and renews its lease if that version is current.
-    /// Returns `None` if too many gateways hold a lease.
+    /// Records a gateway's acknowledged version at PD's time `at`, and renews its lease if that version is current, or
+    /// was so when the gateway learned of it. Returns `None` if too many gateways hold a lease.
     pub fn renew(&mut self, gateway: u64, acknowledged: u64, at: Timestamp) -> Option<LeaseGrant> {
         let live_lease = self.leases.get(&gateway).copied().filter(|l| l.expires_at > at);
         // A delayed request must not lower the acknowledged version.
         let acknowledged = live_lease.map_or(acknowledged, |l| l.acknowledged.max(acknowledged));
 
         let is_current = acknowledged >= self.published && acknowledged > 0;
+        let full_term_end = Timestamp::new(at.physical_ms() + LEASE_MS, 0);
         let expires_at = match live_lease {
-            _ if is_current => Timestamp::new(at.physical_ms() + LEASE_MS, 0),
+            _ if is_current => full_term_end,
+            Some(Lease { offer: Some(offer), expires_at, .. }) if acknowledged >= offer.version => {
+                offer.expires_at.max(expires_at)
+            }
             Some(lease) => lease.expires_at,
             None => Timestamp::ZERO,
         };
@@ -101,7 +115,12 @@ impl CatalogLeases {
             }
         }
 
-        self.leases.insert(gateway, Lease { acknowledged, expires_at });
+        let mut offer = live_lease.and_then(|lease| lease.offer).filter(|offer| offer.version > acknowledged);
+        if offer.is_none() && !is_current {
+            offer = Some(Offer { version: self.published, expires_at: full_term_end });
+        }
+
+        self.leases.insert(gateway, Lease { acknowledged, expires_at, offer });
         let news = live_lease.is_none_or(|lease| lease.acknowledged < acknowledged);
         Some(LeaseGrant { published: self.published, expires_at, news })
     }

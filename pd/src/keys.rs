@@ -5,7 +5,8 @@
 //!
 //! kind 1  id 0         the timestamp window: u64 BE, milliseconds; every timestamp handed out is below it
 //! kind 2  id 0         next id for callers of AllocIds: u64 BE
-//! kind 2  id 1         next id for stores, regions and peers: u64 BE
+//! kind 2  id 1         next id for regions and peers: u64 BE
+//! kind 2  id 2         next id for stores: u64 BE
 //! kind 3  id 0         oldest catalog version that gets a lease: u64 BE
 //! kind 4  id store id  a store: wire::Store
 //! kind 5  id 0         the administrator's settings: wire::PdSettings

@@ -418,6 +418,12 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
     let steps = report(&new, now(2), 1, vec![]).await;
     let Some(wire::region_step::Kind::Split(step)) = &steps[0].kind else { panic!("{steps:?}") };
     assert!(Some(step.ids[0].region_id) > used);
+
+    // Splits use up no ids of stores, which are a part of their sessions' process ids.
+    let store = Some(Store { id: 0, ..founder(4) });
+    let answer = ask(&new, now(3), Body::RegisterStore(RegisterStoreRequest { store, predecessors: vec![] })).await;
+    let Some(pd_response::Body::RegisterStore(registration)) = &answer.body else { panic!("{answer:?}") };
+    assert_eq!(registration.store_id, 4);
 }
 
 #[tokio::test]

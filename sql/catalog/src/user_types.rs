@@ -27,8 +27,8 @@ struct DatabaseTypes {
     committed: ArcSwapOption<CatalogSnapshot>,
     /// The most recently loaded version.
     latest: ArcSwapOption<CatalogSnapshot>,
-    /// Whether the database was dropped, so that its types can be freed once no session uses them.
-    is_dropped: AtomicBool,
+    /// Whether the gateway has evicted the database, so that its types can be freed once no session uses them.
+    is_unloaded: AtomicBool,
 }
 
 impl DatabaseTypes {
@@ -171,7 +171,7 @@ pub fn learn_temporary(catalog: Option<&CatalogSnapshot>) {
 /// Makes the types of a database's newest committed catalog visible to all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
     let database = database_types(catalog.searched().database);
-    database.is_dropped.store(false, Ordering::Relaxed);
+    database.is_unloaded.store(false, Ordering::Relaxed);
     let previous = database.committed.load_full();
     if previous.as_ref().is_some_and(|previous| previous.generation() == catalog.generation()) {
         return;
@@ -193,15 +193,15 @@ fn session_catalog() -> Option<Arc<dyn Catalog>> {
     visible_catalog().map(|catalog| catalog as Arc<dyn Catalog>)
 }
 
-/// Records that the database with this id was dropped.
-pub(crate) fn mark_dropped(database: u32) {
-    database_types(database).is_dropped.store(true, Ordering::Relaxed);
+/// Records that the gateway has evicted the database with this id, because it is dropped or idle.
+pub(crate) fn mark_unloaded(database: u32) {
+    database_types(database).is_unloaded.store(true, Ordering::Relaxed);
 }
 
-/// Frees the catalogs of the dropped databases that no session uses any more.
+/// Frees the catalogs of the evicted databases that no task uses any more.
 pub fn evict_dropped() {
     let is_unused = |_: &u32, types: &mut Arc<DatabaseTypes>| {
-        types.is_dropped.load(Ordering::Relaxed) && Arc::strong_count(types) == 1
+        types.is_unloaded.load(Ordering::Relaxed) && Arc::strong_count(types) == 1
     };
     // The variable frees the catalogs after the lock is released.
     let _evicted = Vec::from_iter(DATABASES.write().extract_if(.., is_unused));

@@ -181,6 +181,8 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
         ..Startup::default()
     };
     let catalog = Arc::clone(gateway.leased_catalog()?);
+    // The database may have been evicted since the launcher has listed its subscriptions.
+    catalog.load(database.id).await?;
     let mut session = Session::new(Arc::clone(node), catalog, &startup, *owner, database.clone())?;
     for (name, value) in SETTINGS {
         session.settings_editor().apply_setting(name, Some(value), false)?;

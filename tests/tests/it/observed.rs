@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tests::{
-    cluster::{Cluster, refusal, rows},
+    cluster::{Cluster, connect, refusal, rows},
     wait,
 };
 use tokio_postgres::Client;
@@ -130,6 +130,29 @@ async fn an_exported_snapshot_is_imported_on_another_node() {
     assert!(refusal(&importer, &format!("ROLLBACK; BEGIN; {set}")).await.contains("0A000"));
     rows(&exporter, "COMMIT; BEGIN; SELECT * FROM t").await;
     assert!(refusal(&importer, &import).await.contains("22023"));
+
+    check_import_before_first_load(&cluster, &writer).await;
+}
+
+/// Imports a snapshot on a node that loads the database only after newer schema changes.
+async fn check_import_before_first_load(cluster: &Cluster, admin: &Client) {
+    rows(admin, "CREATE DATABASE late").await;
+    let address = |node: usize| format!("{} dbname=late", cluster.nodes()[node].connection());
+    let writer = connect(&address(0)).await.expect("the node serves");
+    rows(&writer, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 2)").await;
+
+    let exporter = connect(&address(0)).await.expect("the node serves");
+    rows(&exporter, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    let snapshot = rows(&exporter, "SELECT pg_export_snapshot()").await;
+    rows(&writer, "UPDATE t SET n = 10 WHERE id = 1").await;
+    rows(&writer, "CREATE INDEX ON t (n)").await;
+    rows(&writer, "CREATE TABLE u AS SELECT 1 AS id").await;
+
+    let importer = connect(&address(2)).await.expect("the node serves");
+    rows(&importer, "SET enable_seqscan = off").await;
+    rows(&importer, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '{snapshot}'")).await;
+    assert_eq!(rows(&importer, "SELECT id FROM t WHERE n = 1").await, "1");
+    assert_eq!(rows(&importer, "SELECT count(*) FROM u").await, "0");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

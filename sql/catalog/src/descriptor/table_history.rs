@@ -34,6 +34,14 @@ impl TableHistory {
         self.indexed_at.extend(added.map(|(id, _)| (id, ts)));
     }
 
+    /// Adds the changes of `later`, none of which is older than those of this history.
+    pub(crate) fn append(&mut self, later: &TableHistory) {
+        self.changed_at = self.changed_at.max(later.changed_at);
+        self.replaced_at = self.replaced_at.max(later.replaced_at);
+        self.not_null_at = self.not_null_at.max(later.not_null_at);
+        self.indexed_at.extend(&later.indexed_at);
+    }
+
     /// Returns true if the index was completed after `ts`, so that a read at `ts` may miss entries.
     pub(crate) fn is_index_newer(&self, index: u32, ts: Timestamp) -> bool {
         self.indexed_at.get(&index).is_some_and(|complete_at| *complete_at > ts)

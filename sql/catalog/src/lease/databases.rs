@@ -32,9 +32,9 @@ use crate::{
     user_types,
 };
 
-/// The time without a use after which a database is evicted.
+/// The time without a use after which a database is evicted, unless it is one of [`MIN_IDLE_DATABASES`].
 const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
-/// The number of idle databases that stay whatever their size, because a large one takes long to load.
+/// The number of idle databases that stay whatever their size and age, because a large one takes long to load.
 const MIN_IDLE_DATABASES: usize = 8;
 /// The number of descriptors in idle databases above which the least recently used ones are evicted.
 const MAX_IDLE_DESCRIPTORS: usize = 8_192;
@@ -76,6 +76,12 @@ impl Slot {
         }
         self.changed_version.store(change.version, Ordering::SeqCst);
         queue.push(change);
+    }
+
+    /// Puts an evicted slot behind for good. It hears of no further change, so it must not pass for the newest in a
+    /// task that still has it.
+    fn invalidate(&self) {
+        self.enqueue(QueuedChange { version: u64::MAX, at: Timestamp::ZERO, delta: Delta::Reload });
     }
 }
 
@@ -288,7 +294,7 @@ impl LoadedCatalogs {
         let mut idle = Vec::new();
         for (database, slot) in slots.iter() {
             let mut last_used = slot.last_used.lock();
-            if in_use.contains(database) || slot.reading.try_lock().is_err() {
+            if in_use.contains(database) || slot.applying.is_locked() || slot.reading.try_lock().is_err() {
                 *last_used = now;
             } else {
                 idle.push((*last_used, *database, slot.snapshot.load().descriptor_count()));
@@ -300,14 +306,16 @@ impl LoadedCatalogs {
         let mut descriptors = 0;
         let mut evicted = Vec::new();
         for (rank, (last_used, database, descriptor_count)) in idle.into_iter().enumerate() {
+            let mut must_go = cluster.database_by_id(database).is_none();
             if rank >= MIN_IDLE_DATABASES {
                 descriptors += descriptor_count + DATABASE_OVERHEAD;
+                must_go |= descriptors > MAX_IDLE_DESCRIPTORS || now.since(last_used) > MAX_IDLE_TIME;
             }
 
-            let is_dropped = cluster.database_by_id(database).is_none();
-            if is_dropped || descriptors > MAX_IDLE_DESCRIPTORS || now.since(last_used) > MAX_IDLE_TIME {
-                evicted.extend(slots.remove(&database));
-                user_types::mark_dropped(database);
+            if must_go && let Some(slot) = slots.remove(&database) {
+                slot.invalidate();
+                user_types::mark_unloaded(database);
+                evicted.push(slot);
             }
         }
 

@@ -22,6 +22,7 @@ use crate::{
     snapshot::Record,
     summary::Summary,
     table_locks::{self, SessionId, record::holders_key},
+    temporary::is_temporary_storage,
 };
 
 /// Writes the catalog `changes` in `txn`, and returns the new catalog version. Other catalog changes wait until `txn`
@@ -244,7 +245,8 @@ impl CatalogCommit {
                 _ => {}
             }
 
-            if storage_id.is_some_and(|id| !discarded.contains(&id)) {
+            // What a crashed session has left in temporary storage is deleted with its block.
+            if storage_id.is_some_and(|id| !discarded.contains(&id) && !is_temporary_storage(id)) {
                 return Err(concurrent_change_error("the database"));
             }
             self.writes.insert(key, None);

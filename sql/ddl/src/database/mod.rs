@@ -168,8 +168,10 @@ fn database_to_drop_or_rename(catalog: &CatalogSnapshot, name: &str) -> SqlResul
 fn drop(pending: &mut PendingDdl, database: &Database, contents: &CatalogSnapshot) {
     let changes = &mut pending.changes;
     changes.garbage.push(database.large_objects);
-    changes.garbage.extend(contents.tables().map(|table| table.storage_id));
-    changes.ended_values.extend(contents.sequences().map(|sequence| sequence.value_id));
+    // Temporary storage belongs to the gateway that has reserved it, and is deleted with its block.
+    let is_permanent = |storage_id: &u64| !catalog::temporary::is_temporary_storage(*storage_id);
+    changes.garbage.extend(contents.tables().map(|table| table.storage_id).filter(is_permanent));
+    changes.ended_values.extend(contents.sequences().map(|sequence| sequence.value_id).filter(is_permanent));
 
     pending.stage_database(database.id, None);
     pending.stage_owner_and_acls((SHARED, database.id), None);

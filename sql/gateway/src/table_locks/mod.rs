@@ -185,9 +185,6 @@ impl TableLocks {
             self.config.pd.publish_catalog(version, Bytes::new()).await?;
             self.catalog.reached(version).await;
         }
-        if !self.catalog.is_ready(self.database) {
-            self.catalog.load(self.database).await?;
-        }
         self.load_catalog().await
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use catalog::LeasedCatalog;
 use gateway::config::Startup;
+use proto::wire::CheckTablesRequest;
 use session::{LocalSession, SqlNode};
 
 use crate::support::{connect, local, node, rows};
@@ -11,6 +12,14 @@ use crate::support::{connect, local, node, rows};
 fn connect_to(node: &Arc<SqlNode>, database: &str) -> LocalSession {
     let startup = Startup { user: "postgres".into(), database: database.into(), ..Startup::default() };
     node.connect_local(startup).expect("the session is let in")
+}
+
+/// Starts two nodes. The store passes requests on to one gateway, the second, so only the first can take strong locks.
+async fn two_nodes(local: &kv::local::LocalKv) -> (Arc<SqlNode>, Arc<SqlNode>) {
+    let first = node(local).await;
+    let second = node(local).await;
+    local.service.serve_gateway(second.gateway().clone());
+    (first, second)
 }
 
 fn leased(node: &SqlNode) -> &LeasedCatalog {
@@ -35,8 +44,7 @@ async fn last_entry_bytes(node: &SqlNode) -> usize {
 #[tokio::test]
 async fn changes_of_one_database_leave_the_others_alone() {
     let local = local();
-    let first = node(&local).await;
-    let second = node(&local).await;
+    let (first, second) = two_nodes(&local).await;
     let mut admin = connect(&first);
     run(&mut admin, "CREATE DATABASE app").await;
     let mut other = connect(&second);
@@ -59,10 +67,67 @@ async fn changes_of_one_database_leave_the_others_alone() {
 }
 
 #[tokio::test]
+async fn copies_of_a_database_with_extensions_end_no_transaction_elsewhere() {
+    let local = local();
+    let (first, second) = two_nodes(&local).await;
+    let mut admin = connect(&first);
+    run(&mut admin, "CREATE DATABASE app").await;
+
+    let mut app = connect_to(&first, "app");
+    for extension in ["uuid-ossp", "citext", "pg_trgm", "pgcrypto", "hstore"] {
+        run(&mut app, &format!("CREATE EXTENSION \"{extension}\"")).await;
+    }
+    let create_table = |number| format!("CREATE TABLE t{number} (id uuid PRIMARY KEY DEFAULT uuid_generate_v4());");
+    run(&mut app, &String::from_iter((0..100).map(create_table))).await;
+    app.close().await;
+
+    let mut other = connect(&second);
+    run(&mut other, "CREATE TABLE t (v text)").await;
+    run(&mut other, "BEGIN; SELECT pg_advisory_lock(1); INSERT INTO t VALUES ('kept')").await;
+    for number in 1..=4 {
+        run(&mut admin, &format!("CREATE DATABASE app{number} TEMPLATE app")).await;
+        assert!(last_entry_bytes(&first).await < 1_000, "the entry has no record of the copy");
+        assert!(!leased(&second).is_loaded(id_of(&second, &format!("app{number}"))));
+    }
+
+    assert_eq!(run(&mut other, "COMMIT; SELECT v, pg_advisory_unlock(1)::text FROM t").await, ["kept", "true"]);
+    assert_eq!([&first, &second].map(|node| leased(node).lapses()), [0, 0]);
+    let mut copy = connect_to(&second, "app4");
+    assert_eq!(run(&mut copy, "INSERT INTO t99 DEFAULT VALUES RETURNING length(id::text)::text").await, ["36"]);
+}
+
+#[tokio::test]
+async fn the_integrity_check_reaches_a_database_that_is_not_loaded() {
+    let local = local();
+    let (first, second) = two_nodes(&local).await;
+    run(&mut connect(&first), "CREATE DATABASE app").await;
+    run(&mut connect_to(&first, "app"), "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+
+    assert!(!leased(&second).is_loaded(id_of(&second, "app")));
+    let request = CheckTablesRequest { database: "app".into(), table: String::new() };
+    assert_eq!(second.check_tables(&request).await.unwrap().tables, 1);
+}
+
+#[tokio::test]
+async fn a_database_is_dropped_with_the_temporary_tables_of_a_lost_session() {
+    let local = local();
+    let node = node(&local).await;
+    let mut admin = connect(&node);
+    run(&mut admin, "CREATE DATABASE app").await;
+
+    // A temporary table that names a shared type is published, and stays if its session is not closed.
+    let mut lost = connect_to(&node, "app");
+    run(&mut lost, "CREATE TYPE mood AS ENUM ('calm'); CREATE TEMP TABLE t (id serial, m mood)").await;
+    drop(lost);
+    assert_eq!(leased(&node).load(id_of(&node, "app")).await.unwrap().tables().count(), 1);
+
+    run(&mut admin, "DROP DATABASE app").await;
+}
+
+#[tokio::test]
 async fn a_large_change_is_read_by_the_next_statement_of_its_database() {
     let local = local();
-    let first = node(&local).await;
-    let second = node(&local).await;
+    let (first, second) = two_nodes(&local).await;
     let mut writer = connect(&first);
     let mut reader = connect(&second);
     run(&mut writer, "CREATE TABLE t (a text); INSERT INTO t VALUES ('a')").await;
@@ -81,8 +146,7 @@ async fn a_large_change_is_read_by_the_next_statement_of_its_database() {
 #[tokio::test]
 async fn a_role_is_kept_by_its_objects_in_a_database_that_is_not_loaded() {
     let local = local();
-    let first = node(&local).await;
-    let second = node(&local).await;
+    let (first, second) = two_nodes(&local).await;
     let mut admin = connect(&second);
     run(&mut admin, "CREATE ROLE ann").await;
     run(&mut admin, "CREATE DATABASE app").await;

@@ -107,6 +107,7 @@ impl Session {
     /// in a separate transaction.
     async fn check_database_integrity(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
         self.catalog.held().await?;
+        self.await_database().await?;
         let catalog = self.snapshot();
         let tables: Vec<&Table> = match name {
             "" => catalog.tables().filter(|table| table.family.partition.is_none() && !table.is_temporary()).collect(),

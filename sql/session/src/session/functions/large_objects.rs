@@ -9,6 +9,7 @@ use catalog::{
     types::Datum,
 };
 use ddl::access::grant;
+use futures::{FutureExt, future::try_join_all};
 use gateway::cancel::StatementGuard;
 
 use crate::session::TransactionAccess;
@@ -457,6 +458,30 @@ pub(crate) async fn reassign_or_drop_large_objects(
     Ok(())
 }
 
+/// Lists the large objects that mention `role`, for each of the databases whose large objects have these storage ids.
+async fn large_objects_mentioning(
+    txn: &kv::Txn,
+    storage_ids: &[u64],
+    role: u32,
+) -> SqlResult<Vec<Vec<(u32, Metadata)>>> {
+    /// The number of databases that are scanned at once.
+    const CONCURRENT_SCANS: usize = 64;
+
+    // The scans share one snapshot.
+    txn.read_ts().await?;
+
+    let mut objects_by_database = Vec::new();
+    for storage_ids in storage_ids.chunks(CONCURRENT_SCANS) {
+        let mut scans = Vec::new();
+        for storage_id in storage_ids {
+            let objects = LargeObjects::new(txn.clone(), *storage_id);
+            scans.push(async move { objects.list(move |metadata| metadata.mentions(role)).await }.boxed());
+        }
+        objects_by_database.extend(try_join_all(scans).await?);
+    }
+    Ok(objects_by_database)
+}
+
 /// Fails with 2BP01 if one of the roles that DROP ROLE names owns a large object in any database, or has privileges
 /// on one.
 pub(crate) async fn check_no_large_object_dependencies(
@@ -473,9 +498,9 @@ pub(crate) async fn check_no_large_object_dependencies(
         let Some(role) = catalog.roles().named(name).map(|role| role.oid) else { continue };
 
         let mut lines = Vec::new();
-        for database in &databases {
-            let objects =
-                LargeObjects::new(txn.clone(), database.large_objects).list(|metadata| metadata.mentions(role)).await?;
+        let storage_ids = Vec::from_iter(databases.iter().map(|database| database.large_objects));
+        let objects_by_database = large_objects_mentioning(&txn, &storage_ids, role).await?;
+        for (database, objects) in databases.iter().zip(objects_by_database) {
             let line = |(oid, metadata): &(u32, Metadata)| {
                 format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
             };

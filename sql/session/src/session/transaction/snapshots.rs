@@ -3,7 +3,10 @@
 //! A snapshot's identifier consists of the exporting session's process id and the timestamp. The exporter's open
 //! transaction keeps garbage collection from removing the row versions at that timestamp.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    store,
+};
 use gateway::{Gateway, backend::Backend};
 use proto::Timestamp;
 use table::write::Isolation;
@@ -84,9 +87,12 @@ impl TransactionAccess<'_> {
             ));
         }
 
-        // A node that has missed a change of the database does not know which tables and indexes are newer.
-        if !self.snapshot().same_since(&[], ts) {
-            return Err(SqlError::serialization("This node has loaded the database after the snapshot was exported."));
+        // A node that has loaded the database only later must find out which tables and indexes are newer.
+        let database = self.backend.database.id;
+        let newest = self.catalog.load(database).await?;
+        if !newest.has_history_since(ts) {
+            let past = Box::pin(store::load_past(&client.begin_at(ts), database)).await?;
+            newest.record_earlier_changes(&past);
         }
 
         // The snapshot is fixed now, so the first read must not take another one.

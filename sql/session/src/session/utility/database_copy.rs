@@ -75,6 +75,7 @@ impl Session {
 
         // Once the catalog lease is valid, create an empty database. The copy fills it in the same transaction.
         self.catalog.held().await?;
+        self.await_database().await?;
         self.begin_statement("flaredb restore")?;
         self.ensure_open_transaction()?;
         let create = DatabaseStatement::Create {
