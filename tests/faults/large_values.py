@@ -10,6 +10,7 @@ import argparse
 import base64
 import contextlib
 import hashlib
+import os
 import pathlib
 import random
 import subprocess
@@ -22,7 +23,7 @@ from tests.faults.point_in_time import call, connect, schedule, text
 from tests.harness import systems
 from tests.harness.arguments import positive
 from tests.harness.checks import Checks, in_background, wait_for
-from tests.harness.servers import Postgres, system_bin
+from tests.harness.servers import Postgres, reference_bin
 
 COPY_PIECE_BYTES = 64 << 10
 # The time in which a subscriber or the change log must have a value.
@@ -127,9 +128,9 @@ class Paths:
         source = conninfo(self.cluster.sql[1])
         with self._table("dump") as session:
             self._insert(session, "dump", 1)
-            subprocess.run([system_bin() / "pg_dump", "--table=dump", "--file", file, source], check=True)
+            subprocess.run([reference_bin() / "pg_dump", "--table=dump", "--file", file, source], check=True)
             session.execute("DROP TABLE dump")
-            load = [system_bin() / "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "--file", file, source]
+            load = [reference_bin() / "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "--file", file, source]
             subprocess.run(load, check=True, stdout=subprocess.DEVNULL)
             self._expect("psql loads what pg_dump has written", session, "dump", 1)
         file.unlink()
@@ -259,6 +260,8 @@ def arguments():
 def main():
     options = arguments()
     checks = Checks()
+    # `flaredb migrate` needs a pg_dump that is as new as its source.
+    os.environ["PATH"] = f"{reference_bin()}{os.pathsep}{os.environ['PATH']}"
     with (
         tempfile.TemporaryDirectory(prefix="flaredb-large-values-", dir=options.dir) as name,
         systems.logs_on_failure(folder := pathlib.Path(name)),

@@ -48,9 +48,9 @@ pub fn memory_to_prepare(sql: &str) -> usize {
     /// A text below this length needs so little memory that its tokens are not counted.
     const MIN_COUNTED_BYTES: usize = 64 << 10;
     /// The session keeps the text in several places, and each tree of the statement has its strings.
-    const TEXT_COPIES: usize = 8;
+    const TEXT_COPIES: usize = 10;
     /// The share of one token in the parse tree, the typed tree and the plan.
-    const BYTES_PER_TOKEN: usize = 192;
+    const BYTES_PER_TOKEN: usize = 224;
 
     if sql.len() < MIN_COUNTED_BYTES {
         return 0;
