@@ -222,7 +222,7 @@ fn difference_statement(view: &Table, key: &IndexDescriptor, query: &str, is_tex
     let new_key = Vec::from_iter(key_columns).join(", ");
     let is_same = format!(
         "ROW(old_row.*)::pg_catalog.text OPERATOR(pg_catalog.=) ROW(new_row.*)::pg_catalog.text \
-         AND pg_catalog.num_nulls({new_key}) OPERATOR(pg_catalog.=) 0 AND {is_text_exact}"
+         AND ROW({new_key}) IS NOT NULL AND {is_text_exact}"
     );
 
     // Counting the deleted rows makes the DELETE end before the first row is inserted under one of their keys.
