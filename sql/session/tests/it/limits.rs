@@ -140,3 +140,14 @@ async fn a_cluster_has_200_replication_slots() {
 
     check_bound(&mut session, 200, "53400", create).await;
 }
+
+#[tokio::test]
+#[ignore = "too slow for each change: ./dev compat tests"]
+async fn a_session_has_20_000_advisory_locks_and_pg_locks_shows_them() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "SELECT count(pg_advisory_lock(n)) FROM generate_series(1, 19999) n").await;
+    check_bound(&mut session, 20_000, "53200", |key| format!("SELECT pg_advisory_lock({key})")).await;
+
+    assert_eq!(run(&mut session, "SELECT count(*)::text FROM pg_locks WHERE locktype = 'advisory'").await, ["20000"]);
+}

@@ -18,7 +18,7 @@ use table::write::recorder::{ChangeRecorder, LoadRecorder};
 use super::Transaction;
 use crate::session::TransactionAccess;
 
-/// Maximum bytes of a logical message with its prefix. With its key and header, it must fit into one row of the kv layer.
+/// Maximum bytes of a logical message with its prefix. With its key and header, it must fit into one kv row.
 const MAX_LOGICAL_MESSAGE_BYTES: usize = 8_000_000;
 
 /// Records all rows of a table as inserts of `txn`, if that records the table's changes. The table must have a storage
