@@ -39,7 +39,7 @@ use catalog::{
     system_table::{FixedSource, Lookup, ScanHost, SystemSource, SystemTable},
 };
 use pg::{
-    Value,
+    ObjectKind, Value,
     catalog::{
         PG_AGGREGATE, PG_AMOP, PG_AMPROC, PG_CAST, PG_COLLATION, PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC,
         PG_STATISTIC_EXT, PG_TYPE,
@@ -51,7 +51,7 @@ use self::{
     relations::{pg_attribute, pg_class, pg_constraint, pg_index},
     scan::{
         BuildRows, BuiltinRows, KeyedSource, KeyedTable,
-        Population::{self, Databases, Everything, Objects, Roles, Tables},
+        Population::{self, Databases, Everything, Objects, OfKind, Roles, Tables},
     },
 };
 
@@ -70,7 +70,7 @@ const fn with_builtin(
 }
 
 /// The system tables that grow with the catalog.
-static KEYED_TABLES: [KeyedTable; 31] = [
+static KEYED_TABLES: [KeyedTable; 34] = [
     with_builtin("pg_aggregate", Objects(PG_AGGREGATE), pg_proc::aggregates, || builtin::table("pg_aggregate")),
     with_builtin("pg_amop", Objects(PG_AMOP), pg_operator::family_operators, || builtin::table("pg_amop")),
     with_builtin("pg_amproc", Objects(PG_AMPROC), pg_operator::family_functions, || builtin::table("pg_amproc")),
@@ -82,6 +82,7 @@ static KEYED_TABLES: [KeyedTable; 31] = [
     with_builtin("pg_collation", Objects(PG_COLLATION), pg_collation::rows, pg_collation::builtin_rows),
     with_builtin("pg_constraint", Everything, pg_constraint::rows, relations::system_indexes::constraint_rows),
     keyed("pg_database", Databases, objects::pg_database::rows),
+    keyed("pg_db_role_setting", Roles, access::pg_db_role_setting::rows),
     keyed("pg_depend", Everything, objects::pg_depend::rows),
     with_builtin("pg_description", Everything, pg_description::rows, pg_description::builtin_rows),
     keyed("pg_enum", Objects(PG_TYPE), objects::pg_enum::rows),
@@ -94,6 +95,8 @@ static KEYED_TABLES: [KeyedTable; 31] = [
     keyed("pg_partitioned_table", Tables, relations::pg_partitioned_table::rows),
     keyed("pg_policy", Tables, access::pg_policy::rows),
     with_builtin("pg_proc", Objects(PG_PROC), pg_proc::rows, pg_proc::builtin_rows),
+    keyed("pg_publication_namespace", OfKind(ObjectKind::PublishedSchema), objects::pg_publication::schemas),
+    keyed("pg_publication_rel", OfKind(ObjectKind::PublishedTable), objects::pg_publication::relations),
     with_builtin("pg_range", Objects(PG_TYPE), pg_type::ranges, || builtin::table("pg_range")),
     keyed("pg_rewrite", Everything, relations::pg_rewrite::rows),
     keyed("pg_sequence", Everything, relations::pg_sequence::rows),
@@ -111,15 +114,12 @@ type AllRows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
 const SMALL_TABLES: &[(&str, AllRows)] = &[
     ("pg_am", builtin::access_methods),
     ("pg_auth_members", access::pg_auth_members::rows),
-    ("pg_db_role_setting", access::pg_db_role_setting::rows),
     ("pg_default_acl", access::pg_default_acl::rows),
     ("pg_event_trigger", objects::pg_event_trigger::rows),
     ("pg_extension", objects::pg_extension::rows),
     ("pg_init_privs", access::pg_init_privs::rows),
     ("pg_language", pg_proc::languages),
     ("pg_publication", objects::pg_publication::rows),
-    ("pg_publication_namespace", objects::pg_publication::schemas),
-    ("pg_publication_rel", objects::pg_publication::relations),
     ("pg_publication_tables", objects::pg_publication::tables),
     ("pg_shdescription", objects::pg_shdescription::rows),
     ("pg_subscription", objects::pg_subscription::rows),

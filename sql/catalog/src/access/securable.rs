@@ -217,6 +217,12 @@ impl CatalogSnapshot {
         self.protections().iter().filter_map(|(key, _)| self.protected_object(*key)).collect()
     }
 
+    /// Like [`Self::protected`], without the other databases.
+    pub fn protected_in_database(&self) -> Vec<(Securable, Arc<Protection>)> {
+        let keys = self.protections().own_keys().chain([(SHARED, self.database_id())]);
+        keys.filter_map(|key| self.protected_object(key)).collect()
+    }
+
     /// Returns those of [`Self::protected`] whose record mentions a role.
     pub fn protected_for(&self, role: u32) -> Vec<(Securable, Arc<Protection>)> {
         if role <= crate::role::LAST_SYSTEM_OID {

@@ -18,7 +18,7 @@ pub(super) fn add_dependencies<'a>(
 ) {
     for object in objects {
         match object.kind {
-            ObjectKind::Schema | ObjectKind::Note => {}
+            ObjectKind::Schema | ObjectKind::TemporarySchema | ObjectKind::Note => {}
             ObjectKind::Collation => {
                 rows.add(super::collation_address(object.id), Normal, [schema_address(catalog, &object.schema)]);
             }

@@ -48,6 +48,11 @@ impl Protections {
         self.own.records.iter().chain(self.shared.records.iter())
     }
 
+    /// Returns the keys of the records of the database's objects.
+    pub(crate) fn own_keys(&self) -> impl Iterator<Item = ProtectionKey> {
+        self.own.records.keys().copied()
+    }
+
     /// Returns the keys of the records that [mention](Protection::mentions) a role.
     pub fn mentioning(&self, role: u32) -> impl Iterator<Item = ProtectionKey> {
         self.own.keys_by_role.get(&role).chain(self.shared.keys_by_role.get(&role)).copied()

@@ -306,9 +306,14 @@ impl Roles {
         self.record(RoleKey::of_defaults(role, database)).map_or(&[], |record| &record.defaults)
     }
 
+    /// Returns the session defaults that were set for the role or the database with this oid.
+    pub fn defaults_naming(&self, oid: u32) -> impl Iterator<Item = &SettingDefault> {
+        self.keys_naming(oid).filter_map(|key| self.record(key)).flat_map(|record| &record.defaults)
+    }
+
     /// Returns the session defaults that were set for a database, with or without a role.
     pub fn defaults_in(&self, database: u32) -> impl Iterator<Item = &SettingDefault> {
-        self.keys_naming(database).filter_map(|key| self.record(key)).flat_map(|record| &record.defaults)
+        self.defaults_naming(database).filter(move |default| default.database == Some(database))
     }
 
     /// Replaces the session defaults of exactly this role and database.

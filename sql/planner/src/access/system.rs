@@ -27,9 +27,10 @@ const COPIED_ROW: f64 = 0.15;
 /// The cost of building one row from its descriptor, in microseconds.
 const BUILT_ROW: f64 = 2.0;
 /// The assumed number of schemas.
-const SCHEMAS: f64 = 100_000.0;
-/// The assumed number of objects that have the same name in different schemas.
-const NAMESAKES: f64 = 20.0;
+const SCHEMAS: f64 = 1_000_000.0;
+/// The assumed number of objects that have the same name in different schemas. A lookup by name alone must cost more
+/// than one by oid for each row of a function, and far less than a whole table.
+const NAMESAKES: f64 = 1000.0;
 /// The share of objects that the search path is assumed to find.
 const VISIBLE_SHARE: f64 = 2.0 / SCHEMAS;
 
@@ -48,7 +49,7 @@ fn table_rows(scan: &SystemScan) -> f64 {
 
     match catalog_table(scan) {
         "pg_attribute" => 100.0 * SCHEMAS,
-        "pg_authid" | "pg_database" | "pg_namespace" => SCHEMAS,
+        "pg_authid" | "pg_database" | "pg_db_role_setting" | "pg_namespace" => SCHEMAS,
         "pg_am" | "pg_extension" | "pg_language" | "pg_tablespace" => 10.0,
         // Nearly all their rows are built in, and joins read them by other columns than the key.
         "pg_amop" | "pg_amproc" | "pg_cast" | "pg_opclass" | "pg_operator" | "pg_opfamily" => 1000.0,
@@ -63,7 +64,7 @@ fn distinct_values(table: &str, column: &str, rows: f64) -> f64 {
     let is_keyed = !keys::of_table(table).is_empty();
     match column {
         "oid" | "indexrelid" | "seqrelid" | "partrelid" | "inhrelid" | "rngtypid" | "objoid" | "aggfnoid" => rows,
-        "nspname" | "rolname" | "datname" | "reltype" | "typelem" | "typarray" => rows,
+        "nspname" | "rolname" | "datname" | "setrole" | "reltype" | "typelem" | "typarray" => rows,
         "classid" | "refclassid" | "classoid" | "tableoid" => 5.0,
         _ if column.ends_with("subid") || column.ends_with("kind") || column.ends_with("type") => 3.0,
         "attrelid" => rows / 10.0,

@@ -6,6 +6,6 @@ pub(crate) mod pg_db_role_setting;
 pub(crate) mod pg_default_acl;
 pub(crate) mod pg_init_privs;
 pub(crate) mod pg_policy;
-pub mod pg_shdepend;
+pub(crate) mod pg_shdepend;
 pub mod privilege_inquiry;
 pub mod privileges;

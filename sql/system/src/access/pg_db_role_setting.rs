@@ -2,20 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
+use catalog::{error::SqlResult, name::PG_CATALOG, role::SettingDefault, system_table::SystemTable};
 use pg::Value;
 
 use super::privileges;
+use crate::scan::{GENERAL, Selection};
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+/// Builds the rows of the selected roles. The defaults for any role are general rows.
+pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+    let roles = selection.snapshot.roles();
+    let mut defaults: Vec<&SettingDefault> = Vec::new();
+    for &id in selection.ids {
+        if id == GENERAL {
+            defaults.extend(roles.all_defaults().filter(|default| default.role.is_none()));
+        } else {
+            defaults.extend(roles.defaults_naming(id).filter(|default| default.role == Some(id)));
+        }
+    }
+
     let mut groups = BTreeMap::<(u32, u32), Vec<String>>::new();
-    for default in snapshot.roles().all_defaults() {
+    for default in defaults {
         let database_and_role = (default.database.unwrap_or(0), default.role.unwrap_or(0));
-        groups.entry(database_and_role).or_default().push(format!(
-            "{}={}",
-            pg::settings::spelling(&default.name),
-            default.value
-        ));
+        let setting = format!("{}={}", pg::settings::spelling(&default.name), default.value);
+        groups.entry(database_and_role).or_default().push(setting);
     }
 
     let mut rows = SystemTable::of(PG_CATALOG, "pg_db_role_setting");

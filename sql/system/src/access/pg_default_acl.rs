@@ -16,7 +16,7 @@ const FIRST_DEFAULT: u32 = pg::oids::SYSTEM_TYPES.start;
 /// Returns the default privileges of the snapshot's database, each with its oid and its schema.
 pub(crate) fn entries(snapshot: &CatalogSnapshot) -> Vec<(u32, Option<String>, DefaultAcl)> {
     let mut entries = Vec::new();
-    for (place, protection) in snapshot.protected() {
+    for (place, protection) in snapshot.protected_in_database() {
         let schema = match place.class {
             Class::Schema => Some(place.name),
             _ if place == snapshot.own_database() => None,

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     Address, CatalogSnapshot,
-    access::Class,
+    access::{Class, Securable},
     error::SqlResult,
     name::PG_CATALOG,
-    role::LAST_SYSTEM_OID,
+    role::{LAST_SYSTEM_OID, protection::Protection},
     system_table::{SystemTable, int4, oid, text},
 };
 use pg::catalog::PG_SUBSCRIPTION;
@@ -19,33 +19,44 @@ const PG_AUTHID: u32 = 1260;
 /// `pg_class.oid` of `pg_database`.
 const PG_DATABASE: u32 = 1262;
 
-/// Builds the table from the catalogs of all databases. The first one also supplies the owners and privileges of the
-/// databases themselves.
-pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
+type ProtectedObjects = Vec<(Securable, Arc<Protection>)>;
+
+/// Builds the rows for the objects in the snapshot's database.
+pub(crate) fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut objects = snapshot.protected_in_database();
+    objects.retain(|(object, _)| object.class != Class::Database);
+    rows_of(snapshot, objects)
+}
+
+/// Like [`rows`], with those for the owners and privileges of all databases.
+pub(crate) fn rows_with_databases(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    rows_of(snapshot, snapshot.protected())
+}
+
+fn rows_of(snapshot: &CatalogSnapshot, objects: ProtectedObjects) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
-    for (index, snapshot) in databases.iter().enumerate() {
-        for (address, role, kind) in
-            role_dependencies(snapshot)?.into_iter().filter(|(address, ..)| index == 0 || address.class != PG_DATABASE)
-        {
-            let is_shared = matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION);
-            rows.push(&[
-                ("dbid", oid(if is_shared { 0 } else { snapshot.own_database().oid })),
-                ("classid", oid(address.class)),
-                ("objid", oid(address.oid)),
-                ("objsubid", int4(address.column as i32)),
-                ("refclassid", oid(PG_AUTHID)),
-                ("refobjid", oid(role)),
-                ("deptype", text(kind)),
-            ]);
-        }
+    for (address, role, kind) in role_dependencies(snapshot, objects)? {
+        let is_shared = matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION);
+        rows.push(&[
+            ("dbid", oid(if is_shared { 0 } else { snapshot.database_id() })),
+            ("classid", oid(address.class)),
+            ("objid", oid(address.oid)),
+            ("objsubid", int4(address.column as i32)),
+            ("refclassid", oid(PG_AUTHID)),
+            ("refobjid", oid(role)),
+            ("deptype", text(kind)),
+        ]);
     }
     Ok(rows)
 }
 
 /// Returns each object that uses a role, with the role and the letter of `deptype`.
-fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str)>> {
+fn role_dependencies(
+    snapshot: &CatalogSnapshot,
+    objects: ProtectedObjects,
+) -> SqlResult<Vec<(Address, u32, &'static str)>> {
     let mut uses = Vec::new();
-    for (object, protection) in snapshot.protected() {
+    for (object, protection) in objects {
         let addresses = match object.class {
             Class::Database => vec![Address::new(PG_DATABASE, object.oid)],
             Class::Schema | Class::Table | Class::View => snapshot.addresses_of(&object)?,

@@ -16,6 +16,7 @@ use pg::{ObjectKind, Value};
 use crate::{
     access::privileges,
     functions::definitions::{expand, filter_placeholder},
+    scan::Selection,
 };
 
 /// The rows of `pg_publication`.
@@ -38,27 +39,27 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// The rows of `pg_publication_namespace`.
-pub fn schemas(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub(crate) fn schemas(selection: Selection<'_>) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_namespace");
-    for publication in snapshot.of_kind(ObjectKind::Publication) {
-        for member in snapshot.listed_schemas(publication.id) {
-            let row = [member.id, publication.id, oids::schema_of(snapshot, &member.schema)];
-            rows.extend(vec![row.map(Value::Oid).to_vec()]);
-        }
+    for member in selection.of_kind(ObjectKind::PublishedSchema) {
+        let Some(&publication) = member.objects.first() else { continue };
+        let row = [member.id, publication, oids::schema_of(selection.snapshot, &member.schema)];
+        rows.extend(vec![row.map(Value::Oid).to_vec()]);
     }
     Ok(rows)
 }
 
 /// The rows of `pg_publication_rel`.
-pub fn relations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+pub(crate) fn relations(selection: Selection<'_>) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_rel");
-    for publication in snapshot.of_kind(ObjectKind::Publication) {
-        for (member, table, listed) in snapshot.listed_tables(publication.id) {
-            let ids = [member.id, publication.id, table.id].map(Value::Oid);
-            let clauses =
-                [filter_tree(table, Some(listed)).map_or(Value::Null, Value::Text), column_numbers(&listed.columns)];
-            rows.extend(vec![ids.into_iter().chain(clauses).collect()]);
-        }
+    for member in selection.of_kind(ObjectKind::PublishedTable) {
+        let Some(&publication) = member.objects.first() else { continue };
+        let Some(table) = member.tables.first().and_then(|id| selection.snapshot.by_id(*id)) else { continue };
+        let Some(listed) = member.published_table() else { continue };
+
+        let ids = [member.id, publication, table.id].map(Value::Oid);
+        let filter = filter_tree(table, Some(listed)).map_or(Value::Null, Value::Text);
+        rows.extend(vec![ids.into_iter().chain([filter, column_numbers(&listed.columns)]).collect()]);
     }
     Ok(rows)
 }

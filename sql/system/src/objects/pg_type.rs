@@ -14,7 +14,7 @@ use pg::{
 use crate::{
     functions::definitions::{expand, expression_placeholder},
     row::row,
-    scan::Selection,
+    scan::{Selection, sort_by_age},
 };
 
 /// The length in bytes from which the name of a type's array may be cut or numbered.
@@ -49,7 +49,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Returns the types of the selected descriptors, ordered by oid.
+/// Returns the types of the selected descriptors, the oldest first.
 fn types_of(selection: Selection<'_>) -> SqlResult<Vec<Arc<Type>>> {
     let of_tables = selection.tables().flat_map(|table| [table.row_type_array(), table.row_type()]);
     let views = selection.of_kind(ObjectKind::View);
@@ -57,7 +57,7 @@ fn types_of(selection: Selection<'_>) -> SqlResult<Vec<Arc<Type>>> {
 
     let mut types = selection.types()?;
     types.extend(of_tables.chain(of_views).filter_map(|oid| selection.snapshot.type_of(oid)));
-    types.sort_by_key(|row| row.oid);
+    sort_by_age(&mut types, |row| row.oid);
     Ok(types)
 }
 

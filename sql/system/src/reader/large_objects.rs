@@ -1,9 +1,11 @@
 //! The rows that large objects contribute to system tables.
 
+use std::collections::BTreeSet;
+
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    large_object::{LargeObjects, PG_LARGEOBJECT},
+    large_object::{LargeObjects, Metadata, PG_LARGEOBJECT},
     name::PG_CATALOG,
     role::LAST_SYSTEM_OID,
     system_table::SystemTable,
@@ -63,31 +65,23 @@ pub async fn comments(objects: &LargeObjects) -> SqlResult<SystemTable> {
     Ok(table)
 }
 
-/// Returns a copy of `pg_shdepend` with the owners and grantees of large objects, or `None` if there are none.
-pub async fn with_roles(
-    uses: &SystemTable,
-    objects: &LargeObjects,
-    snapshot: &CatalogSnapshot,
-) -> SqlResult<Option<SystemTable>> {
-    let roles = Vec::from_iter(snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > LAST_SYSTEM_OID));
+/// Returns the rows of `pg_shdepend` for the owners and grantees of the large objects of a database.
+pub async fn role_dependencies(objects: &LargeObjects, database: u32) -> SqlResult<Vec<Vec<Value>>> {
     let mut rows = Vec::new();
-    for (oid, metadata) in objects.list(|metadata| roles.iter().any(|role| metadata.mentions(*role))).await? {
-        rows.extend(roles.iter().filter(|role| metadata.mentions(**role)).map(|role| {
-            let [database, class, object, roles, user] =
-                [snapshot.own_database().oid, PG_LARGEOBJECT, oid, PG_AUTHID, *role].map(Value::Oid);
-            let kind = Value::Char(if *role == metadata.owner { b'o' } else { b'a' });
-            vec![database, class, object, Value::Int4(0), roles, user, kind]
-        }));
+    for (oid, metadata) in objects.list(|metadata| !roles_of(metadata).is_empty()).await? {
+        for role in roles_of(&metadata) {
+            let [database, class, object, role_class, user] =
+                [database, PG_LARGEOBJECT, oid, PG_AUTHID, role].map(Value::Oid);
+            let kind = Value::Char(if role == metadata.owner { b'o' } else { b'a' });
+            rows.push(vec![database, class, object, Value::Int4(0), role_class, user, kind]);
+        }
     }
-    Ok(with_extra_rows(uses, rows))
+    Ok(rows)
 }
 
-fn with_extra_rows(table: &SystemTable, rows: Vec<Vec<Value>>) -> Option<SystemTable> {
-    if rows.is_empty() {
-        return None;
-    }
-
-    let mut table = table.clone();
-    table.extend(rows);
-    Some(table)
+/// Returns the roles that own a large object or are in its ACL, except the built-in ones.
+fn roles_of(metadata: &Metadata) -> BTreeSet<u32> {
+    let items = metadata.acl.iter().flat_map(|acl| &acl.items);
+    let roles = items.flat_map(|item| [item.grantee, item.grantor]).chain([metadata.owner]);
+    roles.filter(|role| *role > LAST_SYSTEM_OID).collect()
 }

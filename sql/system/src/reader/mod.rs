@@ -2,6 +2,7 @@
 
 mod large_objects;
 mod missing_values;
+mod shared_dependencies;
 mod statistics;
 mod statistics_objects;
 
@@ -20,21 +21,19 @@ use gateway::sequence::Sequences;
 use pg::Value;
 use planner::plan::{SystemRelation, SystemScan};
 
+pub use self::shared_dependencies::SharedDependencies;
 use crate::{cluster, own_schema, scan::Selection};
 
 /// PostgreSQL's page size, which is the unit of `pg_class.relpages`.
 pub const PAGE_BYTES: u64 = 8192;
 
-/// Returns `pg_shdepend`, given the catalog of each database.
-pub async fn pg_shdepend(databases: &[Arc<CatalogSnapshot>], txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
-    let mut rows = crate::access::pg_shdepend::rows(databases)?;
-    for snapshot in databases {
-        let objects = LargeObjects::new(txn.clone(), snapshot.large_object_storage());
-        if let Some(extended) = large_objects::with_roles(&rows, &objects, snapshot).await? {
-            rows = extended;
-        }
-    }
-    Ok(Arc::new(rows))
+/// Runs a read of stored data to its end. Fails if the statement must stop.
+fn wait_for<T>(host: &dyn ScanHost, read: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
+    let mut result = None;
+    let mut reading = Box::pin(async { result = Some(read.await) });
+    host.block_on(reading.as_mut())?;
+    drop(reading);
+    result.unwrap_or_else(|| Err(SqlError::internal("a read for a system table has not ended")))
 }
 
 /// Returns true if `scan` reads statistics that are computed from the stored samples of tables.
@@ -80,11 +79,7 @@ impl StoredData {
             return Ok(());
         }
 
-        let mut result = Ok(());
-        let mut reading = Box::pin(async { result = self.read(rows, selection).await });
-        host.block_on(reading.as_mut())?;
-        drop(reading);
-        result
+        wait_for(host, self.read(rows, selection))
     }
 
     async fn read(&self, rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {

@@ -14,16 +14,20 @@ use catalog::{
     },
     toast,
 };
-use pg::{ObjectKind, Value, catalog::Catalog, oids::PLPGSQL};
+use pg::{
+    ObjectKind, Value,
+    catalog::Catalog,
+    oids::{NEW_TEMPORARY_TOAST_SCHEMA, PLPGSQL},
+};
 
-use super::selection::GENERAL;
+use super::selection::{GENERAL, sort_by_age};
 use crate::objects::pg_type::has_plain_array_name;
 
 /// The number of descriptors with one name above which a lookup rather reads the members of the schema.
 const MAX_NAMESAKES: usize = 64;
 
 /// Returns the ids of the descriptors that may have the rows of `table` that `lookup` asks for: first the tables by
-/// schema and name, then the others by id.
+/// schema and name, then the others by age.
 pub(super) fn descriptors(snapshot: &CatalogSnapshot, table: &str, lookup: &Lookup<'_>) -> Option<Vec<u32>> {
     let keys = lookup.keys.iter().filter_map(|(column, values)| {
         let matches_most_rows = keys::may_be_zero(column) && values.contains(&Value::Oid(0));
@@ -39,11 +43,14 @@ pub(super) fn descriptors(snapshot: &CatalogSnapshot, table: &str, lookup: &Look
 
     let by_key = keys.iter().find_map(|(kind, values)| finder.by_values(*kind, values));
     let mut ids = by_key.or_else(|| finder.in_schemas(table == "pg_constraint"))?;
-    ids.sort_unstable_by_key(|id| {
-        let name = snapshot.by_id(*id).map(|table| (&table.schema, &table.name));
-        (name.is_none(), name, *id)
-    });
+    ids.sort_unstable();
     ids.dedup();
+
+    sort_by_age(&mut ids, |id| *id);
+    ids.sort_by_cached_key(|id| {
+        let name = snapshot.by_id(*id).map(|table| (&table.schema, &table.name));
+        (name.is_none(), name)
+    });
     Some(ids)
 }
 
@@ -65,22 +72,32 @@ fn wanted_schemas<'a>(
     is_visible_only: bool,
 ) -> Option<Vec<&'a str>> {
     let by_key = keys.iter().find_map(|&(kind, values)| match kind {
-        KeyKind::Schema => values.iter().map(|value| schema_name(snapshot, value.as_oid()?)).collect(),
+        KeyKind::Schema => schemas_of_members(snapshot, values),
         KeyKind::SchemaName => values.iter().map(Value::as_str).collect(),
         _ => None,
     });
     by_key.or_else(|| is_visible_only.then(|| snapshot.searched().schemas().chain([PG_CATALOG]).collect()))
 }
 
-/// Returns the name of the schema with this oid. Returns `None` for a schema of TOAST tables, because those belong to
-/// descriptors in other schemas.
+/// Returns the names of the schemas with these oids, without the oids of no schema. Returns `None` if one has TOAST
+/// tables, because those belong to descriptors in other schemas.
+fn schemas_of_members<'a>(snapshot: &'a CatalogSnapshot, oids: &[Value]) -> Option<Vec<&'a str>> {
+    let mut names = Vec::new();
+    for oid in oids {
+        names.extend(schema_name(snapshot, oid.as_oid()?));
+    }
+
+    let has_toast_tables = names.iter().any(|name| name.starts_with(toast::SCHEMA));
+    (!has_toast_tables).then_some(names)
+}
+
 fn schema_name(snapshot: &CatalogSnapshot, oid: u32) -> Option<&str> {
-    let name = match snapshot.object(oid) {
-        Some(schema) if matches!(schema.kind, ObjectKind::Schema | ObjectKind::TemporarySchema) => schema.name.as_str(),
-        _ if oid == oids::PUBLIC_NAMESPACE => snapshot.initial_schema()?,
-        _ => oids::namespace_name(oid)?,
-    };
-    (!name.starts_with(toast::SCHEMA)).then_some(name)
+    match snapshot.object(oid) {
+        Some(schema) if schema.kind == ObjectKind::Schema => Some(schema.name.as_str()),
+        _ if oid == oids::PUBLIC_NAMESPACE => snapshot.initial_schema(),
+        _ if oid == NEW_TEMPORARY_TOAST_SCHEMA => Some(toast::SCHEMA),
+        _ => oids::namespace_name(oid).or_else(|| snapshot.temporary_schema_name(oid)),
+    }
 }
 
 struct Finder<'a> {
@@ -119,15 +136,12 @@ impl Finder<'_> {
             }
             (KeyKind::TypeKind, _) => None,
             (KeyKind::Dependency, oid) => self.dependents(oid.as_oid()?),
-            (_, oid) => self.by_oid(kind, oid.as_oid()?),
+            (_, oid) => Some(self.by_oid(kind, oid.as_oid()?)),
         }
     }
 
-    fn by_oid(&self, kind: KeyKind, oid: u32) -> Option<Vec<u32>> {
-        let Some(owner) = self.snapshot.owner_of(oid) else {
-            // An extension's rows may have reserved oids, which no descriptor lists.
-            return (!pg::oids::is_reserved(oid)).then(|| vec![GENERAL]);
-        };
+    fn by_oid(&self, kind: KeyKind, oid: u32) -> Vec<u32> {
+        let Some(owner) = self.snapshot.owner_of(oid) else { return vec![GENERAL] };
 
         let mut ids = vec![owner];
         match kind {
@@ -147,7 +161,7 @@ impl Finder<'_> {
                 ids.extend(self.attached(referrer));
             }
         }
-        Some(ids)
+        ids
     }
 
     /// Returns the other descriptors that have rows about a relation: its triggers, rules and comments, the triggers of
@@ -179,7 +193,7 @@ impl Finder<'_> {
         let snapshot = self.snapshot;
         // The uses of built-in schemas and of PL/pgSQL are in no index. Other built-in objects have no dependents.
         let Some(owner) = snapshot.owner_of(oid) else {
-            let may_be_used = schema_name(snapshot, oid).is_some() || oid == PLPGSQL || pg::oids::is_reserved(oid);
+            let may_be_used = schema_name(snapshot, oid).is_some() || oid == PLPGSQL;
             return (!may_be_used).then(Vec::new);
         };
 
@@ -195,8 +209,11 @@ impl Finder<'_> {
             ids.extend(snapshot.cron_members().into_iter().map(|(id, _)| id));
         }
 
-        ids.extend(snapshot.users_of(owner).map(|user| user.id));
-        ids.extend(tables_using(snapshot, owner).map(|table| table.id));
+        // A definition that names a secondary index or a constraint records the id of that, and not of its table.
+        for id in [owner, oid] {
+            ids.extend(snapshot.users_of(id).map(|user| user.id));
+            ids.extend(tables_using(snapshot, id).map(|table| table.id));
+        }
         ids.extend(snapshot.tables_with_column_of(owner).map(|table| table.id));
         ids.extend(snapshot.owned_sequences(owner).map(|sequence| sequence.id));
         ids.extend(self.referrers(owner));
@@ -222,7 +239,7 @@ impl Finder<'_> {
         if let Some((_, oid)) = name.rsplit_once('_').filter(|(prefix, _)| prefix.contains("_ConstraintTrigger"))
             && let Ok(oid) = oid.parse()
         {
-            ids.extend(self.by_oid(KeyKind::Constraint, oid)?);
+            ids.extend(self.by_oid(KeyKind::Constraint, oid));
         }
         Some(ids)
     }
@@ -244,10 +261,16 @@ impl Finder<'_> {
             return None;
         }
 
-        // The directory lacks the names of the constraints of domains.
-        let is_wanted = |schema: &str| self.schemas.as_ref().is_none_or(|schemas| schemas.contains(&schema));
-        let types = snapshot.of_kind(ObjectKind::Type).filter(|object| is_wanted(&object.schema));
-        Some(snapshot.candidates(name).chain(types.map(|object| object.id)).collect())
+        // The directory lacks the names of the constraints of domains, so any type may have one of this name.
+        let is_type = |id: &u32| snapshot.object(*id).is_some_and(|object| object.kind == ObjectKind::Type);
+        let mut ids = Vec::from_iter(snapshot.candidates(name));
+        match &self.schemas {
+            Some(schemas) => {
+                ids.extend(schemas.iter().flat_map(|schema| snapshot.ids_in_schema(schema)).filter(is_type))
+            }
+            None => ids.extend(snapshot.of_kind(ObjectKind::Type).map(|object| object.id)),
+        }
+        Some(ids)
     }
 
     /// Returns the members of the wanted schemas, if `with_attached` also with the descriptors attached to them.

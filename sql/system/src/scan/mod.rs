@@ -24,7 +24,7 @@ use catalog::{
 };
 use pg::{ObjectKind, Value};
 
-pub(crate) use self::selection::{GENERAL, Selection, rows_in};
+pub(crate) use self::selection::{GENERAL, Selection, rows_in, sort_by_age};
 use crate::{access::privileges, reader::StoredData};
 
 /// The number of descriptors whose rows are built together.
@@ -38,29 +38,37 @@ pub(crate) enum Population {
     Tables,
     /// The objects that may have rows of the class with this oid.
     Objects(u32),
+    OfKind(ObjectKind),
     Schemas,
     Roles,
     Databases,
 }
 
 impl Population {
+    /// Returns the ids of the whole population, in the order of a scan.
     fn ids(self, snapshot: &CatalogSnapshot) -> Vec<u32> {
-        let tables = || snapshot.tables().map(|table| table.id);
-        match self {
+        let of_kind = |kind| snapshot.of_kind(kind).map(|object| object.id);
+        let mut other_ids: Vec<u32> = match self {
             Population::Everything => {
                 let sequences = snapshot.sequences().map(|sequence| sequence.id);
                 let objects = snapshot.objects().map(|object| object.id);
-                [GENERAL].into_iter().chain(tables()).chain(sequences).chain(objects).collect()
+                sequences.chain(objects).collect()
             }
-            Population::Tables => tables().collect(),
+            Population::Tables => Vec::new(),
             Population::Objects(class) => snapshot.objects_with(class).collect(),
-            Population::Schemas => {
-                let schemas = snapshot.of_kind(ObjectKind::Schema).chain(snapshot.of_kind(ObjectKind::TemporarySchema));
-                [GENERAL].into_iter().chain(schemas.map(|schema| schema.id)).collect()
-            }
+            Population::OfKind(kind) => of_kind(kind).collect(),
+            Population::Schemas => of_kind(ObjectKind::Schema).chain(of_kind(ObjectKind::TemporarySchema)).collect(),
             Population::Roles => snapshot.roles().iter().map(|role| role.oid).collect(),
             Population::Databases => snapshot.databases().map(|database| database.id).collect(),
+        };
+        sort_by_age(&mut other_ids, |id| *id);
+
+        let mut ids = vec![GENERAL];
+        if matches!(self, Population::Everything | Population::Tables) {
+            ids.extend(snapshot.tables().map(|table| table.id));
         }
+        ids.extend(other_ids);
+        ids
     }
 }
 

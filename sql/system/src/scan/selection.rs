@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use catalog::{CatalogSnapshot, Object, Sequence, Table, error::SqlResult, role::protection::Policy};
+use catalog::{
+    CatalogSnapshot, Object, Sequence, Table, error::SqlResult, oids::drawn_after, role::protection::Policy,
+};
 use pg::{
     ObjectKind,
     catalog::{CatalogRow, Relation, Type, extension_types},
+    oids::is_user_defined,
 };
 
 /// Stands among the ids for the rows that depend on the catalog but have no descriptor, such as that of the schema
@@ -48,7 +51,7 @@ impl<'a> Selection<'a> {
         self.tables().flat_map(of_table)
     }
 
-    /// Returns the typed rows of one kind in the objects, ordered by oid.
+    /// Returns the typed rows of one kind in the objects, the oldest first.
     pub fn rows<R: CatalogRow>(self) -> SqlResult<Vec<Arc<R>>> {
         rows_in(self.snapshot, self.objects().filter(|object| self.snapshot.may_have_rows(object, R::CLASS)))
     }
@@ -69,7 +72,7 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Returns the rows of one kind in `objects`, ordered by oid. Fails for an unreadable definition without an outline,
+/// Returns the rows of one kind in `objects`, the oldest first. Fails for an unreadable definition without an outline,
 /// because leaving that object out would let pg_dump succeed with an incomplete dump.
 pub(crate) fn rows_in<'a, R: CatalogRow>(
     snapshot: &CatalogSnapshot,
@@ -80,6 +83,16 @@ pub(crate) fn rows_in<'a, R: CatalogRow>(
         rows.extend(snapshot.definition_or_outline(object.id)?.all::<R>().cloned());
     }
 
-    rows.sort_by_key(|row| row.oid());
+    sort_by_age(&mut rows, |row| row.oid());
     Ok(rows)
+}
+
+/// Sorts `items` as PostgreSQL's heap has new rows: the built-in ones first, then the others in the order in which
+/// their oids were drawn, even if the counter has wrapped between them.
+pub(crate) fn sort_by_age<T>(items: &mut [T], oid_of: impl Fn(&T) -> u32) {
+    let Some(base) = items.iter().map(&oid_of).find(|oid| is_user_defined(*oid)) else { return };
+    items.sort_by_key(|item| {
+        let oid = oid_of(item);
+        is_user_defined(oid).then(|| drawn_after(base, oid))
+    });
 }

@@ -18,7 +18,7 @@ use executor::{backend::Backend, plan_cache::CachedQuery};
 use gateway::cancel::StatementGuard;
 use pg::{CallScope, Catalog, Runtime};
 use planner::plan::{SystemRelation, SystemScan};
-use system::cluster::subscriptions;
+use system::{cluster::subscriptions, reader::SharedDependencies};
 use table::reader::Reader;
 
 use self::nested_reads::{NestedReads, invalidate_shared_snapshot, is_read_only_query};
@@ -136,32 +136,21 @@ impl Backend for SessionHost<'_> {
             snapshot = session.transaction.routines.catalog_for_system_tables(snapshot);
         }
 
-        // A few system tables describe several databases. They get this session's catalog first, then the others.
-        let catalogs = |databases: Vec<catalog::Database>, is_needed: &dyn Fn(u32) -> bool| {
-            let mut catalogs = vec![Arc::clone(&snapshot)];
-            for other in databases.into_iter().filter(|other| other.id != snapshot.database_id()) {
-                catalogs.push(if is_needed(other.id) {
-                    self.statement_guard.block_on(session.catalog.load(other.id))??
-                } else {
-                    Arc::new(snapshot.empty_database(other.id))
-                });
-            }
-            Ok::<_, catalog::error::SqlError>(catalogs)
-        };
         if let SystemRelation::Table { name, .. } = &scan.relation {
             if name == "pg_shdepend" {
-                let cluster = session.catalog.current();
-                let databases = catalogs(snapshot.databases().collect(), &|id| cluster.mentions_roles_in(id))?;
-                return self
-                    .statement_guard
-                    .block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?
-                    .map(FixedSource::boxed);
+                return Ok(SharedDependencies::boxed(snapshot, Arc::clone(&session.catalog), txn.clone()));
             }
             if name == "pg_replication_origin_status" {
                 origins::check_origin_status_privilege(&session.snapshot())?;
             }
             if subscriptions::NAMES.contains(&name.as_str()) {
-                let databases = catalogs(replication::subscription::databases(&session.catalog.current()), &|_| true)?;
+                // These tables describe several databases. They get this session's catalog first, then the others.
+                let mut databases = vec![Arc::clone(&snapshot)];
+                for database in replication::subscription::databases(&session.catalog.current()) {
+                    if database.id != snapshot.database_id() {
+                        databases.push(self.statement_guard.block_on(session.catalog.load(database.id))??);
+                    }
+                }
                 return self
                     .statement_guard
                     .block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?

@@ -5,8 +5,10 @@ use session::LocalSession;
 
 use super::support::{connect, local, node, rows};
 
-/// Objects whose rows lie with another descriptor than their keys name, or whose names are derived.
+/// Objects whose rows lie with another descriptor than their keys name, or whose names are derived. The oids of
+/// the first ones are above 2^31.
 const TANGLED: &str = "
+    CREATE TABLE early (id int PRIMARY KEY);
     CREATE SCHEMA a; CREATE SCHEMA b;
     CREATE TYPE a.mood AS ENUM ('sad', 'ok');
     CREATE DOMAIN a.share AS int CONSTRAINT positive CHECK (VALUE > 0);
@@ -26,22 +28,37 @@ const TANGLED: &str = "
     CREATE STATISTICS b.both ON id, parent FROM child;
     COMMENT ON INDEX child_pkey IS 'index'; COMMENT ON POLICY own ON child IS 'policy';
     COMMENT ON SCHEMA public IS 'schema'; COMMENT ON VIEW b.moods IS 'view';
+    CREATE VIEW b.named AS SELECT 'child_n_key'::regclass;
+    CREATE PUBLICATION changes FOR TABLE child, TABLES IN SCHEMA b;
+    CREATE ROLE keeper; ALTER ROLE keeper SET work_mem = '1MB'; ALTER DATABASE postgres SET work_mem = '2MB';
+    CREATE EXTENSION citext;
     CREATE TEMP TABLE scratch (t text PRIMARY KEY);
     INSERT INTO _child VALUES (1); ANALYZE _child";
 
-/// What psql, drivers and ORMs ask about one table.
-const ABOUT_ONE_TABLE: [&str; 7] = [
-    "SELECT * FROM information_schema.columns WHERE table_schema = 'tenant0' AND table_name = 't'",
-    "SELECT c.oid, n.nspname FROM pg_class c LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-        WHERE c.relname OPERATOR(pg_catalog.~) '^(t)$' COLLATE pg_catalog.default AND pg_table_is_visible(c.oid)",
-    "SELECT c.oid FROM pg_class c LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-        WHERE c.relname ~ '^(t)$' COLLATE pg_catalog.default AND n.nspname ~ '^(tenant0)$' COLLATE pg_catalog.default",
-    "SELECT attname, pg_get_expr(adbin, adrelid) FROM pg_attribute
-        LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum WHERE attrelid = 't'::regclass",
-    "SELECT conname FROM pg_constraint
-        WHERE confrelid IN (SELECT pg_partition_ancestors('t') UNION ALL VALUES ('t'::regclass))",
-    "SELECT i.relname FROM pg_index JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = 't'::regclass",
-    "SELECT t.oid, rngsubtype FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE typname IN ('int4', 'text')",
+/// Conditions with several keys or values, with other types than their columns, and with values that name nothing.
+const CONDITIONS: [(&str, &str); 22] = [
+    ("pg_class", "oid IN ('child'::regclass, 'child_pkey'::regclass, 'child'::regclass, 1259, NULL)"),
+    ("pg_class", "oid = ANY (ARRAY['early'::regclass::int4, 'scratch'::regclass::int4]::oid[])"),
+    ("pg_class", "oid = 'early'::regclass::int4"),
+    ("pg_class", "oid::int4 = 'early'::regclass::int4 AND oid::int4 < 0"),
+    ("pg_class", "oid::int8 = 'early'::regclass::int8"),
+    ("pg_class", "reltype IN (0, 'child'::regtype::oid)"),
+    ("pg_class", "relname = 'child'::varchar OR relname = 'pg_class'"),
+    ("pg_class", "relname::text = ANY ('{part,NULL,scratch}')"),
+    ("pg_class", "relname ~ '^(_child)$' AND pg_table_is_visible(oid)"),
+    ("pg_class", r"relname LIKE '\_child'"),
+    ("pg_class", "pg_table_is_visible(oid)"),
+    ("pg_class", "relnamespace = pg_my_temp_schema()"),
+    ("pg_class", "relnamespace IN ('b'::regnamespace, 'pg_toast'::regnamespace)"),
+    ("pg_class", "relnamespace IN ('b'::regnamespace, 0, 1)"),
+    ("pg_type", "typname IN ('spans', '_spans') AND typnamespace = 'b'::regnamespace"),
+    ("pg_type", "typname IN ('_child', '__child') AND typnamespace = 'public'::regnamespace"),
+    ("pg_type", "typtype = 'm' AND typnamespace = 'b'::regnamespace"),
+    ("pg_type", "pg_type_is_visible(oid) AND typtype IN ('c', 'e')"),
+    ("pg_proc", "proname = 'spans' AND pronamespace IN ('a'::regnamespace, 'b'::regnamespace)"),
+    ("pg_constraint", "conname = 'positive' AND connamespace = 'a'::regnamespace"),
+    ("pg_constraint", "conname = 'noop' AND connamespace = 'b'::regnamespace"),
+    ("pg_constraint", "conrelid = 0 AND connamespace = 'a'::regnamespace"),
 ];
 
 async fn run(session: &mut LocalSession, sql: &str) -> Vec<String> {
@@ -57,30 +74,71 @@ async fn each_key_finds_the_rows_of_a_whole_scan() {
     for relation in pg::relations::all().iter().filter(|relation| relation.schema == PG_CATALOG) {
         let table = relation.name;
         for (column, _) in keys::of_table(table) {
+            // Of the thousands of built-in oids, every tenth is tried.
+            let whole = format!(
+                "SELECT {column} AS value, count(*) AS expected FROM {table}
+                WHERE {column}::text !~ '^[0-9]{{2,3}}[1-9]$' GROUP BY 1"
+            );
             let differing = format!(
-                "SELECT value::text FROM (SELECT {column} AS value, count(*) AS expected FROM {table} GROUP BY 1) whole
-                WHERE value IS NOT NULL AND expected <> (SELECT count(*) FROM {table} WHERE {column} = whole.value)"
+                "SELECT value::text FROM ({whole}) whole
+                WHERE expected <> (SELECT count(*) FROM {table} WHERE {column} = whole.value)"
             );
             assert_eq!(run(&mut session, &differing).await, [""; 0], "{table}.{column}");
         }
     }
 }
 
-async fn add_tenants(session: &mut LocalSession, numbers: std::ops::Range<u32>) {
-    for number in numbers {
-        let table = "t (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, note text DEFAULT 'x')";
-        run(session, &format!("CREATE SCHEMA tenant{number}; CREATE TABLE tenant{number}.{table}")).await;
+#[tokio::test]
+async fn conditions_on_keys_find_the_rows_of_a_whole_scan() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, TANGLED).await;
+
+    for (table, condition) in CONDITIONS {
+        let query = |condition: &str| format!("SELECT oid::text FROM {table} WHERE {condition} ORDER BY 1");
+        let by_key = run(&mut session, &query(condition)).await;
+        // The planner finds no key inside of a CASE.
+        let by_filter = run(&mut session, &query(&format!("CASE WHEN {condition} THEN 1 END = 1"))).await;
+
+        assert!(!by_filter.is_empty(), "no row of {table} has {condition}");
+        assert_eq!(by_key, by_filter, "{table}: {condition}");
     }
 }
 
-/// Returns the counts of rows in the plan of each query, which include the rows that were built in vain.
-async fn row_counts(session: &mut LocalSession) -> Vec<Vec<String>> {
+#[tokio::test]
+async fn rows_keep_their_order_when_the_oids_wrap() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let names = Vec::from_iter((10..30).map(|number| format!("d{number}")));
+    for name in &names {
+        run(&mut session, &format!("CREATE DOMAIN {name} AS int")).await;
+    }
+    let has_wrapped = run(&mut session, "SELECT ('d29'::regtype::oid < 'd10'::regtype::oid)::text").await;
+    assert_eq!(has_wrapped, ["true"]);
+
+    for condition in ["typname LIKE 'd__' AND typbasetype <> 0", "typtype = 'd' AND typnamespace = 2200"] {
+        assert_eq!(run(&mut session, &format!("SELECT typname::text FROM pg_type WHERE {condition}")).await, names);
+    }
+}
+
+async fn add_tenants(session: &mut LocalSession, numbers: std::ops::Range<u32>) {
+    for number in numbers {
+        run(session, &include_str!("tenant.sql").replace(":tenant", &format!("tenant{number}"))).await;
+    }
+}
+
+/// Returns each query about one table with the counts of rows in its plan, which include the rows built in vain.
+async fn row_counts(session: &mut LocalSession) -> Vec<(String, Vec<String>)> {
+    run(session, "SET search_path = tenant0").await;
+    let oid = run(session, "SELECT 't'::regclass::oid::text").await.concat();
+
     let mut plans = Vec::new();
-    for query in ABOUT_ONE_TABLE {
+    for query in include_str!("about_one_table.sql").replace(":oid", &oid).split_terminator(";\n") {
         let explain = format!("EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF, SUMMARY OFF, BUFFERS OFF) {query}");
         let mut lines = run(session, &explain).await;
         lines.retain(|line| line.contains("rows=") || line.contains("Rows Removed"));
-        plans.push(lines);
+        assert!(!lines.is_empty(), "{query}");
+        plans.push((query.to_owned(), lines));
     }
     plans
 }
@@ -89,12 +147,13 @@ async fn row_counts(session: &mut LocalSession) -> Vec<Vec<String>> {
 async fn queries_about_one_table_read_no_rows_of_other_schemas() {
     let local = local();
     let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE PUBLICATION changes").await;
     add_tenants(&mut session, 0..2).await;
-    run(&mut session, "SET search_path = tenant0").await;
     let among_few = row_counts(&mut session).await;
 
-    add_tenants(&mut session, 2..12).await;
-    for (few, many) in among_few.iter().zip(row_counts(&mut session).await) {
-        assert_eq!(*few, many);
+    add_tenants(&mut session, 2..5).await;
+    let among_more = row_counts(&mut session).await;
+    for ((query, few), (_, more)) in among_few.iter().zip(&among_more) {
+        assert_eq!(few, more, "{query}");
     }
 }

@@ -1,0 +1,123 @@
+//! Reads `pg_shdepend`, which has rows from every database, one database at a time.
+//!
+//! A condition on `dbid` leaves out the other databases. One on `refobjid` loads only the catalogs that name the role.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, LeasedCatalog,
+    error::SqlResult,
+    large_object::LargeObjects,
+    name::PG_CATALOG,
+    system_table::{Lookup, RowBatch, ScanHost, SystemSource, SystemTable},
+};
+use pg::Value;
+
+use super::{large_objects, wait_for};
+use crate::access::pg_shdepend;
+
+/// Rows that are built together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Portion {
+    /// The rows from the catalog of the database with this id.
+    Catalog(u32),
+    /// The rows for the large objects of the database with this id.
+    LargeObjects(u32),
+}
+
+/// The source of `pg_shdepend` for one scan.
+pub struct SharedDependencies {
+    /// The catalog of the session's database.
+    snapshot: Arc<CatalogSnapshot>,
+    catalog: Arc<LeasedCatalog>,
+    /// The cluster part, whose summaries tell which databases name which roles.
+    cluster: Arc<CatalogSnapshot>,
+    txn: kv::Txn,
+    /// The portions that were built. They are kept, so that all lookups see the same rows.
+    tables: BTreeMap<Portion, Arc<SystemTable>>,
+    key: Option<(String, Vec<Value>)>,
+    remaining_portions: VecDeque<Portion>,
+}
+
+impl SharedDependencies {
+    /// Returns the source for a statement that reads `snapshot` in `txn`.
+    pub fn boxed(snapshot: Arc<CatalogSnapshot>, catalog: Arc<LeasedCatalog>, txn: kv::Txn) -> Box<dyn SystemSource> {
+        Box::new(SharedDependencies {
+            snapshot,
+            cluster: catalog.current(),
+            catalog,
+            txn,
+            tables: BTreeMap::new(),
+            key: None,
+            remaining_portions: VecDeque::new(),
+        })
+    }
+
+    /// Returns the oids that the current lookup asks for in `column`, if that is its key.
+    fn wanted_oids(&self, column: &str) -> Option<BTreeSet<u32>> {
+        let (_, values) = self.key.as_ref().filter(|(key_column, _)| key_column == column)?;
+        values.iter().map(Value::as_oid).collect()
+    }
+
+    /// Returns the portions that may have rows of the current lookup.
+    fn portions(&self) -> VecDeque<Portion> {
+        // Any database may have rows whose `dbid` is 0, for its subscriptions.
+        let databases = match self.wanted_oids("dbid").filter(|ids| !ids.contains(&0)) {
+            Some(ids) => Vec::from_iter(ids.into_iter().filter(|id| self.snapshot.database_by_id(*id).is_some())),
+            None => Vec::from_iter(self.snapshot.databases().map(|database| database.id)),
+        };
+
+        let naming_databases = self.wanted_oids("refobjid").map(|roles| {
+            let mentions = roles.into_iter().flat_map(|role| self.cluster.databases_mentioning(role));
+            BTreeSet::from_iter(mentions.map(|(database, _)| database))
+        });
+        let names_wanted_role = |id: u32| match &naming_databases {
+            Some(ids) => ids.contains(&id),
+            None => self.cluster.mentions_roles_in(id),
+        };
+
+        // The summaries lack the uncommitted changes of the session's database.
+        let own_id = self.snapshot.database_id();
+        let catalogs = databases.iter().copied().filter(|id| *id == own_id || names_wanted_role(*id));
+        catalogs.map(Portion::Catalog).chain(databases.iter().copied().map(Portion::LargeObjects)).collect()
+    }
+
+    async fn build(&self, portion: Portion) -> SqlResult<SystemTable> {
+        match portion {
+            Portion::Catalog(id) if id == self.snapshot.database_id() => {
+                pg_shdepend::rows_with_databases(&self.snapshot)
+            }
+            Portion::Catalog(id) => pg_shdepend::rows(&*self.catalog.load(id).await?),
+            Portion::LargeObjects(id) => {
+                let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
+                if let Some(database) = self.snapshot.database_by_id(id) {
+                    let objects = LargeObjects::new(self.txn.clone(), database.large_objects);
+                    rows.extend(large_objects::role_dependencies(&objects, id).await?);
+                }
+                Ok(rows)
+            }
+        }
+    }
+}
+
+impl SystemSource for SharedDependencies {
+    fn start(&mut self, lookup: Lookup<'_>) {
+        self.key = lookup.keys.into_iter().next().map(|(column, values)| (column.to_owned(), values));
+        self.remaining_portions = self.portions();
+    }
+
+    fn next_batch(&mut self, host: &mut dyn ScanHost) -> SqlResult<Option<RowBatch>> {
+        let Some(portion) = self.remaining_portions.pop_front() else { return Ok(None) };
+        let rows = match self.tables.get(&portion) {
+            Some(rows) => Arc::clone(rows),
+            None => Arc::new(wait_for(host, self.build(portion))?),
+        };
+        self.tables.insert(portion, Arc::clone(&rows));
+
+        let key = self.key.as_ref().map(|(column, values)| (column.as_str(), values.as_slice()));
+        Ok(Some(RowBatch::matching(rows, key)))
+    }
+}
