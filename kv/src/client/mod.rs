@@ -80,7 +80,7 @@ pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
 /// The settings of a transaction client. The defaults suit a node that serves SQL.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Seeds the jitter of pauses between attempts.
+    /// Seeds the jitter of pauses between attempts, and the ids that must differ from those of other clusters.
     pub seed: u64,
     /// How long a read, a page of a scan or a commit is retried. Longer than an election plus a lock's TTL, so that the
     /// loss of one node causes no error.
@@ -219,6 +219,11 @@ impl Client {
             config,
         };
         Client { inner: Arc::new(inner), round_trips: None }
+    }
+
+    /// Returns [`ClientConfig::seed`], which each process of a server draws at random.
+    pub fn seed(&self) -> u64 {
+        self.inner.config.seed
     }
 
     pub(crate) fn conflict_tracker(&self) -> &Arc<ConflictTracker> {

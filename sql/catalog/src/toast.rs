@@ -1,7 +1,7 @@
 //! The TOAST tables that the system tables show (PostgreSQL manual, 73.2). Pure logic, without I/O.
 //!
-//! Large values stay in their rows, so a TOAST table is always empty, and is derived from its table's columns. Dumps
-//! read the `toast.` storage parameters from it, and size queries join it.
+//! Long values lie in their own table's storage, so a TOAST table is always empty, and is derived from its table's
+//! columns. Dumps read the `toast.` storage parameters from it, and size queries join it.
 
 use crate::{
     CatalogSnapshot, ColumnDescriptor, TableDescriptor,

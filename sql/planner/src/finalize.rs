@@ -3,9 +3,10 @@
 use pg::tree::Expr;
 
 use crate::{
+    deferred_columns::defer_below_limit,
     expression::{Columns, as_subplan},
     logical::{ColumnUsage, SubLink, no_rows},
-    plan::{Append, Branch, ColumnId, Node, NodeKind, Plan, Subplan, SubplanKind},
+    plan::{Append, Branch, ColumnId, Node, NodeKind, Plan, PlanColumn, Subplan, SubplanKind},
     state::PlannerState,
 };
 
@@ -15,12 +16,12 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
     let PlannerState { request, columns, sublinks, mut ctes, columnar_refusals, .. } = state;
 
     let subplans = sublinks.iter().map(|_| unused_subplan()).collect();
-    let mut numbering = PlanNumberer { sublinks, subplans, node_count: 0 };
+    let mut numbering = PlanNumberer { sublinks, subplans, columns, node_count: 0 };
     numbering.visit(&mut root);
     for cte in &mut ctes {
         numbering.visit(&mut cte.root);
     }
-    let PlanNumberer { subplans, node_count, .. } = numbering;
+    let PlanNumberer { subplans, columns, node_count, .. } = numbering;
 
     let plan = Plan {
         root,
@@ -48,6 +49,7 @@ struct PlanNumberer {
     /// that runs it.
     sublinks: Vec<SubLink>,
     subplans: Vec<Subplan>,
+    columns: Vec<PlanColumn>,
     node_count: usize,
 }
 
@@ -55,6 +57,7 @@ impl PlanNumberer {
     fn visit(&mut self, node: &mut Node) {
         node.id = self.node_count;
         self.node_count += 1;
+        defer_below_limit(node, &mut self.columns);
         node.exprs().into_iter().for_each(|expr| self.visit_expr(expr));
         node.inputs_mut().into_iter().for_each(|input| self.visit(input));
     }

@@ -21,6 +21,7 @@ mod columnar;
 mod columns;
 pub mod constraints;
 pub mod cost;
+mod deferred_columns;
 pub mod explain;
 mod expression;
 mod finalize;

@@ -20,3 +20,11 @@ update whole set v = repeat('c', 9000);
 commit;
 delete from whole;
 select changes('p');
+-- The values are sent even if their storage never outlives the transaction.
+begin;
+truncate d;
+insert into d values (3, 0, repeat('d', 9000));
+update d set v = repeat('e', 9000);
+truncate d;
+commit;
+select changes('p');

@@ -42,8 +42,8 @@ use crate::{
 /// The widest rows that are joined, in bytes. A join copies a row for each match, thousands at a time, and no memory pool
 /// counts those copies.
 const MOST_JOINED_ROW_BYTES: u64 = 2048;
-/// The widest rows that are sorted, grouped or exchanged, in bytes. Those operators gather thousands at a time.
-const MOST_GATHERED_ROW_BYTES: u64 = 32 << 10;
+/// The widest rows that are sorted, grouped or exchanged, in bytes. A batch of those operators then has 64 MiB.
+const MOST_GATHERED_ROW_BYTES: u64 = 8 << 10;
 
 /// Returns whether the plan only filters and projects the rows of one table, or of its partitions.
 pub fn is_plain_scan(plan: &LogicalPlan) -> bool {

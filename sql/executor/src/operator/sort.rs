@@ -4,9 +4,10 @@ use std::cmp::Ordering;
 
 use catalog::error::SqlResult;
 use pg::Value;
-use planner::plan::{Sort, SortKey};
+use planner::plan::{ColumnId, DeferredColumns, Scan, Sort, SortKey};
 use table::spill::Sorter;
 
+use super::scan::fetch_deferred_values;
 use crate::{
     execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
     incomparable::RecordComparabilityCheck,
@@ -24,6 +25,8 @@ pub(super) struct SortState {
     top_n_limit: Option<u64>,
     /// The first row of the next batch of an incremental sort, serialized.
     next_batch_first_row: Option<Vec<u8>>,
+    /// The output registers and that of the stored row, if the input has [`DeferredColumns`].
+    output_with_stored_row: Option<Vec<ColumnId>>,
 }
 
 impl Operator for SortState {
@@ -33,6 +36,8 @@ impl Operator for SortState {
         self.top_n_limit = if let Demand::AtMost(rows) = demand { Some(rows) } else { None };
         self.sorter = None;
         self.next_batch_first_row = None;
+        self.output_with_stored_row =
+            deferring_scan(&node).map(|(_, deferred)| [&node.header.output[..], &[deferred.stored_row]].concat());
         self.input.rescan(input_rows_needed(&node, demand));
         self.sort_batch(node, execution)
     }
@@ -41,7 +46,11 @@ impl Operator for SortState {
         while let Some(sorter) = &mut self.sorter {
             if let Some((_, row)) = sorter.read()? {
                 self.top_n_limit = self.top_n_limit.map(|rows| rows.saturating_sub(1));
-                return execution.deserialize(&node.header.output, row).map(|()| true);
+                execution.deserialize(self.output_with_stored_row.as_ref().unwrap_or(&node.header.output), row)?;
+                if let Some((scan, deferred)) = deferring_scan(&node) {
+                    fetch_deferred_values(scan, deferred, execution)?;
+                }
+                return Ok(true);
             }
 
             // This batch is used up. An incremental sort has another if it has read that batch's first row.
@@ -87,6 +96,7 @@ impl SortState {
         // The presorted keys of the batch's last group. It is empty, and so matches any key, until that is known.
         let mut last_group_prefix = Vec::new();
         let mut incomparable = RecordComparabilityCheck::default();
+        let kept_columns = self.output_with_stored_row.as_ref().unwrap_or(&node.header.output);
 
         for count in 1.. {
             match self.next_batch_first_row.take() {
@@ -106,7 +116,7 @@ impl SortState {
             if count == min_batch_rows {
                 execution.encode_key(&node.keys[..node.presorted], &mut last_group_prefix)?;
             }
-            sorter.push(&key, |row| execution.serialize(&node.header.output, row))?;
+            sorter.push(&key, |row| execution.serialize(kept_columns, row))?;
         }
         Ok(())
     }
@@ -119,10 +129,11 @@ impl SortState {
         node: TypedPlanNode<Sort>,
         execution: &mut Execution,
     ) -> SqlResult<()> {
+        let kept_columns = self.output_with_stored_row.as_ref().unwrap_or(&node.header.output);
         let mut rows = Vec::new();
         while self.input.next(&node.input, execution)? {
             let mut row = Vec::new();
-            execution.serialize(&node.header.output, &mut row);
+            execution.serialize(kept_columns, &mut row);
             rows.push((node.keys.iter().map(|key| execution.get(key.column).clone()).collect(), row));
         }
 
@@ -132,6 +143,12 @@ impl SortState {
         }
         Ok(())
     }
+}
+
+/// Returns the scan that leaves long values for this sort to fetch, and their columns.
+fn deferring_scan(node: &Sort) -> Option<(&Scan, &DeferredColumns)> {
+    let scan = node.input_scan()?;
+    Some((scan, scan.deferred_columns.as_ref()?))
 }
 
 /// A full sort reads all rows. An incremental sort reads at least one beyond those wanted, to see its group end.

@@ -149,6 +149,7 @@ impl StoredTable {
             filter: planner.filter_of(&mut access, &filter),
             access,
             sample: relation.sample.clone(),
+            deferred_columns: None,
         };
 
         let mut node = Node::new(NodeKind::Scan(scan), estimate);

@@ -231,6 +231,20 @@ pub struct Sort {
     pub presorted: usize,
 }
 
+impl Sort {
+    /// Returns the scan whose rows are sorted, if only projections lie between the two.
+    pub fn input_scan(&self) -> Option<&Scan> {
+        let mut node = &self.input;
+        loop {
+            match &*node.kind {
+                NodeKind::Scan(scan) => return Some(scan),
+                NodeKind::Project(project) => node = &project.input,
+                _ => return None,
+            }
+        }
+    }
+}
+
 /// DISTINCT: returns only the first row for each value of the keys.
 #[derive(Clone, Debug)]
 pub struct Distinct {

@@ -46,6 +46,17 @@ pub struct Scan {
     /// Whether a generic plan is risky here: for a rare parameter value this scan may read much of the table, whereas a
     /// custom plan would choose another index.
     pub depends_on_values: bool,
+    /// The columns whose long values are fetched by the top-N sort above the scan. Set by the planner's last pass.
+    pub deferred_columns: Option<DeferredColumns>,
+}
+
+/// Columns that a scan outputs as NULL where they have a long value. The sort above the scan fetches those values.
+#[derive(Clone, Debug)]
+pub struct DeferredColumns {
+    /// The columns' positions in the table's descriptor.
+    pub positions: Vec<usize>,
+    /// The register that gets the stored value of a row with long values, as bytea. It is NULL for other rows.
+    pub stored_row: ColumnId,
 }
 
 /// A value that a scan can output for a row.

@@ -2,14 +2,17 @@
 //! back as they are.
 
 use bytes::Bytes;
-use catalog::{error::SqlResult, types::Datum};
+use catalog::{
+    error::{SqlResult, SqlState},
+    types::{Datum, FormatSettings},
+};
 use kv::Txn;
 use scalar::Env;
 use table::{
     codec::Pointers,
     read::long_values::Detoaster,
     toast::{has_pointers, needs_detoast},
-    write::Target,
+    write::{Target, target::Change},
 };
 
 use super::{ModifyPlan, ReadPlan, Selection, returning::mark, run::passes_filter};
@@ -100,4 +103,30 @@ impl<'a> RowSelector<'a> {
         }
         matches!(passes_filter(self.selection, &Env { row: &row, ..*env }), Ok(false))
     }
+}
+
+/// Fetches the long values that the updated rows keep, if a row violates NOT NULL or CHECK. The error's detail shows the
+/// start of each value.
+pub(super) async fn fetch_values_of_failing_rows(
+    target: &Target,
+    txn: &Txn,
+    changes: &mut [Change],
+    settings: &FormatSettings,
+) -> SqlResult<()> {
+    for change in changes {
+        let Err(error) = target.check_row(&change.row, settings) else { continue };
+        if ![SqlState::NOT_NULL_VIOLATION, SqlState::CHECK_VIOLATION].contains(&error.sqlstate) {
+            continue;
+        }
+
+        let detoaster = Detoaster { txn, table: &target.table, wanted_columns: None };
+        let value = detoaster.row(target.codec.value(&change.row)?).await?;
+        let whole_row = target.codec.decode(&change.old_key, &value)?;
+        for (datum, whole_datum) in change.row.iter_mut().zip(whole_row) {
+            if matches!(datum, Datum::Toasted(_)) {
+                *datum = whole_datum;
+            }
+        }
+    }
+    Ok(())
 }

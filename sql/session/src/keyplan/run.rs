@@ -28,7 +28,7 @@ use super::{
     by_index::{self, IndexRead, index_scan_range},
     execution_state::ExecutionState,
     hint::HintedLookup,
-    long_values::{DecodedRow, RowSelector},
+    long_values::{DecodedRow, RowSelector, fetch_values_of_failing_rows},
     returning::Projection,
     stored::StoredRows,
 };
@@ -409,9 +409,12 @@ fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], state: &E
 async fn run_update_or_delete(plan: &ModifyPlan, state: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = state.reader.txn(target.table.storage_id);
-    let changes = compute_row_changes(plan, state, rows_to_change(plan, state, txn).await?)?;
+    let mut changes = compute_row_changes(plan, state, rows_to_change(plan, state, txn).await?)?;
 
     if plan.assignments.is_some() {
+        if changes.iter().any(|change| !change.old_pointers.is_empty()) {
+            Box::pin(fetch_values_of_failing_rows(target, txn, &mut changes, state.settings)).await?;
+        }
         let order = target.update(txn, &changes, state.options(target.table.storage_id)).await?;
         state.reader.wrote(Counter::Updated, &target.table, changes.len());
         state

@@ -44,7 +44,7 @@ const DIGEST_LEN: usize = 32;
 pub struct ValueId {
     /// A timestamp that only the writer has: the start of its transaction, or of its bulk load.
     pub writer_ts: Timestamp,
-    /// Tells the writer's values apart.
+    /// Tells the writer's values apart, also from those of a writer with the same timestamp in another cluster.
     pub serial: u64,
 }
 

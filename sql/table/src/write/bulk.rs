@@ -17,6 +17,7 @@ use super::{
     Target,
     loader::{CHUNK_BYTES, Loader},
     recorder::LoadRecorder,
+    toast_writer::first_serial,
 };
 use crate::{
     codec::{Pointers, Xmin, table::is_short, toast::ValueId},
@@ -208,7 +209,7 @@ impl BulkWriter {
     async fn load_long_values(&mut self, row: &[Datum]) -> SqlResult<Bytes> {
         let mut last_id = match self.last_value_id {
             Some(id) => id,
-            None => ValueId { writer_ts: self.client.timestamp().await?, serial: 0 },
+            None => ValueId { writer_ts: self.client.timestamp().await?, serial: first_serial(&self.client) },
         };
         let new_id = || {
             last_id.serial += 1;

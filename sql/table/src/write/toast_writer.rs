@@ -6,14 +6,21 @@
 
 use bytes::Bytes;
 use catalog::error::SqlResult;
-use kv::Txn;
+use kv::{Client, Txn};
 
 use super::{PendingKeys, Target};
 use crate::codec::toast::{Pointer, ToastWrites, ValueId};
 
+/// Returns the serial number from which each writer of `client` counts its values, below 2^63.
+///
+/// It is random, because a restored table has the ids of another cluster, whose timestamps this one may issue again.
+pub(super) fn first_serial(client: &Client) -> u64 {
+    client.seed() >> 1
+}
+
 /// Returns an id for a long value that `txn` writes.
 pub(super) fn new_value_id(txn: &Txn) -> ValueId {
-    ValueId { writer_ts: txn.start_ts(), serial: txn.next_serial() }
+    ValueId { writer_ts: txn.start_ts(), serial: first_serial(txn.client()) + txn.next_serial() }
 }
 
 /// Stores the new values of a row version, and deletes those that it does not keep.

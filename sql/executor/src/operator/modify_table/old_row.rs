@@ -10,8 +10,8 @@ use planner::{
     triggers::Operation,
 };
 use table::{
-    read::long_values::{Detoaster, column_flags},
-    toast::has_pointers,
+    read::long_values::{Detoaster, column_flags, decode_fetching},
+    toast::{has_pointers, needs_detoast},
 };
 
 use super::ModifyTableContext;
@@ -48,6 +48,12 @@ fn clause_registers(node: &ModifyTable) -> Vec<&RowRegisters> {
     registers
 }
 
+/// Returns the positions of the columns that the unique indexes of `table` read.
+fn unique_key_inputs(table: &ResultTable) -> Vec<usize> {
+    let unique_indexes = table.target.indexes.iter().filter(|index| index.descriptor.unique);
+    unique_indexes.flat_map(|index| index.input_columns()).collect()
+}
+
 /// Returns for each column of `table` whether the statement reads its old value; `None` if it reads whole rows.
 fn wanted_columns(node: &ModifyTable, table: &ResultTable) -> Option<Vec<bool>> {
     if node.relation.operations.iter().any(|triggers| triggers.transition_tables.contains(&true)) {
@@ -55,8 +61,7 @@ fn wanted_columns(node: &ModifyTable, table: &ResultTable) -> Option<Vec<bool>> 
     }
 
     // ON CONFLICT compares the unique keys even of a row that it does not change.
-    let unique_indexes = table.target.indexes.iter().filter(|index| index.descriptor.unique);
-    let mut is_wanted = column_flags(table.table(), unique_indexes.flat_map(|index| index.input_columns()));
+    let mut is_wanted = column_flags(table.table(), unique_key_inputs(table));
     for set_list in set_lists(node) {
         let triggers = table.triggers(if set_list.is_some() { Operation::Update } else { Operation::Delete });
         if !triggers.before.is_empty() || !triggers.after.is_empty() {
@@ -91,5 +96,28 @@ impl ModifyTableContext<'_, '_> {
         let detoaster = Detoaster { txn, table: table.table(), wanted_columns: wanted_columns.as_deref() };
         let value = self.execution.wait(Box::pin(detoaster.row(value)))?;
         table.target.codec.decode_keeping_pointers(key, &value)
+    }
+
+    /// Decodes a row that ON CONFLICT DO NOTHING has found, with the long values that its unique keys read. Returns
+    /// `None` if the row has been deleted since.
+    pub(super) fn decode_unlocked_row(
+        &self,
+        table: &ResultTable,
+        key: &[u8],
+        value: &Bytes,
+    ) -> SqlResult<Option<Vec<Datum>>> {
+        let codec = &table.target.codec;
+        if !has_pointers(value) {
+            return codec.decode(key, value).map(Some);
+        }
+        let positions = unique_key_inputs(table);
+        if !needs_detoast(table.table(), value, Some(&column_flags(table.table(), positions.iter().copied())))? {
+            return codec.decode_keeping_pointers(key, value).map(Some);
+        }
+
+        // An unlocked version may have lost its chunks, so the row is read again at the same snapshot as they are.
+        let txn = self.write_context.reader.txn(table.table().storage_id).at_fresh_snapshot();
+        let Some(value) = self.execution.wait(Box::pin(txn.get(key)))? else { return Ok(None) };
+        self.execution.wait(Box::pin(decode_fetching(&txn, table.table(), codec, (key, &value), &positions))).map(Some)
     }
 }

@@ -178,10 +178,16 @@ impl<'a> ModifyTableContext<'a, '_> {
             };
             let Some(conflict) = conflict else { return Ok(None) };
 
-            let row = self.decode_old_row(table, &conflict.key, conflict.value.clone())?;
+            let row = if search.mode == RowLockMode::Probe {
+                self.decode_unlocked_row(table, &conflict.key, &conflict.value)?
+            } else {
+                Some(self.decode_old_row(table, &conflict.key, conflict.value.clone())?)
+            };
+
             // Recheck the conflict: a writer that this search waited for may have changed the row's keys.
-            if keys.contains(&conflict.key)
-                || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))
+            if let Some(row) = row
+                && (keys.contains(&conflict.key)
+                    || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key)))
             {
                 self.state.conflicting_row_value = conflict.value.clone();
                 return Ok(Some((conflict, row)));

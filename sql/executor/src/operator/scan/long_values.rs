@@ -2,14 +2,17 @@
 //!
 //! A row's values are fetched only once the conditions on its other columns have passed. While row after row needs its
 //! values, those of the next rows come with the same request. So no more is fetched in vain than has been used.
+//!
+//! Below a top-N sort, the values of the [`DeferredColumns`] are fetched only for the rows that the sort returns.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
-use planner::plan::{Scan, ScanColumn};
+use pg::Value;
+use planner::plan::{DeferredColumns, Scan};
 use table::{
-    codec::IndexCodec,
+    codec::{IndexCodec, Pointers, RowDecoder},
     read::{
         cursor::IndexCursor,
         long_values::{BATCH_BYTES, Detoaster, column_flags, decode_fetching, memory_for},
@@ -18,10 +21,13 @@ use table::{
     write::Target,
 };
 
+use super::output::{registers_for_writing, stored_columns};
 use crate::execution::Execution;
 
 pub(super) struct LongValueReader {
     /// For each column of the table, whether the scan outputs or tests it.
+    scanned_columns: Vec<bool>,
+    /// Like `scanned_columns`, without the deferred columns.
     wanted_columns: Vec<bool>,
     /// The rows that were fetched ahead, in scan order: each stored value, and the same with its long values.
     fetched_rows: VecDeque<(Bytes, Bytes)>,
@@ -31,17 +37,15 @@ pub(super) struct LongValueReader {
 
 impl LongValueReader {
     pub(super) fn new(node: &Scan) -> Self {
-        let positions = node.columns.iter().filter_map(|(_, column)| match column {
-            ScanColumn::Column(position) => Some(*position),
-            _ => None,
-        });
-        let wanted_columns = column_flags(&node.table, positions);
-        LongValueReader { wanted_columns, fetched_rows: VecDeque::new(), streak_rows: 0 }
+        let positions = || stored_columns(node).map(|(position, _)| position);
+        let scanned_columns = column_flags(&node.table, positions());
+        let wanted_columns = column_flags(&node.table, positions().filter(|position| !is_deferred(node, *position)));
+        LongValueReader { scanned_columns, wanted_columns, fetched_rows: VecDeque::new(), streak_rows: 0 }
     }
 
     /// Returns whether the stored row `value` has a long value that the scan outputs or tests.
     pub(super) fn is_needed_for(&self, node: &Scan, value: &[u8]) -> SqlResult<bool> {
-        needs_detoast(&node.table, value, Some(&self.wanted_columns))
+        needs_detoast(&node.table, value, Some(&self.scanned_columns))
     }
 
     /// Stops fetching ahead, because the filter has rejected a row without its values, or the scan starts again.
@@ -85,6 +89,33 @@ impl LongValueReader {
         self.fetched_rows = execution.wait(detoaster.batch(&mut rows))?.into();
         Ok(self.fetched_rows.pop_front().map(|(_, row)| row).unwrap_or_default())
     }
+}
+
+/// Returns whether the column at `position` of the scanned table is one of the [`DeferredColumns`].
+pub(super) fn is_deferred(node: &Scan, position: usize) -> bool {
+    node.deferred_columns.as_ref().is_some_and(|deferred| deferred.positions.contains(&position))
+}
+
+/// Completes a row of the scan `node` that is in the registers, with the long values of the `deferred` columns.
+pub(in crate::operator) fn fetch_deferred_values(
+    node: &Scan,
+    deferred: &DeferredColumns,
+    execution: &mut Execution,
+) -> SqlResult<()> {
+    let Value::Bytea(value) = execution.get(deferred.stored_row) else { return Ok(()) };
+    let value = Bytes::copy_from_slice(value);
+    let pointers = Pointers::of_row(&value)?;
+    let is_long = |position: usize| pointers.get(node.table.columns[position].id).is_some();
+    let missing_columns = Vec::from_iter(stored_columns(node).filter(|(at, _)| is_deferred(node, *at) && is_long(*at)));
+
+    let wanted_columns = column_flags(&node.table, missing_columns.iter().map(|(position, _)| *position));
+    execution.runtime.host().reserve(memory_for(detoasted_len(&node.table, &value, Some(&wanted_columns))?))?;
+    let txn = execution.state.reader.txn(node.table.storage_id);
+    let detoaster = Detoaster { txn, table: &node.table, wanted_columns: Some(&wanted_columns) };
+    let row = execution.wait(Box::pin(detoaster.row(value)))?;
+
+    // No long value lies in a key, so the decoder needs none.
+    RowDecoder::new(&node.table, missing_columns).decode(&[], &row, registers_for_writing(node, execution))
 }
 
 /// Decodes a stored row of the scanned table, with the long values that `index` reads.

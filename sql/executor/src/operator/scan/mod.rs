@@ -18,6 +18,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     oids,
 };
+use pg::Value;
 use planner::plan::{Access, IndexScan, KeySet, NearestIndex, NearestScan, Scan, Spans};
 use smallvec::SmallVec;
 use table::{
@@ -27,6 +28,7 @@ use table::{
     toast::has_pointers,
 };
 
+pub(super) use self::long_values::fetch_deferred_values;
 use self::{
     corrections::OldVersionMerger, key_set::SortedRowKeys, long_values::LongValueReader, nearest::VectorSearch,
     neighbours::SpatialKnnSearch, output::ScanProjection, sample::Sampler,
@@ -109,6 +111,10 @@ impl Operator for ScanState {
     }
 
     fn next(&mut self, node: TypedPlanNode<Scan>, execution: &mut Execution) -> SqlResult<bool> {
+        if let Some(deferred) = &node.deferred_columns {
+            execution.set(deferred.stored_row, Value::Null);
+        }
+
         loop {
             if self.old_version_merger.is_some() && self.next_row_merging_old_versions(node, execution)? {
                 return Ok(true);
@@ -333,6 +339,9 @@ impl ScanState {
         })?;
         if !has_fetched {
             long_values.end_streak();
+        }
+        if passes && let Some(deferred) = &node.deferred_columns {
+            execution.set(deferred.stored_row, Value::Bytea(value.to_vec()));
         }
         Ok(passes)
     }

@@ -9,6 +9,7 @@ use table::codec::{
     locator::{self, Locator},
 };
 
+use super::long_values::is_deferred;
 use crate::{execution::Execution, hash_table::KeySet};
 
 /// The interval, in rows, at which a scan tunes its decoder. After the first interval, columns that the filter does not
@@ -39,7 +40,7 @@ struct CtidState {
 }
 
 /// Returns the table columns that the scan outputs, as pairs of column position and register (value slot) index.
-fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
+pub(super) fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
     node.columns.iter().filter_map(|(register, column)| match column {
         ScanColumn::Column(position) => Some((*position, register.index())),
         _ => None,
@@ -48,7 +49,7 @@ fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
 
 /// Returns all registers (value slots), for writing those of the scan.
 #[inline]
-fn registers_for_writing<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
+pub(super) fn registers_for_writing<'a>(node: &Scan, execution: &'a mut Execution) -> &'a mut [Value] {
     execution.state.registers.for_writing(node.columns.iter().map(|(register, _)| register.index()))
 }
 
@@ -154,7 +155,8 @@ impl ScanProjection {
     }
 
     /// Like [`Self::decode_and_filter`], for a row with long values that the scan needs. `fetch` returns the row with
-    /// them. It is called only if the conditions pass that come before the first one on such a value.
+    /// them. It is called only if the conditions pass that come before the first one on such a value. The long
+    /// values of deferred columns are left NULL.
     pub(super) fn decode_and_filter_long_row(
         &mut self,
         node: &Scan,
@@ -164,10 +166,13 @@ impl ScanProjection {
         fetch: impl FnOnce(&Execution) -> SqlResult<Bytes>,
     ) -> SqlResult<bool> {
         let pointers = Pointers::of_row(value)?;
-        let (long_columns, short_columns): (Vec<_>, Vec<_>) =
+        let (mut long_columns, short_columns): (Vec<_>, Vec<_>) =
             stored_columns(node).partition(|(position, _)| pointers.get(node.table.columns[*position].id).is_some());
         RowDecoder::new(&node.table, short_columns).decode(key, value, registers_for_writing(node, execution))?;
         assign_system_columns(node, key, value, &mut self.ctid_state, registers_for_writing(node, execution))?;
+        for (_, register) in long_columns.extract_if(.., |(position, _)| is_deferred(node, *position)) {
+            registers_for_writing(node, execution)[register] = Value::Null;
+        }
 
         let conditions = &node.filter[..node.filter.len() - usize::from(skips_last_condition)];
         let is_early = |condition: &&Scalar| !long_columns.iter().any(|(_, register)| may_read(condition, *register));
@@ -176,9 +181,10 @@ impl ScanProjection {
             return Ok(false);
         }
 
-        let row = fetch(execution)?;
-        RowDecoder::new(&node.table, long_columns).decode(key, &row, registers_for_writing(node, execution))?;
-        drop(row);
+        if !long_columns.is_empty() {
+            let row = fetch(execution)?;
+            RowDecoder::new(&node.table, long_columns).decode(key, &row, registers_for_writing(node, execution))?;
+        }
         if !execution.passes(late_conditions)? {
             return Ok(false);
         }

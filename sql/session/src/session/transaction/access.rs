@@ -10,10 +10,13 @@ use ddl::PendingDdl;
 use futures::future::BoxFuture;
 use gateway::sequence::LockOwner;
 use kv::Txn;
-use proto::Timestamp;
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{SQL_KEYSPACE, TOAST_INDEX, index_range},
+};
 use table::{
     reader::Reader,
-    write::{Isolation, RowLocking, locking},
+    write::{Isolation, RowLocking, locking, recorder::ChangeRecorder},
 };
 
 use super::{OpenTransaction, TransactionState};
@@ -193,8 +196,16 @@ impl TransactionAccess<'_> {
     pub(super) async fn discard_rows_of_dropped_tables(&mut self, txn: &Txn, pending: &PendingDdl) -> SqlResult<()> {
         for &storage_id in &pending.discarded {
             let keys = store::rows_of(storage_id);
-            txn.discard_private_writes(&keys);
-            // Spilled rows commit all the same. The cleanup record keeps a crash from leaving them behind forever.
+            if ChangeRecorder::of(txn).is_some() && !garbage::Garbage::Storage(storage_id).is_temporary() {
+                // Logical decoding has the rows in notes, but reads their long values from the storage.
+                let chunks = index_range(SQL_KEYSPACE, storage_id, TOAST_INDEX);
+                txn.discard_private_writes(&KeyRange::new(keys.start.clone(), chunks.start));
+                txn.discard_private_writes(&KeyRange::new(chunks.end, keys.end.clone()));
+            } else {
+                txn.discard_private_writes(&keys);
+            }
+
+            // Spilled rows commit all the same. The cleanup record keeps a crash from leaving any key behind forever.
             if txn.may_have_written(&keys) {
                 self.gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
             }

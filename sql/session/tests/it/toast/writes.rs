@@ -146,6 +146,35 @@ async fn an_exclusion_constraint_checks_rows_with_long_values() {
 }
 
 #[tokio::test]
+async fn a_unique_key_may_be_computed_from_a_long_value() {
+    let mut database = Database::with(
+        "CREATE TABLE d (n int, v text); CREATE UNIQUE INDEX ON d (md5(v));
+        INSERT INTO d VALUES (0, repeat('x', 9000))",
+    )
+    .await;
+
+    let rows = "INSERT INTO d SELECT 1, repeat(letter, 9000) FROM unnest('{x,y,y}'::text[]) letter";
+    assert_eq!(database.run(&format!("{rows} ON CONFLICT DO NOTHING RETURNING left(v, 1)")).await, ["y"]);
+    assert_eq!(database.chunk_keys().await.len(), 2);
+    assert!(database.faults("d").await.is_empty());
+}
+
+#[tokio::test]
+async fn a_failing_row_shows_the_start_of_a_kept_value() {
+    let mut database = Database::with(
+        "CREATE TABLE d (id int PRIMARY KEY, n int CHECK (n >= 0), v text);
+        INSERT INTO d VALUES (1, 0, repeat('x', 9000))",
+    )
+    .await;
+
+    let detail = format!("Failing row contains (1, -1, {}...).", "x".repeat(64));
+    for update in ["UPDATE d SET n = n - 1 WHERE id = 1", "UPDATE d SET n = n - 1"] {
+        let error = rows(&mut database.session, update).await.expect_err(update);
+        assert_eq!(error.detail.as_ref(), Some(&detail), "{update}");
+    }
+}
+
+#[tokio::test]
 async fn a_written_row_has_the_ctid_that_a_scan_finds() {
     let mut database = Database::with("CREATE TABLE d (n int, v text)").await;
     for write in ["INSERT INTO d VALUES (1, repeat('x', 9000))", "UPDATE d SET n = 2"] {

@@ -22,7 +22,10 @@ use super::{
 use crate::{
     codec::{KeyForm, Pointers},
     constraint::{ConstraintEnforcer, Event},
-    read::{bounds::prefix_end, long_values::Detoaster},
+    read::{
+        bounds::prefix_end,
+        long_values::{BATCH_BYTES, Detoaster, column_flags},
+    },
     write::{Isolation, RowLocking, Target, locking::RowVersion, target::Change},
 };
 
@@ -82,6 +85,8 @@ pub(super) struct ChildScan<'a> {
     /// rows. The exception is long texts, which an index may truncate.
     is_exact: bool,
     is_unpublished: bool,
+    /// Whether the caller may write the rows, and so needs the long values that their indexes and constraints read.
+    is_for_write: bool,
     spans: VecDeque<KeyRange>,
     /// The key-value pairs (rows or index entries) that the last scan request returned and that are not yet consumed.
     pairs: VecDeque<(Bytes, Bytes)>,
@@ -126,12 +131,15 @@ impl ChildScan<'_> {
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), old_pointers, row }))
     }
 
-    /// Fetches the long values that an action reads, whether it deletes the row or sets its foreign key.
+    /// Fetches the long values of the foreign key, and those that a write reads to delete the row or set that key.
     async fn detoast(&self, value: Bytes) -> SqlResult<Bytes> {
-        let mut wanted_columns = self.target.columns_read_by_write(None);
-        let read_by_update = self.target.columns_read_by_write(Some(&self.key.columns));
-        for (at, is_wanted) in wanted_columns.iter_mut().enumerate() {
-            *is_wanted |= read_by_update[at] || self.key.columns.contains(&at);
+        let mut wanted_columns = column_flags(&self.target.table, self.key.columns.iter().copied());
+        if self.is_for_write {
+            let read_by_delete = self.target.columns_read_by_write(None);
+            let read_by_update = self.target.columns_read_by_write(Some(&self.key.columns));
+            for (at, is_wanted) in wanted_columns.iter_mut().enumerate() {
+                *is_wanted |= read_by_delete[at] || read_by_update[at];
+            }
         }
         Detoaster { txn: &self.view, table: &self.target.table, wanted_columns: Some(&wanted_columns) }.row(value).await
     }
@@ -147,7 +155,16 @@ impl ChildScan<'_> {
         for (key, value) in keys.into_iter().zip(values) {
             children.extend(self.decode_if_child(key, value).await?);
         }
+        self.size_next_batch(&children);
         Ok(Some(children))
+    }
+
+    /// Limits the next batch to about [`BATCH_BYTES`], if its rows are as wide as these with their long values.
+    fn size_next_batch(&mut self, children: &[Change]) {
+        let bytes: usize = children.iter().flat_map(|child| &child.row).map(Datum::heap_bytes).sum();
+        if bytes > 0 {
+            self.batch_rows = (children.len() * BATCH_BYTES / bytes).clamp(1, ROWS_AT_ONCE);
+        }
     }
 
     /// Like `next`, but locks the children and returns their latest versions. At REPEATABLE READ and above, fails with
@@ -160,7 +177,9 @@ impl ChildScan<'_> {
             (false, false) => self.next().await?.map(|rows| rows.into_iter().map(|row| row.old_key).collect()),
         };
         let Some(keys) = keys else { return Ok(None) };
-        self.lock(keys, locking, mode).await.map(Some)
+        let children = self.lock(keys, locking, mode).await?;
+        self.size_next_batch(&children);
+        Ok(Some(children))
     }
 
     /// Locks rows, and returns the latest versions of those that are still children.
@@ -182,6 +201,8 @@ impl ChildScan<'_> {
 
     /// Returns any one child. If another transaction is about to remove a child, waits for that transaction.
     pub async fn any(mut self, locking: &RowLocking) -> SqlResult<Option<Vec<Datum>>> {
+        // FOR KEY SHARE lets others replace a row's long values, so the locked version may lose its chunks.
+        self.is_for_write = false;
         let lock = locking.request(RowLockMode::KeyShare, OnLocked::Wait);
         while let Some(children) = self.next().await? {
             for Change { old_key, row, .. } in children {
@@ -270,6 +291,7 @@ impl ConstraintEnforcer<'_> {
             lookup_keys,
             is_exact: comparison.is_index_exact() && (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
+            is_for_write: true,
             filter: None,
             pairs: VecDeque::new(),
             batch_rows: FIRST_ROWS,
