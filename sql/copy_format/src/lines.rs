@@ -320,13 +320,15 @@ mod tests {
 
     #[test]
     fn a_line_is_bounded() {
-        let mut lines = Lines::default();
-        let chunk = Bytes::from(vec![b'x'; 1 << 20]);
-        let refused = (0..64).find_map(|_| {
-            lines.feed(chunk.clone());
-            lines.next_line().err()
-        });
-        assert_eq!(refused.unwrap().sqlstate.0, "54000");
+        // Zeroed pages take no memory until they are written.
+        let mut partial_line = BytesMut::zeroed(crate::MAX_LINE_BYTES);
+        partial_line.truncate(crate::MAX_LINE_BYTES - 1);
+        let mut lines = Lines { partial_line, ..Lines::default() };
+
+        lines.feed(Bytes::from_static(b"x"));
+        assert!(lines.next_line().unwrap().is_none());
+        lines.feed(Bytes::from_static(b"x"));
+        assert_eq!(lines.next_line().unwrap_err().sqlstate.0, "54000");
     }
 
     proptest! {
