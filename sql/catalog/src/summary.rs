@@ -14,6 +14,8 @@ use crate::{
     snapshot::directory::DirectoryKey,
 };
 
+const STATEMENT_STATISTICS_EXTENSION: &str = "pg_stat_statements";
+
 /// Something that a database may have, and that a background service looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -27,7 +29,7 @@ pub enum Feature {
     Cron,
 }
 
-/// The summary of one database. A database without any [`Feature`] has no record.
+/// The summary of one database. A database whose summary is empty has no record.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Summary {
     /// The catalog version that last changed a table with a TTL; 0 if there is no such table.
@@ -39,6 +41,8 @@ pub(crate) struct Summary {
     pub placement: Vec<PlacedTables>,
     #[prost(bool, tag = "4")]
     has_cron: bool,
+    #[prost(bool, tag = "5")]
+    has_statement_statistics: bool,
 }
 
 /// The tables of a database that have the same placement parameters, their own or inherited ones.
@@ -54,6 +58,8 @@ pub(crate) struct PlacedTables {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Summaries {
     by_database: SharedMap<u32, Arc<Summary>>,
+    /// The number of databases with `pg_stat_statements`, for which every statement asks.
+    statement_statistics_count: usize,
     /// By role and database.
     mention_counts: SharedMap<(u32, u32), u64>,
     databases_by_role: SharedMultimap<u32, u32>,
@@ -74,10 +80,17 @@ impl Summaries {
     }
 
     pub(crate) fn put(&mut self, database: u32, summary: Option<Arc<Summary>>) {
-        match summary {
+        if summary.as_ref().is_some_and(|summary| summary.has_statement_statistics) {
+            self.statement_statistics_count += 1;
+        }
+
+        let old_summary = match summary {
             Some(summary) => self.by_database.insert(database, summary),
             None => self.by_database.remove(&database),
         };
+        if old_summary.is_some_and(|summary| summary.has_statement_statistics) {
+            self.statement_statistics_count -= 1;
+        }
     }
 
     pub(crate) fn put_mention_count(&mut self, role: u32, database: u32, count: u64) {
@@ -114,6 +127,7 @@ impl Summary {
         }
         summary.has_subscriptions = new.subscriptions().next().is_some();
         summary.has_cron = new.extension(pg::extensions::pg_cron::NAME).is_some();
+        summary.has_statement_statistics = new.extension(STATEMENT_STATISTICS_EXTENSION).is_some();
         Some(summary).filter(|summary| *summary != Summary::default())
     }
 
@@ -132,6 +146,11 @@ impl CatalogSnapshot {
     pub fn databases_with(&self, feature: Feature) -> impl Iterator<Item = &Database> {
         let summaries = self.cluster.summaries.by_database.iter();
         summaries.filter(move |(_, summary)| summary.has(feature)).filter_map(|(id, _)| self.database_by_id(*id))
+    }
+
+    /// Returns true if any database has the extension `pg_stat_statements`, so that the statements of all are counted.
+    pub fn counts_statements(&self) -> bool {
+        self.cluster.summaries.statement_statistics_count > 0
     }
 
     /// Returns true if a database has a feature.

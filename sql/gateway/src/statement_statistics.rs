@@ -6,15 +6,12 @@
 
 use std::{collections::BTreeMap, hash::Hash, num::NonZeroUsize, time::Duration};
 
-use catalog::{CatalogSnapshot, error::SqlResult};
+use catalog::error::SqlResult;
 use lru::LruCache;
 use parking_lot::Mutex;
-use pg::ObjectKind;
 use proto::wire::{StatementStatus, StatementsRequest, gateway_request::Body};
 use syntax::normalise;
 
-/// Statement statistics are collected only while some database has this extension.
-const EXTENSION: &str = "pg_stat_statements";
 /// Maximum number of statements that a gateway keeps statistics for; the least recently run is evicted. The limit keeps
 /// all statistics, with their statement texts, within one RPC message.
 const MAX_STATEMENTS: NonZeroUsize = NonZeroUsize::new(2000).expect("not zero");
@@ -92,16 +89,6 @@ impl Default for Statements {
             retries: Default::default(),
         }
     }
-}
-
-/// Returns whether any database has the extension `pg_stat_statements`.
-pub fn are_counted(all: &CatalogSnapshot) -> bool {
-    // Every statement asks, and hashing the name costs more than this test.
-    if all.of_kind(ObjectKind::Extension).next().is_none() {
-        return false;
-    }
-    let mut extensions = all.candidates(EXTENSION).filter_map(|id| all.object(id));
-    extensions.any(|object| object.kind == ObjectKind::Extension && object.name == EXTENSION)
 }
 
 impl Statements {

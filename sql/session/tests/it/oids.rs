@@ -25,7 +25,7 @@ const OBJECTS: &str = "
     ALTER TYPE mood ADD VALUE 'calm'";
 
 const ALL_OIDS: &str = "
-    SELECT oid FROM (
+    SELECT oid::text FROM (
         SELECT oid FROM pg_class UNION ALL SELECT oid FROM pg_type UNION ALL SELECT oid FROM pg_constraint
         UNION ALL SELECT oid FROM pg_attrdef UNION ALL SELECT oid FROM pg_trigger UNION ALL SELECT oid FROM pg_policy
         UNION ALL SELECT oid FROM pg_enum UNION ALL SELECT oid FROM pg_rewrite UNION ALL SELECT oid FROM pg_proc
@@ -98,7 +98,7 @@ async fn objects_and_databases_work_at_any_age() {
         run(&mut session, &format!("CREATE SCHEMA s{age}; SET search_path = s{age}")).await;
         run(&mut session, OBJECTS).await;
         run(&mut session, "INSERT INTO orders (feeling) VALUES ('calm')").await;
-        assert_eq!(run(&mut session, "SELECT sum(id), min(state) FROM orders").await, ["1", "new"]);
+        assert_eq!(run(&mut session, "SELECT sum(id)::text, min(state) FROM orders").await, ["1", "new"]);
 
         run(&mut session, &format!("CREATE DATABASE ann{age} OWNER ann")).await;
         run(&mut session, &format!("CREATE DATABASE bob{age} OWNER bob")).await;

@@ -35,7 +35,7 @@ impl Observation {
     /// Returns the changes since the start, as `t +1,a` for an insert, `t -1,a` for a delete and both for an update.
     pub async fn changes(mut self) -> Vec<String> {
         let tables = self.catalog.tables().map(|table| table.rows());
-        let mut ranges = Vec::from_iter(tables.chain([decoding_notes::range(0)]));
+        let mut ranges = Vec::from_iter(tables.chain([decoding_notes::range(catalog::database::FIRST)]));
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         let until = self.client.timestamp().await.expect("a timestamp");
         let mut scan = self.client.changes(kv::FeedOptions { ranges, since: self.since, until, old_values: true });
@@ -66,7 +66,7 @@ impl Observation {
             Event::Truncate(truncation) => return Some(format!("truncate {}", truncation.tables.len())),
             Event::Message(message) => return Some(format!("message {}", message.prefix)),
             Event::Definitions(definitions) => {
-                definitions.apply(&mut self.catalog);
+                definitions.apply(Arc::make_mut(&mut self.catalog));
                 return None;
             }
         };
@@ -165,12 +165,12 @@ async fn a_row_with_a_full_history_keeps_every_change() {
         run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, v text) / CREATE PUBLICATION p FOR TABLE t")
             .await;
         let observation = Observation::begin(&local, &node).await;
-        run(&mut session, "BEGIN / INSERT INTO t VALUES (1, 0, repeat('x', 100000))").await;
-        run(&mut session, "DO $$ BEGIN FOR i IN 1..20 LOOP UPDATE t SET n = i WHERE id = 1; END LOOP; END $$").await;
-        run(&mut session, "SAVEPOINT s / DELETE FROM t / ROLLBACK TO s / UPDATE t SET n = 21 WHERE id = 1").await;
+        run(&mut session, "BEGIN / INSERT INTO t VALUES (1, 0, repeat('x', 8000))").await;
+        run(&mut session, "DO $$ BEGIN FOR i IN 1..60 LOOP UPDATE t SET n = i WHERE id = 1; END LOOP; END $$").await;
+        run(&mut session, "SAVEPOINT s / DELETE FROM t / ROLLBACK TO s / UPDATE t SET n = 61 WHERE id = 1").await;
         run(&mut session, "UPDATE t SET id = 2 / UPDATE t SET id = 1 / DELETE FROM t / COMMIT").await;
-        let updates = String::from_iter((0..21).map(|n| format!("t -1,{n}, +1,{},; ", n + 1)));
-        let expected = format!("t +1,0,; {updates}t -1,21, +2,21,; t -2,21, +1,21,; t -1,21,");
+        let updates = String::from_iter((0..61).map(|n| format!("t -1,{n}, +1,{},; ", n + 1)));
+        let expected = format!("t +1,0,; {updates}t -1,61, +2,61,; t -2,61, +1,61,; t -1,61,");
         assert_eq!(observation.changes().await.join("; ").replace('x', ""), expected);
     }
 }

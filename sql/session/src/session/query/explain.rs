@@ -10,7 +10,7 @@ use catalog::{
 };
 use executor::{Executor, execution::Demand, plan_cache::CachedQuery};
 use futures::future::BoxFuture;
-use gateway::{Gateway, statement_statistics};
+use gateway::Gateway;
 use kv::{RoundTrips, critical_path::PathMark};
 use pg::Value;
 use planner::{
@@ -265,7 +265,7 @@ impl Session {
     fn shows_query_id(&self) -> bool {
         match self.settings.show(COMPUTE_QUERY_ID_SETTING) {
             Ok("auto") => {
-                statement_statistics::are_counted(&self.catalog.current())
+                self.catalog.current().counts_statements()
                     || self.settings.show(ADVICE_STASH_NAME_SETTING).is_ok_and(|name| !name.is_empty())
             }
             value => matches!(value, Ok("on")),

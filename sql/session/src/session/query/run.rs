@@ -14,7 +14,7 @@ use catalog::{
     types::Datum,
 };
 use futures::future::BoxFuture;
-use gateway::{statement_statistics, thread};
+use gateway::thread;
 use pg::control::ControlStatement;
 use table::{
     counters::Counter,
@@ -103,7 +103,7 @@ impl Session {
             self.transaction.check_not_failed()?;
         }
 
-        let is_counted = !self.backend.is_internal() && statement_statistics::are_counted(&self.catalog.current());
+        let is_counted = !self.backend.is_internal() && self.catalog.current().counts_statements();
         portal.counted_run = is_counted
             .then(|| StatementStatsRecorder::new(Arc::clone(&portal.prepared), self.gateway.config().clock.now()));
 

@@ -5,7 +5,7 @@ pub mod random;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{error::SqlResult, types::Datum};
+use catalog::{error::SqlResult, store::ids::InitialCounters, types::Datum};
 use columnar::{Engine, Limits, RowScan};
 use gateway::{
     Gateway,
@@ -31,7 +31,8 @@ pub fn flushing() -> kv::local::LocalKv {
 
 /// Like `local`, with the given client settings.
 pub fn local_with(config: kv::ClientConfig) -> kv::local::LocalKv {
-    let borders: Vec<Bytes> = [100, 101, 102].map(|id| proto::keyspace::table_prefix(1, id)).into();
+    let first_id = InitialCounters::OLD.storage_id;
+    let borders: Vec<Bytes> = [0, 1, 2].map(|n| proto::keyspace::table_prefix(1, first_id + n)).into();
     kv::local::LocalKv::start_with(&borders, Some(Arc::new(RowScan::default())), config)
 }
 
@@ -55,7 +56,7 @@ pub fn config(local: &kv::local::LocalKv) -> GatewayConfig {
         columnar: Some(Arc::new(Engine::new(Limits::default()))),
         spill: Default::default(),
         background: None,
-        initial_counters: catalog::store::ids::InitialCounters::OLD,
+        initial_counters: InitialCounters::OLD,
     }
 }
 
