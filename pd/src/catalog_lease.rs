@@ -151,12 +151,13 @@ impl CatalogLeases {
     /// empty, no transaction can commit under an older version. The list includes the placeholder id 0 while leases
     /// granted by an earlier PD may still be valid.
     ///
-    /// `at` must be a timestamp that PD has issued, so that all later timestamps are above it.
-    pub fn waiting_for(&self, version: u64, at: Timestamp) -> Vec<u64> {
+    /// `at` must be a timestamp that PD has issued, so that all later timestamps are above it. The leases that have
+    /// ended by then are removed, because a renewal that drew an earlier timestamp could otherwise still extend one.
+    pub fn waiting_for(&mut self, version: u64, at: Timestamp) -> Vec<u64> {
+        self.leases.retain(|_, lease| lease.expires_at > at);
+
         let inherited = (self.inherited_until > at).then_some(0);
-        let behind = |(&gateway, lease): (&u64, &Lease)| {
-            (lease.expires_at > at && lease.acknowledged < version).then_some(gateway)
-        };
+        let behind = |(&gateway, lease): (&u64, &Lease)| (lease.acknowledged < version).then_some(gateway);
         inherited.into_iter().chain(self.leases.iter().filter_map(behind)).collect()
     }
 

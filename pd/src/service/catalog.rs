@@ -102,7 +102,7 @@ impl Service {
     /// expired by both measures: PD's timestamps, and elapsed monotonic time.
     pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, RequestError> {
         let at = self.allocate(now, 1).await?;
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         let mut gateway_ids = state.catalog.waiting_for(u64::MAX, at);
         let others = state.gateways.alive(now.monotonic_ms).into_iter();
         gateway_ids.extend(others.filter(|gateway| *gateway != 0 || state.catalog.is_inherited()));
