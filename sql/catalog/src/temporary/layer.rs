@@ -6,6 +6,9 @@
 //! DROP and RENAME on other nodes must find their dependents. So a temporary object is *published* like a permanent one
 //! once it names a published object or is named by one, and it stays so. The same holds if its owner or privileges name
 //! another role than the one that has logged in.
+//!
+//! No other session knows the oids of local objects. So after a whole cycle of the oid counter, a new object may get one
+//! of them. The layer then no longer fits its database, and the session must end.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +16,17 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use pg::{ObjectKind, catalog::MemoryCatalog, oids::is_user_defined};
+use pg::{
+    ObjectKind,
+    catalog::MemoryCatalog,
+    oids::{is_reserved, is_user_defined},
+};
 
 use super::is_temporary_storage;
 use crate::{
     CatalogSnapshot, Object, Sequence, Table,
     changes::CatalogChanges,
+    error::{SqlError, SqlResult, SqlState},
     role::protection::{Protection, ProtectionChange, ProtectionKey},
     snapshot::schemas::INITIAL_SCHEMA_ID,
 };
@@ -49,6 +57,18 @@ impl LocalObject {
 
         let protection = catalog.protections().get(&protection_key(catalog, id)).cloned();
         Some(LocalObject { descriptor, protection })
+    }
+
+    /// Returns true if anything in `base` has an oid of this object or of its parts.
+    fn collides_with(&self, base: &CatalogSnapshot) -> bool {
+        let is_taken = |oid: u32| !is_reserved(oid) && base.owner_of(oid).is_some();
+        let mut policies = self.protection.iter().flat_map(|protection| &protection.policies);
+        let has_taken_oid = match &self.descriptor {
+            Descriptor::Table(table) => table.oids().any(is_taken),
+            Descriptor::Sequence(sequence) => is_taken(sequence.id),
+            Descriptor::Object(object) => object.oids().any(is_taken),
+        };
+        has_taken_oid || policies.any(|policy| is_taken(policy.id))
     }
 
     fn put_into(&self, catalog: &mut CatalogSnapshot, id: u32) {
@@ -86,8 +106,16 @@ fn protection_key(catalog: &CatalogSnapshot, id: u32) -> ProtectionKey {
 #[derive(Default)]
 pub struct TemporaryLayer {
     objects: BTreeMap<u32, LocalObject>,
-    /// The last snapshot of the database that was asked for, and that snapshot with the layer.
-    cached_catalogs: Mutex<Option<(Arc<CatalogSnapshot>, Arc<CatalogSnapshot>)>>,
+    /// The result for the last snapshot of the database that was asked for.
+    cached_overlay: Mutex<Option<Overlay>>,
+}
+
+/// A snapshot of a database with the layer over it.
+struct Overlay {
+    base: Arc<CatalogSnapshot>,
+    layered: Arc<CatalogSnapshot>,
+    /// Whether `layered` lacks a local object, because `base` has one of its oids.
+    has_collision: bool,
 }
 
 /// What a transaction changes in its session's [`TemporaryLayer`].
@@ -118,26 +146,39 @@ impl TemporaryLayer {
     /// Returns `base`, a committed snapshot of the session's database, with the local objects.
     #[inline]
     pub fn over(&self, base: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        if self.objects.is_empty() { base } else { self.layered(base) }
+        if self.objects.is_empty() { base } else { self.with_overlay(base, |overlay| Arc::clone(&overlay.layered)) }
     }
 
-    fn layered(&self, base: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let mut cached_catalogs = self.cached_catalogs.lock();
-        if let Some((cached_base, layered)) = &*cached_catalogs
-            && Arc::ptr_eq(cached_base, &base)
-        {
-            return Arc::clone(layered);
+    /// Fails with a fatal 54000 if the newest snapshot of the session's database, which `base` returns, has an oid of
+    /// a local object.
+    #[inline]
+    pub fn check_oids(&self, base: impl FnOnce() -> Arc<CatalogSnapshot>) -> SqlResult<()> {
+        if self.objects.is_empty() || !self.with_overlay(base(), |overlay| overlay.has_collision) {
+            return Ok(());
         }
 
-        // After a commit with an unknown outcome, the layer may still have an object that was published.
+        let message = "terminating connection because the oid of one of its temporary objects was used again";
+        let detail = "The object is older than a whole cycle of the oid counter.";
+        Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_detail(detail).fatal())
+    }
+
+    fn with_overlay<T>(&self, base: Arc<CatalogSnapshot>, read: impl FnOnce(&Overlay) -> T) -> T {
+        let mut cached_overlay = self.cached_overlay.lock();
+        if let Some(overlay) = cached_overlay.as_ref().filter(|overlay| Arc::ptr_eq(&overlay.base, &base)) {
+            return read(overlay);
+        }
+
         let mut catalog = CatalogSnapshot::clone(&base);
-        for (id, object) in self.objects.iter().filter(|(id, _)| !base.has(**id)) {
-            object.put_into(&mut catalog, *id);
+        let mut has_collision = false;
+        for (id, object) in &self.objects {
+            if object.collides_with(&base) {
+                has_collision = true;
+            } else {
+                object.put_into(&mut catalog, *id);
+            }
         }
 
-        let layered = with_new_layer_version(catalog);
-        *cached_catalogs = Some((base, Arc::clone(&layered)));
-        layered
+        read(cached_overlay.insert(Overlay { base, layered: with_new_layer_version(catalog), has_collision }))
     }
 
     /// Takes the changes of local objects out of a transaction's `changes`, and adds the objects that must be published
@@ -203,8 +244,12 @@ impl TemporaryLayer {
             return;
         }
 
+        // A base with a collision may already have the objects that this commit publishes.
+        let cached_overlay = self.cached_overlay.get_mut();
+        cached_overlay.take_if(|overlay| overlay.has_collision);
+
         // The cached snapshot follows, so that a commit costs its own size and not that of the layer.
-        if let Some((_, layered)) = self.cached_catalogs.get_mut() {
+        if let Some(Overlay { layered, .. }) = cached_overlay {
             let mut catalog = CatalogSnapshot::clone(layered);
             for &id in &changes.removed_ids {
                 catalog.remove(id);
@@ -223,7 +268,7 @@ impl TemporaryLayer {
         }
         self.objects.extend(changes.put);
         if self.objects.is_empty() {
-            *self.cached_catalogs.get_mut() = None;
+            *self.cached_overlay.get_mut() = None;
         }
     }
 }

@@ -394,6 +394,11 @@ impl Session {
             self.portals.clear();
             self.rollback();
 
+            // A DROP could reach the permanent object that shares an oid. The local objects need none.
+            if self.check_temporary_oids().is_err() {
+                self.name_resolution.temporary_layer = Default::default();
+            }
+
             // The cleanup has a time limit of its own, instead of the client's timeouts.
             self.backend.cancel.begin_closing();
             self.settings.parsed.lock_timeout = None;

@@ -1,7 +1,10 @@
 //! Checks that an old cluster is like a new one: oids wrap, skip those in use, and never tie two objects together. The
 //! tests move the stored counter, in place of creating billions of objects.
 
-use catalog::store::{self, NEXT_ID};
+use catalog::{
+    error::{Severity, SqlState},
+    store::{self, NEXT_ID},
+};
 use kv::local::LocalKv;
 use session::LocalSession;
 
@@ -137,6 +140,25 @@ async fn a_transaction_does_not_draw_the_oids_that_it_has_freed() {
     set_counter(&local, &mut session, 2 * CYCLE + 50_000).await;
     run(&mut session, "DROP TABLE t; CREATE TABLE t (b text)").await;
     assert_ne!(run(&mut session, table_oid).await, dropped_oid);
+}
+
+#[tokio::test]
+async fn a_session_ends_when_the_oid_of_its_temporary_table_is_used_again() {
+    let local = local();
+    let node = node(&local).await;
+    let mut owner = connect(&node);
+    let mut other = connect(&node);
+    run(&mut owner, "CREATE TEMP TABLE first (a int)").await;
+    set_counter(&local, &mut other, CYCLE + 50_000).await;
+    run(&mut owner, "CREATE TEMP TABLE t (a int)").await;
+
+    set_counter(&local, &mut other, 2 * CYCLE + 50_000).await;
+    run(&mut other, "CREATE TABLE t (a text); INSERT INTO t VALUES ('permanent')").await;
+    let error = rows(&mut owner, "DELETE FROM t").await.expect_err("the temporary table is hidden");
+    assert_eq!((error.sqlstate, error.severity), (SqlState::PROGRAM_LIMIT_EXCEEDED, Severity::Fatal));
+
+    owner.close().await;
+    assert_eq!(run(&mut other, "TABLE t").await, ["permanent"]);
 }
 
 #[tokio::test]

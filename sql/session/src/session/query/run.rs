@@ -82,6 +82,7 @@ impl Session {
 
         self.statement_deadline =
             self.settings.parsed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
+        self.check_temporary_oids()?;
         self.backend.advisory.check()
     }
 

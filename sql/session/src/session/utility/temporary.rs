@@ -21,6 +21,12 @@ use super::command::SchemaStatement;
 use crate::session::{Session, node::SqlNode};
 
 impl Session {
+    /// Fails with a fatal 54000 if another object has got the oid of one that only this session knows.
+    #[inline]
+    pub(crate) fn check_temporary_oids(&self) -> SqlResult<()> {
+        self.name_resolution.temporary_layer.check_oids(|| self.catalog.of(self.backend.database.id))
+    }
+
     /// Takes out of a committing transaction's schema changes those that only this session needs to know.
     pub(crate) fn take_temporary_changes(&self, txn: &kv::Txn, pending: &mut PendingDdl) -> Option<Box<LayerChanges>> {
         if !self.name_resolution.has_temporary {
@@ -56,6 +62,9 @@ impl Session {
 
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
     pub(crate) async fn run_on_commit_actions(&mut self) -> SqlResult<()> {
+        // A commit must not take the changes of a new permanent object for those of a local one.
+        self.check_temporary_oids()?;
+
         let catalog = self.snapshot();
         let schema = self.view().temporary_schema();
         let tables = |action| {
