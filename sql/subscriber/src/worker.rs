@@ -3,7 +3,7 @@
 //! A commit costs a round of Raft, so the remote transactions that have arrived share a local one. If that fails, they
 //! are halved until the failing one is found, and all before it are committed.
 
-use std::{collections::BTreeMap, ops::Range, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
@@ -249,6 +249,11 @@ impl Worker {
         let mut rest = transactions;
         while !rest.is_empty() {
             thread::enter().await?;
+
+            // After a large schema change, the session's snapshot lacks the new tables and columns until they are read.
+            let gateway = Arc::clone(self.session.gateway());
+            let database = self.session.backend().database.id;
+            gateway.database_catalog(database).await?;
 
             let count = self.group_size(rest);
             let mut groups: Vec<Range<usize>> = Vec::from_iter(std::iter::once(0..count));
