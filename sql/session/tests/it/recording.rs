@@ -198,3 +198,16 @@ async fn no_change_violates_an_exclusion_constraint() {
     let swap = "MERGE INTO t USING (VALUES (1), (2)) AS s (id) ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = 4 - n";
     assert!(format!("{:?}", rows(&mut session, swap).await).contains("23P01"));
 }
+
+#[tokio::test]
+async fn a_recorded_table_that_is_dropped_again_cannot_be_prepared() {
+    let local = local();
+    let node = node(&local).await;
+    let mut session = connect(&node);
+    run(&mut session, "CREATE PUBLICATION p FOR ALL TABLES").await;
+
+    run(&mut session, "BEGIN / CREATE TABLE t (v text) / INSERT INTO t VALUES (repeat('x', 9000)) / DROP TABLE t")
+        .await;
+    let error = rows(&mut session, "PREPARE TRANSACTION 'dropped'").await.expect_err("its long value would be lost");
+    assert_eq!(error.sqlstate.0, "0A000");
+}

@@ -10,12 +10,13 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     store::prepared::{PreparedRecord, SERIALIZABLE_LOCK},
     table_locks::Mode,
+    temporary::storage::is_temporary_storage,
 };
 use gateway::prepared::PrepareError;
 use kv::Txn;
 use table::write::recorder::ChangeRecorder;
 
-use super::in_implicit_block;
+use super::{OpenTransaction, in_implicit_block};
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::record_origin_progress_in_txn, xid},
@@ -53,6 +54,13 @@ fn has_temporary_object(changes: &CatalogChanges) -> bool {
     changes.put.iter().chain(&changes.dropped).any(|table| table.is_temporary())
         || changes.put_sequences.iter().any(|sequence| sequence.schema.starts_with(TEMPORARY))
         || changes.put_objects.iter().any(|object| object.schema.starts_with(TEMPORARY))
+}
+
+/// Returns whether the transaction has created and dropped a table whose rows logical decoding may send. A decoder
+/// reads their long values from the table's storage after the commit, but PREPARE already schedules its deletion.
+fn discards_recorded_storage(open: &OpenTransaction) -> bool {
+    let mut storage_ids = open.pending.iter().flat_map(|pending| &pending.discarded);
+    open.txn.as_ref().and_then(ChangeRecorder::of).is_some() && storage_ids.any(|id| !is_temporary_storage(*id))
 }
 
 impl Session {
@@ -172,12 +180,14 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
 
+        let drops_recorded_table = discards_recorded_storage(self.ensure_open_transaction()?);
         let start_ts = self.ensure_open_transaction()?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
             (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
             (self.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared), "a cursor WITH HOLD"),
             (!notifications.is_empty() || !listens.is_empty(), "LISTEN, UNLISTEN or NOTIFY"),
             (changes_schema, "a schema change or TRUNCATE"),
+            (drops_recorded_table, "a dropped table in a database with a publication"),
             (self.backend.advisory.place() > 0, "a transaction-level advisory lock"),
         ];
         if let Some((_, obstacle)) = obstacles.into_iter().find(|(is_present, _)| *is_present) {
