@@ -95,6 +95,6 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
 
     let operators =
         with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
-    let tables = console.table_names.get(&gateway).await;
+    let tables = console.table_names.get(gateway).await;
     Ok((Snapshot::new(console.now_ms(), &status, regions, &tables), operators))
 }

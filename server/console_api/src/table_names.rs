@@ -36,16 +36,18 @@ impl TableNameCache {
         if let Ok(mut last_read) = Arc::clone(&self.last_read).try_lock_owned()
             && last_read.as_ref().is_none_or(|read| read.version != version && read.pause_end <= Instant::now())
         {
+            let spawn = Arc::clone(&gateway.config().spawn);
             let gateway = Arc::clone(gateway);
             let names = Arc::clone(&self.names);
-            let reading = tokio::spawn(async move {
+            spawn.spawn(Box::pin(async move {
                 let Ok(tables) = read_names(&gateway).await else { return };
                 let pause = PAUSE_PER_TABLE.mul_f64(tables.len() as f64);
                 *last_read = Some(Read { version, pause_end: Instant::now() + pause });
                 *names.lock() = Some(Arc::new(TableNames::new(tables.into_iter())));
-            });
-            // The read goes on after the timeout.
-            let _ = timeout(PATIENCE, reading).await;
+            }));
+
+            // The read releases the lock when it ends, and goes on after the timeout.
+            let _ = timeout(PATIENCE, self.last_read.lock()).await;
         }
         self.names.lock().clone().unwrap_or_else(|| Arc::new(TableNames::new(std::iter::empty())))
     }

@@ -55,11 +55,6 @@ pub struct CatalogChanges {
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
     pub ended_values: Vec<u64>,
-    /// The ids of the objects that are allowed to [share a name](CatalogSnapshot::namesakes) with a new object, such as
-    /// existing overloads of a function. Any other object of that name makes the commit fail.
-    pub namesakes: BTreeSet<u32>,
-    /// Versions of the table descriptors and object descriptors that the changes started from, by id.
-    pub expected: BTreeMap<u32, u64>,
     /// What the transaction saw when it made the changes.
     pub base: ChangeBase,
 }
@@ -68,6 +63,11 @@ pub struct CatalogChanges {
 /// conflicts.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeBase {
+    /// The ids of the objects that are allowed to [share a name](CatalogSnapshot::namesakes) with a new object, such as
+    /// existing overloads of a function. Any other object of that name makes the commit fail.
+    pub namesakes: BTreeSet<u32>,
+    /// Versions of the table descriptors and object descriptors that the changes started from, by id.
+    pub expected: BTreeMap<u32, u64>,
     /// The committed roles from which the new ones were derived. They are the base of a three-way merge.
     pub roles: Option<Arc<Roles>>,
     /// The committed descriptors from which those in `put` were derived, by id. They are the base of a three-way merge.
@@ -132,13 +132,13 @@ impl CatalogChanges {
     /// `newest`. What conflicts stays as it is; the transaction's commit then fails.
     pub fn rebase(&mut self, newest: &CatalogSnapshot) {
         for ours in &mut self.put {
-            let is_changed = |theirs: &&Table| self.expected.get(&ours.id) != Some(&theirs.version);
+            let is_changed = |theirs: &&Table| self.base.expected.get(&ours.id) != Some(&theirs.version);
             let Some(theirs) = newest.by_id(ours.id).filter(is_changed) else { continue };
             // A merge that has failed is not tried again: the transaction may go on to write rows, and would not add
             // them to the other side's indexes.
             let base = self.base.tables.remove(&ours.id);
             if let Some(merged) = base.and_then(|base| crate::descriptor::table_merge::merge(&base, ours, theirs)) {
-                self.expected.insert(ours.id, theirs.version);
+                self.base.expected.insert(ours.id, theirs.version);
                 self.base.tables.insert(ours.id, Arc::clone(theirs));
                 *ours = Arc::new(merged);
             }
@@ -177,7 +177,7 @@ impl CatalogChanges {
         let is_view = |object: &Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
         for object in &self.put_objects {
             let is_hidden = is_view(object) && is_twice(&(&object.schema, &object.name));
-            if is_hidden || merged.namesakes(object).any(|id| !self.namesakes.contains(&id)) {
+            if is_hidden || merged.namesakes(object).any(|id| !self.base.namesakes.contains(&id)) {
                 return Err(concurrent_change_error(&format!("an object named \"{}\"", object.name)));
             }
         }
@@ -247,7 +247,7 @@ impl CatalogChanges {
     fn check_versions(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
         let version =
             |id: u32| newest.by_id(id).map(|table| table.version).or(newest.object(id).map(|object| object.version));
-        if let Some((id, _)) = self.expected.iter().find(|(id, expected)| version(**id) != Some(**expected)) {
+        if let Some((id, _)) = self.base.expected.iter().find(|(id, expected)| version(**id) != Some(**expected)) {
             let is_table = self.put.iter().chain(&self.dropped).any(|table| table.id == *id);
             return Err(concurrent_change_error(if is_table { "the table" } else { "the object" }));
         }

@@ -2,6 +2,8 @@
 
 use pg::ObjectKind;
 
+pub use pg::oids::drawn_after;
+
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     descriptor::{PRIMARY_INDEX, parts::TablePart},
@@ -36,12 +38,6 @@ pub const DATABASE: u32 = 5;
 pub const TABLESPACE: u32 = 1663;
 /// pg_global, PostgreSQL's tablespace for shared catalogs.
 pub const GLOBAL_TABLESPACE: u32 = 1664;
-
-/// Returns how many oids after `base` the counter has yielded `oid`; negative if before. As a sort key, it orders oids by
-/// their age even where the counter has wrapped between them, provided that they are within 2³¹ of `base`.
-pub fn drawn_after(base: u32, oid: u32) -> i32 {
-    oid.wrapping_sub(base).cast_signed()
-}
 
 /// Returns the oid of a table's primary key index.
 pub fn primary_index(table: &TableDescriptor) -> u32 {

@@ -86,10 +86,8 @@ impl CatalogSnapshot {
 
     /// Returns true if the publication with this id includes all tables of the schema.
     pub fn lists_schema(&self, publication: u32, schema: &str) -> bool {
-        // The record of a listed schema lies in that schema, and has no name.
-        self.ids_named(schema, "").filter_map(|id| self.object(id)).any(|object| {
-            object.kind == ObjectKind::PublishedSchema && object.objects == [publication] && object.schema == schema
-        })
+        self.of_kind(ObjectKind::PublishedSchema)
+            .any(|object| object.objects == [publication] && object.schema == schema)
     }
 
     /// Returns the entry of a table in a publication that lists it by name.

@@ -1,7 +1,5 @@
 //! The cluster-wide name of a relation. An oid alone is unique only within its database.
 
-use crate::CatalogSnapshot;
-
 /// A relation or another object of one database, like PostgreSQL's `LockRelId`. Its oid may be used again after a drop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RelationId {
@@ -33,12 +31,5 @@ impl From<RelationId> for u64 {
 impl From<u64> for RelationId {
     fn from(packed: u64) -> Self {
         RelationId { database: (packed >> 32) as u32, oid: packed as u32 }
-    }
-}
-
-impl CatalogSnapshot {
-    /// Returns the cluster-wide name of this database's relation with `oid`.
-    pub fn relation_id(&self, oid: u32) -> RelationId {
-        RelationId { database: self.database_id(), oid }
     }
 }

@@ -174,7 +174,7 @@ impl PendingDdl {
     /// Takes back all changes of a table's descriptor. `committed` is the one that the transaction has first changed.
     pub(crate) fn revert(&mut self, committed: &Table) {
         self.changes.put.retain(|table| table.id != committed.id);
-        self.changes.expected.remove(&committed.id);
+        self.changes.base.expected.remove(&committed.id);
         self.changes.base.tables.remove(&committed.id);
         self.changes.protections.retain(|_, change| change.before != change.after);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(committed));
@@ -274,10 +274,10 @@ impl PendingDdl {
             match self.catalog.object(object.id) {
                 None => _ = self.created_ids.insert(object.id, ()),
                 Some(_) if self.has_created(object.id) => {}
-                Some(old) => _ = self.changes.expected.entry(old.id).or_insert(old.version),
+                Some(old) => _ = self.changes.base.expected.entry(old.id).or_insert(old.version),
             }
 
-            self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
+            self.changes.base.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
             self.require_new_references(&object);
             self.changes.put_objects.retain(|candidate| candidate.id != object.id);
             self.changes.put_objects.push(Arc::clone(&object));
@@ -292,7 +292,7 @@ impl PendingDdl {
 
         self.changes.put_objects.retain(|object| object.id != id);
         if !self.has_created(id) {
-            self.changes.expected.entry(id).or_insert(old.version);
+            self.changes.base.expected.entry(id).or_insert(old.version);
             self.changes.dropped_objects.push(id);
         }
     }
@@ -343,7 +343,7 @@ impl PendingDdl {
     fn record_base_descriptor(&mut self, table: u32) {
         if !self.has_created(table)
             && let Some(descriptor) = self.catalog.by_id(table)
-            && let Entry::Vacant(expected) = self.changes.expected.entry(table)
+            && let Entry::Vacant(expected) = self.changes.base.expected.entry(table)
         {
             expected.insert(descriptor.version);
             self.changes.base.tables.insert(table, Arc::clone(descriptor));

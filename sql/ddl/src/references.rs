@@ -27,7 +27,7 @@ impl PendingDdl {
 
         for id in required_ids {
             let holder = self.catalog.table_with(id).map_or(id, |table| table.id);
-            let is_own = self.changes.expected.contains_key(&holder)
+            let is_own = self.changes.base.expected.contains_key(&holder)
                 || self.has_created(holder)
                 || self.has_created(id)
                 || self.changes.put_sequences.iter().any(|sequence| sequence.id == id);

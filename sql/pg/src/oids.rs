@@ -99,3 +99,9 @@ pub fn is_provisional(oid: u32) -> bool {
 pub fn is_system(oid: u32) -> bool {
     (1..FIRST_USER).contains(&oid)
 }
+
+/// Returns how many oids after `base` the counter has yielded `oid`; negative if before. As a sort key, it orders oids by
+/// their age even where the counter has wrapped between them, provided that they are within 2³¹ of `base`.
+pub fn drawn_after(base: u32, oid: u32) -> i32 {
+    oid.wrapping_sub(base).cast_signed()
+}

@@ -20,10 +20,10 @@ use kv::{FeedOptions, Txn};
 use proto::{KeyRange, Timestamp};
 
 use crate::codec::{
+    key::prefix_end,
     row::{self, Fields, Payload, RawField, StoredValue},
     toast::{CHUNK_BYTES, Pointer, unpack_chunk},
 };
-use crate::read::bounds::prefix_end;
 
 pub use crate::codec::row::has_pointers;
 

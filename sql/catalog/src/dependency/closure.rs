@@ -2,7 +2,10 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use pg::{DependencyKind, catalog::PG_CONSTRAINT};
+use pg::{
+    DependencyKind,
+    catalog::{PG_CONSTRAINT, PG_POLICY},
+};
 
 use super::Graph;
 use crate::{
@@ -109,7 +112,9 @@ impl<'a> DropClosure<'a> {
         let mut dependents = self.graph.dependents(address);
         // Visit the newest dependent first. A table's constraints count as newer than its defaults.
         let order = |dependent: Address| {
-            let id = self.graph.catalog.id_for_reference(dependent.oid).unwrap_or(dependent.oid);
+            // A policy is stored with its table, but is as old as its own oid.
+            let holder = self.graph.catalog.id_for_reference(dependent.oid).filter(|_| dependent.class != PG_POLICY);
+            let id = holder.unwrap_or(dependent.oid);
             let [descriptor, part] = [id, dependent.oid].map(|oid| drawn_after(address.oid, oid));
             (Reverse((descriptor, dependent.class == PG_CONSTRAINT, part)), dependent.column)
         };

@@ -5,7 +5,7 @@ use super::{
     PRIMARY_INDEX, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
 };
-use crate::oids::drawn_after;
+use pg::oids::drawn_after;
 
 /// An index of a partition, and the index of the partitioned table to which it is attached. The id of a primary key's
 /// index is [`PRIMARY_INDEX`].

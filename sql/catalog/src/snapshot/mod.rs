@@ -2,6 +2,7 @@
 //! that all databases share: roles, databases and their privileges. Pure logic, without I/O.
 
 pub(crate) mod callees;
+mod databases;
 pub mod directory;
 mod extension;
 mod invalidation;
@@ -13,6 +14,7 @@ pub mod partition_constraint;
 pub mod placement;
 pub mod schemas;
 pub(crate) mod slots;
+pub mod summary;
 mod timeline;
 pub(crate) mod usage;
 
@@ -21,13 +23,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use pg::{ObjectKind, Operation, authority::RoleNames};
 
 use self::{
+    databases::Databases,
     directory::{Directory, DirectoryKey},
     kind_generations::KindGenerations,
     slots::DefinitionCache,
+    summary::{Summaries, Summary},
     timeline::SchemaTimeline,
 };
 use crate::{
-    database::{Database, Databases, FIRST},
+    database::{Database, FIRST},
     descriptor::{
         Table, TableDescriptor,
         callable::ReferencedRoutines,
@@ -44,7 +48,6 @@ use crate::{
     sequence::Sequence,
     shared_map::SharedMap,
     snapshot::callees::is_callable,
-    summary::{Summaries, Summary},
     table_locks::{Mode, Modes},
 };
 

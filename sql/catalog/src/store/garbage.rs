@@ -19,8 +19,8 @@ use proto::{
 use crate::{
     changes::CatalogChanges,
     error::SqlResult,
+    store::temporary_storage as storage,
     store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, number, storage_key},
-    temporary::storage,
 };
 
 /// A range of keys that is no longer used.
@@ -30,7 +30,7 @@ pub enum Garbage {
     Storage(u64),
     /// The entries of a dropped index of a table that still exists: storage id, index id.
     Index(u64, u32),
-    /// A whole [block of temporary storage](crate::temporary::storage), by its first storage id.
+    /// A whole [block of temporary storage](crate::store::temporary_storage), by its first storage id.
     TemporaryBlock(u64),
     /// The temporary storage ids from the first up to, but without, the second. Their note is that of their block.
     TemporaryIds(u64, u64),

@@ -43,6 +43,7 @@ pub mod prepared;
 pub mod sequence;
 pub(crate) mod session_ref;
 pub mod storage_ids;
+pub mod temporary_storage;
 mod writing;
 
 use bytes::{BufMut, Bytes, BytesMut};

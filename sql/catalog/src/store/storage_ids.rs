@@ -8,7 +8,7 @@ use std::ops::Range;
 use kv::{Client, Txn};
 use parking_lot::Mutex;
 
-use super::{COUNTER_ATTEMPTS, NEXT_STORAGE_ID, commit, corrupt, counter, next_id, set_counter};
+use super::{COUNTER_ATTEMPTS, NEXT_STORAGE_ID, commit, corrupt, counter, next_id, set_counter, temporary_storage};
 use crate::error::{SqlError, SqlResult, SqlState};
 
 /// A gateway reserves one id in advance for every `AHEAD_DIVISOR` ids that it has used. So the first tables of a new
@@ -59,8 +59,7 @@ async fn allocate(client: &Client, count: u64) -> SqlResult<u64> {
         let txn = client.begin().await?;
         next_id(&txn).await?;
         let first = next(&txn).await?;
-        let Some(end) = first.checked_add(count).filter(|end| *end <= crate::temporary::storage::FIRST_STORAGE_ID)
-        else {
+        let Some(end) = first.checked_add(count).filter(|end| *end <= temporary_storage::FIRST_STORAGE_ID) else {
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the cluster's storage ids are used up"));
         };
 

@@ -20,9 +20,9 @@ use crate::{
     object::{self, ObjectDescriptor},
     role::protection::SHARED,
     snapshot::Record,
+    store::temporary_storage::is_temporary_storage,
     summary::Summary,
     table_locks::{self, SessionId, record::holders_key},
-    temporary::is_temporary_storage,
 };
 
 /// Writes the catalog `changes` in `txn`, and returns the new catalog version. Other catalog changes wait until `txn`
@@ -187,7 +187,8 @@ impl CatalogCommit {
             self.writes.insert(storage_key(STORAGE_OWNERS, table.storage_id), Some(owner));
         }
 
-        self.set_summary(database, Summary::after(old, new, changes, self.old.version + 1));
+        let changed_table_ids = Vec::from_iter(changes.put.iter().chain(&changes.dropped).map(|table| table.id));
+        self.set_summary(database, Summary::after(old, new, &changed_table_ids, self.old.version + 1));
         self.count_role_mentions(old, new, changes);
         records
     }

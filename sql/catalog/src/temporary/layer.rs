@@ -86,7 +86,7 @@ impl LocalObject {
             Descriptor::Table(table) => changes.put.push(table),
             Descriptor::Sequence(sequence) => changes.put_sequences.push(sequence),
             Descriptor::Object(object) => {
-                changes.namesakes.extend(catalog.namesakes(&object).chain([id]));
+                changes.base.namesakes.extend(catalog.namesakes(&object).chain([id]));
                 changes.put_objects.push(object);
             }
         }
@@ -220,7 +220,7 @@ impl TemporaryLayer {
 
     /// Returns the ids of the temporary tables, sequences and objects that a transaction has created.
     fn new_temporary_ids(&self, changes: &CatalogChanges, schema: &str) -> BTreeSet<u32> {
-        let is_new = |id: &u32| !changes.expected.contains_key(id);
+        let is_new = |id: &u32| !changes.base.expected.contains_key(id);
         let mut ids = BTreeSet::new();
         ids.extend(changes.put.iter().filter(|table| table.schema == schema).map(|table| table.id).filter(is_new));
 
@@ -314,7 +314,7 @@ fn take_changed_ids(
         dropped_oids.contains(&oid) || old_oids.contains(&oid) || is_local(catalog.owner_of(oid).unwrap_or(oid))
     });
     changes.base.tables.retain(|id, _| !is_local(*id));
-    changes.expected.retain(|id, _| !is_local(*id));
+    changes.base.expected.retain(|id, _| !is_local(*id));
 
     let mut ids = BTreeSet::new();
     ids.extend(changes.put.extract_if(.., |table| is_local(table.id)).map(|table| table.id));

@@ -10,14 +10,13 @@
 //! with the first member.
 
 pub mod layer;
-pub mod storage;
 
 use pg::{
     ObjectKind,
     oids::{NEW_TEMPORARY_SCHEMA, NEW_TEMPORARY_TOAST_SCHEMA},
 };
 
-pub use self::storage::{is_temporary_storage, rows};
+pub use crate::store::temporary_storage::{self as storage, is_temporary_storage, rows};
 use crate::{CatalogSnapshot, Object, Table, descriptor::TEMPORARY, snapshot::directory::DirectoryKey};
 
 /// The start of the name of the schema that has a temporary schema's TOAST tables.

@@ -499,9 +499,9 @@ async fn update_definition(
         let new = Arc::new(new);
 
         let expected = BTreeMap::from([(id.oid, table.version)]);
-        let base = ChangeBase { references: references.clone(), ..ChangeBase::default() };
+        let base = ChangeBase { expected, references: references.clone(), ..ChangeBase::default() };
         let put = vec![Arc::clone(&new)];
-        let changes = CatalogChanges { database: id.database, put, expected, base, ..Default::default() };
+        let changes = CatalogChanges { database: id.database, put, base, ..Default::default() };
         let outcome = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
                 let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };

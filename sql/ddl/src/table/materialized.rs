@@ -97,7 +97,7 @@ pub async fn run(
 /// changed the view in another way too.
 fn restore(pending: &mut PendingDdl, view: &Table) -> SqlResult<()> {
     let opened = pending.catalog.by_id(view.id).cloned().ok_or_else(|| SqlError::undefined_table(&view.name))?;
-    let is_committed = pending.changes.expected.get(&view.id) == Some(&view.version);
+    let is_committed = pending.changes.base.expected.get(&view.id) == Some(&view.version);
     if is_committed && opened.version == view.version + 1 {
         pending.revert(view);
         return Ok(());

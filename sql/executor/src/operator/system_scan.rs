@@ -27,8 +27,11 @@ pub(super) struct SystemScanState {
     rows_read: usize,
 }
 
+/// Runs a future to its end on the statement's thread. Fails if the statement is cancelled.
+type BlockOn<'a> = &'a dyn Fn(Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()>;
+
 struct SourceHost<'a> {
-    block_on: &'a dyn Fn(Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()>,
+    block_on: BlockOn<'a>,
     memory_reservation: &'a mut Reservation,
 }
 

@@ -1,10 +1,11 @@
 //! Names of advisory locks, and the keys derived from them. Pure logic, without I/O.
 //!
 //! ```text
-//!   key   keyspace ‖ table ‖ index ‖ form u8 ‖ value u64 BE ‖ namespace u32 BE       no namespace for `postgres`
+//!   key   keyspace ‖ table ‖ index ‖ form u8 ‖ value u64 BE ‖ namespace u32 BE
 //! ```
 //!
-//! The namespace is the id of the session's database.
+//! The namespace is the id of the session's database. All keys have one length: a region's border at one key must not
+//! fall among the versions of a shorter one.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::keyspace::{SQL_KEYSPACE, index_prefix};
@@ -43,9 +44,7 @@ impl Name {
         key.put_u8(kind as u8);
         key.put_u32(class);
         key.put_u32(object);
-        if namespace != catalog::database::FIRST {
-            key.put_u32(namespace);
-        }
+        key.put_u32(namespace);
         key.freeze()
     }
 

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{class, object::Address, parts::PartOids, row::*};
-use crate::kernel::base_type::BaseType;
+use super::{base_type::BaseType, class, object::Address, parts::PartOids, row::*};
 
 /// The rows of one stored object or table.
 #[derive(Clone, Debug, Default)]

@@ -13,6 +13,7 @@
 
 pub mod aliases;
 pub mod authority;
+pub(crate) mod base_type;
 pub mod builtin;
 pub mod class;
 mod current;

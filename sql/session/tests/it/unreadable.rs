@@ -34,7 +34,7 @@ async fn damaged_database() -> (kv::local::LocalKv, LocalSession) {
     for object in catalog.objects().filter(|object| object.name.starts_with("bad_")) {
         let mut damaged = ObjectDescriptor { version: object.version + 1, ..ObjectDescriptor::clone(object) };
         damaged.statements[0].push_str(" (");
-        changes.namesakes.insert(object.id);
+        changes.base.namesakes.insert(object.id);
         changes.put_objects.push(Arc::new(damaged));
     }
     store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");

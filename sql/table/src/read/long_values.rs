@@ -4,14 +4,17 @@
 //! rows in their stored form, and fetch values only for the rows that they are about to decode.
 
 use bytes::Bytes;
-use catalog::{TableDescriptor, error::SqlResult, types::Datum};
+use catalog::{
+    TableDescriptor,
+    error::{SqlError, SqlResult},
+    types::Datum,
+};
 use kv::{Page, Scan, Txn};
 
 use crate::{
     codec::TableCodec,
     memory,
     toast::{detoast, detoast_all, detoasted_len, has_pointers},
-    write::locking::rows_keep_changing_error,
 };
 
 /// The most bytes that the rows of a batch have with their long values, unless its first row alone has more.
@@ -118,4 +121,9 @@ pub async fn decode_fetching(
     let wanted_columns = column_flags(table, positions.iter().copied());
     let value = Detoaster { txn, table, wanted_columns: Some(&wanted_columns) }.row(value.clone()).await?;
     codec.decode_keeping_pointers(key, &value)
+}
+
+/// Returns error 40001 for a statement that gives up because other transactions keep changing its rows.
+pub fn rows_keep_changing_error() -> SqlError {
+    SqlError::serialization("The rows that the statement changes went on changing.")
 }

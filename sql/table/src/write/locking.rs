@@ -19,6 +19,7 @@ use catalog::{
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, Txn};
 use proto::Timestamp;
 
+pub use crate::read::long_values::rows_keep_changing_error;
 use crate::{codec::TableCodec, read::long_values::decode_fetching};
 
 /// Maximum number of retries of a lookup whose row changed before it could be locked.
@@ -383,10 +384,4 @@ pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
         return Err(rows_keep_changing_error());
     }
     Ok(())
-}
-
-/// Returns error 40001 for a statement that gives up because other transactions keep changing its rows, for example
-/// after [`MAX_ROUNDS`] retries.
-pub fn rows_keep_changing_error() -> SqlError {
-    SqlError::serialization("The rows that the statement changes went on changing.")
 }

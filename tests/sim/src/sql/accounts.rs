@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use catalog::error::{SqlError, SqlState};
+use proto::keyspace::{SQL_KEYSPACE, table_prefix};
 
-use super::{Connection, SqlClient, connection::is_commit_unknown};
+use super::{Connection, FIRST_STORAGE_ID, SqlClient, connection::is_commit_unknown};
 use crate::{
     check::ledger::Transfer,
     workload::bank::{ACCOUNTS, Accounts, BankContents, COUNTERS, INITIAL, Outcome, Pause, TABLES},
@@ -167,7 +168,12 @@ impl Accounts for SqlClient {
             Ok(connection) => connection.create_accounts().await,
             Err(error) => Err(error),
         };
-        opened.map_err(|error| error.to_string())
+        opened.map_err(|error| error.to_string())?;
+
+        // With a region for each table, most transfers commit in two phases.
+        let borders = (1..TABLES).map(|table| table_prefix(SQL_KEYSPACE, FIRST_STORAGE_ID + table));
+        let split = gateway::split::split_at(self.gateway().config().clone(), borders.collect());
+        split.await.map_err(|error| error.to_string())
     }
 
     async fn transfer(&mut self, id: u64, transfer: Transfer) -> Outcome<()> {

@@ -153,7 +153,7 @@ impl SessionActions for AdvisoryLocks {
 
     fn border(rng: &mut ChaCha8Rng) -> Bytes {
         let name = Name::One(rng.random_range(0..NAMES));
-        if rng.random() { name.queue(0) } else { name.holders(0) }
+        if rng.random() { name.queue(catalog::database::FIRST) } else { name.holders(catalog::database::FIRST) }
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {

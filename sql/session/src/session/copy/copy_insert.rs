@@ -155,7 +155,7 @@ impl CopyInsert {
         let session_snapshot = view.session_snapshot();
         let number = |column: &usize| table.visible().take_while(|(at, _)| at != column).count() as i16 + 1;
         let copy = CopyFrom {
-            table: if catalog.by_id(table.id).is_some() { table.id } else { table.id },
+            table: table.id,
             columns: &Vec::from_iter(self.column_positions.iter().map(number)),
             condition: self.where_clause.as_ref().map(|(condition, _)| condition),
             has_default_flags: self.has_default_by_column.is_some(),

@@ -832,8 +832,9 @@ impl TransactionAccess<'_> {
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
         let is_filled = |id: &u64| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
-        let depends_on_rows = pending
-            .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
+        let depends_on_rows = pending.is_some_and(|pending| {
+            !pending.changes.base.expected.is_empty() || pending.unpublished.iter().any(is_filled)
+        });
         let floor = if explicit || depends_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
 
         // The commit timestamp must lie within the catalog lease, beyond which the schema may have changed unnoticed.

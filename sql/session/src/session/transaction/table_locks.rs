@@ -269,7 +269,7 @@ impl TransactionAccess<'_> {
 
         // `expected` has the old version of each altered or dropped object. The other objects are new, and of those
         // only functions and operators need a lock, on their name.
-        let expected = &pending.changes.expected;
+        let expected = &pending.changes.base.expected;
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|new| expected.contains_key(&new.id));
         overloads.retain(|new| matches!(new.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
@@ -313,9 +313,9 @@ impl TransactionAccess<'_> {
         // The statement is still valid if everything that it has changed is as the statement found it.
         let newest = self.catalog.of(database);
         let is_expected_namesake =
-            |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
+            |id: u32| pending.changes.base.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
         let has_expected_version = |id: u32| newest.object(id).map(|old| &old.version) == expected.get(&id);
-        Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
+        Ok(changes.iter().all(|(key, change)| newest.protections().get(key) == change.before.as_ref())
             && databases.iter().all(|(id, change)| newest.database_by_id(**id) == change.before.as_ref())
             && altered.iter().all(|new| has_expected_version(new.id))
             && dropped.iter().all(|id| has_expected_version(*id))
@@ -474,7 +474,7 @@ impl TransactionAccess<'_> {
         // A plan also lists tables that the statement reaches only indirectly. Leave those out.
         let named_oids = prepared.plan.dependencies();
         let mut tables = prepared.plan.tables.to_vec();
-        tables.retain(|(id, _)| named_oids.contains(&*id));
+        tables.retain(|(id, _)| named_oids.contains(id));
 
         let mut catalog = self.snapshot();
         self.take_snapshot_with_catalog(&catalog).await?;

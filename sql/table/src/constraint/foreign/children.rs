@@ -162,8 +162,8 @@ impl ChildScan<'_> {
     /// Limits the next batch to about [`BATCH_BYTES`], if its rows are as wide as these with their long values.
     fn size_next_batch(&mut self, children: &[Change]) {
         let bytes: usize = children.iter().flat_map(|child| &child.row).map(Datum::heap_bytes).sum();
-        if bytes > 0 {
-            self.batch_rows = (children.len() * BATCH_BYTES / bytes).clamp(1, ROWS_AT_ONCE);
+        if let Some(rows) = (children.len() * BATCH_BYTES).checked_div(bytes) {
+            self.batch_rows = rows.clamp(1, ROWS_AT_ONCE);
         }
     }
 

@@ -14,12 +14,13 @@ use proto::{
 };
 
 use crate::{
+    database::LAST_PERMANENT_STORAGE_ID,
     error::{SqlError, SqlResult, SqlState},
     store::{self, garbage, garbage::Garbage},
 };
 
 /// The lowest storage id of a temporary table or sequence.
-pub const FIRST_STORAGE_ID: u64 = 1 << 47;
+pub const FIRST_STORAGE_ID: u64 = LAST_PERMANENT_STORAGE_ID + 1;
 /// The number of storage ids in a block.
 pub const BLOCK_SIZE: u64 = 4096;
 /// The number of blocks. The last ids stay unused, so that each block ends where another storage id begins.

@@ -9,7 +9,6 @@ use prost::Message;
 
 use crate::{
     CatalogSnapshot, Database, Table, TableDescriptor,
-    changes::CatalogChanges,
     shared_map::{SharedMap, SharedMultimap},
     snapshot::directory::DirectoryKey,
 };
@@ -106,16 +105,17 @@ impl Summaries {
 }
 
 impl Summary {
-    /// Returns the summary of a database whose catalog `changes` turn from `old` into `new`, at catalog `version`.
+    /// Returns the summary of a database whose catalog turns from `old` into `new`, at catalog `version`.
+    /// `changed_table_ids` names the tables that were created, altered or dropped.
     pub(crate) fn after(
         old: &CatalogSnapshot,
         new: &CatalogSnapshot,
-        changes: &CatalogChanges,
+        changed_table_ids: &[u32],
         version: u64,
     ) -> Option<Summary> {
         let concerns = |has_feature: fn(&TableDescriptor) -> bool| {
-            let ids = changes.put.iter().chain(&changes.dropped).map(|table| table.id);
-            ids.flat_map(|id| old.upwards(id).chain(new.upwards(id))).any(|table| has_feature(table))
+            let mut tables = changed_table_ids.iter().flat_map(|id| old.upwards(*id).chain(new.upwards(*id)));
+            tables.any(|table| has_feature(table))
         };
 
         let mut summary = old.cluster.summaries.get(old.database_id()).cloned().unwrap_or_default();
