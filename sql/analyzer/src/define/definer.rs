@@ -18,6 +18,8 @@ use crate::{
 
 /// The start of the name of each temporary schema.
 const TEMPORARY: &str = "pg_temp_";
+/// The start of the name of the schema that has a temporary schema's TOAST tables.
+const TEMPORARY_TOAST: &str = "pg_toast_temp_";
 
 /// An object's descriptor, as far as [`load`] reads it.
 #[derive(Clone, Copy, Debug)]
@@ -93,8 +95,14 @@ impl<'a> Definer<'a> {
         Ok(())
     }
 
-    /// Returns a copy of the user-defined object that has this oid. Fails with 0A000 for the `action` on another one.
+    /// Returns a copy of the user-defined object that has this oid. Fails with 0A000 for the `action` on another one,
+    /// and for a temporary schema, whose record has no definition.
     pub(crate) fn definition(&self, oid: u32, action: &str) -> Result<Definition> {
+        let schema = self.schema_name(oid);
+        if schema.starts_with(TEMPORARY) || schema.starts_with(TEMPORARY_TOAST) {
+            return Err(not_yet("a change of a temporary schema"));
+        }
+
         let catalog = self.catalog();
         let id = catalog.owner_of(oid).filter(|id| catalog.is_object(*id));
         id.and_then(|id| catalog.definition(id)).map(Arc::unwrap_or_clone).ok_or_else(|| not_yet(action))

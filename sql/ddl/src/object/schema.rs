@@ -1,15 +1,18 @@
-//! ALTER SCHEMA … RENAME TO, and the removal of a schema. Descriptors and stored statements contain schema names, so a
-//! rename gives all affected ones a new version.
+//! ALTER SCHEMA … RENAME TO, the target of SET SCHEMA, and the removal of a schema. Descriptors and stored statements
+//! contain schema names, so a rename gives all affected ones a new version.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, Table, TableDescriptor,
     dependency::tables_using,
-    error::{SqlError, SqlResult},
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
     oids,
     role::acl,
     sequence::SequenceDescriptor,
+    toast,
 };
 use gateway::Gateway;
 use pg::{
@@ -25,6 +28,28 @@ fn initial_schema_record(catalog: &CatalogSnapshot, id: u32, name: &str) -> Obje
         Some(old) => ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::initial_schema(old.id, name) },
         None => ObjectDescriptor::initial_schema(id, name),
     })
+}
+
+/// Returns the schema to which SET SCHEMA `target` moves the relation `name` of the schema `source`. Fails with 0A000 if
+/// either is temporary, because the rows of a temporary relation are deleted with their session.
+pub(crate) fn of_moved_relation(
+    catalog: &CatalogSnapshot,
+    source: &str,
+    name: &str,
+    target: &str,
+) -> SqlResult<String> {
+    let refusal = |place: &str| {
+        SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot move objects into or out of {place}"))
+    };
+    if target == toast::SCHEMA {
+        return Err(refusal("TOAST schema"));
+    }
+
+    let target = catalog.creation_schema(&RelationName::qualified(target, name), false)?;
+    if source.starts_with(TEMPORARY) || target.starts_with(TEMPORARY) {
+        return Err(refusal("temporary schemas"));
+    }
+    Ok(target)
 }
 
 /// Removes a schema whose members are dropped by the same statement.

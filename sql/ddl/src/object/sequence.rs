@@ -5,6 +5,7 @@ use std::sync::Arc;
 use analyzer::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 use catalog::{
     CatalogSnapshot, Sequence, SequenceDescriptor,
+    descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
     sequence::{Options, Owner},
@@ -226,8 +227,13 @@ pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult
     )
 }
 
-/// Sets [`SequenceDescriptor::unlogged`].
+/// Sets [`SequenceDescriptor::unlogged`]. Fails with 42P16 for a temporary sequence.
 pub fn set_unlogged(pending: &mut PendingDdl, old: &Sequence, unlogged: Option<bool>) -> SqlResult<()> {
+    if old.schema.starts_with(TEMPORARY) {
+        let message = format!("cannot change logged status of table \"{}\" because it is temporary", old.name);
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+
     store_descriptor(pending, old, SequenceDescriptor { unlogged, version: old.version + 1, ..(**old).clone() })
 }
 
@@ -248,9 +254,7 @@ pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlRes
         .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
     }
 
-    let schema = pending
-        .catalog
-        .creation_schema(&RelationName { schema: Some(schema.to_owned()), name: old.name.clone() }, false)?;
+    let schema = super::schema::of_moved_relation(&pending.catalog, &old.schema, &old.name, schema)?;
     if schema != old.schema && pending.catalog.has_relation(&schema, &old.name) {
         return Err(store::duplicate_relation(&old.name));
     }

@@ -19,7 +19,7 @@ use catalog::{
     dependency,
     descriptor::MAX_COLUMNS,
     error::{SqlError, SqlResult, SqlState},
-    name::{RelationName, quoted},
+    name::quoted,
     role::protection::Protection,
     store,
     types::{ColumnType, Datum, PgType},
@@ -781,10 +781,9 @@ pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name:
 }
 
 /// Runs ALTER TABLE … SET SCHEMA. The sequences owned by the table's columns move too. Fails with 3F000 for an unknown
-/// schema, and 42P07 if a name is taken there.
+/// schema, 0A000 for a temporary one, and 42P07 if a name is taken there.
 pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlResult<()> {
-    let name = |name: &str| RelationName { schema: Some(schema.to_owned()), name: name.to_owned() };
-    let schema = pending.catalog.creation_schema(&name(&table.name), false)?;
+    let schema = object::schema::of_moved_relation(&pending.catalog, &table.schema, &table.name, schema)?;
     if schema == table.schema {
         return Ok(());
     }

@@ -66,6 +66,8 @@ pub struct CachedPlan {
     /// The ids of the enum types whose list of labels is built into the plan, because an index scan reads one key range
     /// per label.
     pub scanned_enums: BTreeSet<u32>,
+    /// Whether the plan scans a system table or a sequence.
+    pub has_system_scan: bool,
     /// The tables whose statistics the plan is based on, each with its [`PlanMaker::statistics_version`] at planning
     /// time.
     pub statistics: Vec<(Table, u64)>,
@@ -102,11 +104,13 @@ impl CachedPlan {
                 .extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, query.lock_mode_of(table.id)?))));
         }
 
+        let has_system_scan = plan.nodes().into_iter().any(|node| matches!(*node.kind, NodeKind::SystemScan(_)));
         CachedPlan {
             plan: Arc::new(plan),
             locks: locks.into_iter().filter(|lock| !query.locks.contains(lock)).collect(),
             scanned: scanned.into_values().collect(),
             scanned_enums,
+            has_system_scan,
             statistics: Vec::new(),
             is_private: false,
             is_generic: false,

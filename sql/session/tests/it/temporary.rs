@@ -216,3 +216,14 @@ async fn rollback_to_after_truncate_moves_no_rows() {
     assert_eq!(run(&mut session, SUMMARY).await, before);
     assert_eq!(garbage_note_count(&local).await, note_count, "no copy of the table was loaded");
 }
+
+#[tokio::test]
+async fn a_temporary_schema_is_not_renamed_or_commented() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TEMP TABLE t (a int)").await;
+
+    let schema = run(&mut session, "SELECT pg_my_temp_schema()::regnamespace::text").await;
+    assert_eq!(error_code(&mut session, &format!("ALTER SCHEMA {schema} RENAME TO lasting")).await, "0A000");
+    assert_eq!(error_code(&mut session, &format!("COMMENT ON SCHEMA {schema} IS 'mine'")).await, "0A000");
+}

@@ -104,7 +104,13 @@ impl FunctionCatalog {
     /// Returns the text of each column of an index, and its CREATE INDEX statement.
     fn index_parts(&self, datum: &Datum, pretty: bool) -> SqlResult<Option<(Vec<String>, String)>> {
         let name_of = |table: &TableDescriptor| {
-            if pretty { self.0.shown_relation(&table.schema, &table.name) } else { qualified_name(table) }
+            if pretty {
+                self.0.shown_relation(&table.schema, &table.name)
+            } else if table.schema == self.own_temp_schema() {
+                format!("pg_temp.{}", quoted(&table.name))
+            } else {
+                qualified_name(table)
+            }
         };
 
         let parts = if let Some(table) = self.table_by_primary_key_oid(datum, oids::primary_index) {

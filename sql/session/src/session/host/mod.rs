@@ -11,6 +11,8 @@ mod write_host;
 use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
 
 use catalog::{
+    CatalogSnapshot,
+    cluster::View,
     error::SqlResult,
     system_table::{FixedSource, SystemSource},
 };
@@ -43,6 +45,8 @@ pub struct HostScope<'a> {
     pub query: Option<&'a CachedQuery>,
     /// The running query's access to table rows, at its snapshot.
     pub reader: Option<&'a Reader>,
+    /// The catalog at the start of the running query, if that scans a system table.
+    pub initial_catalog: Option<&'a Arc<CatalogSnapshot>>,
     /// The enclosing function and trigger calls.
     pub call: &'a CallScope,
     /// Whether COMMIT is allowed: the query is a CALL or DO outside of a transaction block.
@@ -51,7 +55,7 @@ pub struct HostScope<'a> {
 
 impl Default for HostScope<'_> {
     fn default() -> Self {
-        HostScope { query: None, reader: None, call: CallScope::top_level(), may_commit: false }
+        HostScope { query: None, reader: None, initial_catalog: None, call: CallScope::top_level(), may_commit: false }
     }
 }
 
@@ -104,6 +108,31 @@ impl Session {
     }
 }
 
+impl SessionHost<'_> {
+    /// Returns the catalog whose rows `scan` reads. As with other tables, a query does not see the changes since its
+    /// start, however late the scan begins. Views of the cluster's state show the present.
+    fn catalog_of_scan(&self, session: &Session, scan: &SystemScan) -> Arc<CatalogSnapshot> {
+        let newest = session.snapshot();
+        // A sample of rows can be decoded only with the descriptor that fits the stored rows.
+        if system::reader::reads_samples(scan) {
+            return newest;
+        }
+
+        let shows_present = match &scan.relation {
+            SystemRelation::Table { schema, name, .. } => View::named(schema, name).is_some(),
+            SystemRelation::Sequence(_) => true,
+        };
+        let catalog = match self.scope.initial_catalog {
+            // The scan narrows by the search path, which must be the one that its filter uses.
+            Some(initial) if !shows_present && !Arc::ptr_eq(initial, &newest) => {
+                Arc::new(initial.seen_from(newest.searched().clone()))
+            }
+            _ => newest,
+        };
+        session.transaction.routines.catalog_for_system_tables(catalog)
+    }
+}
+
 impl Backend for SessionHost<'_> {
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
         // A write may wait for a lock and so learn of other sessions' commits. Later reads of its functions then need a
@@ -129,12 +158,8 @@ impl Backend for SessionHost<'_> {
             return Ok(FixedSource::boxed(rows));
         }
 
-        let mut snapshot = session.snapshot();
+        let snapshot = self.catalog_of_scan(&session, scan);
         let session_snapshot = session.view().shared_session_snapshot();
-        // A sample of rows can be decoded only with the descriptor that fits the stored rows.
-        if !system::reader::reads_samples(scan) {
-            snapshot = session.transaction.routines.catalog_for_system_tables(snapshot);
-        }
 
         if let SystemRelation::Table { name, .. } = &scan.relation {
             if name == "pg_shdepend" {

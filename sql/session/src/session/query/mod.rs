@@ -16,7 +16,7 @@ mod speculation;
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
 
 use catalog::{
-    Table,
+    CatalogSnapshot, Table,
     error::{SqlError, SqlResult},
 };
 use executor::{
@@ -72,6 +72,8 @@ pub struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
     reader: Reader,
+    /// The catalog at the query's start, if the query scans a system table.
+    initial_catalog: Option<Arc<CatalogSnapshot>>,
     caller_context: CallScope,
     allows_transaction_control: bool,
     /// The number of rows returned so far.
@@ -362,6 +364,7 @@ impl Session {
             query,
             executor,
             reader,
+            initial_catalog: plan.has_system_scan.then(|| self.snapshot()),
             caller_context: scope,
             allows_transaction_control: may_commit,
             row_count: 0,
@@ -402,12 +405,16 @@ impl RunningQuery {
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery {
-            query, executor, reader, caller_context: scope, allows_transaction_control: may_commit, ..
-        } = self;
+        let RunningQuery { query, executor, reader, initial_catalog, caller_context, .. } = self;
         session.transaction.active_queries.push(Arc::clone(query));
 
-        let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
+        let scope = HostScope {
+            query: Some(query),
+            reader: Some(reader),
+            initial_catalog: initial_catalog.as_ref(),
+            call: caller_context,
+            may_commit: self.allows_transaction_control,
+        };
         let result =
             session.with_runtime(query.statement().catalog(), scope, |host, runtime| work(executor, host, runtime));
 

@@ -107,8 +107,7 @@ impl Session {
     /// Deletes and inserts the rows in which a materialized view differs from `query`, for REFRESH CONCURRENTLY. As in
     /// PostgreSQL, two identical rows without NULLs fail with 21000 rather than as a unique violation.
     fn refresh_rows_concurrently(&mut self, view: &Table, key: &IndexDescriptor, query: &str) -> SqlResult<()> {
-        let is_text_exact = self.settings.show("extra_float_digits")?.parse::<i32>().is_ok_and(|digits| digits > 0);
-        let statement = difference_statement(view, key, query, is_text_exact);
+        let statement = difference_statement(view, key, query);
         let Some(Value::Text(row)) = self.query_first_value(&statement)? else { return Ok(()) };
 
         let message = format!(
@@ -211,18 +210,20 @@ impl Session {
 /// Returns the statement that makes the rows of `view` those of `query`, which it runs once. If `query` has two identical
 /// rows without NULLs, the statement writes nothing and returns that row.
 ///
-/// Rows are compared as text, because some types have no equality, and equal values such as 1.0 and 1.00 may differ. An
-/// old row stays only if it has no NULL in the unique index `key`, so that it stands for one new row. None stays unless
-/// `is_text_exact`, which says that the session prints all digits of floating-point numbers.
+/// Rows are joined by their text, because some types have no equality. Their images decide, because different values
+/// may print alike, such as the two instants of a repeated hour. An old row stays only if it has no NULL in the unique
+/// index `key`, so that it stands for one new row.
 ///
 /// The statement runs as the view's owner, so no name in it may depend on the search path.
-fn difference_statement(view: &Table, key: &IndexDescriptor, query: &str, is_text_exact: bool) -> String {
+fn difference_statement(view: &Table, key: &IndexDescriptor, query: &str) -> String {
     let name = RelationName::qualified(&view.schema, &view.name);
     let key_columns = key.columns.iter().map(|column| format!("new_row.{}", quoted(&view.columns[column.at].name)));
     let new_key = Vec::from_iter(key_columns).join(", ");
+
+    // The cast gives both images the same types: a table stores a domain of `information_schema` as its base type.
     let is_same = format!(
         "ROW(old_row.*)::pg_catalog.text OPERATOR(pg_catalog.=) ROW(new_row.*)::pg_catalog.text \
-         AND ROW({new_key}) IS NOT NULL AND {is_text_exact}"
+         AND pg_catalog.record_image_eq(ROW(old_row.*), ROW(new_row.*)::{name}) AND ROW({new_key}) IS NOT NULL"
     );
 
     // Counting the deleted rows makes the DELETE end before the first row is inserted under one of their keys.
