@@ -86,8 +86,12 @@ impl CatalogSnapshot {
 
     /// Returns true if the publication with this id includes all tables of the schema.
     pub fn lists_schema(&self, publication: u32, schema: &str) -> bool {
-        self.of_kind(ObjectKind::PublishedSchema)
-            .any(|object| object.objects == [publication] && object.schema == schema)
+        let is_entry = |object: &Object| {
+            object.kind == ObjectKind::PublishedSchema && object.objects == [publication] && object.schema == schema
+        };
+        // The entry is in both lists, and either may be long. So the search ends with the shorter one.
+        let mut candidates = self.of_kind(ObjectKind::PublishedSchema).zip(self.ids_in_schema(schema));
+        candidates.any(|(listed, member)| is_entry(listed) || self.object(member).is_some_and(is_entry))
     }
 
     /// Returns the entry of a table in a publication that lists it by name.

@@ -2,6 +2,8 @@
 //!
 //! An unknown name locks nothing. The statement itself reports or skips it.
 
+use std::collections::BTreeSet;
+
 use analyzer::ddl::{
     AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint, TableTarget,
 };
@@ -16,7 +18,7 @@ use crate::table::{alter, alter_table};
 
 /// Returns the ids of the tables and sequences to lock, with their modes, in statement order.
 pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut locks = LockCollector { catalog, locks: Vec::new() };
+    let mut locks = LockCollector::new(catalog);
     match statement {
         Ddl::CreateTable(create) => locks.lock_for_create_table(create),
         Ddl::CreateIndex(create) => {
@@ -78,7 +80,7 @@ pub fn of_online(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
 
 /// Returns the table locks that a DROP needs: one on each table that it drops or changes.
 pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut locks = LockCollector { catalog, locks: Vec::new() };
+    let mut locks = LockCollector::new(catalog);
     locks.lock_for_drop(request);
     locks.locks
 }
@@ -96,7 +98,7 @@ pub fn of_definition(sql: &str, catalog: &CatalogSnapshot, session: &SessionSnap
     let references = of_references(catalog, relations.iter().copied().filter_map(id_of_relation));
 
     // PostgreSQL locks a view only after what its query reads. Another order would add deadlocks.
-    let mut locks = LockCollector { catalog, locks: Vec::new() };
+    let mut locks = LockCollector::new(catalog);
     if matches!(parsed.node(), Node::ViewStmt(_)) {
         locks.add_all(&references);
     }
@@ -129,11 +131,17 @@ fn id_of_relation(oid: u32) -> Option<u32> {
 struct LockCollector<'a> {
     catalog: &'a CatalogSnapshot,
     locks: Vec<(u32, Mode)>,
+    /// The same locks, for lookups.
+    known_locks: BTreeSet<(u32, Mode)>,
 }
 
 impl<'a> LockCollector<'a> {
+    fn new(catalog: &'a CatalogSnapshot) -> Self {
+        LockCollector { catalog, locks: Vec::new(), known_locks: BTreeSet::new() }
+    }
+
     fn add(&mut self, table: u32, mode: Mode) {
-        if !self.locks.contains(&(table, mode)) {
+        if self.known_locks.insert((table, mode)) {
             self.locks.push((table, mode));
         }
     }
@@ -317,11 +325,12 @@ impl<'a> LockCollector<'a> {
             return;
         }
 
+        let mut seen_ids = BTreeSet::from_iter(tables.iter().map(|member| member.id));
         let mut at = 0;
         while let Some(table) = tables.get(at).copied() {
             at += 1;
             for child in table.family.referrers.iter().filter_map(|id| self.catalog.by_id(*id)) {
-                if !tables.iter().any(|candidate| candidate.id == child.id) {
+                if seen_ids.insert(child.id) {
                     tables.push(child);
                     self.add(child.id, Mode::AccessExclusive);
                 }

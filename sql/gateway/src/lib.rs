@@ -648,7 +648,7 @@ impl kv::GatewayService for Gateway {
             }
             Some(Body::Counters(request)) => {
                 self.backends.flush_session_times(self.counters(), self.now_us());
-                let counters = self.node_counters().of(request.database_id).list();
+                let counters = self.node_counters().of(request.database_id).list(&request.object_ids);
                 GatewayResponse { counters, ..GatewayResponse::default() }
             }
             Some(Body::Statements(request)) => {

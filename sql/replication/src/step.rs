@@ -13,9 +13,14 @@ use catalog::{
     CatalogSnapshot, Table,
     descriptor::PRIMARY_INDEX,
     error::SqlResult,
-    store::{self, decoding_notes, past},
+    shared_map::SharedMap,
+    store::{
+        self, decoding_notes,
+        past::{self, Difference},
+    },
 };
 use kv::{ChangeScan, Client, FeedOptions};
+use pg::ObjectKind;
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_range},
@@ -53,23 +58,68 @@ pub struct ChangeSource {
 pub(crate) struct CatalogVersion {
     pub catalog: CatalogSnapshot,
     /// The storage ids of the tables that have rows and are in some publication.
-    published_storage_ids: BTreeSet<u64>,
+    published_storage_ids: SharedMap<u64, ()>,
+    /// The storage ids that have entered or left `published_storage_ids` with this version.
+    changed_storage_ids: Vec<u64>,
 }
 
 impl CatalogVersion {
     fn new(catalog: CatalogSnapshot) -> Arc<Self> {
-        let mut published = BTreeSet::new();
-        for (publication, _) in catalog.publications() {
-            let tables = catalog.included_tables(publication).into_iter();
-            published
-                .extend(tables.filter(|table| table.family.partitioned_by.is_none()).map(|table| table.storage_id));
+        let mut published = SharedMap::default();
+        for storage_id in all_published_storage_ids(&catalog) {
+            published.insert(storage_id, ());
         }
-        Arc::new(CatalogVersion { catalog, published_storage_ids: published })
+        Arc::new(CatalogVersion { catalog, published_storage_ids: published, changed_storage_ids: Vec::new() })
+    }
+
+    /// Returns the next version, whose `catalog` differs from this one's by `difference`.
+    fn next(&self, catalog: CatalogSnapshot, difference: &Difference) -> Arc<Self> {
+        let is_of_publication =
+            |id: &u32| is_publication_part(&self.catalog, *id) || is_publication_part(&catalog, *id);
+        let [old, new] = match difference {
+            Difference::Ids(ids) if !ids.iter().any(is_of_publication) => {
+                [&self.catalog, &catalog].map(|side| published_storage_ids_of(side, ids))
+            }
+            _ => [self.published_storage_ids.keys().copied().collect(), all_published_storage_ids(&catalog)],
+        };
+
+        let mut published = self.published_storage_ids.clone();
+        let changed_storage_ids = Vec::from_iter(old.symmetric_difference(&new).copied());
+        for storage_id in &changed_storage_ids {
+            if new.contains(storage_id) {
+                published.insert(*storage_id, ());
+            } else {
+                published.remove(storage_id);
+            }
+        }
+        Arc::new(CatalogVersion { catalog, published_storage_ids: published, changed_storage_ids })
+    }
+
+    fn is_published(&self, storage_id: u64) -> bool {
+        self.published_storage_ids.get(&storage_id).is_some()
     }
 }
 
 fn publishable_tables(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
     catalog.tables().filter(|table| table.is_publishable() && table.family.partitioned_by.is_none())
+}
+
+/// Returns true for the id of a publication, or of its entry for a table or a schema.
+fn is_publication_part(catalog: &CatalogSnapshot, id: u32) -> bool {
+    use ObjectKind::{Publication, PublishedSchema, PublishedTable};
+    catalog.object(id).is_some_and(|object| matches!(object.kind, Publication | PublishedSchema | PublishedTable))
+}
+
+fn all_published_storage_ids(catalog: &CatalogSnapshot) -> BTreeSet<u64> {
+    let tables = catalog.publications().flat_map(|(publication, _)| catalog.included_tables(publication));
+    tables.filter(|table| table.family.partitioned_by.is_none()).map(|table| table.storage_id).collect()
+}
+
+/// Like [`all_published_storage_ids`], for the tables with these ids and their partitions.
+fn published_storage_ids_of(catalog: &CatalogSnapshot, ids: &[u32]) -> BTreeSet<u64> {
+    let tables = ids.iter().flat_map(|id| catalog.with_partitions(*id));
+    let published = tables.filter(|table| table.family.partitioned_by.is_none() && catalog.publishes(table.id));
+    published.map(|table| table.storage_id).collect()
 }
 
 fn table_row_range(storage_id: u64) -> KeyRange {
@@ -124,7 +174,7 @@ impl DecodingStep {
         let has_publications = publications_named(&cursor.version.catalog, publications).is_ok();
         if !has_publications || !step.read_writes(source, cursor, Some(past::version_range())).await? {
             step = DecodingStep::new(source, cursor, until);
-            step.read_catalogs(client, cursor.since).await?;
+            step.read_catalogs(client, cursor).await?;
             step.check_publications(client, cursor, publications).await?;
             step.read_writes(source, cursor, None).await?;
         }
@@ -170,7 +220,7 @@ impl DecodingStep {
             // If the table was published again before a commit, its rows have been read already.
             commits.retain(|commit| {
                 let earlier = self.versions.iter().rfind(|(version, _)| version.commit_ts < commit.commit_ts);
-                !earlier.map_or(&cursor.version, |(_, version)| version).published_storage_ids.contains(&storage_id)
+                !earlier.map_or(&cursor.version, |(_, version)| version).is_published(storage_id)
             });
 
             let Some((first, last)) = commits.first().zip(commits.last()) else { continue };
@@ -207,8 +257,9 @@ impl DecodingStep {
         Ok(())
     }
 
-    async fn read_catalogs(&mut self, client: &Client, since: Timestamp) -> SqlResult<()> {
-        let Some(mut scan) = start_feed_scan(client, vec![past::version_range()], since, self.until, false) else {
+    async fn read_catalogs(&mut self, client: &Client, cursor: &FeedCursor) -> SqlResult<()> {
+        let Some(mut scan) = start_feed_scan(client, vec![past::version_range()], cursor.since, self.until, false)
+        else {
             return Ok(());
         };
 
@@ -232,8 +283,11 @@ impl DecodingStep {
 
             commits.sort_unstable();
             for commit in commits {
-                if past::advance(&client.begin_at(commit.commit_ts), &mut self.latest_catalog.1).await? {
-                    self.versions.push_back((commit, CatalogVersion::new(self.latest_catalog.1.clone())));
+                let txn = client.begin_at(commit.commit_ts);
+                if let Some(difference) = past::advance(&txn, &mut self.latest_catalog.1).await? {
+                    let previous = self.versions.back().map_or(&cursor.version, |(_, version)| version);
+                    let version = previous.next(self.latest_catalog.1.clone(), &difference);
+                    self.versions.push_back((commit, version));
                 }
                 self.latest_catalog.0 = commit.commit_ts;
             }
@@ -310,17 +364,14 @@ fn published_intervals(
     };
 
     let mut open =
-        BTreeMap::from_iter(cursor.version.published_storage_ids.iter().map(|storage_id| (*storage_id, cursor.since)));
+        BTreeMap::from_iter(cursor.version.published_storage_ids.keys().map(|storage_id| (*storage_id, cursor.since)));
     for (CommitId { commit_ts, .. }, after) in versions {
-        open.retain(|storage_id, since| {
-            let stays = after.published_storage_ids.contains(storage_id);
-            if !stays {
-                close(*storage_id, *since, *commit_ts);
+        for storage_id in after.changed_storage_ids.iter().copied() {
+            if after.is_published(storage_id) {
+                open.entry(storage_id).or_insert(*commit_ts);
+            } else if let Some(since) = open.remove(&storage_id) {
+                close(storage_id, since, *commit_ts);
             }
-            stays
-        });
-        for storage_id in &after.published_storage_ids {
-            open.entry(*storage_id).or_insert(*commit_ts);
         }
     }
 
@@ -361,10 +412,12 @@ mod tests {
     use super::*;
 
     fn version(published: &[u64]) -> Arc<CatalogVersion> {
-        Arc::new(CatalogVersion {
-            catalog: CatalogSnapshot::default(),
-            published_storage_ids: published.iter().copied().collect(),
-        })
+        let mut published_storage_ids = SharedMap::default();
+        for storage_id in published {
+            published_storage_ids.insert(*storage_id, ());
+        }
+        let changed_storage_ids = vec![100, 101, 102, 103];
+        Arc::new(CatalogVersion { catalog: CatalogSnapshot::default(), published_storage_ids, changed_storage_ids })
     }
 
     #[test]

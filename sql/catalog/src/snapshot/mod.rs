@@ -249,7 +249,7 @@ impl CatalogSnapshot {
         self.name_context.database
     }
     /// Counts the tables, sequences and objects.
-    pub(crate) fn descriptor_count(&self) -> usize {
+    pub fn descriptor_count(&self) -> usize {
         self.by_id.len() + self.sequences.len() + self.objects.len()
     }
 

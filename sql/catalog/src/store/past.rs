@@ -19,33 +19,46 @@ pub fn version_range() -> KeyRange {
     KeyRange::new(store::version_key(), store::id_key(store::COUNTERS, store::CATALOG_VERSION + 1))
 }
 
-/// Brings `catalog`, an older catalog of one database, to the version that `txn` sees. Returns false if none of the
+/// What [`advance`] has changed among a database's permanent tables and objects.
+pub enum Difference {
+    /// The tables and objects with these ids were created, altered or dropped.
+    Ids(Vec<u32>),
+    /// Any of them may have changed.
+    Unknown,
+}
+
+/// Brings `catalog`, an older catalog of one database, to the version that `txn` sees. Returns `None` if none of the
 /// database's permanent tables and objects has changed.
-pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool> {
+pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<Option<Difference>> {
     let update = Update::read(txn, catalog.version).await?;
     let deltas = update.deltas_of(catalog.database_id());
-    let has_changed = deltas.iter().any(|delta| match delta {
-        Delta::Records(records) => records.iter().any(|record| is_permanent(catalog, record)),
-        Delta::Keys(_) | Delta::Reload => true,
-    });
+    let difference = difference(catalog, &deltas);
 
     // A failed read must leave the catalog as it was.
     let mut advanced = catalog.clone();
     update.apply_to_cluster_part(&mut advanced);
     store::apply_deltas(txn, &mut advanced, &deltas).await?;
     *catalog = advanced;
-    Ok(has_changed)
+    Ok(difference)
 }
 
-/// Returns true if the record changes a permanent table or object of `catalog`.
-fn is_permanent(catalog: &CatalogSnapshot, record: &Record) -> bool {
-    let schema = match record {
-        Record::Table(table) => Some(&table.schema),
-        Record::Object(object) => Some(&object.schema),
-        Record::Dropped(id) => {
-            catalog.by_id(*id).map(|table| &table.schema).or_else(|| catalog.object(*id).map(|object| &object.schema))
-        }
-        _ => None,
+fn difference(catalog: &CatalogSnapshot, deltas: &[Delta]) -> Option<Difference> {
+    let mut ids = Vec::new();
+    for delta in deltas {
+        let Delta::Records(records) = delta else { return Some(Difference::Unknown) };
+        ids.extend(records.iter().filter_map(|record| permanent_id(catalog, record)));
+    }
+    (!ids.is_empty()).then_some(Difference::Ids(ids))
+}
+
+/// Returns the id of the permanent table or object of `catalog` that the record changes, if any.
+fn permanent_id(catalog: &CatalogSnapshot, record: &Record) -> Option<u32> {
+    let (id, schema) = match record {
+        Record::Table(table) => (table.id, &table.schema),
+        Record::Object(object) => (object.id, &object.schema),
+        Record::Dropped(id) if let Some(table) = catalog.by_id(*id) => (*id, &table.schema),
+        Record::Dropped(id) => (*id, &catalog.object(*id)?.schema),
+        _ => return None,
     };
-    schema.is_some_and(|schema| !schema.starts_with(TEMPORARY))
+    (!schema.starts_with(TEMPORARY)).then_some(id)
 }

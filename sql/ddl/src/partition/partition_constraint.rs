@@ -38,7 +38,8 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
     let mut is_declared = BTreeMap::new();
     let mut lacking = BTreeMap::<u32, (&Table, &ForeignKeyDescriptor, Vec<u32>)>::new();
     for table in members.into_iter().filter_map(|id| catalog.by_id(id)) {
-        let mut keys = catalog.keys_on(table);
+        // Only a partition has ancestors, and a table that all others reference would list them all in vain.
+        let mut keys = if table.family.partition.is_some() { catalog.keys_on(table) } else { Vec::new() };
         keys.retain(|(child, key)| {
             key.parent != table.id
                 && *is_declared.entry(key.id).or_insert_with(|| catalog.inherited_key(child, key).is_none())

@@ -100,6 +100,8 @@ pub struct PartitionBounds {
     pub partitions: Vec<u32>,
     /// The bound of each entry of `partitions`. Collated texts are replaced with their collation keys.
     pub(crate) bounds: Vec<PartitionBound>,
+    /// The values of all list bounds in ascending order, each with the position of its partition.
+    pub(crate) listed_values: Vec<(Value, usize)>,
     /// For each key column, the type whose sort order is used to compare its values.
     pub(crate) order_types: Vec<u32>,
     /// The keys use their types' default operator classes, so the bounds follow the default sort order.

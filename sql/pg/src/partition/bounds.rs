@@ -45,12 +45,6 @@ pub struct KeyTest {
     pub value: Value,
 }
 
-impl Bound {
-    fn has_hash(&self, hash: u64) -> bool {
-        matches!(self, Bound::Hash { modulus, remainder } if hash % modulus == *remainder)
-    }
-}
-
 impl PartitionBounds {
     /// Orders the `partitions` of a table, each given by its oid and its bound. `keys` are the expressions of `key`,
     /// ready for `eval`, and `label` is their text. `catalog` must be the thread's current one.
@@ -86,6 +80,7 @@ impl PartitionBounds {
             hash_functions: key.parts.iter().map(|part| part.hash_function).collect(),
             partitions: Vec::new(),
             bounds: Vec::new(),
+            listed_values: Vec::new(),
             is_comparable: key.parts.iter().all(|part| !is_user_defined(part.class)),
             is_hashed,
         };
@@ -98,6 +93,15 @@ impl PartitionBounds {
         }
         sorted.sort_by(|(_, left), (_, right)| this.compare_bounds(left, right));
         (this.partitions, this.bounds) = sorted.into_iter().unzip();
+
+        let mut listed_values = Vec::new();
+        for (at, bound) in this.bounds.iter().enumerate() {
+            if let Bound::List(values) = bound {
+                listed_values.extend(values.iter().map(|value| (value.clone(), at)));
+            }
+        }
+        listed_values.sort_by(|(left, _), (right, _)| this.compare_values(0, left, right));
+        this.listed_values = listed_values;
         Ok(this)
     }
 
@@ -184,8 +188,34 @@ impl PartitionBounds {
 
     /// Returns the position of the list partition that has a value, which is in the form of the bounds.
     fn find_listed(&self, key: &Value) -> Option<usize> {
-        let has = |all: &[Value]| all.binary_search_by(|value| self.compare_values(0, value, key)).is_ok();
-        self.bounds.iter().position(|bound| matches!(bound, Bound::List(all) if has(all)))
+        self.listed_value(key).map(|(_, partition)| *partition)
+    }
+
+    /// Returns the entry of `listed_values` that equals `key`.
+    fn listed_value(&self, key: &Value) -> Option<&(Value, usize)> {
+        let at = self.listed_values.binary_search_by(|(value, _)| self.compare_values(0, value, key)).ok()?;
+        self.listed_values.get(at)
+    }
+
+    /// Returns the position of the hash partition that accepts a hash.
+    fn find_hashed(&self, hash: u64) -> Option<usize> {
+        // The bounds are ordered by modulus and remainder, and each modulus needs one search.
+        let mut start = 0;
+        while let Some(&Bound::Hash { modulus, .. }) = self.bounds.get(start) {
+            let wanted = Bound::Hash { modulus, remainder: hash % modulus };
+            if let Ok(at) = self.bounds.binary_search_by(|bound| self.compare_bounds(bound, &wanted)) {
+                return Some(at);
+            }
+            start = self
+                .bounds
+                .partition_point(|bound| matches!(bound, Bound::Hash { modulus: other, .. } if *other <= modulus));
+        }
+        None
+    }
+
+    /// Returns the position of the default partition.
+    fn find_default(&self) -> Option<usize> {
+        matches!(self.bounds.last(), Some(Bound::Default)).then(|| self.bounds.len() - 1)
     }
 
     /// Returns whether the partition at this position is a RANGE partition of a table with a single key column. Such
@@ -194,8 +224,8 @@ impl PartitionBounds {
         self.is_comparable && self.keys.len() == 1 && matches!(self.bounds[partition], Bound::Range { .. })
     }
 
-    /// Returns for each partition whether it can hold a row that passes all tests.
-    pub fn matching(&self, tests: &[KeyTest]) -> Vec<bool> {
+    /// Returns the positions of the partitions that can hold a row that passes all tests, in ascending order.
+    pub fn matching(&self, tests: &[KeyTest]) -> Vec<usize> {
         let collated =
             |test: &KeyTest| KeyTest { value: self.to_bound_form(test.key, &test.value).into_owned(), ..*test };
         let has_collator = self.collators.iter().any(Option::is_some);
@@ -205,9 +235,9 @@ impl PartitionBounds {
             Some(Bound::List(_)) => self.matching_lists(tests),
             Some(Bound::Range { .. }) => self.matching_ranges(tests),
             Some(Bound::Hash { .. }) if let Some(hash) = self.pruning_hash(tests) => {
-                self.bounds.iter().map(|bound| bound.has_hash(hash)).collect()
+                Vec::from_iter(self.find_hashed(hash))
             }
-            _ => vec![true; self.bounds.len()],
+            _ => (0..self.bounds.len()).collect(),
         }
     }
 
@@ -227,7 +257,7 @@ impl PartitionBounds {
                 let types = self.keys.iter().zip(&self.hash_functions);
                 let types = types.map(|(expr, function)| if function.is_some() { oid::RECORD } else { expr.ty });
                 let hash = hash::hash_of_row(types.zip(key.iter().cloned()))?;
-                self.bounds.iter().position(|bound| bound.has_hash(hash))
+                self.find_hashed(hash)
             }
             Some(Bound::List(_)) => self.find_listed(&self.to_bound_form(0, &key[0])),
             Some(Bound::Range { .. }) if !key.iter().any(Value::is_null) => {
@@ -245,26 +275,33 @@ impl PartitionBounds {
             _ => None,
         };
 
-        Ok(partition.or_else(|| matches!(self.bounds.last(), Some(Bound::Default)).then(|| self.bounds.len() - 1)))
+        Ok(partition.or_else(|| self.find_default()))
     }
 
-    fn matching_lists(&self, tests: &[KeyTest]) -> Vec<bool> {
+    fn matching_lists(&self, tests: &[KeyTest]) -> Vec<usize> {
         let meets = |value: &Value, test: &KeyTest| {
             (!value.is_null() || test.value.is_null())
                 && test.strategy.accepts(self.compare_values(0, value, &test.value))
         };
-        let has = |bound: &Bound, tests: &[KeyTest]| matches!(bound, Bound::List(all) if all.iter().any(|value| tests.iter().all(|test| meets(value, test))));
-        let is_listed = |test: &KeyTest| self.bounds.iter().any(|bound| has(bound, std::slice::from_ref(test)));
-        let matches = |bound: &Bound| match bound {
-            Bound::Default => !equality_test(tests, 0).is_some_and(is_listed),
-            list => has(list, tests),
+        let meets_all = |value: &Value| tests.iter().all(|test| meets(value, test));
+
+        if let Some(equality) = equality_test(tests, 0) {
+            return match self.listed_value(&equality.value) {
+                Some((value, at)) => Vec::from_iter(meets_all(value).then_some(*at)),
+                None => Vec::from_iter(self.find_default()),
+            };
+        }
+
+        let matches = |at: &usize| match &self.bounds[*at] {
+            Bound::List(values) => values.iter().any(meets_all),
+            _ => true,
         };
-        self.bounds.iter().map(matches).collect()
+        (0..self.bounds.len()).filter(matches).collect()
     }
 
-    fn matching_ranges(&self, tests: &[KeyTest]) -> Vec<bool> {
+    fn matching_ranges(&self, tests: &[KeyTest]) -> Vec<usize> {
         if tests.iter().any(|test| test.value.is_null() && test.strategy == Strategy::Equal) {
-            return self.bounds.iter().map(|bound| matches!(bound, Bound::Default)).collect();
+            return Vec::from_iter(self.find_default());
         }
 
         let fixed = (0..self.keys.len())
@@ -288,7 +325,7 @@ impl PartitionBounds {
         // The searched keys are the range from `low` to `high`. `covered` tracks how far the partitions cover that
         // range without a gap. If they cover all of it, the default partition can be pruned.
         let mut covered = &low;
-        let mut matches = vec![false; self.bounds.len()];
+        let mut matches = Vec::new();
         let is_below = |bound: &Bound| match bound {
             Bound::Range { upper, .. } => self.compare_range_bounds(&low, upper).is_ge(),
             _ => false,
@@ -302,12 +339,12 @@ impl PartitionBounds {
             if self.compare_range_bounds(lower, covered).is_le() {
                 covered = upper;
             }
-            matches[at] = true;
+            matches.push(at);
         }
 
-        if let (Some(Bound::Default), Some(is_match)) = (self.bounds.last(), matches.last_mut()) {
-            let may_be_null = (0..self.keys.len()).any(|key| tests.iter().all(|test| test.key != key));
-            *is_match = may_be_null || self.compare_range_bounds(covered, &high).is_lt();
+        let may_be_null = (0..self.keys.len()).any(|key| tests.iter().all(|test| test.key != key));
+        if may_be_null || self.compare_range_bounds(covered, &high).is_lt() {
+            matches.extend(self.find_default());
         }
         matches
     }

@@ -21,11 +21,10 @@ pub(super) async fn add_job_rows(
     rows: &mut SystemTable,
     client: &kv::Client,
     catalog: &CatalogSnapshot,
-    tables: &[Table],
 ) -> SqlResult<()> {
     for gateway in client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await? {
         for status in &gateway.jobs {
-            let table = table_containing_key(tables, &status.key);
+            let table = table_containing_key(catalog, &status.key);
             let sees_errors =
                 catalog.is_superuser() || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));
             add_job_row(rows, status, table, sees_errors);

@@ -40,19 +40,18 @@ pub(super) fn add_row_lock(
     store: StoreId,
     lock: &RowLockStatus,
     catalog: &CatalogSnapshot,
-    tables: &[Table],
     owners: &LockOwners,
 ) {
     let table = match table_of_queue(&lock.key) {
         Some(id) => catalog.by_id(id.oid).filter(|_| id.database == catalog.database_id()),
-        None => table_containing_key(tables, &lock.key),
+        None => table_containing_key(catalog, &lock.key),
     };
     let table_field = |field: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(field(table)));
     let row = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
         (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
         (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
         (None, Some(_)) => text("table lock"),
-        (None, None) => format_key(catalog, tables, &lock.key),
+        (None, None) => format_key(catalog, &lock.key),
     };
     let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| transaction_label(*holder)).collect();
 
@@ -217,7 +216,12 @@ pub(super) fn add_pg_transaction_locks(
 
 /// Adds the row of `pg_locks` for an advisory lock or an awaited row lock. As in PostgreSQL, the row locks that a
 /// transaction holds are not listed, and the `tuple` row of a waiter stands for its place in the queue.
-pub(super) fn add_pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &LockOwners) {
+pub(super) fn add_pg_lock(
+    rows: &mut SystemTable,
+    lock: &RowLockStatus,
+    catalog: &CatalogSnapshot,
+    owners: &LockOwners,
+) {
     /// Returns the `pg_locks.mode` of a row lock. PostgreSQL shows row locks under the names of table lock modes.
     fn tuple_mode(mode: RowLockMode) -> &'static str {
         match mode {
@@ -235,7 +239,7 @@ pub(super) fn add_pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: 
         return;
     }
 
-    let relation = table_containing_key(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(table.id));
+    let relation = table_containing_key(catalog, &lock.key).map_or(Datum::Null, |table| Datum::Oid(table.id));
     rows.push(&[
         ("locktype", text("tuple")),
         ("database", owners.database_of_txn(lock.owner)),

@@ -50,19 +50,16 @@ fn empty_table(view: View) -> SystemTable {
 
 /// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
 pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
-    let names_tables = matches!(view, View::Regions | View::Jobs | View::Locks | View::PgLocks);
-    let mut tables: Vec<Table> = if names_tables { catalog.tables().cloned().collect() } else { Vec::new() };
-    tables.sort_unstable_by_key(|table| table.storage_id);
-    let tables = tables.as_slice();
-
     let pd = &**client.pd();
     let mut rows = empty_table(view);
 
     match view {
         View::Regions => {
+            let mut tables = Vec::from_iter(catalog.tables());
+            tables.sort_unstable_by_key(|table| table.storage_id);
             let busy = BTreeMap::from_iter(pd.operators(false).await?.iter().map(|op| (op.region_id, op.id)));
             for status in all_regions(pd).await? {
-                add_region_row(&mut rows, &status, catalog, tables, &busy);
+                add_region_row(&mut rows, &status, catalog, &tables, &busy);
             }
         }
         View::RegionPeers => {
@@ -89,14 +86,14 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
-        View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog, tables).await?,
+        View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
                 sessions::add_progress_row(&mut rows, catalog, session, view);
             }
         }
         View::Locks | View::PgLocks | View::Transactions | View::PgStatActivity => {
-            add_session_rows(&mut rows, view, client, catalog, tables).await?;
+            add_session_rows(&mut rows, view, client, catalog).await?;
         }
     }
     Ok(rows)
@@ -108,7 +105,6 @@ async fn add_session_rows(
     view: View,
     client: &kv::Client,
     catalog: &CatalogSnapshot,
-    tables: &[Table],
 ) -> Result<(), SqlError> {
     let gateways = client.gateways().await?;
     let locks = client.row_locks().await?;
@@ -124,7 +120,7 @@ async fn add_session_rows(
     match view {
         View::Locks => {
             for (store, lock) in &locks {
-                locks::add_row_lock(rows, *store, lock, catalog, tables, &owners);
+                locks::add_row_lock(rows, *store, lock, catalog, &owners);
             }
             for (store, session) in &sessions {
                 locks::add_safe_snapshot_wait(rows, *store, session);
@@ -133,7 +129,7 @@ async fn add_session_rows(
         View::PgLocks => {
             let prepared = catalog::store::prepared::read_all(client).await?;
             for (_, lock) in &locks {
-                locks::add_pg_lock(rows, lock, tables, &owners);
+                locks::add_pg_lock(rows, lock, catalog, &owners);
             }
             for table_use in &uses {
                 locks::add_pg_table_lock(rows, table_use, catalog);
@@ -179,16 +175,15 @@ fn hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the table whose key range contains `key`. `tables` are ordered by storage id.
-pub(super) fn table_containing_key<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table> {
-    let range = |table: &Table| keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id);
-    let following = tables.partition_point(|table| range(table).start[..] <= *key);
-    tables[..following].last().filter(|table| range(table).contains(key))
+/// Returns the table whose key range contains `key`.
+pub(super) fn table_containing_key<'a>(catalog: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a Table> {
+    let (keyspace_id, storage_id, _) = keyspace::split_table_prefix(key)?;
+    catalog.table_with_storage(storage_id).filter(|_| keyspace_id == keyspace::SQL_KEYSPACE)
 }
 
 /// Formats a key as its columns' values, if the current user may read them.
-pub(super) fn format_key(catalog: &CatalogSnapshot, tables: &[Table], key: &[u8]) -> Datum {
-    match table_containing_key(tables, key) {
+pub(super) fn format_key(catalog: &CatalogSnapshot, key: &[u8]) -> Datum {
+    match table_containing_key(catalog, key) {
         Some(table) if key.len() <= keyspace::PREFIX_LEN => text(format!("start of {}", table.shown_name())),
         Some(table) if is_readable(catalog, table, key) => text(shown_border(table, key)),
         Some(_) => text(HIDDEN),
@@ -196,18 +191,19 @@ pub(super) fn format_key(catalog: &CatalogSnapshot, tables: &[Table], key: &[u8]
     }
 }
 
+/// Adds the row of a region. `tables` are those of `catalog`, ordered by storage id.
 fn add_region_row(
     rows: &mut SystemTable,
     status: &RegionStatus,
     catalog: &CatalogSnapshot,
-    tables: &[Table],
+    tables: &[&Table],
     busy: &BTreeMap<u64, u64>,
 ) {
     let region = status.region.clone().unwrap_or_default();
     let range = region.range.unwrap_or_default();
     let epoch = region.epoch.unwrap_or_default();
     let load = status.load.unwrap_or_default();
-    let table = table_containing_key(tables, &range.start_key);
+    let table = table_containing_key(catalog, &range.start_key);
 
     // The names of all tables that overlap the region, in key order.
     let whole = KeyRange::from(range.clone());
@@ -222,7 +218,7 @@ fn add_region_row(
         secondary.or_else(|| t.primary_key.clone())
     });
     let visible =
-        |key: &[u8]| text(hex(visible_part(catalog, table_containing_key(tables, key).map(|table| &**table), key)));
+        |key: &[u8]| text(hex(visible_part(catalog, table_containing_key(catalog, key).map(|table| &**table), key)));
 
     rows.push(&[
         ("region_id", int_datum(region.id)),
@@ -232,8 +228,8 @@ fn add_region_row(
         ("table_name", table.map_or(Datum::Null, |t| text(&t.name))),
         ("table_names", text(names.join(","))),
         ("index_name", index.map_or(Datum::Null, text)),
-        ("start_pretty", format_key(catalog, tables, &range.start_key)),
-        ("end_pretty", format_key(catalog, tables, &range.end_key)),
+        ("start_pretty", format_key(catalog, &range.start_key)),
+        ("end_pretty", format_key(catalog, &range.end_key)),
         ("conf_version", int_datum(epoch.conf_ver)),
         ("version", int_datum(epoch.version)),
         ("leader_store", int_or_null(status.leader.map(|l| l.store_id))),

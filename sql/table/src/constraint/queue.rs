@@ -1,8 +1,8 @@
 //! The event queue of one statement: how written rows add events, and in which order the events run.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, OnceLock},
 };
 
 use catalog::{
@@ -60,11 +60,11 @@ pub enum Step {
     Exclusions(Vec<Event>),
 }
 
-/// A table that the statement has written. `referencing_keys` lists the foreign keys that reference it, oldest first,
-/// each with the id of the referencing table.
+/// A table that the statement has written.
 struct WrittenTable {
     target: Arc<Target>,
-    referencing_keys: Vec<(u32, ForeignKeyDescriptor)>,
+    /// The result of [`ConstraintEnforcer::referencing_keys`], once a row was updated or deleted.
+    referencing_keys: OnceLock<Vec<(u32, ForeignKeyDescriptor)>>,
 }
 
 /// The events of one statement, first in, first out. The queue may spill to disk.
@@ -86,7 +86,7 @@ pub struct EventQueue {
     /// The written tables, by id.
     tables: BTreeMap<u32, Arc<WrittenTable>>,
     /// The table locks that the queue has already asked its caller to take.
-    requested_locks: Vec<(u32, Mode)>,
+    requested_locks: BTreeSet<(u32, Mode)>,
     is_bulk_load: bool,
     /// The references of new rows, if they are checked together and not by events.
     parent_join: Option<Box<ParentJoin>>,
@@ -106,7 +106,7 @@ impl EventQueue {
             ungrouped_events: Vec::new(),
             actions: Default::default(),
             tables: Default::default(),
-            requested_locks: Vec::new(),
+            requested_locks: BTreeSet::new(),
             is_bulk_load: false,
             parent_join: None,
             exclusion_events: None,
@@ -175,7 +175,9 @@ impl ConstraintEnforcer<'_> {
         };
 
         let has_foreign_keys = !self.state.replica && !table.family.keys_disabled;
-        for (child, key) in written.referencing_keys.iter().filter(|_| has_foreign_keys) {
+        let referencing_keys =
+            if has_foreign_keys && old.is_some() { self.referencing_keys(&written, table)? } else { &[] };
+        for (child, key) in referencing_keys {
             if let RowChange::Move(.., target) = change {
                 self.check_move(table, target, key)?;
             }
@@ -268,6 +270,28 @@ impl ConstraintEnforcer<'_> {
             return Ok(Arc::clone(queued));
         }
 
+        if queue.is_bulk_load {
+            for index in table.indexes.iter().filter(|index| index.is_deferrable()) {
+                let kind = EventKind::Unique(Vec::new());
+                queue.push(&Event { table: table.id, constraint: index.id, deferral: index.deferral, kind })?;
+            }
+        }
+
+        let written = Arc::new(WrittenTable { target: Target::of(table), referencing_keys: OnceLock::new() });
+        queue.tables.insert(table.id, Arc::clone(&written));
+        Ok(written)
+    }
+
+    /// Returns the foreign keys that reference `table`, oldest first, each with the id of the referencing table.
+    fn referencing_keys<'w>(
+        &self,
+        written: &'w WrittenTable,
+        table: &Table,
+    ) -> SqlResult<&'w [(u32, ForeignKeyDescriptor)]> {
+        if let Some(keys) = written.referencing_keys.get() {
+            return Ok(keys);
+        }
+
         let catalog = &self.state.catalog;
         // Skip referencing tables that are partitioned: their partitions hold the rows, and have their own copies of
         // the foreign key.
@@ -277,18 +301,8 @@ impl ConstraintEnforcer<'_> {
             .filter(|(child, key)| key.enforced && child.family.partitioned_by.is_none());
         let mut referrers =
             keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
-        referrers.sort_by_key(|(_, key)| catalog::oids::drawn_after(table.id, key.id));
-
-        if queue.is_bulk_load {
-            for index in table.indexes.iter().filter(|index| index.is_deferrable()) {
-                let kind = EventKind::Unique(Vec::new());
-                queue.push(&Event { table: table.id, constraint: index.id, deferral: index.deferral, kind })?;
-            }
-        }
-
-        let written = Arc::new(WrittenTable { target: Target::of(table), referencing_keys: referrers });
-        queue.tables.insert(table.id, Arc::clone(&written));
-        Ok(written)
+        referrers.sort_by_key(|(_, key)| pg::oids::drawn_after(table.id, key.id));
+        Ok(written.referencing_keys.get_or_init(|| referrers).as_slice())
     }
 
     /// Runs all queued events. The caller must have locked every table that the events read or write, and must know
@@ -380,18 +394,14 @@ impl ConstraintEnforcer<'_> {
             }
         }
 
-        let lock_count = queue.requested_locks.len();
         let mut kinds = Vec::<&Event>::new();
         for event in &batch {
             if !kinds.iter().any(|kind| are_alike(kind, event)) {
                 kinds.push(event);
             }
         }
-        for lock in kinds.iter().flat_map(|event| self.table_locks(event)) {
-            if !queue.requested_locks.contains(&lock) {
-                queue.requested_locks.push(lock);
-            }
-        }
+        let mut locks = Vec::from_iter(kinds.iter().flat_map(|event| self.table_locks(event)));
+        locks.retain(|lock| queue.requested_locks.insert(*lock));
 
         let actions = kinds.iter().filter(|event| is_action(event)).count();
         let is_ordered = batch.len() <= ORDERED_EVENTS && actions > 0 && actions < kinds.len();
@@ -401,7 +411,7 @@ impl ConstraintEnforcer<'_> {
             queue.ungrouped_events = batch;
         }
         queue.groups.extend(trigger);
-        Ok(queue.requested_locks[lock_count..].to_vec())
+        Ok(locks)
     }
 
     /// Returns the table locks that a foreign key event needs on the other side of the foreign key.

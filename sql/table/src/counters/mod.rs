@@ -94,6 +94,9 @@ pub enum Counter {
     Vacuums = 28,
 }
 
+/// The counter with the highest number.
+const LAST_COUNTER: Counter = Counter::Vacuums;
+
 const FUNCTION_COUNTERS: [Counter; 3] = [Counter::Calls, Counter::CallMicros, Counter::OwnCallMicros];
 
 /// The scope of the counters of the databases themselves, in place of a database's oid.
@@ -177,6 +180,7 @@ type SessionCatalog = Mutex<Option<Arc<CatalogSnapshot>>>;
 impl Counters {
     /// Adds to a counter.
     pub fn add(&self, counter: Counter, id: impl Into<u64>, count: u64) {
+        debug_assert!(counter <= LAST_COUNTER, "`list` knows all kinds of counters");
         let key = (counter as u32, id.into());
         // Only the first count needs the map's write lock.
         if self.values.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
@@ -194,9 +198,14 @@ impl Counters {
         self.values.remove(&(counter as u32, id.into()));
     }
 
-    /// All counters, in a fixed order.
-    pub fn list(&self) -> Vec<CounterStatus> {
-        let all = BTreeMap::from_iter(self.values.iter().map(|entry| (*entry.key(), entry.load(Ordering::Relaxed))));
+    /// Returns the counters of the objects with these ids, or all if `ids` is empty, in a fixed order.
+    pub fn list(&self, ids: &[u64]) -> Vec<CounterStatus> {
+        let all = if ids.is_empty() {
+            BTreeMap::from_iter(self.values.iter().map(|entry| (*entry.key(), entry.load(Ordering::Relaxed))))
+        } else {
+            let keys = ids.iter().flat_map(|id| (0..=LAST_COUNTER as u32).map(move |counter| (counter, *id)));
+            BTreeMap::from_iter(keys.filter_map(|key| Some((key, self.values.get(&key)?.load(Ordering::Relaxed)))))
+        };
         all.into_iter().map(|((counter, object_id), value)| CounterStatus { counter, object_id, value }).collect()
     }
 
@@ -239,9 +248,10 @@ pub async fn clear_modified_rows(client: &kv::Client, table: RelationId) -> SqlR
 pub struct Totals(BTreeMap<(u32, u64), u64>);
 
 impl Totals {
-    /// Fetches all gateways' counters of a database, or those of [`SHARED_SCOPE`], and sums them.
-    pub async fn fetch(client: &kv::Client, database: u32) -> SqlResult<Self> {
-        let request = CountersRequest { database_id: database, ..CountersRequest::default() };
+    /// Fetches all gateways' counters of a database, or those of [`SHARED_SCOPE`], and sums them. Unless
+    /// `object_ids` is empty, only the counters of these objects are fetched.
+    pub async fn fetch(client: &kv::Client, database: u32, object_ids: Vec<u64>) -> SqlResult<Self> {
+        let request = CountersRequest { database_id: database, object_ids, ..CountersRequest::default() };
         let answers = client.ask_gateways(Body::Counters(request)).await?;
         let mut sums = BTreeMap::new();
         for status in answers.iter().flat_map(|answer| &answer.counters) {

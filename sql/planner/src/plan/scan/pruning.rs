@@ -3,7 +3,7 @@
 //! The planner prunes with the constant values. An [`crate::plan::Append`] prunes again each time it starts, when
 //! parameters and outer columns are known too.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::error::SqlResult;
 use pg::{
@@ -20,7 +20,8 @@ pub struct Pruning {
     pub bounds: Arc<PartitionBounds>,
     /// The conditions on the partition key. Every wanted row satisfies all of them.
     pub steps: Vec<PruningStep>,
-    /// For each input of the Append node, the position of its partition in [`PartitionBounds::partitions`].
+    /// For each input of the Append node, the position of its partition in [`PartitionBounds::partitions`]. The
+    /// positions ascend or descend.
     pub branches: Vec<usize>,
 }
 
@@ -67,28 +68,37 @@ impl Pruning {
         environment.runtime().activate();
         let matches =
             self.matching_partitions(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;
-        Ok((0..self.branches.len()).filter(|branch| matches[self.branches[*branch]]).collect())
+        let mut branches = Vec::from_iter(matches.into_iter().filter_map(|partition| self.branch_of(partition)));
+        branches.sort_unstable();
+        Ok(branches)
+    }
+
+    /// Returns the position of the Append input that reads the partition at this position.
+    fn branch_of(&self, partition: usize) -> Option<usize> {
+        if self.branches.first() <= self.branches.last() {
+            self.branches.binary_search(&partition).ok()
+        } else {
+            self.branches.binary_search_by(|branch| partition.cmp(branch)).ok()
+        }
     }
 
     /// Returns the positions of the partitions that remain after pruning by constants alone.
     pub(crate) fn prune_by_constants(&self) -> SqlResult<Vec<usize>> {
-        let matches =
-            self.matching_partitions(&self.steps, Vec::new(), &mut |value| Ok(value.expr().as_const().cloned()))?;
-        Ok((0..matches.len()).filter(|partition| matches[*partition]).collect())
+        self.matching_partitions(&self.steps, Vec::new(), &mut |value| Ok(value.expr().as_const().cloned()))
     }
 
+    /// Returns the positions of the partitions that pass `steps` and `tests`, in ascending order.
     fn matching_partitions(
         &self,
         steps: &[PruningStep],
         mut tests: Vec<KeyTest>,
         evaluate: &mut ExprEvaluator,
-    ) -> SqlResult<Vec<bool>> {
-        let none = || vec![false; self.bounds.partitions.len()];
+    ) -> SqlResult<Vec<usize>> {
         for step in steps {
             match *step {
                 PruningStep::Compare(key, strategy, ref value) | PruningStep::Datetime(key, strategy, ref value) => {
                     match evaluate(value) {
-                        Ok(Some(Value::Null)) => return Ok(none()),
+                        Ok(Some(Value::Null)) => return Ok(Vec::new()),
                         Err(error)
                             if matches!(step, PruningStep::Datetime(..)) && error.state().as_str() == "22008" => {}
                         value => tests.extend(value?.map(|value| KeyTest { key, strategy, value })),
@@ -102,31 +112,28 @@ impl Pruning {
             }
         }
 
-        let mut all = self.bounds.matching(&tests);
+        // `None` stands for all partitions, so that an IN list costs only its own size.
+        let mut matches = (!tests.is_empty()).then(|| self.bounds.matching(&tests));
         for step in steps.iter().filter(|step| matches!(step, PruningStep::Elements(..) | PruningStep::Or(_))) {
-            let mut any = none();
-            let mut add = |arm: Vec<bool>| {
-                for (any, arm) in any.iter_mut().zip(arm) {
-                    *any |= arm;
-                }
-            };
+            let mut any = BTreeSet::<usize>::new();
             if let PruningStep::Elements(key, array) = step {
                 let Some(Value::Array(array)) = evaluate(array)? else { continue };
                 for value in array.values.into_iter().flatten().filter(|value| !value.is_null()) {
                     tests.push(KeyTest { key: *key, strategy: Strategy::Equal, value });
-                    add(self.bounds.matching(&tests));
+                    any.extend(self.bounds.matching(&tests));
                     tests.pop();
                 }
             } else if let PruningStep::Or(arms) = step {
                 for arm in arms {
-                    add(self.matching_partitions(arm, tests.clone(), evaluate)?);
+                    any.extend(self.matching_partitions(arm, tests.clone(), evaluate)?);
                 }
             }
 
-            for (all, any) in all.iter_mut().zip(any) {
-                *all &= any;
+            match &mut matches {
+                Some(partitions) => partitions.retain(|partition| any.contains(partition)),
+                None => matches = Some(Vec::from_iter(any)),
             }
         }
-        Ok(all)
+        Ok(matches.unwrap_or_else(|| (0..self.bounds.partitions.len()).collect()))
     }
 }

@@ -27,17 +27,32 @@ use crate::session::{
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
 const MAX_CACHED_STATISTICS_VALUES: usize = 100_000;
 
-/// The cumulative statistics of the cluster at one time.
-struct StatisticsSnapshot {
-    /// The counters of the objects in the session's database.
-    object_counters: Totals,
-    /// The counters of the databases themselves.
-    database_counters: Totals,
+/// A statement fetches the statistics of single objects until it has done so once for each this many descriptors of its
+/// database. By then, fetching all of them would have cost about as much.
+const DESCRIPTORS_PER_FETCH: usize = 256;
+
+/// The statistics of some or all objects in the session's database.
+struct ObjectStatistics {
+    counters: Totals,
     /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
     analyze_summaries: BTreeMap<u64, Summary>,
+}
+
+/// The statistics of the databases themselves.
+struct DatabaseStatistics {
+    counters: Totals,
     session_count_by_database: BTreeMap<u32, i32>,
-    /// When the snapshot was taken, in microseconds since 1970.
-    taken_at_us: u64,
+}
+
+/// The cumulative statistics of the cluster, as far as a session has fetched them.
+#[derive(Default)]
+struct StatisticsSnapshot {
+    databases: Option<Arc<DatabaseStatistics>>,
+    all_objects: Option<Arc<ObjectStatistics>>,
+    /// The statistics of single objects by their oids. Those of a table include its indexes.
+    single_objects: BTreeMap<u32, Arc<ObjectStatistics>>,
+    /// Under `stats_fetch_consistency = snapshot`: when all were fetched, in microseconds since 1970.
+    taken_at_us: Option<u64>,
 }
 
 /// A session's own counts, and what it has read of the cluster's.
@@ -48,7 +63,7 @@ pub(crate) struct CumulativeStatistics {
     /// For each running call of a tracked function: its start, and the time spent in the tracked calls within it.
     function_call_timers: Vec<(kv::Instant, Duration)>,
     /// The snapshot of the running statement. Under `stats_fetch_consistency = snapshot` it lasts for the transaction.
-    snapshot: Option<Arc<StatisticsSnapshot>>,
+    snapshot: StatisticsSnapshot,
     /// The values that the transaction has read under `stats_fetch_consistency = cache`, by oid and function.
     cached_values: BTreeMap<(u32, String), Datum>,
     /// The value of `stats_fetch_consistency` under which `snapshot` and `cached_values` were read.
@@ -61,7 +76,7 @@ impl CumulativeStatistics {
             counters: Arc::new(counters),
             spill,
             function_call_timers: Vec::new(),
-            snapshot: None,
+            snapshot: StatisticsSnapshot::default(),
             cached_values: BTreeMap::new(),
             fetch_consistency: String::new(),
         }
@@ -70,7 +85,7 @@ impl CumulativeStatistics {
     pub fn begin_statement(&mut self) {
         self.function_call_timers.clear();
         if self.fetch_consistency != "snapshot" {
-            self.snapshot = None;
+            self.snapshot = StatisticsSnapshot::default();
         }
     }
 
@@ -81,7 +96,7 @@ impl CumulativeStatistics {
 
     /// Discards what has been read, like `pg_stat_clear_snapshot`.
     pub fn clear_snapshot(&mut self) {
-        self.snapshot = None;
+        self.snapshot = StatisticsSnapshot::default();
         self.cached_values.clear();
     }
 
@@ -187,6 +202,39 @@ fn object_exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
     is_stored_relation(catalog, oid) || catalog.object(oid).is_some()
 }
 
+/// Fetches the counters of the objects `object_ids` of a database, or all if that is empty, and the summaries of the
+/// tables with `storage_ids`.
+async fn fetch_object_statistics(
+    client: &kv::Client,
+    database: u32,
+    object_ids: Vec<u64>,
+    storage_ids: &[u64],
+) -> SqlResult<Arc<ObjectStatistics>> {
+    let analyze_summaries = statistics::summaries(client, storage_ids).await?;
+    let counters = Totals::fetch(client, database, object_ids).await?;
+    Ok(Arc::new(ObjectStatistics { counters, analyze_summaries }))
+}
+
+/// Returns a time in microseconds since 1970 as a timestamp, and `None` as NULL.
+fn time_datum(micros: Option<u64>) -> Datum {
+    micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()))
+}
+
+/// Returns the value of `pg_stat_get_<statistic>(oid)` for a database; NULL for a statistic that is not tracked.
+fn read_database_statistic(databases: &DatabaseStatistics, statistic: &str, oid: u32) -> Datum {
+    if let Some(counter) = counter_named(statistic) {
+        return counter_datum(counter, databases.counters.get(counter, oid));
+    }
+
+    match statistic {
+        "db_stat_reset_time" => time_datum(databases.counters.get(Counter::ResetTime, oid)),
+        // Conflicts with recovery occur only on a standby server.
+        "db_conflict_all" => Datum::Int8(0),
+        "db_numbackends" => Datum::Int4(databases.session_count_by_database.get(&oid).copied().unwrap_or(0)),
+        _ => Datum::Null,
+    }
+}
+
 /// The functions that read and reset the statistics, with the parts of the session that one call needs.
 pub(super) struct StatisticsFunctions<'a> {
     session_statistics: &'a mut CumulativeStatistics,
@@ -210,10 +258,22 @@ impl StatisticsFunctions<'_> {
         statistics
     }
 
-    /// Returns the statistics of all nodes. They are fetched once, and then reused as `stats_fetch_consistency` says.
-    async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
-        if let Some(snapshot) = &self.discard_stats_if_consistency_changed().snapshot {
-            return Ok(Arc::clone(snapshot));
+    /// Under `stats_fetch_consistency = snapshot`, fetches all statistics unless the transaction has them.
+    async fn take_whole_snapshot(&mut self) -> SqlResult<()> {
+        if self.fetch_consistency != "snapshot" || self.session_statistics.snapshot.taken_at_us.is_some() {
+            return Ok(());
+        }
+
+        self.database_statistics().await?;
+        self.all_object_statistics().await?;
+        self.session_statistics.snapshot.taken_at_us = Some(self.gateway.now_us());
+        Ok(())
+    }
+
+    /// Returns the statistics of the databases, from the snapshot or else from all nodes.
+    async fn database_statistics(&mut self) -> SqlResult<Arc<DatabaseStatistics>> {
+        if let Some(databases) = &self.session_statistics.snapshot.databases {
+            return Ok(Arc::clone(databases));
         }
 
         let client = self.gateway.client().clone();
@@ -222,16 +282,49 @@ impl StatisticsFunctions<'_> {
             *sessions.entry(session.database_id).or_default() += 1;
         }
 
+        let counters = Totals::fetch(&client, SHARED_SCOPE, Vec::new()).await?;
+        let databases = Arc::new(DatabaseStatistics { counters, session_count_by_database: sessions });
+        Ok(Arc::clone(self.session_statistics.snapshot.databases.insert(databases)))
+    }
+
+    /// Returns the statistics of all objects, from the snapshot or else from all nodes.
+    async fn all_object_statistics(&mut self) -> SqlResult<Arc<ObjectStatistics>> {
+        if let Some(objects) = &self.session_statistics.snapshot.all_objects {
+            return Ok(Arc::clone(objects));
+        }
+
         let storage_ids = Vec::from_iter(self.catalog.tables().map(|table| table.storage_id));
-        let summaries = statistics::summaries(&client, &storage_ids).await?;
-        let snapshot = StatisticsSnapshot {
-            object_counters: Totals::fetch(&client, self.database_oid).await?,
-            database_counters: Totals::fetch(&client, SHARED_SCOPE).await?,
-            analyze_summaries: summaries,
-            session_count_by_database: sessions,
-            taken_at_us: self.gateway.now_us(),
-        };
-        Ok(Arc::clone(self.discard_stats_if_consistency_changed().snapshot.insert(Arc::new(snapshot))))
+        let objects =
+            fetch_object_statistics(self.gateway.client(), self.database_oid, Vec::new(), &storage_ids).await?;
+        Ok(Arc::clone(self.session_statistics.snapshot.all_objects.insert(objects)))
+    }
+
+    /// Returns statistics that include those of the object `oid`, from the snapshot or else from all nodes.
+    async fn object_statistics(&mut self, oid: u32) -> SqlResult<Arc<ObjectStatistics>> {
+        let table = self.catalog.table_with(oid).filter(|_| is_stored_relation(&self.catalog, oid)).cloned();
+        let key = table.as_ref().map_or(oid, |table| table.id);
+        let snapshot = &self.session_statistics.snapshot;
+        if let Some(objects) = snapshot.single_objects.get(&key) {
+            return Ok(Arc::clone(objects));
+        }
+        if snapshot.all_objects.is_some()
+            || snapshot.single_objects.len() * DESCRIPTORS_PER_FETCH > self.catalog.descriptor_count()
+        {
+            return self.all_object_statistics().await;
+        }
+
+        let mut object_ids = vec![u64::from(key)];
+        let mut storage_ids = Vec::new();
+        if let Some(table) = &table {
+            object_ids.push(table.contents_id());
+            object_ids.extend(oids::indexes(table).map(|(index_oid, _)| u64::from(index_oid)));
+            storage_ids.push(table.storage_id);
+        }
+
+        let objects =
+            fetch_object_statistics(self.gateway.client(), self.database_oid, object_ids, &storage_ids).await?;
+        self.session_statistics.snapshot.single_objects.insert(key, Arc::clone(&objects));
+        Ok(objects)
     }
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
@@ -252,9 +345,7 @@ impl StatisticsFunctions<'_> {
             }
             [Datum::Oid(oid)] => *oid,
             [] if statistic == "snapshot_timestamp" => {
-                let statistics = self.discard_stats_if_consistency_changed();
-                let snapshot = statistics.snapshot.as_ref().filter(|_| statistics.fetch_consistency == "snapshot");
-                return Ok(snapshot.map_or(Datum::Null, |cached| Datum::TimestampTz(cached.taken_at_us.cast_signed())));
+                return Ok(time_datum(self.discard_stats_if_consistency_changed().snapshot.taken_at_us));
             }
             _ => return Ok(Datum::Null),
         };
@@ -280,8 +371,15 @@ impl StatisticsFunctions<'_> {
             return Ok(cached.clone());
         }
 
-        let snapshot = self.statistics_snapshot().await?;
-        let value = self.read_statistic(&snapshot, statistic, oid);
+        self.take_whole_snapshot().await?;
+        let value = if statistic.starts_with("db_") {
+            let databases = self.database_statistics().await?;
+            read_database_statistic(&databases, statistic, oid)
+        } else {
+            let objects = self.object_statistics(oid).await?;
+            self.read_object_statistic(&objects, statistic, oid)
+        };
+
         let statistics = self.discard_stats_if_consistency_changed();
         if statistics.fetch_consistency == "cache" && statistics.cached_values.len() < MAX_CACHED_STATISTICS_VALUES {
             statistics.cached_values.insert(key, value.clone());
@@ -289,40 +387,30 @@ impl StatisticsFunctions<'_> {
         Ok(value)
     }
 
-    /// Returns the value of `pg_stat_get_<statistic>(oid)` in `snapshot`; NULL for a statistic that is not tracked.
-    fn read_statistic(&self, snapshot: &StatisticsSnapshot, statistic: &str, oid: u32) -> Datum {
+    /// Like [`read_database_statistic`], for a table, an index or a function.
+    fn read_object_statistic(&self, objects: &ObjectStatistics, statistic: &str, oid: u32) -> Datum {
         if let Some(counter) = counter_named(statistic) {
-            if statistic.starts_with("db_") {
-                return counter_datum(counter, snapshot.database_counters.get(counter, oid));
-            }
-
             // A counter that only this session has begun to count is 0 rather than missing.
             let is_counting = || self.session_statistics.counters.get(counter, oid).map(|_| 0);
-            let count = snapshot.object_counters.get(counter, oid).or_else(is_counting);
+            let count = objects.counters.get(counter, oid).or_else(is_counting);
             return counter_datum(counter, count.filter(|_| self.has_statistics(oid)));
         }
 
         let catalog = &self.catalog;
         let table = catalog.by_id(oid);
-        let summary = table.and_then(|table| snapshot.analyze_summaries.get(&table.storage_id));
-        let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
+        let summary = table.and_then(|table| objects.analyze_summaries.get(&table.storage_id));
         let analysed = |automatic: bool| {
             let summary = summary.filter(|summary| summary.automatic == automatic && summary.analysed_us > 0);
-            time(summary.map(|summary| summary.analysed_us))
+            time_datum(summary.map(|summary| summary.analysed_us))
         };
 
         match statistic {
             "live_tuples" => {
-                let counted =
-                    table.and_then(|table| snapshot.object_counters.get(Counter::LiveRows, table.contents_id()));
+                let counted = table.and_then(|table| objects.counters.get(Counter::LiveRows, table.contents_id()));
                 counter_datum(Counter::LiveRows, summary.map(|summary| summary.latest_size().0).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),
-            "db_stat_reset_time" => time(snapshot.database_counters.get(Counter::ResetTime, oid)),
-            // Conflicts with recovery occur only on a standby server.
-            "db_conflict_all" => Datum::Int8(0),
-            "db_numbackends" => Datum::Int4(snapshot.session_count_by_database.get(&oid).copied().unwrap_or(0)),
             _ => Datum::Null,
         }
     }

@@ -86,6 +86,25 @@ impl SchemaStatement<'_> {
             Self::Publication(_) | Self::EventTrigger(_) | Self::Subscription(..) => Ok(()),
         }
     }
+
+    /// Returns the ids of the relations that the statement locks, with their modes.
+    pub(super) fn locks(self, catalog: &CatalogSnapshot, session: &pg::SessionSnapshot) -> Vec<(u32, Mode)> {
+        match self {
+            Self::Ddl(statement, _) => locks::of(statement, catalog),
+            Self::Domain(alter) => domain::locks(alter, catalog),
+            Self::Materialized(change) => materialized::locks(change, catalog),
+            Self::Access(AccessChange::Policy(statement)) => policy::locks(catalog, statement, session),
+            Self::Publication(statement) => publication::locks(statement, catalog),
+            Self::Drop(request) => locks::of_drop(request, catalog),
+            Self::Define(sql, tag) if tag.starts_with("DROP") => {
+                Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
+            }
+            Self::Define(sql, _) => locks::of_definition(sql, catalog, session),
+            Self::Access(_) | Self::EventTrigger(_) | Self::Subscription(..) | Self::Role(_) | Self::Database(_) => {
+                Vec::new()
+            }
+        }
+    }
 }
 
 /// Maximum retries of a schema change after a conflict with another one.
@@ -439,49 +458,26 @@ impl Session {
 impl TransactionAccess<'_> {
     /// Takes the table locks that a schema change needs.
     async fn lock_changed_tables(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
-        match statement {
-            SchemaStatement::Ddl(statement, sql) => {
-                self.lock_tables_until_stable(sql, |catalog| locks::of(statement, catalog)).await?
-            }
-            SchemaStatement::Domain(alter) => {
-                self.lock_tables_until_stable("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
-            }
-            SchemaStatement::Materialized(change) => {
-                self.lock_tables_until_stable("a materialized view", |catalog| materialized::locks(change, catalog))
-                    .await?;
-            }
-            SchemaStatement::Access(AccessChange::Policy(statement)) => {
-                let session_snapshot = self.view().session_snapshot();
-                let tables = |catalog: &CatalogSnapshot| policy::locks(catalog, statement, &session_snapshot);
-                self.lock_tables_until_stable("a policy", tables).await?;
-            }
-            SchemaStatement::Publication(statement) => {
-                self.lock_tables_until_stable(statement.tag(), |catalog| publication::locks(statement, catalog))
-                    .await?;
-            }
-            SchemaStatement::Drop(request) => {
-                self.lock_tables_until_stable("DROP", |catalog| locks::of_drop(request, catalog)).await?
-            }
-            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
-                let tables = |catalog: &CatalogSnapshot| {
-                    Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
-                };
-                self.lock_tables_until_stable(sql, tables).await?;
-            }
-            SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
-                let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
-                let session_snapshot = pg::SessionSnapshot { check_bodies, ..self.view().session_snapshot() };
-                let tables = |catalog: &CatalogSnapshot| locks::of_definition(sql, catalog, &session_snapshot);
-                self.lock_tables_until_stable(tag, tables).await?;
-            }
+        let label = match *statement {
+            SchemaStatement::Ddl(_, sql) => sql,
+            SchemaStatement::Domain(_) => "ALTER DOMAIN",
+            SchemaStatement::Materialized(_) => "a materialized view",
+            SchemaStatement::Access(AccessChange::Policy(_)) => "a policy",
+            SchemaStatement::Publication(statement) => statement.tag(),
+            SchemaStatement::Drop(_) => "DROP",
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => sql,
+            SchemaStatement::Define(_, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => tag,
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
             | SchemaStatement::EventTrigger(_)
             | SchemaStatement::Subscription(..)
             | SchemaStatement::Role(_)
-            | SchemaStatement::Database(_) => {}
-        }
-        Ok(())
+            | SchemaStatement::Database(_) => return Ok(()),
+        };
+
+        let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        let session_snapshot = pg::SessionSnapshot { check_bodies, ..self.view().session_snapshot() };
+        self.lock_tables_until_stable(label, |catalog| statement.locks(catalog, &session_snapshot)).await
     }
 
     /// Checks that the session may run a schema change, and takes its locks.

@@ -1,7 +1,7 @@
-//! The dry run of a schema change: it runs on a copy of the catalog in which all tables are empty, and is then
-//! discarded. That yields the new definitions, and every error that does not depend on rows.
+//! The dry run of a schema change: it runs on a copy of the catalog in which the tables that it can reach are empty,
+//! and is then discarded. That yields the new definitions, and every error that does not depend on rows.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, TableDescriptor,
@@ -42,6 +42,23 @@ fn descriptor_with_storage_of(new: &TableDescriptor, stored: &TableDescriptor) -
     Arc::new(table)
 }
 
+/// Returns the ids of the tables that a dry run empties: those that the statement locks, with their descendants.
+fn reachable_tables(
+    statement: SchemaStatement<'_>,
+    catalog: &CatalogSnapshot,
+    session: &pg::SessionSnapshot,
+) -> BTreeSet<u32> {
+    let mut ids = BTreeSet::new();
+    for table in statement.locks(catalog, session).into_iter().flat_map(|(id, _)| catalog.descendants(id)) {
+        ids.insert(table.id);
+        // ALTER TYPE validates the foreign keys to a typed table again, and an empty table would fail that.
+        if matches!(statement, SchemaStatement::Define(..)) {
+            ids.extend(&table.family.referrers);
+        }
+    }
+    ids
+}
+
 impl Session {
     /// Makes the dry run of a statement, without taking locks. Fails as the statement would on empty tables.
     pub(crate) async fn dry_run_ddl(&mut self, statement: SchemaStatement<'_>) -> SqlResult<DdlDryRun> {
@@ -50,15 +67,19 @@ impl Session {
         self.transaction().rebase_schema_changes();
 
         let actual = self.snapshot();
-        // Every table is pointed at a new storage id, under which no row exists.
+        let session_snapshot = Arc::new(self.view().session_snapshot());
+
+        // The tables are pointed at a new storage id, under which no row exists.
         let empty_storage_id = self.gateway.new_storage_ids(1).await?;
         let mut emptied = actual.seen_from(self.view().search_path_and_role(&actual, true));
-        for table in actual.tables() {
+        for table in
+            reachable_tables(statement, &actual, &session_snapshot).into_iter().filter_map(|id| actual.by_id(id))
+        {
             emptied.put(Arc::new(TableDescriptor { storage_id: empty_storage_id, ..TableDescriptor::clone(table) }));
         }
 
         let mut pending = PendingDdl::new(&emptied);
-        pending.session_snapshot = Arc::new(self.view().session_snapshot());
+        pending.session_snapshot = session_snapshot;
         let earlier_notices = self.outbox.notice_count();
         let applied = self.apply_ddl_and_update_dependents(&mut pending, statement).await;
 

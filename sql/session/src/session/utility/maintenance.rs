@@ -156,16 +156,19 @@ impl Session {
         single: bool,
     ) -> SqlResult<()> {
         let client = self.gateway.client().clone();
+        let targets = target_tables(statement, catalog);
         // VACUUM resets each table's count of dead rows, for which it needs the cluster's present totals.
         let totals = if statement.tag == "VACUUM" {
-            Some(self.guard().run(Totals::fetch(&client, self.backend.database.id)).await?)
+            let named_tables = targets.iter().filter(|_| !statement.kept.is_empty());
+            let ids = Vec::from_iter(named_tables.map(|(table, ..)| u64::from(table.id)));
+            Some(self.guard().run(Totals::fetch(&client, self.backend.database.id, ids)).await?)
         } else {
             None
         };
 
         let mut parents = Vec::new();
         let mut partitioned = Vec::new();
-        for (table, is_named, columns) in target_tables(statement, catalog) {
+        for (table, is_named, columns) in targets {
             let is_analysed = self.maintain_table(statement, &table, is_named, columns, totals.as_ref()).await?;
             if is_analysed && table.family.partitioned_by.is_some() {
                 partitioned.push(table.id);
