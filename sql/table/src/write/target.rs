@@ -20,8 +20,8 @@ use crate::{
     expression::{Check, Evaluator, Expression},
 };
 
-/// Maximum number of characters of a value in an error message.
-const SHOWN_ROW: usize = 64;
+/// The most bytes of each value that an error shows of a failing row.
+const MAX_SHOWN_BYTES: usize = 64;
 
 /// A table that rows are written to, with its compiled row and index codecs and its checks.
 #[derive(Clone, Debug)]
@@ -360,15 +360,21 @@ pub fn violated_by_some_row(table: &TableDescriptor, name: &str) -> SqlError {
     SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name).with_constraint(name)
 }
 
-/// Formats a value for an error message, and truncates it if it is long.
-pub(crate) fn format_truncated(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
+/// Formats a value for an error message.
+pub(crate) fn format_value(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
     if datum.is_null() {
         return if column.is_virtual { "virtual" } else { "null" }.into();
     }
     let mut out = String::new();
     text::format(datum, column.column_type, &FormatSettings::default(), &mut out);
-    if out.chars().count() > SHOWN_ROW {
-        out = out.chars().take(SHOWN_ROW).collect::<String>() + "...";
+    out
+}
+
+/// Like [`format_value`], and truncates a long value. PostgreSQL does that for a failing row, but not for a key.
+fn format_truncated(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
+    let mut out = format_value(datum, column);
+    if out.len() > MAX_SHOWN_BYTES {
+        out.replace_range(out.floor_char_boundary(MAX_SHOWN_BYTES).., "...");
     }
     out
 }
@@ -392,7 +398,7 @@ pub fn duplicate(table: &TableDescriptor, row: &[Datum]) -> SqlError {
 
 fn unique_violation_with_key(table: &TableDescriptor, constraint: &str, values: &[(usize, &Datum)]) -> SqlError {
     let names: Vec<_> = values.iter().map(|(at, _)| quoted(&table.columns[*at].name)).collect();
-    let values: Vec<String> = values.iter().map(|(at, value)| format_truncated(value, &table.columns[*at])).collect();
+    let values: Vec<String> = values.iter().map(|(at, value)| format_value(value, &table.columns[*at])).collect();
     let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
     unique_violation(table, constraint).with_row_detail(detail, Redaction::for_table(table.id))
 }

@@ -20,7 +20,7 @@ use crate::{
     codec::TableCodec,
     constraint::{ConstraintEnforcer, Event, EventKind},
     read::long_values::decode_fetching,
-    write::target::format_truncated,
+    write::target::format_value,
 };
 
 impl ConstraintEnforcer<'_> {
@@ -173,8 +173,7 @@ fn with_key_detail(error: SqlError, source: u32, shown_key: &str, problem: &str)
 }
 
 fn format_key(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> String {
-    let values: Vec<String> =
-        columns.iter().zip(values).map(|(at, v)| format_truncated(v, &table.columns[*at])).collect();
+    let values: Vec<String> = columns.iter().zip(values).map(|(at, v)| format_value(v, &table.columns[*at])).collect();
     format!("Key ({})=({})", names(table, columns), values.join(", "))
 }
 
