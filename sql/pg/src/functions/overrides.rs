@@ -31,7 +31,7 @@ use crate::{
     },
     node::{Expr, ExprKind, Func, FuncForm, SqlValue},
     oids::{FIRST_USER, OWN_FUNCTIONS},
-    parse::{back_references, regex_locale, value_nesting},
+    parse::{back_references, regex_locale, regex_pieces, value_nesting},
 };
 
 /// How FlareDB implements a built-in function in place of the rupg library's version.
@@ -526,10 +526,13 @@ pub(crate) fn call(
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
     let newer = || kernel(arguments);
-    let unchanged = || match rupg_func::set_kernel(oid) {
-        Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
-        None => newer().map(|value| vec![value]),
+    let library = |arguments: &[Value]| -> Result<Vec<Value>> {
+        match rupg_func::set_kernel(oid) {
+            Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
+            None => kernel(arguments).map(|value| vec![value]),
+        }
     };
+    let unchanged = |arguments: &[Value]| regex_pieces::call(call, oid, arguments, &library);
 
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
@@ -546,15 +549,17 @@ pub(crate) fn call(
         Some(Implementation::MatchArray) => match_array(call, arguments, cases)?,
         Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
         Some(Implementation::TextTokens) => return text_search::ts_parse_rows(oid, call, arguments),
-        Some(Implementation::Regex) => return unchanged(),
+        Some(Implementation::Regex) => return unchanged(arguments),
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments),
         Some(Implementation::Partial(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
-            around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
-            return unchanged();
+            let trial =
+                |arguments: &[Value]| -> Result<Value> { Ok(unchanged(arguments)?.pop().unwrap_or(Value::Null)) };
+            around.host.reserve((estimate(arguments, &trial).unwrap_or(0.0) * COPIES) as usize)?;
+            return unchanged(arguments);
         }
         Some(Implementation::Caseless) => kernel(&lowercase_operands(arguments, cases)?)?,
         // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom

@@ -8,10 +8,13 @@ pub mod explain;
 pub mod inner;
 
 pub mod maintenance;
+pub(crate) mod memory;
 pub mod nesting;
 pub mod parsed;
 pub(crate) mod passwords;
 pub(crate) mod regex_locale;
+pub(crate) mod regex_pieces;
+pub(crate) mod regex_translation;
 pub mod settings;
 pub(crate) mod subject;
 pub(crate) mod tokens;
