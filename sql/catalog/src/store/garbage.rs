@@ -19,8 +19,7 @@ use proto::{
 use crate::{
     changes::CatalogChanges,
     error::SqlResult,
-    store::temporary_storage as storage,
-    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, number, storage_key},
+    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, number, storage_key, temporary_storage},
 };
 
 /// A range of keys that is no longer used.
@@ -42,15 +41,19 @@ impl Garbage {
         match self {
             Garbage::Storage(storage_id) => table_range(SQL_KEYSPACE, storage_id),
             Garbage::Index(storage_id, index) => index_range(SQL_KEYSPACE, storage_id, index),
-            Garbage::TemporaryBlock(first_id) => storage::rows_of(first_id..first_id + storage::BLOCK_SIZE),
-            Garbage::TemporaryIds(start, end) => storage::rows_of(start..end),
+            Garbage::TemporaryBlock(first_id) => {
+                temporary_storage::rows_of(first_id..first_id + temporary_storage::BLOCK_SIZE)
+            }
+            Garbage::TemporaryIds(start, end) => temporary_storage::rows_of(start..end),
         }
     }
 
     /// Returns true if the keys lie in a block of temporary storage, whose note covers them.
     pub fn is_temporary(self) -> bool {
         match self {
-            Garbage::Storage(storage_id) | Garbage::Index(storage_id, _) => storage::is_temporary_storage(storage_id),
+            Garbage::Storage(storage_id) | Garbage::Index(storage_id, _) => {
+                temporary_storage::is_temporary_storage(storage_id)
+            }
             Garbage::TemporaryBlock(_) | Garbage::TemporaryIds(..) => true,
         }
     }
@@ -58,7 +61,7 @@ impl Garbage {
     fn record_key(self) -> Bytes {
         match self {
             Garbage::Storage(storage_id) | Garbage::TemporaryBlock(storage_id) => storage_key(GARBAGE, storage_id),
-            Garbage::TemporaryIds(start, _) => storage_key(GARBAGE, start - start % storage::BLOCK_SIZE),
+            Garbage::TemporaryIds(start, _) => storage_key(GARBAGE, start - start % temporary_storage::BLOCK_SIZE),
             Garbage::Index(storage_id, index) => {
                 let mut key = BytesMut::from(&storage_key(DROPPED_INDEXES, storage_id)[..]);
                 key.put_u32(index);
@@ -122,16 +125,12 @@ fn garbage_from_changes(changes: &CatalogChanges) -> impl Iterator<Item = Garbag
     storage.chain(indexes).filter(|garbage| !garbage.is_temporary())
 }
 
-/// Returns the keys under which [`put`] records the pending deletions for `changes`. The caller must lock these keys
-/// first, because [`note`] and [`forget`] write them from other transactions.
-pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
-    garbage_from_changes(changes).map(Garbage::record_key)
-}
-
-/// Records in `txn` that the data of the tables and indexes dropped by `changes` has to be deleted. `owner` is the id
-/// of the SQL node that will delete it.
-pub fn put(txn: &Txn, owner: u64, changes: &CatalogChanges) -> SqlResult<()> {
-    garbage_from_changes(changes).try_for_each(|garbage| put_record(txn, owner, garbage))
+/// Returns the keys and values of the notes for the tables and indexes that `changes` drop. `owner` is the id of the SQL
+/// node that will delete their data. The caller must lock the keys before it writes them, because [`note`] and
+/// [`forget`] write them from other transactions.
+pub(super) fn note_records(owner: u64, changes: &CatalogChanges) -> impl Iterator<Item = (Bytes, Bytes)> {
+    let value = Bytes::copy_from_slice(&owner.to_be_bytes());
+    garbage_from_changes(changes).map(move |garbage| (garbage.record_key(), value.clone()))
 }
 
 /// Records a pending deletion for a new table or index, so that its data is cleaned up if the build fails. The build
@@ -171,7 +170,7 @@ fn decode(table: u64, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     let (storage_id, rest) = ids.split_first_chunk().ok_or_else(|| corrupt(WHAT))?;
     let storage_id = u64::from_be_bytes(*storage_id);
     let garbage = match (table, rest) {
-        (GARBAGE, []) if storage::is_temporary_storage(storage_id) => Garbage::TemporaryBlock(storage_id),
+        (GARBAGE, []) if temporary_storage::is_temporary_storage(storage_id) => Garbage::TemporaryBlock(storage_id),
         (GARBAGE, []) => Garbage::Storage(storage_id),
         (DROPPED_INDEXES, index) => Garbage::Index(storage_id, u32::from_be_bytes(number(index, WHAT)?)),
         _ => return Err(corrupt(WHAT)),
@@ -212,13 +211,13 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
 async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
         if let Garbage::TemporaryIds(start, end) = *garbage {
-            storage::delete_records(txn, start..end).await?;
+            temporary_storage::delete_records(txn, start..end).await?;
             continue;
         }
 
         txn.delete(garbage.record_key())?;
         if let Garbage::TemporaryBlock(first_id) = *garbage {
-            storage::delete_records(txn, first_id..first_id + storage::BLOCK_SIZE).await?;
+            temporary_storage::delete_records(txn, first_id..first_id + temporary_storage::BLOCK_SIZE).await?;
         }
         if let Garbage::Storage(storage_id) = *garbage {
             for index in [crate::store::SUMMARIES, crate::store::SAMPLES, crate::store::COLUMN_STATISTICS] {

@@ -16,7 +16,7 @@ use crate::{
     changes::{CatalogChanges, concurrent_change_error},
     descriptor::record,
     envelope::versioned,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     object::{self, ObjectDescriptor},
     role::protection::SHARED,
     snapshot::Record,
@@ -25,6 +25,13 @@ use crate::{
     table_locks::{self, SessionId, record::holders_key},
 };
 
+/// The most bytes of one record. With its key, it must fit into one write of a transaction.
+const MAX_RECORD_BYTES: usize = 8_000_000;
+/// A large change locks and writes at most this many keys at a time, so that its transaction can spill between them.
+const BATCH_KEYS: usize = 4096;
+/// A batch of writes also ends once its values have this many bytes.
+const BATCH_BYTES: usize = 4 << 20;
+
 /// Writes the catalog `changes` in `txn`, and returns the new catalog version. Other catalog changes wait until `txn`
 /// ends.
 ///
@@ -32,7 +39,8 @@ use crate::{
 /// - `owner` is the id of the SQL node that will delete the data of dropped tables and indexes.
 /// - `locks` is a session and a list of tables. The commit releases that session's locks on those tables.
 ///
-/// Fails with 40001 if another transaction has changed the same objects, and with 42P07 if a name is taken.
+/// Fails with 40001 if another transaction has changed the same objects, with 42P07 if a name is taken, and
+/// with 54000 if a definition has more than 8,000,000 bytes.
 pub async fn write(
     (client, txn): (&Client, &Txn),
     owner: u64,
@@ -40,12 +48,12 @@ pub async fn write(
     changes: &CatalogChanges,
     locks: Option<(SessionId, Vec<RelationId>)>,
 ) -> SqlResult<Version> {
-    // The known catalog is usually the newest, and then one round trip locks all keys.
-    let mut commit = CatalogCommit::new(known_catalog.clone(), changes);
+    // The known catalog is usually the newest, and then one round trip locks all keys of a small change.
+    let mut commit = CatalogCommit::new(known_catalog.clone(), changes, owner);
     let (session, tables) = locks.unwrap_or_default();
     let mut keys = vec![version_key()];
     keys.extend(tables.iter().map(|table| holders_key(*table)));
-    let mut locked_keys = commit.keys();
+    let mut locked_keys = BTreeSet::from_iter(commit.keys().into_iter().take(BATCH_KEYS));
     keys.extend(locked_keys.iter().cloned());
 
     // The version's lock serializes catalog changes, so what is checked below stays true until the commit.
@@ -63,7 +71,7 @@ pub async fn write(
         if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
-        commit = CatalogCommit::new(catalog, changes);
+        commit = CatalogCommit::new(catalog, changes, owner);
     }
     commit.changes.check_conflicts(&commit.old, &commit.new)?;
 
@@ -75,10 +83,10 @@ pub async fn write(
 
     let mut further_keys = commit.keys();
     further_keys.retain(|key| !locked_keys.remove(key));
-    if !further_keys.is_empty() {
-        lock_and_read(txn, Vec::from_iter(further_keys)).await?;
+    for keys in Vec::from_iter(further_keys).chunks(BATCH_KEYS) {
+        lock_and_read(txn, keys.to_vec()).await?;
     }
-    commit.write(txn, owner)
+    commit.write(txn).await
 }
 
 /// Locks `keys`, and returns their newest values.
@@ -107,7 +115,7 @@ struct CatalogCommit {
 }
 
 impl CatalogCommit {
-    fn new(old: CatalogSnapshot, original_changes: &CatalogChanges) -> Self {
+    fn new(old: CatalogSnapshot, original_changes: &CatalogChanges, owner: u64) -> Self {
         let mut changes = original_changes.clone();
         changes.rebase(&old);
         let new = changes.applied_to(&old);
@@ -136,6 +144,7 @@ impl CatalogCommit {
         }
 
         commit.writes.extend(changes.ended_values.iter().map(|id| (storage_key(SEQUENCE_VALUES, *id), None)));
+        commit.writes.extend(garbage::note_records(owner, &changes).map(|(key, note)| (key, Some(note))));
         commit.changes = changes;
         commit
     }
@@ -266,23 +275,45 @@ impl CatalogCommit {
     /// Returns the keys that must be locked before [`Self::write`], beside that of the version.
     fn keys(&self) -> BTreeSet<Bytes> {
         let entry = journal::entry_key(self.old.version + 1);
-        self.writes.keys().cloned().chain(garbage::note_keys(&self.changes)).chain([entry]).collect()
+        self.writes.keys().cloned().chain([entry]).collect()
     }
 
-    fn write(self, txn: &Txn, owner: u64) -> SqlResult<Version> {
+    async fn write(self, txn: &Txn) -> SqlResult<Version> {
         let number = self.old.version + 1;
         set_counter(txn, CATALOG_VERSION, number)?;
-        for (key, value) in self.writes {
-            match value {
-                Some(value) => txn.put(key, value)?,
-                None => txn.delete(key)?,
-            }
-        }
+        write_in_batches(txn, self.writes).await?;
 
-        garbage::put(txn, owner, &self.changes)?;
         let entry = journal::write(txn, number, &self.cluster_writes, self.entries)?;
         Ok(Version { number, entry, database: self.old.database_id(), changes_placement: Some(self.changes_placement) })
     }
+}
+
+/// Writes any number of locked keys, which may be more than the buffer of `txn` holds. `None` deletes a key.
+async fn write_in_batches(txn: &Txn, writes: BTreeMap<Bytes, Option<Bytes>>) -> SqlResult<()> {
+    let mut batch_keys = 0;
+    let mut batch_bytes = 0;
+    for (key, value) in writes {
+        let record_bytes = value.as_ref().map_or(0, Bytes::len);
+        if record_bytes > MAX_RECORD_BYTES {
+            let message = format!("definition is too big: size {record_bytes}, maximum size {MAX_RECORD_BYTES}");
+            return Err(
+                SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Keep long texts in a table.")
+            );
+        }
+        match value {
+            Some(value) => txn.put(key, value)?,
+            None => txn.delete(key)?,
+        }
+
+        batch_keys += 1;
+        batch_bytes += record_bytes;
+        if batch_keys >= BATCH_KEYS || batch_bytes >= BATCH_BYTES {
+            Box::pin(txn.make_room()).await?;
+            batch_keys = 0;
+            batch_bytes = 0;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the records of a database that `changes` write or delete, in the order in which they are applied.

@@ -1,6 +1,7 @@
 //! Checks FlareDB's own bounds on both sides, and that a session keeps many notifications, notices and prepared
 //! statements. `tests/psql/queries/limits.sql` has the bounds that PostgreSQL shares.
 
+use catalog::store::{storage_ids, temporary_storage};
 use session::LocalSession;
 
 use super::support::{connect, local, node, rows, spilling};
@@ -114,6 +115,41 @@ async fn nesting_has_a_greatest_depth() {
 
     let text_query = |levels| format!("SELECT '{}'::ltxtquery IS NULL", nested("(", "a", ")", levels));
     check_bound(&mut session, 256, "54000", text_query).await;
+
+    let words = |count: usize| format!("SELECT 'a{}'::ltxtquery IS NULL", "|a".repeat(count - 1));
+    check_bound(&mut session, 8193, "54000", words).await;
+
+    let operators = |count: usize| format!("SELECT '1{}'::jsonpath IS NULL", "+1".repeat(count));
+    check_bound(&mut session, 10_000, "54001", operators).await;
+}
+
+#[tokio::test]
+async fn plan_advice_has_bounds() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE EXTENSION pg_stash_advice; SELECT FROM pg_create_advice_stash('s')").await;
+    let set = |advice: String| format!("SELECT set_config('pg_plan_advice.advice', {advice}, true)");
+    let padded = |bytes: usize| format!("rpad('SEQ_SCAN(t)', {bytes})");
+
+    check_bound(&mut session, 64 << 10, "54000", |bytes| set(padded(bytes))).await;
+
+    let lists = |levels| set(format!("'JOIN_ORDER({})'", nested("(", "t", ")", levels)));
+    check_bound(&mut session, 100, "54000", lists).await;
+
+    // The stash and each of its four entries take 16 bytes beside their text.
+    let stash = |query_id: u32, bytes| format!("SELECT FROM pg_set_stashed_advice('s', {query_id}, {})", padded(bytes));
+    for query_id in 1..4 {
+        run(&mut session, &stash(query_id, 64 << 10)).await;
+    }
+    check_bound(&mut session, (64 << 10) - 5 * 16 - "s".len(), "54000", |bytes| stash(4, bytes)).await;
+}
+
+#[tokio::test]
+async fn max_prepared_transactions_bounds_the_prepared_transactions() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "ALTER SYSTEM SET max_prepared_transactions = 1").await;
+    check_bound(&mut session, 1, "53200", |number| format!("BEGIN; PREPARE TRANSACTION 'p{number}'")).await;
 }
 
 #[tokio::test]
@@ -127,6 +163,22 @@ async fn shapes_have_bounds() {
 
     let coordinate = |exponent| format!("SELECT ST_AsText('POINT(1e{exponent} 0)'::geometry)");
     check_bound(&mut session, 100, "0A000", coordinate).await;
+
+    let collection =
+        |levels| format!("SELECT ST_IsEmpty('{}'::geometry)", nested("GEOMETRYCOLLECTION(", "POINT(0 0)", ")", levels));
+    check_bound(&mut session, 32, "22023", collection).await;
+}
+
+#[tokio::test]
+async fn storage_ids_end_where_those_of_temporary_tables_begin() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TABLE early (n int)").await;
+
+    let next_id = storage_ids::next(&local.client.begin().await.unwrap()).await.unwrap();
+    let take = async |count| storage_ids::StorageIdAllocator::default().take(&local.client, count).await;
+    assert_eq!(take(temporary_storage::FIRST_STORAGE_ID - next_id).await.unwrap(), next_id);
+    assert_eq!(take(1).await.unwrap_err().sqlstate.0, "54000");
 }
 
 #[tokio::test]
@@ -150,4 +202,39 @@ async fn a_session_has_20_000_advisory_locks_and_pg_locks_shows_them() {
     check_bound(&mut session, 20_000, "53200", |key| format!("SELECT pg_advisory_lock({key})")).await;
 
     assert_eq!(run(&mut session, "SELECT count(*)::text FROM pg_locks WHERE locktype = 'advisory'").await, ["20000"]);
+}
+
+#[tokio::test]
+async fn a_comment_has_up_to_8_000_000_bytes_and_one_transaction_writes_more_of_them_than_its_buffer_holds() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let comment = |table: usize, bytes: usize| {
+        format!("DO $$ BEGIN EXECUTE format('COMMENT ON TABLE t{table} IS %L', repeat('x', {bytes})); END $$")
+    };
+
+    run(&mut session, "BEGIN").await;
+    for table in 0..9 {
+        run(&mut session, &format!("CREATE TABLE t{table} (n int)")).await;
+        run(&mut session, &comment(table, 7_900_000)).await;
+    }
+    run(&mut session, "COMMIT").await;
+    let length = "SELECT length(obj_description('t8'::regclass, 'pg_class'))::text";
+    assert_eq!(run(&mut session, length).await, ["7900000"]);
+
+    let error = rows(&mut session, &comment(0, 8_000_001)).await.expect_err("the comment is too long");
+    assert_eq!(error.sqlstate.0, "54000");
+    assert!(error.message.starts_with("definition is too big"), "{}", error.message);
+}
+
+#[tokio::test]
+async fn a_tsquery_and_a_jsonpath_nest_about_1_000_levels() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let tsquery = |levels: usize| format!("SELECT numnode('a{}'::tsquery)", " | a".repeat(levels));
+    let jsonpath = |levels: usize| format!("SELECT '{}'::jsonpath IS NULL", nested("(", "1", ")", levels));
+
+    for (shallow, deep) in [(tsquery(950), tsquery(1050)), (jsonpath(950), jsonpath(1050))] {
+        run(&mut session, &shallow).await;
+        assert_eq!(rows(&mut session, &deep).await.unwrap_err().sqlstate.0, "54001");
+    }
 }
