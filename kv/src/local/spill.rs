@@ -362,6 +362,46 @@ async fn many_shared_locks_keep_their_mode_and_their_rows() {
     lock_in_new_txn(&local, &[key(1)], RowLockMode::Update).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_transaction_shares_at_most_spill_rows_locks_with_others() {
+    let local = start_with_ten_rows().await;
+    let _first_sharer = lock_in_new_txn(&local, &[0, 1, 2].map(key), RowLockMode::Share).await.unwrap();
+    let _second_sharer = lock_in_new_txn(&local, &[3, 4].map(key), RowLockMode::Share).await.unwrap();
+
+    // A serializable transaction does not pack its locks.
+    let txn = local.client.begin_serializable().await.unwrap();
+    let lock = RowLock { mode: RowLockMode::Share, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
+    txn.lock_rows(&[0, 1, 2, 3].map(key), &lock).await.unwrap();
+    assert!(matches!(txn.lock_rows(&[key(4)], &lock).await, Err(Error::TooLarge(_))));
+}
+
+#[tokio::test]
+async fn a_prepared_transaction_has_at_most_spill_rows_shared_locks() {
+    let prepare = async |row_count: u64| {
+        let local = start_with_ten_rows().await;
+        let keys = Vec::from_iter((0..row_count).map(key));
+        let txn = lock_in_new_txn(&local, &keys, RowLockMode::KeyShare).await.unwrap();
+        txn.begin_prepare(key(99)).await.err()
+    };
+    assert_eq!(prepare(4).await, None);
+    assert!(matches!(prepare(5).await, Some(Error::TooLarge(_))));
+}
+
+#[tokio::test]
+async fn savepoints_keep_at_most_15_mib_of_a_row() {
+    let local = start_with_ten_rows().await;
+    let txn = local.client.begin().await.unwrap();
+    let mut savepoints = Vec::new();
+    for version in 0..3_u8 {
+        txn.put(key(1), vec![version; (5 << 20) - 1024]).unwrap();
+        txn.spill().await.unwrap();
+        savepoints.push(txn.savepoint());
+    }
+
+    txn.put(key(1), vec![3_u8; 4096]).unwrap();
+    assert!(matches!(txn.spill().await, Err(Error::TooLarge(_))));
+}
+
 /// Having spilled an update of a row does not let a transaction change its key while another holds KEY SHARE on it.
 #[tokio::test]
 async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {

@@ -27,9 +27,6 @@ use super::{
     lock::{Lock, WriteKind},
 };
 
-/// Maximum bytes of one key's earlier writes, which are stored in one record.
-pub const MAX_EARLIER_BYTES: usize = 16 << 20;
-
 /// An earlier write of a key by the same transaction, which a savepoint or a running statement may still need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SupersededWrite {
@@ -106,12 +103,10 @@ impl SpillHistory {
         Some(SpillHistory { spill, generation, allows_key_share, earlier })
     }
 
-    /// Drops the key's earlier writes that no savepoint or running statement can see, and returns the bytes of the
-    /// remaining values. `marks` is sorted, and has the last write sequence number that each savepoint or statement
-    /// sees.
-    pub fn prune(&mut self, marks: &[u64]) -> usize {
+    /// Drops the key's earlier writes that no savepoint or running statement can see. `marks` is sorted, and has the
+    /// last write sequence number that each savepoint or statement sees.
+    pub fn prune(&mut self, marks: &[u64]) {
         let mut next_generation = self.generation;
-        let mut bytes = 0;
         let mut retained = Vec::with_capacity(self.earlier.len());
 
         // A write is needed if a mark lies between it and the next write that is kept.
@@ -119,14 +114,12 @@ impl SpillHistory {
             let first_mark = marks.partition_point(|mark| *mark < earlier.generation);
             if marks.get(first_mark).is_some_and(|mark| *mark < next_generation) {
                 next_generation = earlier.generation;
-                bytes += earlier.value.len();
                 retained.push(earlier);
             }
         }
 
         retained.reverse();
         self.earlier = retained;
-        bytes
     }
 }
 

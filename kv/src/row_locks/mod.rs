@@ -248,12 +248,25 @@ impl RowLocks {
         now: Instant,
         grants: &mut Vec<Grant>,
     ) -> AcquireOutcome {
+        self.claim_within(MAX_ROWS, key, scope, request, now, grants)
+    }
+
+    /// Like [`RowLocks::claim`], for a table that is full at `max_rows` rows.
+    fn claim_within(
+        &mut self,
+        max_rows: usize,
+        key: &Bytes,
+        scope: LockScope,
+        request: LockRequest,
+        now: Instant,
+        grants: &mut Vec<Grant>,
+    ) -> AcquireOutcome {
         self.sweep(now);
         self.release_owner_if_expired(request.owner, now, grants);
 
         let LockRequest { owner, mode, until, label, twin, downgrades } = request;
         let claim = LockHolder { owner, mode, region_and_term: scope };
-        let is_full = self.locks_by_key.len() >= MAX_ROWS;
+        let is_full = self.locks_by_key.len() >= max_rows;
         let outcome = match self.locks_by_key.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
             Entry::Vacant(entry) => entry.insert(RowLockState::default()).acquire_or_enqueue(claim),
@@ -744,5 +757,26 @@ mod tests {
             current_scopes.map(|current_scope| locks.continues(scope(2, 9), current_scope)),
             [true, true, true, false, false, false]
         );
+    }
+
+    #[test]
+    fn a_full_table_refuses_only_new_rows() {
+        let now = Instant(std::time::Duration::ZERO);
+        let scope = LockScope { region: RegionId(2), term: Term(1) };
+        let mut locks = RowLocks::default();
+        let outcomes = [(1, "a"), (1, "b"), (1, "c"), (1, "b"), (2, "a")].map(|(owner, key)| {
+            let request = LockRequest {
+                owner: Timestamp(owner),
+                mode: RowLockMode::Update,
+                until: now + std::time::Duration::from_secs(9),
+                label: Bytes::new(),
+                twin: Timestamp(0),
+                downgrades: 0,
+            };
+            locks.claim_within(2, &Bytes::from(key), scope, request, now, &mut Vec::new())
+        });
+
+        use AcquireOutcome::{Full, Held, Waits};
+        assert_eq!(outcomes, [Held, Held, Full, Held, Waits]);
     }
 }

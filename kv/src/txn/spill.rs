@@ -24,7 +24,7 @@ use proto::{
 
 use crate::mvcc::{
     Lock, MvccError, Reader, WriteKind, durable_row_lock, history,
-    spilled::{MAX_EARLIER_BYTES, SpillHistory, SupersededWrite},
+    spilled::{SpillHistory, SupersededWrite},
 };
 
 use super::{
@@ -37,7 +37,7 @@ use super::{
 /// Maximum bytes of a batch with several locks. A small request may rewrite long locks, which keep earlier values and
 /// write histories, and a proposal could not hold them all.
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// Maximum bytes of a lock with a write history, so that it fits into a proposal.
+/// Maximum bytes of a lock with its earlier writes and its write history, so that it fits into a proposal.
 const MAX_LOCK_RECORD_BYTES: usize = 15 << 20;
 
 /// Returns the batch that stores some of a large transaction's uncommitted writes as locks, after checking for
@@ -92,11 +92,10 @@ pub fn spill(
         };
 
         // Keep only the earlier writes that a savepoint can bring back, and bound the size of the lock.
-        let earlier_bytes = lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks));
-        if earlier_bytes > MAX_EARLIER_BYTES {
-            return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
+        if let Some(spilled) = &mut lock.spilled {
+            spilled.prune(&request.marks);
         }
-        if !lock.history.is_empty() && lock.encoded_len() > MAX_LOCK_RECORD_BYTES {
+        if lock.encoded_len() > MAX_LOCK_RECORD_BYTES {
             let limit = MAX_LOCK_RECORD_BYTES.saturating_sub(lock.history.len() + lock.value.len()) as u64;
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit }));
         }

@@ -400,7 +400,7 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
     report_all(&pd, now(0)).await;
     report(&pd, now(0), 1, vec![led_by(1, &[1, 2, 3])]).await;
     let split = |key: &'static [u8]| {
-        let request = wire::SplitRegionRequest { region_id: 0, keys: vec![Bytes::from_static(key)] };
+        let request = wire::SplitRegionRequest { keys: vec![Bytes::from_static(key)], ..Default::default() };
         Body::Plan(wire::PlanRequest { kind: Some(wire::plan_request::Kind::Split(request)), epoch: None })
     };
 
@@ -551,4 +551,36 @@ async fn a_node_below_the_oldest_version_cannot_join() {
         let answer = ask(&pd, now(0), register).await;
         assert!(answer.refusal.contains("too old"), "{answer:?}");
     }
+}
+
+#[tokio::test]
+async fn a_cluster_has_at_most_1000_stores() {
+    let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
+    let store = |id: u64| Store { uuid: u128::from(id).to_be_bytes().to_vec().into(), ..founder(id) };
+    for id in 4..1000 {
+        pd.state.lock().cluster.put_store(Store { state: wire::StoreState::Up as i32, ..store(id) });
+    }
+
+    let register = |id| Body::RegisterStore(RegisterStoreRequest { store: Some(store(id)), predecessors: vec![] });
+    admin(&pd, now(0), register(1000)).await.expect("the last store joins");
+    let refusal = admin(&pd, now(0), register(1001)).await.expect_err("the cluster is full");
+    assert!(refusal.contains("1000 stores"), "{refusal}");
+    admin(&pd, now(0), register(1000)).await.expect("a member may restart");
+}
+
+#[tokio::test]
+async fn placement_rules_have_at_most_1_mib() {
+    let rules = |key_bytes: usize| {
+        let range = KeyRange::new(Bytes::from(vec![1_u8; key_bytes]), Bytes::from(vec![2_u8]));
+        let rule = wire::PlacementRule { policy: None, ranges: vec![(&range).into()] };
+        let format = proto::placement::RULES_FORMAT;
+        wire::PlacementRules { format, catalog_version: 7, default_policy: None, rules: vec![rule] }
+    };
+    let overhead = prost::Message::encoded_len(&rules(1_000_000)) - 1_000_000;
+    let longest_key = (1 << 20) - overhead;
+
+    let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
+    admin(&pd, now(0), Body::SetPlacementRules(rules(longest_key))).await.expect("they fit");
+    let refusal = admin(&pd, now(0), Body::SetPlacementRules(rules(longest_key + 1))).await.expect_err("too large");
+    assert!(refusal.contains("larger than"), "{refusal}");
 }

@@ -40,8 +40,9 @@ use super::{
     guard::{BadFrame, Frame, MalformedMessage},
     keepalive::Keepalive,
     listener::{Counters, Phase},
+    long_message::SkippedMessage,
     startup::fatal,
-    wire::{MessageStream, SkippedMessage, WireError},
+    wire::{MessageStream, WireError},
 };
 use crate::trace;
 

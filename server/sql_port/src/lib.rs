@@ -22,6 +22,7 @@ pub mod guard;
 mod keepalive;
 pub mod listener;
 pub mod login;
+pub mod long_message;
 pub mod password;
 mod recode;
 mod socket;

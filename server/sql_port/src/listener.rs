@@ -38,9 +38,10 @@ use super::{
     connection::Connection,
     keepalive::Keepalive,
     login::{self, Caller},
+    long_message::MessageBudget,
     socket::Socket,
     startup::{self, StartupFailure},
-    wire::{MessageBudget, MessageStream},
+    wire::MessageStream,
 };
 
 /// How many unauthenticated connections are allowed beyond the session limit. They let a client send a CancelRequest,

@@ -49,6 +49,15 @@ mod tests {
         let verifier: Verifier = pencil.parse().unwrap();
         assert!(matches_verifier("pencil", &verifier));
         assert!(!matches_verifier("pen", &verifier) && !matches_verifier("", &verifier));
-        assert!(!matches_verifier("pencil", &Verifier { iterations: ITERATIONS_MAX + 1, ..verifier }));
+    }
+
+    #[test]
+    fn a_verifier_has_at_most_100_000_iterations() {
+        let at_limit = "SCRAM-SHA-256$100000:MDEyMzQ1Njc4OWFiY2RlZg==$P/4bRz0254UffbAveJZMFTMBx+XS9lZqQScV3HcpEGY=:\
+                        0cZuASRV6b+FAJJU5gc1W+zFHAEiBwf9weqLfZlocac=";
+        let beyond = "SCRAM-SHA-256$100001:MDEyMzQ1Njc4OWFiY2RlZg==$zcLOOVkTLfm1xvjdY5Wgcf/vRK9kDpceU72zQ4L9tio=:\
+                      6vlrvpS2tuln3HBj3gIm1drimAZ2stzgVdn/BGtFeDQ=";
+        assert!(matches_verifier("pencil", &at_limit.parse().unwrap()));
+        assert!(!matches_verifier("pencil", &beyond.parse().unwrap()));
     }
 }

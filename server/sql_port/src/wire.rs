@@ -4,26 +4,20 @@
 //! arrived, sending is postponed, so that a pipelining client gets few packets. The buffer is also sent whenever it
 //! reaches [`OUTPUT_BYTES_HIGH`], which bounds the memory of a long result.
 //!
-//! A long message is charged to the [`MessageBudget`] as its bytes arrive, so a client that only announces one takes
-//! nothing from others. If the budget or the node's memory runs out, the message is dropped, and its rest is read and
-//! discarded. The connection then goes on with the next message.
+//! A long message is collected in a buffer of its own, which counts against the [`MessageBudget`].
 
-use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll};
+use std::{future::poll_fn, io, pin::pin, task::Poll};
 
 use bytes::{Buf, BufMut, BytesMut};
-use catalog::error::SqlError;
 use pgwire::messages::PgWireFrontendMessage;
-use table::memory;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{
     backend::Backend,
     guard::{
         BadFrame, BadStartup, Frame, {self},
     },
+    long_message::{LONG_MESSAGE_BYTES, LongMessage, MessageBudget, SkippedMessage},
 };
 
 /// The output is flushed at this size: several packets' worth, and small compared with a session's other memory.
@@ -32,76 +26,8 @@ pub const OUTPUT_BYTES_HIGH: usize = 64 << 10;
 /// First size of the read buffer; most messages of most clients are shorter.
 const INPUT_BYTES: usize = 8 << 10;
 
-/// A message above this size counts against the memory budget that all sessions share, in steps of this size.
-const LONG_MESSAGE_BYTES: usize = 256 << 10;
-
 /// A buffer that has grown beyond this is freed once it is empty.
 const KEEP_BYTES: usize = 1 << 20;
-
-/// The memory budget that all sessions share for reading large protocol messages.
-#[derive(Clone, Debug)]
-pub struct MessageBudget {
-    /// One permit stands for 1 KiB.
-    free_kib: Arc<Semaphore>,
-    total_bytes: usize,
-}
-
-impl MessageBudget {
-    /// Creates a budget that allows `bytes` bytes of large messages at a time.
-    pub fn new(bytes: usize) -> Self {
-        Self { free_kib: Arc::new(Semaphore::new(bytes >> 10)), total_bytes: bytes }
-    }
-
-    /// Returns `permit`, enlarged if it does not cover the `arrived_bytes` of a message of `message_bytes`. Returns
-    /// `None` if the budget is used up, or if the node lacks the memory for the message's rest and for a decoded copy.
-    fn cover(
-        &self,
-        permit: Option<OwnedSemaphorePermit>,
-        arrived_bytes: usize,
-        message_bytes: usize,
-    ) -> Option<OwnedSemaphorePermit> {
-        let covered_bytes = permit.as_ref().map_or(0, |permit| permit.num_permits() << 10);
-        if arrived_bytes < covered_bytes {
-            return permit;
-        }
-        if message_bytes > self.total_bytes || memory::check_room(2 * message_bytes - arrived_bytes).is_err() {
-            return None;
-        }
-
-        let wanted_bytes = message_bytes.min(arrived_bytes + LONG_MESSAGE_BYTES);
-        let missing_kib = u32::try_from((wanted_bytes - covered_bytes) >> 10).ok()?;
-        let mut larger_permit = Arc::clone(&self.free_kib).try_acquire_many_owned(missing_kib).ok()?;
-        if let Some(permit) = permit {
-            larger_permit.merge(permit);
-        }
-        Some(larger_permit)
-    }
-}
-
-/// A long message that is being read.
-enum LongMessage {
-    /// The input buffer has room for all of it. The permit covers the part that has arrived.
-    Admitted(OwnedSemaphorePermit),
-    /// It does not fit into memory, and `unread_bytes` of it have yet to be discarded.
-    Refused { message: SkippedMessage, unread_bytes: usize },
-}
-
-/// A message that was discarded, because it does not fit into the node's memory.
-#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
-#[error("out of memory")]
-pub struct SkippedMessage {
-    /// The message's type byte.
-    pub kind: u8,
-    /// Its size in bytes.
-    pub bytes: usize,
-}
-
-impl From<SkippedMessage> for SqlError {
-    fn from(message: SkippedMessage) -> Self {
-        memory::out_of_memory()
-            .with_detail(format!("A message of {} bytes needs more memory than this node has left.", message.bytes))
-    }
-}
 
 /// Why no message could be read. All but [`WireError::Skipped`] end the connection.
 #[derive(Debug, thiserror::Error)]
@@ -176,25 +102,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
 
     /// The next message, if all of it has been read already.
     pub fn buffered(&mut self) -> Result<Option<Frame>, WireError> {
-        if let Some(LongMessage::Refused { message, unread_bytes }) = &mut self.long_message {
-            let discarded_bytes = self.input.len().min(*unread_bytes);
-            self.input.advance(discarded_bytes);
-            *unread_bytes -= discarded_bytes;
-            if *unread_bytes > 0 {
+        if self.long_message.is_none() {
+            if let Some(frame) = Frame::cut(&mut self.input)? {
+                return Ok(Some(frame));
+            }
+            let bytes = guard::announced(&self.input);
+            if bytes <= LONG_MESSAGE_BYTES {
                 return Ok(None);
             }
-
-            let message = *message;
-            self.long_message = None;
-            return Err(WireError::Skipped(message));
+            self.long_message = Some(LongMessage::new(&self.budget, self.input[0], bytes));
         }
 
-        let frame = Frame::cut(&mut self.input)?;
-        // A long message takes its buffer along, so that an idle connection does not keep it.
-        if frame.is_some() && self.long_message.take().is_some() {
-            self.input = BytesMut::from(&self.input[..]);
-        }
-        Ok(frame)
+        let Some(message) = self.long_message.take_if(|message| message.receive(&mut self.input)) else {
+            return Ok(None);
+        };
+        // An idle connection does not keep the large read buffer.
+        self.input = BytesMut::from(&self.input[..]);
+        let mut bytes = message.into_bytes().map_err(WireError::Skipped)?;
+        Ok(Frame::cut(&mut bytes)?)
     }
 
     /// Reads the next message; `None` if the client closed the connection. Cancel-safe.
@@ -204,7 +129,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
                 return Ok(Some(frame));
             }
 
-            self.admit_long_message();
             if self.flush_due {
                 self.flush().await?;
             }
@@ -225,7 +149,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
                 if let Some(frame) = self.buffered()? {
                     return Poll::Ready(Ok(DuplexEvent::Message(frame)));
                 }
-                self.admit_long_message();
                 let filled = pin!(self.fill()).poll(context)?;
                 match filled {
                     Poll::Ready(true) => {}
@@ -341,33 +264,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         if self.input.is_empty() && self.input.capacity() > KEEP_BYTES {
             self.input = BytesMut::with_capacity(INPUT_BYTES);
         }
-        self.input.reserve(INPUT_BYTES);
+        self.input.reserve(if self.long_message.is_some() { LONG_MESSAGE_BYTES } else { INPUT_BYTES });
         // A long message is charged between two reads, so one read must not bring more than one step of it.
         let mut room = (&mut self.input).limit(LONG_MESSAGE_BYTES);
         Ok(self.stream.read_buf(&mut room).await? > 0)
-    }
-
-    /// Charges the incomplete message in the input buffer for its next bytes, if it is long. Refuses it if that fails.
-    fn admit_long_message(&mut self) {
-        let bytes = guard::announced(&self.input);
-        if bytes <= LONG_MESSAGE_BYTES {
-            return;
-        }
-
-        let unread_bytes = bytes - self.input.len();
-        let permit = match self.long_message.take() {
-            Some(LongMessage::Admitted(permit)) => Some(permit),
-            _ => None,
-        };
-        if let Some(permit) = self.budget.cover(permit, self.input.len(), bytes) {
-            // The pages of the buffer take memory only once they are written.
-            self.input.reserve(unread_bytes + INPUT_BYTES);
-            self.long_message = Some(LongMessage::Admitted(permit));
-        } else {
-            let message = SkippedMessage { kind: self.input[0], bytes };
-            self.input = BytesMut::with_capacity(LONG_MESSAGE_BYTES);
-            self.long_message = Some(LongMessage::Refused { message, unread_bytes });
-        }
     }
 }
 
@@ -448,18 +348,19 @@ mod tests {
         second.write_all(&whole).await.unwrap();
         assert_eq!(two.message().await.unwrap(), Some(frame(&whole)));
 
-        // One that has nearly arrived does not. The other is skipped, and its connection goes on.
+        // One that stalls before its end gives way to another. It is skipped, and its connection goes on.
         first.write_all(&most[5..]).await.unwrap();
         assert!(futures::FutureExt::now_or_never(one.message()).is_none());
-        second.write_all(&[&whole[..], &b"S\0\0\0\x04"[..]].concat()).await.unwrap();
-        let skipped = SkippedMessage { kind: b'd', bytes: whole.len() };
-        assert!(matches!(two.message().await, Err(WireError::Skipped(message)) if message == skipped));
-        assert_eq!(two.message().await.unwrap(), Some(frame(b"S\0\0\0\x04")));
-
-        first.write_all(last_byte).await.unwrap();
-        assert_eq!(one.message().await.unwrap(), Some(frame(&whole)));
         second.write_all(&whole).await.unwrap();
         assert_eq!(two.message().await.unwrap(), Some(frame(&whole)));
+
+        first.write_all(&[last_byte, &b"S\0\0\0\x04"[..]].concat()).await.unwrap();
+        let skipped = SkippedMessage { kind: b'd', bytes: whole.len() };
+        assert!(matches!(one.message().await, Err(WireError::Skipped(message)) if message == skipped));
+        assert_eq!(one.message().await.unwrap(), Some(frame(b"S\0\0\0\x04")));
+
+        first.write_all(&whole).await.unwrap();
+        assert_eq!(one.message().await.unwrap(), Some(frame(&whole)));
     }
 
     #[tokio::test]

@@ -6,21 +6,17 @@
 
 use std::collections::BTreeSet;
 
-use catalog::error::SqlResult;
+use catalog::error::{SqlError, SqlResult};
 use pg::{
     Value,
     eval::{self, RowShapes, SortOrder},
 };
 use planner::plan::SortKey;
+use table::spill::{RecordCursor, RowStore};
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// The maximum number of sort keys that are kept in case a later record has different field types. Such a record is
-/// checked against these keys, so a conflict with a key beyond the limit goes unnoticed.
-const MAX_RETAINED_SORT_KEYS: usize = 1024;
-
 type SortKeyPart<'a> = (&'a SortOrder, &'a Value);
-type OwnedSortKeyValues = Vec<(SortOrder, Value)>;
 
 /// Tracks the sort or group keys that contain records, to detect two keys that PostgreSQL would fail to compare.
 #[derive(Default)]
@@ -31,13 +27,49 @@ struct RecordKeyChecker {
     /// the same prefix occurs twice, PostgreSQL would have to compare that field, which is an error.
     prefixes_before_unorderable_field: KeySet,
     first_record_field_types: RowShapes,
-    /// The first keys seen, each with the id of its sort. They are kept in case a later record has different field
-    /// types, and must be checked against them. `None` once that has happened.
-    first_keys_to_recheck: Option<Vec<(usize, OwnedSortKeyValues)>>,
+    /// All keys so far, in case a later record has different field types and must be checked against them. `None` once
+    /// that has happened.
+    unchecked_keys: Option<StoredKeys>,
     /// For each record field of each key: the key's encoding up to that field, followed by the field's type OID. The
     /// same prefix with two different types is an error. Empty while all records have the same field types.
     key_prefixes_with_field_type: KeySet,
     seen_field_types: BTreeSet<u32>,
+}
+
+/// Sort keys in a store that can spill.
+struct StoredKeys {
+    /// For each key: the id of its sort, its index in `orders`, and its values.
+    rows: RowStore,
+    /// The distinct lists of orders that the keys have.
+    orders: Vec<Vec<SortOrder>>,
+}
+
+impl StoredKeys {
+    fn push(&mut self, sort: usize, key: &[SortKeyPart]) -> SqlResult<()> {
+        let key_orders = || key.iter().map(|(order, _)| *order);
+        let known_index = self.orders.iter().position(|orders| orders.iter().eq(key_orders()));
+        let index = known_index.unwrap_or(self.orders.len());
+        if known_index.is_none() {
+            self.orders.push(key_orders().cloned().collect());
+        }
+
+        let header = [Value::Int8(sort as i64), Value::Int8(index as i64)];
+        self.rows.push(header.iter().chain(key.iter().map(|(_, value)| *value)))
+    }
+
+    /// Calls `visit` with each key and the id of its sort.
+    fn for_each(mut self, mut visit: impl FnMut(usize, &[SortKeyPart]) -> SqlResult<()>) -> SqlResult<()> {
+        let mut cursor = RecordCursor::default();
+        let mut row = Vec::new();
+        while self.rows.read(&mut cursor, &mut row)? {
+            let [Value::Int8(sort), Value::Int8(index), values @ ..] = &row[..] else {
+                return Err(SqlError::internal("a stored sort key has no header"));
+            };
+            let key = Vec::from_iter(self.orders[*index as usize].iter().zip(values));
+            visit(*sort as usize, &key)?;
+        }
+        Ok(())
+    }
 }
 
 impl RecordComparabilityCheck {
@@ -74,7 +106,7 @@ impl RecordKeyChecker {
         Box::new(RecordKeyChecker {
             prefixes_before_unorderable_field: KeySet::new(&execution.state.spill),
             first_record_field_types: RowShapes::default(),
-            first_keys_to_recheck: Some(Vec::new()),
+            unchecked_keys: Some(StoredKeys { rows: RowStore::new(&execution.state.spill), orders: Vec::new() }),
             key_prefixes_with_field_type: KeySet::new(&execution.state.spill),
             seen_field_types: BTreeSet::new(),
         })
@@ -111,22 +143,15 @@ impl RecordKeyChecker {
 
         // While all records have the same field types, no two keys can conflict, so the keys are only kept.
         let mut rows = (0..).zip(key).filter(|(_, (order, _))| order.has_anonymous_rows);
-        if let Some(first_keys) = &mut self.first_keys_to_recheck
+        if let Some(unchecked_keys) = &mut self.unchecked_keys
             && rows.all(|(place, (_, value))| self.first_record_field_types.agrees(place, value))
         {
-            if first_keys.len() < MAX_RETAINED_SORT_KEYS {
-                first_keys.push((sort, key.iter().map(|&(order, value)| (order.clone(), value.clone())).collect()));
-            }
-            return Ok(());
+            return unchecked_keys.push(sort, key);
         }
 
         // The field types vary. The first time, catch up on the keys that were kept.
-        for (sort, key) in self.first_keys_to_recheck.take().unwrap_or_default() {
-            self.check_and_remember_field_types(
-                sort,
-                &Vec::from_iter(key.iter().map(|(order, value)| (order, value))),
-                execution,
-            )?;
+        if let Some(unchecked_keys) = self.unchecked_keys.take() {
+            unchecked_keys.for_each(|sort, key| self.check_and_remember_field_types(sort, key, execution))?;
         }
         self.check_and_remember_field_types(sort, key, execution)
     }

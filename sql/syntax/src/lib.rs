@@ -35,7 +35,7 @@ pub use self::as_of::{AsOfTime, NEARBY, PastTime};
 pub use self::cursor::DeclareStatement;
 pub use self::inner::{ExecuteStatement, ExplainStatement, InnerStatement, PrepareStatement};
 pub use self::parse::parse_one;
-pub use self::split::{memory_to_prepare, split};
+pub use self::split::split;
 pub use self::split_points::SplitStatement;
 
 /// Fails with 42P02 if the text has a parameter, for contexts that supply no parameter values.

@@ -43,30 +43,6 @@ pub fn split(sql: &str) -> Vec<&str> {
     statements
 }
 
-/// Returns about how many bytes of memory it takes to parse and plan a query string. Returns 0 for a short one.
-pub fn memory_to_prepare(sql: &str) -> usize {
-    /// A text below this length needs so little memory that its tokens are not counted.
-    const MIN_COUNTED_BYTES: usize = 64 << 10;
-    /// The session keeps the text in several places, and each tree of the statement has its strings.
-    const TEXT_COPIES: usize = 10;
-    /// The share of one token in the parse tree, the typed tree and the plan.
-    const BYTES_PER_TOKEN: usize = 224;
-
-    if sql.len() < MIN_COUNTED_BYTES {
-        return 0;
-    }
-
-    let bytes = sql.as_bytes();
-    let mut token_count = 0;
-    let mut at = 0;
-    while at < bytes.len() {
-        let continues_word = at > 0 && is_word_byte(bytes[at]) && is_word_byte(bytes[at - 1]);
-        token_count += usize::from(!continues_word && !bytes[at].is_ascii_whitespace());
-        at = token_end(bytes, at);
-    }
-    sql.len() * TEXT_COPIES + token_count * BYTES_PER_TOKEN
-}
-
 fn push_unless_blank<'a>(statement: &'a str, statements: &mut Vec<&'a str>) {
     if !is_blank(statement) {
         statements.push(statement);

@@ -40,6 +40,27 @@ async fn a_statement_that_wants_too_much_gets_53200() {
 }
 
 #[tokio::test]
+async fn a_body_or_a_generated_statement_that_is_too_long_to_parse_gets_53200() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+
+    // Each text is a single token to the message that brings it.
+    let list = ",1".repeat(1_200_000);
+    let generated = "'SELECT 1 IN (1' || repeat(',1', 1200000) || ')'";
+    for sql in [
+        format!("DO $$ BEGIN EXECUTE {generated}; END $$"),
+        format!("SELECT query_to_xml({generated}, false, false, '')"),
+        format!("DO 'BEGIN PERFORM 1 IN (1{list}); END'"),
+        format!("CREATE FUNCTION f() RETURNS bool LANGUAGE sql AS 'SELECT 1 IN (1{list})'"),
+    ] {
+        assert_eq!(refusal(&client, &sql).await, "53200", "{}", &sql[..50]);
+    }
+
+    rows(&client, "DO $$ BEGIN EXECUTE format('SELECT %L', repeat(',1', 1200000)); END $$").await;
+}
+
+#[tokio::test]
 async fn the_statement_after_a_large_index_build_is_not_refused() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;

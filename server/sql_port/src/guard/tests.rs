@@ -36,6 +36,8 @@ fn frames_that_cannot_be_are_refused_before_they_are_read() {
     assert_eq!(cut(b"G"), Err(BadFrame::UnknownType(b'G')));
     assert_eq!(cut(b"Q\0\0\0\x03"), Err(BadFrame::Length(3)));
     assert_eq!(cut(b"Q\xff\xff\xff\xff"), Err(BadFrame::Length(-1)));
+    assert!(matches!(cut(b"Q\x3f\xff\xff\xfe"), Ok(None)));
+    assert!(matches!(cut(b"Q\x3f\xff\xff\xff"), Err(BadFrame::TooLong(_))));
     assert!(matches!(cut(b"Q\x7f\xff\xff\xff"), Err(BadFrame::TooLong(_))));
     assert_eq!(cut(b"E\0\0\x27\x11"), Err(BadFrame::Length(10_001)), "a portal's name is no place for data");
     assert_eq!(cut(b"E\0\0\x27\x10"), Ok(None));

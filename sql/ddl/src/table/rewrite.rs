@@ -54,6 +54,16 @@ const CATCH_UP_ROWS: usize = 1000;
 /// could keep it from ever catching up.
 const MAX_ROUNDS: usize = 4;
 
+/// Fails with 55006 if an online rewrite of `table` cannot catch up with `count` changed rows in one round.
+pub fn check_changed_row_count(count: usize, table: &str) -> SqlResult<()> {
+    if count > MAX_CHANGED {
+        let message = format!("too many rows of \"{table}\" changed while the table was copied");
+        return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+            .with_hint("In a transaction block the statement locks the table first."));
+    }
+    Ok(())
+}
+
 /// Where a column of the new row comes from.
 pub enum Source {
     /// A column of the old row.
@@ -370,11 +380,7 @@ impl<'a> RowCopier<'a> {
         let mut scan = now.changed_since(copied, self.old.rows()).await?;
         while let Some(page) = scan.next_page().await? {
             keys.extend(page.rows.into_iter().map(|(key, _)| key));
-            if keys.len() > MAX_CHANGED {
-                let message = format!("too many rows of \"{}\" changed while the table was copied", self.old.name);
-                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
-                    .with_hint("In a transaction block the statement locks the table first."));
-            }
+            check_changed_row_count(keys.len(), &self.old.name)?;
         }
 
         // Delete all old versions before inserting any new one, because rows may have swapped unique values.

@@ -2,6 +2,7 @@
 
 mod database_copy;
 mod integrity;
+mod rewrite;
 mod savepoint;
 mod sequence;
 mod split_keys;

@@ -39,6 +39,20 @@ fn regions_get_as_many_values_each() {
 }
 
 #[test]
+fn a_clause_makes_at_most_500_regions() {
+    let border_count = |clause: &str| {
+        let outcome = borders(&format!("CREATE TABLE t (a int PRIMARY KEY) SPLIT {clause}"));
+        outcome.map(|(found, _)| found.len()).map_err(|error| error.sqlstate)
+    };
+    let at_values =
+        |count: usize| format!("AT VALUES {}", Vec::from_iter((0..count).map(|n| format!("({n})"))).join(", "));
+
+    assert_eq!(border_count("INTO 500"), Ok(499));
+    assert_eq!(border_count(&at_values(499)), Ok(499));
+    assert_eq!(border_count(&at_values(500)), Err(SqlState::INVALID_PARAMETER_VALUE));
+}
+
+#[test]
 fn what_cannot_be_is_refused() {
     for (sql, state) in [
         ("CREATE TABLE t (a int PRIMARY KEY) SPLIT INTO 0", SqlState::INVALID_PARAMETER_VALUE),

@@ -125,7 +125,7 @@ impl SqlFunction {
         let (parsed_statements, count) = match &function.sql_body {
             Some(body) => (Vec::new(), standard_statements(body.node()?).len()),
             None => {
-                let parsed_statements = pg::parse(&function.source)?;
+                let parsed_statements = pg::parse_within_memory(&function.source)?;
                 let count = parsed_statements.len();
                 (parsed_statements, count)
             }

@@ -9,7 +9,10 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use catalog::SessionRef;
+use catalog::{
+    SessionRef,
+    error::{SqlError, SqlResult, SqlState},
+};
 
 use super::Name;
 
@@ -17,7 +20,7 @@ const VERSION: u8 = 1;
 /// The bytes of one holder in the record.
 const HOLDER_LEN: usize = 21;
 /// Maximum number of sessions that share one advisory lock. Each change rewrites the whole stored list of holders.
-pub const MAX_HOLDERS: usize = 10_000;
+const MAX_HOLDERS: usize = 10_000;
 
 /// A session that holds a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,16 @@ impl Holder {
     pub fn excludes(&self, other: &Holder) -> bool {
         !(self.session == other.session || (self.shared && other.shared))
     }
+}
+
+/// Adds a session to the holders of a lock. Fails with 53200 if the lock has too many.
+pub fn add_holder(holders: &mut Vec<Holder>, holder: Holder) -> SqlResult<()> {
+    if holders.len() >= MAX_HOLDERS {
+        return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+            .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
+    }
+    holders.push(holder);
+    Ok(())
 }
 
 /// Encodes the list of sessions that hold an advisory lock, for storage.
@@ -224,5 +237,15 @@ mod tests {
         }
 
         assert!(holders[0].excludes(&holders[1]) && !holders[0].excludes(&holders[0]));
+    }
+
+    #[test]
+    fn at_most_10_000_sessions_share_a_lock() {
+        let holder = |pid| Holder { session: SessionRef { gateway: 1, pid, store: 1 }, shared: true };
+        let mut holders = Vec::new();
+        for pid in 0..10_000 {
+            add_holder(&mut holders, holder(pid)).unwrap();
+        }
+        assert_eq!(add_holder(&mut holders, holder(10_000)).unwrap_err().sqlstate, SqlState::OUT_OF_MEMORY);
     }
 }

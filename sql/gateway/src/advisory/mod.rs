@@ -40,7 +40,7 @@ use futures::{
 use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
-use self::holders::{HeldLocks, Holder, MAX_HOLDERS, decode, encode};
+use self::holders::{HeldLocks, Holder, add_holder, decode, encode};
 use crate::{
     config::GatewayConfig,
     liveness::{Patience, SessionList},
@@ -326,12 +326,7 @@ impl SessionAdvisoryLocks {
             }
 
             holders.retain(|holder| holder.session != self.session && !dead.contains(holder));
-            if holders.len() >= MAX_HOLDERS {
-                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
-                    .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
-            }
-
-            holders.push(me);
+            add_holder(&mut holders, me)?;
             if commit_holders(txn, &[(key.clone(), holders)]).await? {
                 return Ok(true);
             }

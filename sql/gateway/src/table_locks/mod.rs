@@ -207,6 +207,15 @@ impl State {
         Modes::of(self.held_locks.iter().filter(|(candidate, _)| *candidate == table).map(|(_, mode)| *mode))
     }
 
+    /// Fails with 53200 if the transaction may take no further lock.
+    fn check_room_for_lock(&self) -> SqlResult<()> {
+        if self.held_locks.len() >= MAX_LOCKS {
+            return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
+        }
+        Ok(())
+    }
+
     fn next_change_seq(&mut self) -> u64 {
         self.change_seq += 1;
         self.change_seq
@@ -232,5 +241,20 @@ async fn commit_holders(txn: Txn, table: RelationId, holders: &[Holder]) -> SqlR
         Ok(_) => Ok(true),
         Err(error) if error.is_retryable() || matches!(error, kv::Error::CommitUnknown(_)) => Ok(false),
         Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_takes_at_most_20_000_strong_locks() {
+        let mut state = State::default();
+        for table in 0..20_000_u32 {
+            state.check_room_for_lock().unwrap();
+            state.held_locks.push((table, Mode::Share));
+        }
+        assert_eq!(state.check_room_for_lock().unwrap_err().sqlstate, SqlState::OUT_OF_MEMORY);
     }
 }

@@ -26,9 +26,7 @@ use proto::{
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
 };
 
-use super::{
-    FIRST_LOOK, FIRST_PAUSE, LOOK, MAX_LOCKS, MAX_PAUSE, SchemaFence, TableLockRequest, TableLocks, commit_holders,
-};
+use super::{FIRST_LOOK, FIRST_PAUSE, LOOK, MAX_PAUSE, SchemaFence, TableLockRequest, TableLocks, commit_holders};
 
 /// Guard for an acquisition in progress. Dropping it before the lock is granted undoes the acquisition.
 struct AcquireGuard<'a> {
@@ -87,10 +85,7 @@ impl TableLocks {
                 if state.modes(table).cover(mode) {
                     return Ok(true);
                 }
-                if state.held_locks.len() >= MAX_LOCKS {
-                    return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
-                        .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
-                }
+                state.check_room_for_lock()?;
             }
 
             let until = request.deadline(&*self.config.clock);

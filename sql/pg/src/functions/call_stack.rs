@@ -36,6 +36,13 @@ impl StackGuard {
     /// Runs `call` as a nested function call. Fails with 54001 if the nested calls already use more than
     /// `CALL_STACK_BYTES` of stack.
     pub fn run<T>(call: impl FnOnce() -> Result<T>) -> Result<T> {
+        let _guard = StackGuard::enter()?;
+        STARTED.set(STARTED.get() + 1);
+        call()
+    }
+
+    /// Begins a level of nesting, such as the analysis of a called function's body. Fails like [`StackGuard::run`].
+    pub(crate) fn enter() -> Result<StackGuard> {
         let outer = CALLS.get();
         let address = std::ptr::from_ref(std::hint::black_box(&outer)).addr();
         let base = if outer.0 == 0 { address } else { outer.1 };
@@ -43,9 +50,7 @@ impl StackGuard {
             return Err(too_deep());
         }
         CALLS.set((outer.0 + 1, base));
-        STARTED.set(STARTED.get() + 1);
-        let _guard = StackGuard { outer_state: outer };
-        call()
+        Ok(StackGuard { outer_state: outer })
     }
 }
 

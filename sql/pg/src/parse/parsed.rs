@@ -9,7 +9,7 @@ use rupg_sql::{
     token,
 };
 
-use super::nesting::check_depth;
+use super::{memory::check_room_to_parse, nesting::check_depth};
 
 pub use crate::node::WriteKind;
 
@@ -44,13 +44,15 @@ pub fn parse_count() -> u64 {
     PARSES.get()
 }
 
-/// Parses the name of a type, such as `varchar(3)[]`. Fails with 42601 if the text is something else.
+/// Parses the name of a type, such as `varchar(3)[]`. Fails with 42601 if the text is something else, and with 53200 if
+/// it is too long for the memory.
 pub fn type_name(text: &str) -> Result<rupg_sql::nodes::TypeName> {
     let invalid = || Error::new(SqlState::SYNTAX_ERROR, format!("invalid type name \"{text}\""));
     if text.trim().is_empty() {
         return Err(invalid());
     }
 
+    check_room_to_parse(text)?;
     check_depth(text)?;
     let name = rupg_sql::parse_type_name(text).map_err(|error| {
         let at = error.location;

@@ -6,27 +6,24 @@
 
 use std::collections::BTreeMap;
 
-use rupg_common::Result;
+use rupg_common::{Error, Result};
 use rupg_types::oid;
 
 use super::row_versions::{TRANSACTION_FUNCTIONS, XMIN};
 use crate::{
-    Runtime, Statement,
+    Runtime, StackGuard, Statement,
     catalog::{self, Catalog, TypeKind},
     oids,
     parse::parsed::not_yet,
     tree::{self, Expr, ExprKind, Func, Query, Relation, SortGroup, SubLinkKind, Var, write_clauses},
 };
 
-/// The deepest nesting of function calls that is followed. It bounds the stack.
-const MAX_CALL_DEPTH: usize = 16;
-
 /// For each column of a result, or each argument of a call: whether it is tainted.
 type Taints = Vec<bool>;
 
 impl Statement {
     /// Fails with 0A000 if the statement orders values that come from a table's `xmin`, or reads them and asks for
-    /// transaction ids to compare them with.
+    /// transaction ids to compare them with. Fails with 54001 if its SQL functions nest too deeply to be called.
     pub fn check_xmin_uses(&self, runtime: &Runtime<'_>) -> Result<()> {
         let is_in_sql = |oid: &u32| self.catalog.function(*oid).is_some_and(|function| function.language == oids::SQL);
         if !self.functions.iter().filter(|oid| oids::is_user_defined(**oid)).any(is_in_sql) && !self.reads_xmin() {
@@ -38,11 +35,14 @@ impl Statement {
             runtime,
             catalog: &*self.catalog,
             call_results: Default::default(),
-            depth: 0,
             scope: Default::default(),
             unsupported_use: None,
+            stack_error: None,
         };
         flow.visit_statement(&self.query, Vec::new());
+        if let Some(error) = flow.stack_error {
+            return Err(error);
+        }
 
         let hint = "xmin identifies a row version. Compare it only with an earlier value of xmin.";
         flow.unsupported_use.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
@@ -69,10 +69,11 @@ struct TaintAnalysis<'a> {
     catalog: &'a dyn Catalog,
     /// The results of the functions visited so far, by oid and arguments.
     call_results: BTreeMap<(u32, Taints), Taints>,
-    depth: usize,
     scope: TaintScope,
     /// The name of the unsupported feature, once one is found.
     unsupported_use: Option<String>,
+    /// The error of a call that was nested too deeply. No further function is visited after it.
+    stack_error: Option<Error>,
 }
 
 fn is_tainted_at(taints: &[bool], at: usize) -> bool {
@@ -264,20 +265,26 @@ impl TaintAnalysis<'_> {
         let key = (call.oid, taints.clone());
         let mut result = vec![taints.contains(&true)];
         if self.call_results.contains_key(&key)
-            || self.depth == MAX_CALL_DEPTH
+            || self.stack_error.is_some()
             || !(oids::is_user_defined(call.oid) || result[0])
         {
             return Some(self.call_results.get(&key).cloned().unwrap_or(result));
         }
 
+        let _guard = match StackGuard::enter() {
+            Ok(guard) => guard,
+            Err(error) => {
+                self.stack_error = Some(error);
+                return Some(result);
+            }
+        };
+
         // A recursive call finds this entry.
         self.call_results.insert(key.clone(), result.clone());
         let types = Vec::from_iter(arguments.iter().take(function.input_types.len()).map(|argument| argument.ty));
-        self.depth += 1;
         for query in self.catalog.function_body(&function, &types, self.runtime.session_snapshot).unwrap_or_default() {
             result = self.visit_statement(&query, taints.clone());
         }
-        self.depth -= 1;
         self.call_results.insert(key, result.clone());
         Some(result)
     }

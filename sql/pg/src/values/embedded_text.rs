@@ -108,4 +108,22 @@ mod tests {
         let cut = Conversion::From(latin1).value(oid::TEXT_ARRAY, &there[..there.len() - 5], &mut back);
         assert_eq!(cut.unwrap_err().state().as_str(), "22P03");
     }
+
+    #[test]
+    fn a_value_nests_at_most_100_rows() {
+        let convert = |levels: usize| {
+            let mut type_oid = oid::INT4;
+            let mut bytes = vec![0_u8; 4];
+            for _ in 0..levels {
+                let header = [1, type_oid, bytes.len() as u32].map(u32::to_be_bytes);
+                bytes = [header.concat(), bytes].concat();
+                type_oid = oid::RECORD;
+            }
+
+            let latin1 = Encoding::named("latin1").unwrap().unwrap();
+            Conversion::From(latin1).value(type_oid, &bytes, &mut Vec::new())
+        };
+        convert(100).unwrap();
+        assert_eq!(convert(101).unwrap_err().state().as_str(), "54001");
+    }
 }

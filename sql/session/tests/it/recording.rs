@@ -200,14 +200,17 @@ async fn no_change_violates_an_exclusion_constraint() {
 }
 
 #[tokio::test]
-async fn a_recorded_table_that_is_dropped_again_cannot_be_prepared() {
+async fn a_recorded_table_that_is_dropped_again_can_be_prepared_unless_it_has_long_values() {
     let local = local();
     let node = node(&local).await;
     let mut session = connect(&node);
     run(&mut session, "CREATE PUBLICATION p FOR ALL TABLES").await;
 
-    run(&mut session, "BEGIN / CREATE TABLE t (v text) / INSERT INTO t VALUES (repeat('x', 9000)) / DROP TABLE t")
-        .await;
+    run(&mut session, "BEGIN / CREATE TABLE t (v text) / INSERT INTO t VALUES ('x') / DROP TABLE t").await;
+    run(&mut session, "PREPARE TRANSACTION 'short' / COMMIT PREPARED 'short'").await;
+
+    let insert = "INSERT INTO t SELECT string_agg(md5(n::text), '') FROM generate_series(1, 1000) n";
+    run(&mut session, &format!("BEGIN / CREATE TABLE t (v text) / {insert} / DROP TABLE t")).await;
     let error = rows(&mut session, "PREPARE TRANSACTION 'dropped'").await.expect_err("its long value would be lost");
     assert_eq!(error.sqlstate.0, "0A000");
 }

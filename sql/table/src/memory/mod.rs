@@ -68,6 +68,7 @@ static QUEUE: Mutex<MemoryQueue> = Mutex::new(MemoryQueue::new());
 /// transaction is refused memory.
 pub fn measure_with(meter: &'static dyn Meter) {
     METER.get_or_init(|| meter);
+    pg::install_room_check(|bytes| check_room(bytes).map_err(catalog::error::outside));
 }
 
 /// Returns the net bytes that this thread has allocated ([`Meter::thread_bytes`]), or 0 if no meter is installed.

@@ -44,6 +44,7 @@ use super::{
     history_budget::HistoryBudget,
     order::{KeyChanges, Step, applicable_steps},
 };
+use crate::codec::Pointers;
 
 /// A bulk load writes a note for this many bytes of rows.
 const NOTE_BYTES: usize = 256 << 10;
@@ -80,6 +81,7 @@ struct State {
     history_budget: HistoryBudget,
     next_sequence: u64,
     note_count: u64,
+    has_noted_long_values: bool,
 }
 
 /// Where the changes of a table are recorded.
@@ -177,6 +179,12 @@ impl ChangeRecorder {
             state.write_note(txn, BEFORE_ALL, Note::Unpublished(unpublished))?;
         }
         Ok(())
+    }
+
+    /// Returns whether a noted row has a long value, even if a rollback to a savepoint has removed the note. A decoder
+    /// reads such a value from its table's storage.
+    pub fn has_noted_long_values(&self) -> bool {
+        self.state.lock().has_noted_long_values
     }
 
     /// Returns what the notes so far say about the catalog, for a savepoint.
@@ -319,6 +327,12 @@ impl State {
     }
 
     fn write_note(&mut self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
+        if let Note::Rows(rows) = &note {
+            for value in rows.iter().flat_map(|row| row.old.iter().chain(&row.new)) {
+                self.has_noted_long_values |= !Pointers::of_row(value)?.is_empty();
+            }
+        }
+
         self.note_count += 1;
         decoding_notes::write(txn, self.database, self.note_count, sequence, note)
     }

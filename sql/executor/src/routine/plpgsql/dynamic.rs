@@ -9,7 +9,7 @@ use pg::{
     column_definitions::ResultColumn,
     eval::{RowEnvironment, Scalar},
     host::RowBatch,
-    oid, parse,
+    oid, parse_within_memory,
     parsed::not_yet,
     quoted, tree,
 };
@@ -89,7 +89,7 @@ pub(super) fn execute(
         }
     }
 
-    let statements = with_sql_error_context(SqlMode::Statement, text, || parse(text))?;
+    let statements = with_sql_error_context(SqlMode::Statement, text, || parse_within_memory(text))?;
     if statements.len() != 1 {
         match purpose {
             ResultUsage::Execute => {}

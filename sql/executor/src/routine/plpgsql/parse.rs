@@ -160,6 +160,8 @@ pub(super) fn parse_body(
     let analyzer = RefCell::new(Analyzer::new(catalog, session));
     let resolver = CatalogResolver { analyzer, checks_syntax, declared_types: RefCell::default() };
 
+    // This also covers the SQL within the body.
+    pg::check_room_to_parse(source)?;
     let tokens = tokenize(source)?;
     let program = pg::catalog::with_current(catalog, || plpgsql::parse(source, tokens, signature, &resolver))
         .map_err(plpgsql_report_to_error)?;

@@ -8,8 +8,8 @@ mod schema;
 use std::fmt::Write;
 
 use pg::{
-    Column, CursorMotion, Error, Kind, Result, Rows, Runtime, SqlState, StackGuard, Value, host::StatementHost, parse,
-    parsed::not_yet, quoted, xml_name,
+    Column, CursorMotion, Error, Kind, Result, Rows, Runtime, SqlState, StackGuard, Value, host::StatementHost,
+    parse_within_memory, parsed::not_yet, quoted, xml_name,
 };
 
 use super::frame::{CallFrame, command_name};
@@ -152,7 +152,7 @@ impl XmlMapping<'_, '_> {
         let result = StackGuard::run(|| {
             let frame = CallFrame::new(self.eval_context, &scope)?;
             let mut last_result = None;
-            for parsed in parse(text).map_err(in_query)? {
+            for parsed in parse_within_memory(text).map_err(in_query)? {
                 if parsed.kind() != Kind::Rows {
                     scope.check_writes(&command_name(parsed.text()))?;
                 }

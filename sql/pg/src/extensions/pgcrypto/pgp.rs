@@ -332,26 +332,31 @@ fn decrypt_packet(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>
     Ok(body.split_off(size + 2))
 }
 
-fn inflate_error(status: inflate::TINFLStatus) -> Error {
-    if status != inflate::TINFLStatus::HasMoreOutput {
-        return corrupt_data_error();
-    }
-    let message = format!("a compressed PGP message has more than {MAX_INFLATED_BYTES} bytes");
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+/// Returns the packets in the body of a compressed packet. Fails with 54000 if they inflate beyond `max_bytes`.
+fn inflate_packets(body: &[u8], max_bytes: usize) -> Result<Vec<u8>> {
+    let inflated = match body.split_first() {
+        Some((0, data)) => Ok(data.to_vec()),
+        Some((1, data)) => inflate::decompress_to_vec_with_limit(data, max_bytes),
+        Some((2, data)) => inflate::decompress_to_vec_zlib_with_limit(data, max_bytes),
+        Some((3, _)) => return Err(crypto_error("Unsupported compression algorithm")),
+        _ => return Err(corrupt_data_error()),
+    };
+
+    inflated.map_err(|error| {
+        if error.status != inflate::TINFLStatus::HasMoreOutput {
+            return corrupt_data_error();
+        }
+        let message = format!("a compressed PGP message has more than {max_bytes} bytes");
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+    })
 }
 
 /// Returns the format letter and the data of the literal packet in `packets`, which may be compressed once.
 fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
     let (mut tag, mut body) = read_packet(&mut packets)?;
     if tag == COMPRESSED {
-        let inflated = match body.split_first() {
-            Some((0, data)) => Ok(data.to_vec()),
-            Some((1, data)) => inflate::decompress_to_vec_with_limit(data, MAX_INFLATED_BYTES),
-            Some((2, data)) => inflate::decompress_to_vec_zlib_with_limit(data, MAX_INFLATED_BYTES),
-            Some((3, _)) => return Err(crypto_error("Unsupported compression algorithm")),
-            _ => return Err(corrupt_data_error()),
-        };
-        (tag, body) = read_packet(&mut inflated.map_err(|error| inflate_error(error.status))?.as_slice())?;
+        let inflated = inflate_packets(&body, MAX_INFLATED_BYTES)?;
+        (tag, body) = read_packet(&mut inflated.as_slice())?;
     }
 
     if tag != LITERAL || !packets.is_empty() {
@@ -398,4 +403,20 @@ pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
     let not_text = || Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     let text = String::from_utf8(data).ok().filter(|text| !text.contains('\0')).ok_or_else(not_text)?;
     Ok(Value::Text(if options.converts_line_ends { text.replace("\r\n", "\n") } else { text }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_packet_inflates_up_to_the_limit() {
+        let packets = vec![7_u8; 10_000];
+        let zip = [vec![1], deflate::compress_to_vec(&packets, 6)].concat();
+        let zlib = [vec![2], deflate::compress_to_vec_zlib(&packets, 6)].concat();
+        for body in [zip, zlib] {
+            assert_eq!(inflate_packets(&body, 10_000).unwrap(), packets);
+            assert_eq!(inflate_packets(&body, 9_999).unwrap_err().state().as_str(), "54000");
+        }
+    }
 }

@@ -33,7 +33,7 @@ impl Session {
 
     /// Fails with 53200, and aborts the transaction, if the node lacks the memory to parse and plan a message's text.
     pub(crate) fn check_room_to_prepare(&mut self, sql: &str) -> SqlResult<()> {
-        self.abort_on_error(table::memory::check_room(syntax::memory_to_prepare(sql)))
+        self.abort_on_error(pg::check_room_to_parse(sql).map_err(Into::into))
     }
 
     /// Waits until this node has the newest catalog of the session's database, before a message's names are resolved.

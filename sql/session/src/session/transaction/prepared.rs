@@ -9,8 +9,8 @@ use catalog::{
     descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult, SqlState},
     store::prepared::{PreparedRecord, SERIALIZABLE_LOCK},
+    store::temporary_storage::is_temporary_storage,
     table_locks::Mode,
-    temporary::storage::is_temporary_storage,
 };
 use gateway::prepared::PrepareError;
 use kv::Txn;
@@ -56,11 +56,12 @@ fn has_temporary_object(changes: &CatalogChanges) -> bool {
         || changes.put_objects.iter().any(|object| object.schema.starts_with(TEMPORARY))
 }
 
-/// Returns whether the transaction has created and dropped a table whose rows logical decoding may send. A decoder
-/// reads their long values from the table's storage after the commit, but PREPARE already schedules its deletion.
-fn discards_recorded_storage(open: &OpenTransaction) -> bool {
+/// Returns whether the transaction has created and dropped a table, and logical decoding may send long values of it. A
+/// decoder reads those from the table's storage after the commit, but PREPARE already schedules its deletion.
+fn discards_recorded_long_values(open: &OpenTransaction) -> bool {
+    let recorder = open.txn.as_ref().and_then(ChangeRecorder::of);
     let mut storage_ids = open.pending.iter().flat_map(|pending| &pending.discarded);
-    open.txn.as_ref().and_then(ChangeRecorder::of).is_some() && storage_ids.any(|id| !is_temporary_storage(*id))
+    recorder.is_some_and(ChangeRecorder::has_noted_long_values) && storage_ids.any(|id| !is_temporary_storage(*id))
 }
 
 impl Session {
@@ -180,14 +181,14 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
 
-        let drops_recorded_table = discards_recorded_storage(self.ensure_open_transaction()?);
+        let drops_long_values = discards_recorded_long_values(self.ensure_open_transaction()?);
         let start_ts = self.ensure_open_transaction()?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
             (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
             (self.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared), "a cursor WITH HOLD"),
             (!notifications.is_empty() || !listens.is_empty(), "LISTEN, UNLISTEN or NOTIFY"),
             (changes_schema, "a schema change or TRUNCATE"),
-            (drops_recorded_table, "a dropped table in a database with a publication"),
+            (drops_long_values, "a dropped table and published long values"),
             (self.backend.advisory.place() > 0, "a transaction-level advisory lock"),
         ];
         if let Some((_, obstacle)) = obstacles.into_iter().find(|(is_present, _)| *is_present) {

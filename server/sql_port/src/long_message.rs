@@ -1,0 +1,191 @@
+//! Collects long messages within a memory budget that all connections share. This module does no I/O.
+//!
+//! A message is charged as its bytes arrive, so a client that only announces one is charged one step. If the
+//! budget or the node's memory runs out, the messages that have not advanced for the longest time are evicted. So a
+//! client that stalls or trickles loses its own message, and never makes that of another fail. The rest of an evicted
+//! message is discarded as it arrives, and its connection goes on with the next one.
+//!
+//! The connection that needs the room frees the buffer, because the stalled one may be blocked in a read.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::BytesMut;
+use catalog::error::SqlError;
+use parking_lot::Mutex;
+use table::memory;
+
+/// A message above this size counts against the [`MessageBudget`], in steps of this size.
+pub const LONG_MESSAGE_BYTES: usize = 256 << 10;
+
+/// The bytes of a message that have arrived. `None` once it has been refused or evicted.
+type SharedBuffer = Arc<Mutex<Option<BytesMut>>>;
+
+/// The share of the budget that one message has.
+#[derive(Debug)]
+struct Charge {
+    buffer: SharedBuffer,
+    bytes: usize,
+}
+
+/// The memory budget that all sessions share for reading large protocol messages.
+#[derive(Clone, Debug)]
+pub struct MessageBudget {
+    /// The message that has advanced by a step most recently is the last.
+    charges: Arc<Mutex<VecDeque<Charge>>>,
+    total_bytes: usize,
+}
+
+impl MessageBudget {
+    /// Creates a budget that allows `bytes` bytes of large messages at a time.
+    pub fn new(bytes: usize) -> Self {
+        Self { charges: Arc::default(), total_bytes: bytes }
+    }
+
+    fn charged_bytes(&self) -> usize {
+        self.charges.lock().iter().map(|charge| charge.bytes).sum()
+    }
+
+    /// Returns whether a message of `bytes` and a decoded copy of it would fit, if all others were evicted.
+    fn could_hold(&self, bytes: usize) -> bool {
+        bytes <= self.total_bytes && memory::check_room((2 * bytes).saturating_sub(self.charged_bytes())).is_ok()
+    }
+
+    /// Sets the charge of `buffer` to `bytes`, and evicts other messages until the budget holds it and the node has
+    /// room for a decoded copy. Returns false if that does not suffice.
+    fn charge(&self, buffer: &SharedBuffer, bytes: usize) -> bool {
+        self.release(buffer);
+        self.charges.lock().push_back(Charge { buffer: Arc::clone(buffer), bytes });
+
+        while self.charged_bytes() > self.total_bytes || memory::check_room(bytes).is_err() {
+            let stalest = self.charges.lock().pop_front();
+            let Some(stalest) = stalest else { return false };
+            *stalest.buffer.lock() = None;
+            if Arc::ptr_eq(&stalest.buffer, buffer) {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn release(&self, buffer: &SharedBuffer) {
+        self.charges.lock().retain(|charge| !Arc::ptr_eq(&charge.buffer, buffer));
+    }
+}
+
+/// A message that was discarded, because it does not fit into the node's memory.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+#[error("out of memory")]
+pub struct SkippedMessage {
+    /// The message's type byte.
+    pub kind: u8,
+    /// Its size in bytes.
+    pub bytes: usize,
+}
+
+impl From<SkippedMessage> for SqlError {
+    fn from(message: SkippedMessage) -> Self {
+        memory::out_of_memory()
+            .with_detail(format!("A message of {} bytes needs more memory than this node has left.", message.bytes))
+    }
+}
+
+/// A long message that is being read. Dropping it gives its share of the budget back.
+pub(crate) struct LongMessage {
+    budget: MessageBudget,
+    buffer: SharedBuffer,
+    kind: u8,
+    bytes: usize,
+    arrived_bytes: usize,
+    charged_bytes: usize,
+}
+
+impl LongMessage {
+    /// Begins a message with the type byte `kind`, which has `bytes` bytes with its header.
+    pub fn new(budget: &MessageBudget, kind: u8, bytes: usize) -> Self {
+        let mut buffer = None;
+        if budget.could_hold(bytes) {
+            // The pages of the buffer take memory only once they are written.
+            memory::announce(bytes);
+            buffer = Some(BytesMut::with_capacity(bytes));
+        }
+
+        let buffer = Arc::new(Mutex::new(buffer));
+        LongMessage { budget: budget.clone(), buffer, kind, bytes, arrived_bytes: 0, charged_bytes: 0 }
+    }
+
+    /// Takes the message's next bytes from the start of `input`. Returns whether all of it has arrived.
+    pub fn receive(&mut self, input: &mut BytesMut) -> bool {
+        let piece = input.split_to(input.len().min(self.bytes - self.arrived_bytes));
+        self.arrived_bytes += piece.len();
+
+        let is_kept = self.buffer.lock().is_some();
+        if is_kept && self.arrived_bytes > self.charged_bytes {
+            self.charged_bytes = self.bytes.min(self.arrived_bytes.next_multiple_of(LONG_MESSAGE_BYTES));
+            if !self.budget.could_hold(self.bytes) || !self.budget.charge(&self.buffer, self.charged_bytes) {
+                self.budget.release(&self.buffer);
+                *self.buffer.lock() = None;
+            }
+        }
+
+        if let Some(buffer) = &mut *self.buffer.lock() {
+            buffer.extend_from_slice(&piece);
+        }
+        self.arrived_bytes == self.bytes
+    }
+
+    /// Returns the bytes that have arrived. Fails if the message was refused or evicted.
+    pub fn into_bytes(self) -> Result<BytesMut, SkippedMessage> {
+        let buffer = self.buffer.lock().take();
+        buffer.ok_or(SkippedMessage { kind: self.kind, bytes: self.bytes })
+    }
+}
+
+impl Drop for LongMessage {
+    fn drop(&mut self) {
+        self.budget.release(&self.buffer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STEP: usize = LONG_MESSAGE_BYTES;
+
+    fn send(message: &mut LongMessage, bytes: usize) -> bool {
+        message.receive(&mut BytesMut::zeroed(bytes))
+    }
+
+    #[test]
+    fn the_message_that_has_not_advanced_for_longest_is_evicted() {
+        let budget = MessageBudget::new(6 * STEP);
+        let [mut steady, mut trickling, mut newest] = [(); 3].map(|()| LongMessage::new(&budget, b'd', 3 * STEP));
+        send(&mut steady, STEP);
+        send(&mut trickling, STEP + 1);
+        send(&mut steady, STEP);
+        send(&mut trickling, 1);
+
+        assert!(send(&mut newest, 3 * STEP));
+        assert!(send(&mut steady, STEP));
+        assert!(send(&mut trickling, 2 * STEP - 2));
+        let is_kept = [steady, trickling, newest].map(|message| message.into_bytes().is_ok());
+        assert_eq!(is_kept, [true, false, true]);
+        assert_eq!(budget.charged_bytes(), 0);
+    }
+
+    #[test]
+    fn a_message_that_is_only_announced_or_too_long_evicts_nothing() {
+        let budget = MessageBudget::new(4 * STEP);
+        let mut stalled = LongMessage::new(&budget, b'd', 3 * STEP);
+        send(&mut stalled, 3 * STEP - 1);
+
+        let mut announced = LongMessage::new(&budget, b'd', 4 * STEP);
+        send(&mut announced, 5);
+        let mut too_long = LongMessage::new(&budget, b'Q', 4 * STEP + 1);
+        assert!(send(&mut too_long, 4 * STEP + 1));
+        assert_eq!(too_long.into_bytes(), Err(SkippedMessage { kind: b'Q', bytes: 4 * STEP + 1 }));
+
+        assert!(send(&mut stalled, 1));
+        assert_eq!(stalled.into_bytes().map(|bytes| bytes.len()), Ok(3 * STEP));
+    }
+}
