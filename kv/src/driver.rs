@@ -137,7 +137,7 @@ pub trait Pd: Send + Sync + 'static {
     /// Returns PD's running operators (changes to regions), and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Asks PD to split regions at `keys`. Returns the ids of the split operations that PD has started; none if all
-    /// keys are already region boundaries.
+    /// keys are already region boundaries. Each must be a whole key or a prefix of one, never a key plus further bytes.
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
     /// Stores the replica placement rules durably at PD, unless PD has rules of the same or a newer catalog version.
     async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;

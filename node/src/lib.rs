@@ -48,6 +48,7 @@ pub mod region_size;
 pub mod replacement;
 pub mod rpc;
 pub mod runner;
+mod split_borders;
 pub mod split_keys;
 pub mod verify;
 pub mod version;

@@ -21,7 +21,7 @@ use raftstore::{
 };
 use tokio::sync::watch;
 
-use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_keys, warm_up::WarmUp};
+use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_borders, split_keys, warm_up::WarmUp};
 
 /// The maximum number of failed scheduling steps (such as splits) that are queued for the next heartbeat to PD. Further
 /// failures are dropped, and PD notices them when the step times out.
@@ -41,6 +41,12 @@ struct FailedStep {
 impl From<AdminError> for FailedStep {
     fn from(error: AdminError) -> Self {
         FailedStep { retryable: !matches!(error, AdminError::Refused(_)), reason: error.to_string() }
+    }
+}
+
+impl From<EngineError> for FailedStep {
+    fn from(error: EngineError) -> Self {
+        refused(error.to_string())
     }
 }
 
@@ -193,10 +199,12 @@ impl StepRunner {
         let region = self.region(target)?;
         let keys = match SplitBy::try_from(step.by) {
             Ok(SplitBy::Keys) => step.keys,
-            Ok(SplitBy::Size) => self.split_keys_by_size(&region, step.ids.len()).await?,
-            Ok(SplitBy::Load) => {
-                split_keys::by_load(&region.range, &self.load.samples(region.id)).into_iter().collect()
+            Ok(SplitBy::UncheckedKeys) => {
+                self.check_borders(&region, &step.keys)?;
+                step.keys
             }
+            Ok(SplitBy::Size) => self.split_keys_by_size(&region, step.ids.len()).await?,
+            Ok(SplitBy::Load) => Vec::from_iter(self.split_key_by_load(&region)?),
             Err(_) => return Err(refused("a way to split that this version does not know")),
         };
         if keys.is_empty() {
@@ -218,10 +226,29 @@ impl StepRunner {
         Ok(())
     }
 
+    fn check_borders(&self, region: &Region, borders: &[Bytes]) -> Result<(), FailedStep> {
+        for border in borders {
+            if !split_borders::is_valid_border(&*self.engine, &region.range, border)? {
+                return Err(refused(format!(
+                    "the border {border:x} might lie among the versions of a shorter key: \
+                     name the start of a table, an index or a stored key, or use SPLIT AT"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn split_key_by_load(&self, region: &Region) -> Result<Option<Bytes>, FailedStep> {
+        let Some(median) = split_keys::by_load(&region.range, &self.load.samples(region.id)) else { return Ok(None) };
+
+        // A sample need not be a key: a scan resumes at its last key plus further bytes.
+        let key = split_borders::stored_key_from(&*self.engine, &region.range, &median)?;
+        Ok(key.filter(|key| *key > region.range.start))
+    }
+
     async fn split_keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, FailedStep> {
-        let failed = |error: EngineError| refused(error.to_string());
-        let mut outliner = SizeHistogramBuilder::new(&*self.engine, &region.range, cuts + 1).map_err(failed)?;
-        while outliner.advance(&*self.engine).map_err(failed)? {
+        let mut outliner = SizeHistogramBuilder::new(&*self.engine, &region.range, cuts + 1)?;
+        while outliner.advance(&*self.engine)? {
             self.clock.sleep(OUTLINE_PAUSE).await;
         }
         Ok(outliner.outline.cuts(region.range.clone(), cuts + 1))

@@ -32,13 +32,13 @@ struct Lease {
     acknowledged: u64,
     /// The end of the catalog lease. The gateway's commit timestamps must be below it.
     expires_at: Timestamp,
-    /// The first version beyond `acknowledged` that the gateway was told of.
-    offer: Option<Offer>,
+    /// The renewal for the first version beyond `acknowledged` that the gateway was told of.
+    pending_renewal: Option<PendingRenewal>,
 }
 
-/// A version that was once the published one, and the end of the lease that its acknowledgement earns.
+/// A renewal until `expires_at` that takes effect when the gateway acknowledges `version`, once the published one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Offer {
+struct PendingRenewal {
     version: u64,
     expires_at: Timestamp,
 }
@@ -98,8 +98,8 @@ impl CatalogLeases {
         let full_term_end = Timestamp::new(at.physical_ms() + LEASE_MS, 0);
         let expires_at = match live_lease {
             _ if is_current => full_term_end,
-            Some(Lease { offer: Some(offer), expires_at, .. }) if acknowledged >= offer.version => {
-                offer.expires_at.max(expires_at)
+            Some(Lease { pending_renewal: Some(renewal), expires_at, .. }) if acknowledged >= renewal.version => {
+                renewal.expires_at.max(expires_at)
             }
             Some(lease) => lease.expires_at,
             None => Timestamp::ZERO,
@@ -115,12 +115,13 @@ impl CatalogLeases {
             }
         }
 
-        let mut offer = live_lease.and_then(|lease| lease.offer).filter(|offer| offer.version > acknowledged);
-        if offer.is_none() && !is_current {
-            offer = Some(Offer { version: self.published, expires_at: full_term_end });
+        let mut pending_renewal =
+            live_lease.and_then(|lease| lease.pending_renewal).filter(|renewal| renewal.version > acknowledged);
+        if pending_renewal.is_none() && !is_current {
+            pending_renewal = Some(PendingRenewal { version: self.published, expires_at: full_term_end });
         }
 
-        self.leases.insert(gateway, Lease { acknowledged, expires_at, offer });
+        self.leases.insert(gateway, Lease { acknowledged, expires_at, pending_renewal });
         let news = live_lease.is_none_or(|lease| lease.acknowledged < acknowledged);
         Some(LeaseGrant { published: self.published, expires_at, news })
     }

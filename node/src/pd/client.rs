@@ -704,7 +704,7 @@ impl kv::Pd for PdClient {
     }
 
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError> {
-        let split = SplitRegionRequest { region_id: 0, keys };
+        let split = SplitRegionRequest { region_id: 0, keys, are_keys_checked: true };
         Ok(self.plan(PlanRequest { kind: Some(Kind::Split(split)), epoch: None }).await?.operator_ids)
     }
 

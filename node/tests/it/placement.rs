@@ -83,7 +83,7 @@ async fn regions_split_at_keys_and_in_half_while_transactions_run() {
     let before = hosts[0].node.pd_client().regions(&KeyRange::default(), 0).await.expect("PD answers").len();
 
     let keys = vec![key(100, 70), key(100, 30)];
-    let at_keys = SplitRegionRequest { region_id: 0, keys: keys.clone() };
+    let at_keys = SplitRegionRequest { keys: keys.clone(), ..Default::default() };
     done(&hosts[0], plan(&hosts[0], Kind::Split(at_keys.clone())).await.expect("planned")).await;
     let regions = async || hosts[1].node.pd_client().regions(&KeyRange::default(), 0).await.expect("PD answers");
     wait_for("the new regions' leaders", async || regions().await.len() == before + 2).await;
@@ -93,13 +93,37 @@ async fn regions_split_at_keys_and_in_half_while_transactions_run() {
     // Split the region of rows 30 to 69 in half.
     let middle = hosts[0].node.pd_client().region_of(&key(100, 50)).await.expect("PD answers");
     let region_id = middle.region.expect("is there").id;
-    let half = Kind::Split(SplitRegionRequest { region_id, keys: vec![] });
+    let half = Kind::Split(SplitRegionRequest { region_id, ..Default::default() });
     done(&hosts[0], plan(&hosts[0], half).await.expect("planned")).await;
     wait_for("one more", async || regions().await.len() == before + 3).await;
     let right = hosts[0].node.pd_client().region_of(&key(100, 60)).await.expect("PD answers");
     assert_eq!(right.region.and_then(|r| r.range).map(|r| r.start_key), Some(key(100, 50)));
     write(&hosts[1], 20..80).await;
     assert_eq!(count(&hosts[0], 100).await, 100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_region_begins_among_the_versions_of_a_key() {
+    let hosts = three(&Net::default()).await;
+    let host = &hosts[0];
+    ready(host).await;
+    write(host, 0..50).await;
+
+    // Row 5 is stored, and row 70 will be.
+    for row in [5, 70] {
+        let border = Bytes::from([&key(100, row)[..], &[1]].concat());
+        let request = SplitRegionRequest { keys: vec![border], ..Default::default() };
+        let ids = plan(host, Kind::Split(request)).await.expect("planned");
+        wait_for("the store's refusal", async || {
+            let request = OperatorsRequest { id: ids[0], ..OperatorsRequest::default() };
+            let found = host.node.pd_client().operators(request).await.expect("PD answers").operators;
+            found.iter().any(|operator| operator.outcome.contains("among the versions"))
+        })
+        .await;
+    }
+
+    write(host, 0..100).await;
+    assert_eq!(count(host, 100).await, 100);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,7 +162,7 @@ async fn what_makes_no_sense_is_refused_with_the_reason() {
     let hosts = three(&Net::default()).await;
     ready(&hosts[0]).await;
     let host = &hosts[1];
-    let split = |region_id, keys| Kind::Split(SplitRegionRequest { region_id, keys });
+    let split = |region_id, keys| Kind::Split(SplitRegionRequest { region_id, keys, are_keys_checked: false });
     let merge = |region_id, into_region_id| Kind::Merge(MergeRegionRequest { region_id, into_region_id });
     let move_peer = |from_store, to_store| Kind::Move(MovePeerRequest { region_id: 2, from_store, to_store });
     let lead = |region_id, to_store| Kind::TransferLeader(MoveLeaderRequest { region_id, to_store });

@@ -34,7 +34,7 @@ impl fmt::Display for Step {
             Step::Remove { store } => write!(f, "remove the learner on {store}"),
             Step::TransferLeader { to } => write!(f, "let {to} lead"),
             Step::Split { by, .. } => match by {
-                SplitBy::Keys(keys) => write!(f, "split at {} keys", keys.len()),
+                SplitBy::Keys(keys) | SplitBy::UncheckedKeys(keys) => write!(f, "split at {} keys", keys.len()),
                 SplitBy::Size(parts) => write!(f, "split into {parts} by size"),
                 SplitBy::Load => f.write_str("split by load"),
             },
@@ -59,6 +59,7 @@ pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Clust
             });
             let (by, keys) = match by {
                 SplitBy::Keys(keys) => (wire::SplitBy::Keys, keys.clone()),
+                SplitBy::UncheckedKeys(keys) => (wire::SplitBy::UncheckedKeys, keys.clone()),
                 SplitBy::Size(_) => (wire::SplitBy::Size, vec![]),
                 SplitBy::Load => (wire::SplitBy::Load, vec![]),
             };

@@ -45,8 +45,10 @@ pub enum Kind {
 /// How the keys at which a region is split are chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SplitBy {
-    /// Split at the given keys.
+    /// Split at the given keys, each of which is a whole key or a prefix of one.
     Keys(Vec<Bytes>),
+    /// Split at an administrator's keys. The store refuses any that might lie among the records of a shorter key.
+    UncheckedKeys(Vec<Bytes>),
     /// Split into this many parts of similar size.
     Size(u32),
     /// Split into two parts of similar load, judged by the keys that requests access.
@@ -206,7 +208,7 @@ impl SplitBy {
     /// Returns the number of new regions, not counting the parent.
     pub fn parts(&self) -> u32 {
         match self {
-            SplitBy::Keys(keys) => keys.len() as u32,
+            SplitBy::Keys(keys) | SplitBy::UncheckedKeys(keys) => keys.len() as u32,
             SplitBy::Size(parts) => parts.saturating_sub(1),
             SplitBy::Load => 1,
         }

@@ -264,7 +264,8 @@ fn split(scheduling_view: &SchedulingView<'_>, request: &SplitRegionRequest) -> 
 
     let plan = |(view, keys): (&RegionView, Vec<Bytes>)| {
         let reason = format!("split at {} keys by hand", keys.len());
-        let steps = vec![Step::Split { by: SplitBy::Keys(keys), ids: vec![] }];
+        let by = if request.are_keys_checked { SplitBy::Keys(keys) } else { SplitBy::UncheckedKeys(keys) };
+        let steps = vec![Step::Split { by, ids: vec![] }];
         placement::plan(view, Kind::Admin, RULE, steps, reason)
     };
     Ok(by_region.into_iter().map(plan).collect())

@@ -48,7 +48,8 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
         Action::Drain { store } => change_store(&pd, store, StoreChange::Drain).await,
         Action::Undrain { store } => change_store(&pd, store, StoreChange::Up).await,
         Action::Split { region } => {
-            request_region_change(&pd, Kind::Split(SplitRegionRequest { region_id: region, keys: Vec::new() })).await
+            request_region_change(&pd, Kind::Split(SplitRegionRequest { region_id: region, ..Default::default() }))
+                .await
         }
         Action::Move { region, from, to } => {
             request_region_change(

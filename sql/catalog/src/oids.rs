@@ -2,8 +2,6 @@
 
 use pg::ObjectKind;
 
-pub use pg::oids::drawn_after;
-
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     descriptor::{PRIMARY_INDEX, parts::TablePart},

@@ -144,7 +144,7 @@ impl ExecutedCommand {
         let new = oids::indexes(now)
             .map(|(oid, _)| oid)
             .filter(|oid| oids::indexes(old).all(|(candidate, _)| candidate != *oid));
-        new.max_by_key(|oid| oids::drawn_after(id, *oid)).map(|oid| (self.command.tag, Address::relation(oid)))
+        new.max_by_key(|oid| pg::oids::drawn_after(id, *oid)).map(|oid| (self.command.tag, Address::relation(oid)))
     }
 
     /// Returns the steps of a CREATE. `name` is the object that it may have replaced instead.

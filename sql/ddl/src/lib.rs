@@ -295,6 +295,10 @@ impl PendingDdl {
             self.changes.base.expected.entry(id).or_insert(old.version);
             self.changes.dropped_objects.push(id);
         }
+
+        if let Some(table) = old.rule_of.filter(|_| old.kind == pg::ObjectKind::Trigger) {
+            comment::follow_dropped_trigger(self, table);
+        }
     }
     /// Adds a database, or replaces its record.
     pub fn put_database(&mut self, database: catalog::Database) {

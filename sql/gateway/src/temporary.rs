@@ -15,7 +15,7 @@ use catalog::{
     descriptor::TEMPORARY,
     error::SqlResult,
     garbage::Garbage,
-    temporary::storage::{BLOCK_SIZE, reserve_block},
+    store::temporary_storage::{BLOCK_SIZE, reserve_block},
 };
 
 use crate::{Gateway, config::GatewayConfig};

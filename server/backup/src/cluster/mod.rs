@@ -136,7 +136,7 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         let live_keys = LiveKeys::of(&records)?;
         let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage.keys());
         let mut holes = Vec::from_iter(noted.filter(|range| !live_keys.contains(&first_index_key(range))));
-        holes.push(catalog::temporary::rows());
+        holes.push(store::temporary_storage::rows());
 
         let [statistics, tables, namespaces] = data_ranges();
         let ranges = [vec![statistics], subtract_ranges(tables, holes), vec![namespaces]].concat();

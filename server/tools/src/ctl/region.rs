@@ -40,7 +40,7 @@ pub(super) enum RegionCommand {
     Split {
         /// The region's id; optional with --key.
         id: Option<u64>,
-        /// A split key (hex). Repeat the flag to create several regions.
+        /// A split key (hex): the start of a table, an index or a stored key. Repeat the flag for several regions.
         #[arg(long, value_name = "HEX", conflicts_with = "at_half")]
         key: Vec<String>,
         /// Splits at the middle of the region's data.
@@ -137,7 +137,7 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
             ensure!(*at_half || !key.is_empty(), "where? --key HEX or --at-half");
             let keys = key.iter().map(|text| unhex(text)).collect::<anyhow::Result<Vec<_>>>()?;
             let region_id = id.unwrap_or(0);
-            (*id, Kind::Split(SplitRegionRequest { region_id, keys }), change)
+            (*id, Kind::Split(SplitRegionRequest { region_id, keys, are_keys_checked: false }), change)
         }
         RegionCommand::Merge { id, into, change } => {
             (Some(*into), Kind::Merge(MergeRegionRequest { region_id: *id, into_region_id: *into }), change)

@@ -16,13 +16,15 @@ pub enum CommentTarget {
     Column(TableName, String),
     /// A table constraint, given by its table and its name.
     Constraint(TableName, String),
+    /// A trigger, given by its relation and its name.
+    Trigger(TableName, String),
     /// The schema with this name.
     Schema(String),
 }
 
 impl CommentTarget {
-    /// For COMMENT ON a relation, column, table constraint or schema, returns the object and the text, with NULL as an
-    /// empty text. `None` for any other statement.
+    /// For COMMENT ON a relation, column, table constraint, trigger or schema, returns the object and the text, with
+    /// NULL as an empty text. `None` for any other statement.
     pub fn of(parsed: &ParsedStatement) -> Option<(Self, String)> {
         let Node::CommentStmt(comment) = parsed.node() else { return None };
         let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };
@@ -41,6 +43,7 @@ impl CommentTarget {
             ObjectType::OBJECT_SEQUENCE => CommentTarget::Relation(Class::Sequence, (second, last)),
             ObjectType::OBJECT_COLUMN => CommentTarget::Column((third, second?), last),
             ObjectType::OBJECT_TABCONSTRAINT => CommentTarget::Constraint((third, second?), last),
+            ObjectType::OBJECT_TRIGGER => CommentTarget::Trigger((third, second?), last),
             ObjectType::OBJECT_SCHEMA => CommentTarget::Schema(last),
             _ => return None,
         };

@@ -5,13 +5,13 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use pg::{
     DependencyKind,
     catalog::{PG_CONSTRAINT, PG_POLICY},
+    oids::drawn_after,
 };
 
 use super::Graph;
 use crate::{
     Address, CatalogSnapshot,
     error::{Severity, SqlError, SqlResult, SqlState},
-    oids::drawn_after,
 };
 
 /// The maximum number of dependents listed in a message, as in PostgreSQL.

@@ -14,14 +14,13 @@
 use std::ops::Range;
 
 use kv::{Client, Txn};
-use pg::oids::{FIRST_USER, RESERVED};
+use pg::oids::{FIRST_USER, RESERVED, drawn_after};
 use proto::keyspace::FIRST_USER_TABLE;
 
 use super::{COUNTER_ATTEMPTS, NEXT_ID, commit, next_id, set_counter, storage_ids};
 use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
-    oids::drawn_after,
 };
 
 /// The counter values that a gateway reserves in advance. The number doubles while no other gateway reserves any.

@@ -165,7 +165,7 @@ pub fn protection_key((database, oid): crate::role::protection::ProtectionKey) -
 
 /// The key that a transaction locks, but never writes, while it adds a function or an operator with this name.
 pub fn name_key(database: u32, schema: &str, name: &str) -> Bytes {
-    [&id_key(NAMES, database)[..], schema.as_bytes(), b"\0", name.as_bytes()].concat().into()
+    [&id_key(NAMES, database)[..], schema.as_bytes(), b"\0", name.as_bytes(), b"\0"].concat().into()
 }
 
 /// Builds the error for a corrupt catalog (XX001).

@@ -22,13 +22,13 @@ use pg::{
     oids::{is_reserved, is_user_defined},
 };
 
-use super::is_temporary_storage;
 use crate::{
     CatalogSnapshot, Object, Sequence, Table,
     changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
     role::protection::{Protection, ProtectionChange, ProtectionKey},
     snapshot::schemas::INITIAL_SCHEMA_ID,
+    store::temporary_storage::is_temporary_storage,
 };
 
 /// A table, sequence or object with the record of its owner and privileges.

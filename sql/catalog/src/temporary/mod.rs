@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | this one | looks up temporary schemas and their members |
 //! | [`layer`] | the objects that only their session knows, and which ones a commit must publish |
-//! | [`storage`] | the blocks of storage ids, by which rows are reclaimed |
+//! | [`crate::store::temporary_storage`] | the blocks of storage ids, by which rows are reclaimed |
 //!
 //! A temporary schema and the schema of its TOAST tables are two objects of the kind `TemporarySchema`. They are created
 //! with the first member.
@@ -16,7 +16,6 @@ use pg::{
     oids::{NEW_TEMPORARY_SCHEMA, NEW_TEMPORARY_TOAST_SCHEMA},
 };
 
-pub use crate::store::temporary_storage::{self as storage, is_temporary_storage, rows};
 use crate::{CatalogSnapshot, Object, Table, descriptor::TEMPORARY, snapshot::directory::DirectoryKey};
 
 /// The start of the name of the schema that has a temporary schema's TOAST tables.

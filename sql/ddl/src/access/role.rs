@@ -69,7 +69,7 @@ pub async fn run(
         RoleStatement::Create { name, options } => {
             check_create(admin, options)?;
             check_new_name(&roles, name)?;
-            let oid = gateway.new_oids(&catalog, 1).await?;
+            let oid = new_role_oid(gateway, &catalog).await?;
             let mut role = Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() };
             apply_options(&mut role, options, settings, &mut notices)?;
             roles.put(role);
@@ -274,6 +274,17 @@ pub(crate) fn store_roles(pending: &mut PendingDdl, mut roles: Roles) {
         roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
     }
     pending.put_roles(roles);
+}
+
+/// Draws the oid of a new role. It skips that of a dropped role whose session still has published temporary objects,
+/// which the new role would own.
+pub(crate) async fn new_role_oid(gateway: &Gateway, catalog: &CatalogSnapshot) -> SqlResult<u32> {
+    loop {
+        let oid = gateway.new_oids(catalog, 1).await?;
+        if gateway.known_catalog().databases_mentioning(oid).next().is_none() {
+            return Ok(oid);
+        }
+    }
 }
 
 /// Takes pairs of a condition and an error message. Fails with 42501 and the message of the first true condition,

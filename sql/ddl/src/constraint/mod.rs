@@ -24,7 +24,10 @@ use proto::Timestamp;
 use table::expression::{Check, SharedEvaluator};
 
 use super::{PendingDdl, index};
-use crate::table::create_table::{self, Key};
+use crate::table::{
+    create_table,
+    rewrite::{Rewrite, Source, rewrite},
+};
 
 /// The transaction that a change of the schema is part of.
 pub struct DdlTransaction<'a> {
@@ -97,7 +100,7 @@ pub async fn add(
     }
 }
 
-/// Runs ADD CONSTRAINT … USING INDEX. A primary key rewrites the table; a deferrable constraint rebuilds the index.
+/// Runs ADD CONSTRAINT … USING INDEX, which keeps the oid. A primary key or a deferrable constraint rewrites the table.
 async fn add_using_index(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
@@ -148,12 +151,7 @@ async fn add_using_index(
     }
 
     if !primary && deferral == Deferral::Never {
-        let mut new = foreign_key::next(table);
-        for index in new.indexes.iter_mut().filter(|index| index.id == old_index.id) {
-            index.constraint = true;
-            index.name.clone_from(&name);
-        }
-        pending.put(Arc::new(new));
+        pending.put(Arc::new(with_constraint_on_index(table, old_index.id, key)));
         return Ok(());
     }
 
@@ -168,24 +166,36 @@ async fn add_using_index(
         return Err(SqlError::unsupported("a deferrable constraint USING an index that a foreign key uses"));
     }
 
-    let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, old_index.id);
-    let hints = Vec::from_iter(hints.map(str::to_owned));
-    index::remove(pending, table, old_index.id);
-    foreign_key::move_to_primary_key(pending, table, old_index.id);
-    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
-
-    let name = Some(name);
-    let columns = old_index.columns.iter().map(|column| column.at).collect();
-    let included = old_index.included.clone();
-    let nulls_distinct = old_index.nulls_distinct;
-    let hash_shards = old_index.hash_shards;
-
-    if primary {
-        let key = Key { name, columns, deferral, hash_shards, included, hints };
-        return primary_key::add_key(gateway, pending, &table, key, transaction).await;
+    if primary && table.has_primary_key() {
+        return Err(create_table::multiple_keys(&table.name));
     }
-    let unique = index::UniqueClause { name, columns, included, nulls_distinct, deferral, primary, hash_shards, hints };
-    index::add(gateway, pending, &table, unique, transaction).await
+    if deferral == Deferral::Never {
+        return primary_key::add_key_using_index(gateway, pending, table, old_index, name, transaction).await;
+    }
+
+    // A deferrable index has other entries. Their keys contain its oid, so they need new storage.
+    let new = with_constraint_on_index(table, old_index.id, key);
+    let sources = (0..new.columns.len()).map(Source::Column).collect();
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
+}
+
+/// Returns the next version of `table`, in which the secondary index with this id belongs to the constraint `key`.
+fn with_constraint_on_index(table: &Table, id: u32, key: &KeyClause) -> TableDescriptor {
+    let mut new = foreign_key::next(table);
+    for index in new.indexes.iter_mut().filter(|index| index.id == id) {
+        index.constraint = true;
+        index.primary = key.primary;
+        index.deferral = key.deferral;
+        if let Some(name) = &key.name {
+            index.name.clone_from(name);
+        }
+        if key.primary {
+            for column in &index.columns {
+                new.columns[column.at].nullable = false;
+            }
+        }
+    }
+    new
 }
 
 /// Fails with 23514 for a row that breaks a CHECK.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use catalog::{
     Table,
     annotation::{AnnotationKind, WHOLE},
+    descriptor::{IndexDescriptor, parts::TablePart},
     error::SqlResult,
+    foreign_key::Deferral,
     oids,
 };
 use gateway::Gateway;
@@ -58,6 +60,34 @@ pub async fn add_key(
     crate::table::alter::remap_referenced_columns(pending, table, &kept_positions);
     let sources = kept_positions.into_iter().map(Source::Column).collect();
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
+}
+
+/// Makes the unique index `old` the primary key `name` of a table without one. The key's index takes over the oid, and
+/// with it the comment, CLUSTER ON and the replica identity.
+pub async fn add_key_using_index(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    old: &IndexDescriptor,
+    name: String,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let key = Key {
+        name: Some(name),
+        columns: old.columns.iter().map(|column| column.at).collect(),
+        deferral: Deferral::Never,
+        hash_shards: old.hash_shards,
+        included: old.included.clone(),
+        hints: table.annotations(AnnotationKind::Parameters, old.id).map(str::to_owned).collect(),
+    };
+
+    index::remove(pending, table, old.id);
+    foreign_key::move_to_primary_key(pending, table, old.id);
+
+    let mut table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
+    Arc::make_mut(&mut table).family.parts.insert(TablePart::PrimaryIndex, old.id);
+    pending.stage_table(Arc::clone(&table));
+    add_key(gateway, pending, &table, key, transaction).await
 }
 
 /// Drops the primary key, and rewrites the table with a hidden row id as its key.

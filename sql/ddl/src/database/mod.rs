@@ -169,7 +169,7 @@ fn drop(pending: &mut PendingDdl, database: &Database, contents: &CatalogSnapsho
     let changes = &mut pending.changes;
     changes.garbage.push(database.large_objects);
     // Temporary storage belongs to the gateway that has reserved it, and is deleted with its block.
-    let is_permanent = |storage_id: &u64| !catalog::temporary::is_temporary_storage(*storage_id);
+    let is_permanent = |storage_id: &u64| !catalog::store::temporary_storage::is_temporary_storage(*storage_id);
     changes.garbage.extend(contents.tables().map(|table| table.storage_id).filter(is_permanent));
     changes.ended_values.extend(contents.sequences().map(|sequence| sequence.value_id).filter(is_permanent));
 

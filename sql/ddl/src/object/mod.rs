@@ -81,6 +81,9 @@ pub async fn run(
     {
         return comment::put(pending, id, target, text).map(|()| Vec::new());
     }
+    if let Some((target, text)) = comment::find_row_type(&pending.catalog, parsed, session_snapshot) {
+        return comment::put(pending, id, target, text).map(|()| Vec::new());
+    }
     if let Node::RenameStmt(rename) = parsed.node()
         && rename.renameType == ObjectType::OBJECT_SCHEMA
         && rename.subname.as_deref() == pending.catalog.initial_schema()

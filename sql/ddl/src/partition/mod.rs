@@ -365,7 +365,7 @@ async fn attach_to_parents(
         let Some(parent) = pending.catalog.by_id(parent.id) else { continue };
         let mut parent = foreign_key::next(parent);
         parent.family.children.push(table.id);
-        parent.family.children.sort_unstable_by_key(|child| catalog::oids::drawn_after(parent.id, *child));
+        parent.family.children.sort_unstable_by_key(|child| pg::oids::drawn_after(parent.id, *child));
         pending.put(Arc::new(parent));
     }
 

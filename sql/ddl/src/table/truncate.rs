@@ -77,7 +77,7 @@ fn add_referencing_tables(
         // As in PostgreSQL, CASCADE also follows a foreign key that is not enforced.
         let mut children = catalog.keys_on(&table);
         children.retain(|(_, key)| cascade || key.enforced);
-        children.sort_by_key(|(child, _)| catalog::oids::drawn_after(table.id, child.id));
+        children.sort_by_key(|(child, _)| pg::oids::drawn_after(table.id, child.id));
 
         for (child, _) in children {
             if !listed_ids.insert(child.id) {

@@ -4,8 +4,7 @@
 //!   key   keyspace ‖ table ‖ index ‖ form u8 ‖ value u64 BE ‖ namespace u32 BE
 //! ```
 //!
-//! The namespace is the id of the session's database. All keys have one length: a region's border at one key must not
-//! fall among the versions of a shorter one.
+//! The namespace is the id of the session's database. All keys have one length, so none is a prefix of another.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::keyspace::{SQL_KEYSPACE, index_prefix};

@@ -1,12 +1,15 @@
 //! Checks that an old cluster is like a new one: oids wrap, skip those in use, and never tie two objects together. The
 //! tests move the stored counter, in place of creating billions of objects.
 
+use std::sync::Arc;
+
 use catalog::{
     error::{Severity, SqlState},
     store::{self, NEXT_ID},
 };
+use gateway::config::Startup;
 use kv::local::LocalKv;
-use session::LocalSession;
+use session::{LocalSession, SqlNode};
 
 use super::support::{connect, local, node, rows};
 
@@ -36,6 +39,11 @@ const ALL_OIDS: &str = "
 
 async fn run(session: &mut LocalSession, sql: &str) -> Vec<String> {
     rows(session, sql).await.expect(sql).concat()
+}
+
+fn log_in(node: &Arc<SqlNode>, user: &str, database: &str) -> LocalSession {
+    let startup = Startup { user: user.into(), database: database.into(), ..Startup::default() };
+    node.connect_local(startup).expect("the session is let in")
 }
 
 /// Sets the oid counter, and makes the gateway notice it.
@@ -189,4 +197,41 @@ async fn the_counter_moves_past_the_oids_of_a_restored_database() {
 
     let is_next = "SELECT ('later'::regclass::oid::int8 - max(oid)::int8 = 1)::text FROM pg_attrdef";
     assert_eq!(run(&mut session, is_next).await, ["true"]);
+}
+
+#[tokio::test]
+async fn subscriptions_of_two_databases_never_have_one_oid() {
+    let local = local();
+    let node = node(&local).await;
+    let mut first = connect(&node);
+    run(&mut first, "CREATE DATABASE other").await;
+    let mut second = log_in(&node, "postgres", "other");
+
+    for (cycle, session) in [(1, &mut first), (2, &mut second)] {
+        set_counter(&local, session, cycle * CYCLE + 50_000).await;
+        run(session, "CREATE SUBSCRIPTION s CONNECTION 'host=nowhere' PUBLICATION p WITH (connect = false)").await;
+    }
+    assert_eq!(run(&mut first, "SELECT count(DISTINCT roname)::text FROM pg_replication_origin").await, ["2"]);
+}
+
+#[tokio::test]
+async fn a_new_role_does_not_inherit_the_temporary_objects_of_a_dropped_one() {
+    let local = local();
+    let node = node(&local).await;
+    let mut admin = connect(&node);
+    run(&mut admin, "CREATE TABLE shared (a int)").await;
+    set_counter(&local, &mut admin, CYCLE + 50_000).await;
+    run(&mut admin, "CREATE ROLE ann LOGIN").await;
+    let mut orphan = log_in(&node, "ann", "postgres");
+    run(&mut orphan, "CREATE TEMP TABLE t AS SELECT 'kept'::text AS a").await;
+
+    // The view names a permanent table, so it is published, and `t` with it.
+    run(&mut admin, "DROP ROLE ann").await;
+    run(&mut orphan, "CREATE TEMP VIEW v AS SELECT t.a FROM t, shared").await;
+    set_counter(&local, &mut admin, 2 * CYCLE + 50_000).await;
+    run(&mut admin, "CREATE ROLE ann").await;
+
+    let owners = "SELECT (relowner = 'ann'::regrole)::text FROM pg_class WHERE relpersistence = 't'";
+    assert_eq!(run(&mut admin, owners).await, ["false", "false"]);
+    assert_eq!(run(&mut orphan, "TABLE t").await, ["kept"]);
 }

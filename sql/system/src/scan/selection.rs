@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use catalog::{
-    CatalogSnapshot, Object, Sequence, Table, error::SqlResult, oids::drawn_after, role::protection::Policy,
-};
+use catalog::{CatalogSnapshot, Object, Sequence, Table, error::SqlResult, role::protection::Policy};
 use pg::{
     ObjectKind,
     catalog::{CatalogRow, Relation, Type, extension_types},
-    oids::is_user_defined,
+    oids::{drawn_after, is_user_defined},
 };
 
 /// Stands among the ids for the rows that depend on the catalog but have no descriptor, such as that of the schema

@@ -28,11 +28,11 @@ use super::{ConstraintEnforcer, Event, EventKind};
 use crate::{
     codec::{ExclusionKey, GuardKeys, IndexCodec},
     expression::Evaluator,
-    read::long_values::decode_fetching,
+    read::long_values::{decode_fetching, rows_keep_changing_error},
     toast::has_pointers,
     write::{
         Target,
-        locking::{MAX_ROUNDS, check_duplicate, rows_keep_changing_error},
+        locking::{MAX_ROUNDS, check_duplicate},
     },
 };
 

@@ -33,10 +33,10 @@ use proto::KeyRange;
 use super::{ConstraintEnforcer, Event, EventKind};
 use crate::{
     codec::{IndexCodec, KeyForm},
-    read::bounds::prefix_end,
+    read::{bounds::prefix_end, long_values::rows_keep_changing_error},
     write::{
         Target,
-        locking::{MAX_ROUNDS, absent_read_conflict_error, rows_keep_changing_error},
+        locking::{MAX_ROUNDS, absent_read_conflict_error},
         target::contains_null,
     },
 };

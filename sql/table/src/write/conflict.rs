@@ -10,10 +10,10 @@ use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
-    oids::drawn_after,
     types::Datum,
 };
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
+use pg::oids::drawn_after;
 
 use super::{RowLocking, Target};
 use crate::expression::Evaluator;

@@ -19,8 +19,10 @@ use catalog::{
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, Txn};
 use proto::Timestamp;
 
-pub use crate::read::long_values::rows_keep_changing_error;
-use crate::{codec::TableCodec, read::long_values::decode_fetching};
+use crate::{
+    codec::TableCodec,
+    read::long_values::{decode_fetching, rows_keep_changing_error},
+};
 
 /// Maximum number of retries of a lookup whose row changed before it could be locked.
 pub const MAX_ROUNDS: usize = 100;

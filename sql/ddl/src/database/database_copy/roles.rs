@@ -96,7 +96,7 @@ impl<'a> RoleMapping<'a> {
         for original in missing {
             let name = self.source_roles.name_of(original);
             let mut roles = Roles::clone(pending.catalog.roles());
-            let oid = gateway.new_oids(&pending.catalog, 1).await?;
+            let oid = crate::access::role::new_role_oid(gateway, &pending.catalog).await?;
             roles.put(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });
             crate::access::role::store_roles(pending, roles);
 

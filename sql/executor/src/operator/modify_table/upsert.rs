@@ -11,9 +11,10 @@ use kv::RowLockMode;
 use pg::RowCheck;
 use planner::plan::{OnConflict, ResultTable, WriteCommand};
 use table::constraint::exclusion::ExclusionSearch;
+use table::read::long_values::rows_keep_changing_error;
 use table::write::{
     conflict::{ConflictCache, ConflictSearch, ConflictingRow},
-    locking::{MAX_ROUNDS, RowVersion, rows_keep_changing_error},
+    locking::{MAX_ROUNDS, RowVersion},
 };
 
 use super::{

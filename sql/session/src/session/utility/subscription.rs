@@ -1,6 +1,6 @@
 //! CREATE, ALTER and DROP SUBSCRIPTION: first what they ask of the publisher, then their local transaction.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
@@ -13,7 +13,10 @@ use catalog::{
 };
 use ddl::{PendingDdl, replication::subscription::changed};
 use futures::future::BoxFuture;
-use gateway::liveness::{Patience, is_alive};
+use gateway::{
+    Gateway,
+    liveness::{Patience, is_alive},
+};
 use proto::wire::SignalRequest;
 use replication::{
     Lsn,
@@ -265,7 +268,7 @@ pub(crate) async fn apply_subscription_change(
 
     if matches!(statement.action, SubscriptionAction::Create { .. }) {
         let catalog = access.snapshot();
-        object.id = access.gateway.new_oids(&catalog, 1).await?;
+        object.id = new_subscription_oid(access.gateway, &catalog).await?;
         origin::create(&txn, &origin_name(object.id)).await?;
         state::create(&txn, object.id).await?;
     }
@@ -276,6 +279,23 @@ pub(crate) async fn apply_subscription_change(
     }
     pending.put_object(Arc::new(object));
     Ok(statement.tag())
+}
+
+/// Draws an oid that no subscription of any database has, because origins, states and workers go by the oid alone.
+async fn new_subscription_oid(gateway: &Gateway, catalog: &CatalogSnapshot) -> SqlResult<u32> {
+    // A restored subscription has no origin, so the origins do not tell which oids are taken.
+    let mut taken_oids = BTreeSet::new();
+    for database in replication::subscription::databases(&gateway.known_catalog()) {
+        let contents = gateway.database_catalog(database.id).await?;
+        taken_oids.extend(contents.subscriptions().map(|(object, _)| object.id));
+    }
+
+    loop {
+        let oid = gateway.new_oids(catalog, 1).await?;
+        if !taken_oids.contains(&oid) {
+            return Ok(oid);
+        }
+    }
 }
 
 /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.

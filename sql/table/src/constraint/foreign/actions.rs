@@ -209,7 +209,7 @@ impl ConstraintEnforcer<'_> {
             let mut copies =
                 Vec::from_iter(leaves.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key))));
             copies.retain(|(table, key)| catalog.declared_key(table, key).1.id == declared.id);
-            let age_order = |id: u32| catalog::oids::drawn_after(declared.id, id);
+            let age_order = |id: u32| pg::oids::drawn_after(declared.id, id);
             if copies.iter().all(|(_, copy)| age_order(copy.id) >= age_order(key.id)) {
                 let root_action = ReferentialAction { child: root, key: declared, ..key_action };
                 self.queue_statements(queue, root_action, &copies, &events).await?;

@@ -21,10 +21,10 @@ use super::{
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     constraint::{ConstraintEnforcer, Event, EventKind},
-    read::long_values::decode_fetching,
+    read::long_values::{decode_fetching, rows_keep_changing_error},
     write::{
         InsertLocks, MAX_ROWS_WITH_PARENTS, Target,
-        locking::{MAX_ROUNDS, moved_away, rows_keep_changing_error},
+        locking::{MAX_ROUNDS, moved_away},
     },
 };
 

@@ -25,10 +25,10 @@ use crate::{
         exclusion::{ExclusionSearch, ROWS_AT_ONCE},
     },
     expression::DEFAULT_SETTINGS,
-    read::long_values::decode_fetching,
+    read::long_values::{decode_fetching, rows_keep_changing_error},
     write::{
         Target,
-        locking::{MAX_ROUNDS, moved_away, rows_keep_changing_error},
+        locking::{MAX_ROUNDS, moved_away},
     },
 };
 
