@@ -80,7 +80,8 @@ impl<K: Ord + Clone, V: Ord + Clone> SharedMultimap<K, V> {
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        let mut values = self.0.get(&key).cloned().unwrap_or_default();
+        // The values are taken out, so that they change in place unless a copy of the map shares them.
+        let mut values = self.0.insert(key.clone(), SharedMap::default()).unwrap_or_default();
         values.insert(value, ());
         self.0.insert(key, values);
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use catalog::error::SqlResult;
+use catalog::{CatalogSnapshot, error::SqlResult};
 use futures::future::BoxFuture;
 use kv::{Client, Clock};
 use proto::Timestamp;
@@ -87,15 +87,17 @@ struct TransactionState {
 }
 
 impl Decoder {
-    /// Creates a decoder for the commits at or after `start`. Fails with 72000 if garbage collection has passed `start`.
+    /// Creates a decoder for the commits at or after `start`. `catalog` is the present one of the source's database.
+    /// Fails with 72000 if garbage collection has passed `start`.
     pub async fn new(
         source: ChangeSource,
+        catalog: &CatalogSnapshot,
         start: Lsn,
         options: OutputOptions,
         settings: OutputSettings,
     ) -> SqlResult<Self> {
         let present = last_ts_before_ms(source.client.timestamp().await?.physical_ms());
-        let cursor = FeedCursor::new(&source, start.restart_ts().min(present)).await?;
+        let cursor = FeedCursor::new(&source.client, catalog, start.restart_ts().min(present)).await?;
 
         Ok(Decoder {
             encoder: Encoder::new(options, settings, cursor.version.catalog.clone()),

@@ -87,9 +87,10 @@ pub(crate) struct FeedCursor {
 }
 
 impl FeedCursor {
-    /// Loads the catalog at `since`. Fails with 72000 if garbage collection has passed that timestamp.
-    pub async fn new(source: &ChangeSource, since: Timestamp) -> SqlResult<Self> {
-        let latest = store::load_past(&source.client.begin_at(since), source.database).await?;
+    /// Loads the catalog at `since`, which shares descriptors with the database's `present` one. Fails with 72000 if
+    /// garbage collection has passed that timestamp.
+    pub async fn new(client: &Client, present: &CatalogSnapshot, since: Timestamp) -> SqlResult<Self> {
+        let latest = store::load_past(&client.begin_at(since), present).await?;
         Ok(FeedCursor { since, version: CatalogVersion::new(latest.clone()), latest_catalog: latest })
     }
 }

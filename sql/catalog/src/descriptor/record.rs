@@ -546,7 +546,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let foreign_keys =
         record.foreign_keys.into_iter().map(|key| key.into_descriptor(columns.len())).collect::<SqlResult<_>>()?;
     let expression_indexes = record.expression_indexes.into_iter().map(ExpressionIndex::try_from);
-    let table = TableDescriptor {
+    let mut table = TableDescriptor {
         id: record.id,
         storage_id: record.storage_id,
         schema: record.schema,
@@ -563,6 +563,13 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         family,
         expression_indexes: expression_indexes.collect::<SqlResult<_>>()?,
     };
+
+    // Decoding leaves spare capacity, which would be a fifth of a database's memory.
+    table.columns.shrink_to_fit();
+    table.indexes.shrink_to_fit();
+    table.expression_indexes.shrink_to_fit();
+    table.checks.shrink_to_fit();
+    table.foreign_keys.shrink_to_fit();
     Ok(Arc::new(table))
 }
 

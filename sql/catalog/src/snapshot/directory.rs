@@ -3,16 +3,15 @@
 //!
 //! A name is indexed by its hash. So lookups return candidates, whose names the caller must compare.
 
-use std::{
-    hash::{Hash, Hasher},
-    sync::Arc,
-};
+use std::hash::{Hash, Hasher};
 
 use pg::{ObjectKind, hash::FastHasher};
 
 use crate::{
-    ObjectDescriptor, SequenceDescriptor, TableDescriptor, annotation::AnnotationKind, relationships::OnCommit,
-    shared_map::SharedMap,
+    ObjectDescriptor, SequenceDescriptor, TableDescriptor,
+    annotation::AnnotationKind,
+    relationships::OnCommit,
+    shared_map::{SharedMap, SharedMultimap},
 };
 
 /// A key of the in-memory index that finds descriptors by name, kind or dependency.
@@ -178,55 +177,40 @@ impl DirectoryKey {
     }
 }
 
-/// The ids under one key. Most keys have one, and a map for each would take hundreds of bytes.
-#[derive(Clone, Debug)]
-enum Ids {
-    One(u32),
-    Many(Arc<SharedMap<u32, ()>>),
-}
-
+/// Each key is in one of the two maps. Most keys have one id, and a set for each would take hundreds of bytes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Directory(SharedMap<DirectoryKey, Ids>);
+pub(crate) struct Directory {
+    single_ids: SharedMap<DirectoryKey, u32>,
+    id_sets: SharedMultimap<DirectoryKey, u32>,
+}
 
 impl Directory {
     pub(crate) fn add(&mut self, id: u32, keys: impl IntoIterator<Item = DirectoryKey>) {
         for key in keys {
-            // The ids are taken out, so that they change in place unless another snapshot shares them.
-            let mut ids = SharedMap::default();
-            match self.0.insert(key, Ids::One(id)) {
-                None => continue,
-                Some(Ids::One(other)) if other == id => continue,
-                Some(Ids::One(other)) => _ = ids.insert(other, ()),
-                Some(Ids::Many(others)) => ids = Arc::unwrap_or_clone(others),
+            if self.id_sets.count(&key) > 0 {
+                self.id_sets.insert(key, id);
+            } else if let Some(other_id) = self.single_ids.insert(key, id).filter(|other_id| *other_id != id) {
+                self.single_ids.remove(&key);
+                self.id_sets.insert(key, other_id);
+                self.id_sets.insert(key, id);
             }
-            ids.insert(id, ());
-            self.0.insert(key, Ids::Many(Arc::new(ids)));
         }
     }
 
     pub(crate) fn remove(&mut self, id: u32, keys: impl IntoIterator<Item = DirectoryKey>) {
         for key in keys {
-            let mut ids = match self.0.get(&key) {
-                Some(Ids::Many(ids)) => SharedMap::clone(ids),
-                Some(Ids::One(only)) if *only == id => SharedMap::default(),
-                _ => continue,
-            };
-            ids.remove(&id);
-            if ids.keys().next().is_none() {
-                self.0.remove(&key);
+            if self.single_ids.get(&key) == Some(&id) {
+                self.single_ids.remove(&key);
             } else {
-                self.0.insert(key, Ids::Many(Arc::new(ids)));
+                self.id_sets.remove(&key, &id);
             }
         }
     }
 
     /// Returns the ids stored under a key, in ascending order.
     pub(crate) fn ids_for_key(&self, key: DirectoryKey) -> impl Iterator<Item = u32> {
-        let (one, many) = match self.0.get(&key) {
-            None => (None, None),
-            Some(Ids::One(id)) => (Some(*id), None),
-            Some(Ids::Many(ids)) => (None, Some(ids.keys().copied())),
-        };
-        one.into_iter().chain(many.into_iter().flatten())
+        let single_id = self.single_ids.get(&key).copied();
+        let id_set = single_id.is_none().then(|| self.id_sets.get(&key).copied());
+        single_id.into_iter().chain(id_set.into_iter().flatten())
     }
 }

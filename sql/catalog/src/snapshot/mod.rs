@@ -12,6 +12,7 @@ mod members;
 mod owners;
 pub mod partition_constraint;
 pub mod placement;
+pub(crate) mod reload;
 pub mod schemas;
 pub(crate) mod slots;
 pub mod summary;
@@ -72,6 +73,17 @@ pub(crate) enum Record {
         database: u32,
         count: u64,
     },
+}
+
+impl Record {
+    /// Returns the id of the table that the record may change.
+    pub(crate) fn table_id(&self) -> Option<u32> {
+        match self {
+            Record::Table(table) => Some(table.id),
+            Record::Dropped(id) => Some(*id),
+            _ => None,
+        }
+    }
 }
 
 /// The cluster part of a snapshot, apart from the privileges on databases.
@@ -399,11 +411,16 @@ impl CatalogSnapshot {
         self.by_id.insert(table.id, Arc::clone(&table));
         self.definitions.replace(table.id, self.is_part_of_type(table.id));
 
-        // Most changes of a table keep its directory keys, and each update of the directory copies tree nodes.
-        let old_keys = BTreeSet::from_iter(old.iter().flat_map(|old| DirectoryKey::of_table(old)));
-        let new_keys = BTreeSet::from_iter(DirectoryKey::of_table(&table));
-        self.directory.remove(table.id, old_keys.difference(&new_keys).copied());
-        self.directory.add(table.id, new_keys.difference(&old_keys).copied());
+        match old {
+            None => self.directory.add(table.id, DirectoryKey::of_table(&table)),
+            // Most changes of a table keep its directory keys, and each update of the directory copies tree nodes.
+            Some(old) => {
+                let old_keys = BTreeSet::from_iter(DirectoryKey::of_table(&old));
+                let new_keys = BTreeSet::from_iter(DirectoryKey::of_table(&table));
+                self.directory.remove(table.id, old_keys.difference(&new_keys).copied());
+                self.directory.add(table.id, new_keys.difference(&old_keys).copied());
+            }
+        }
 
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);

@@ -16,8 +16,11 @@ use super::{
     number, record_key, storage_key,
 };
 use crate::{
-    CatalogSnapshot, RelationId, Table, database, descriptor::record, error::SqlResult, role::protection::SHARED,
-    snapshot::Record,
+    CatalogSnapshot, RelationId, Table, database,
+    descriptor::record,
+    error::SqlResult,
+    role::protection::SHARED,
+    snapshot::{Record, reload::Reload},
 };
 
 /// The number of records that are read by key in one request.
@@ -63,12 +66,18 @@ pub(super) async fn scan(
     Ok(())
 }
 
-async fn apply_ranges(txn: &Txn, ranges: Vec<KeyRange>, catalog: &mut CatalogSnapshot) -> SqlResult<()> {
-    let mut apply = |key: Bytes, value: Bytes| -> SqlResult<()> {
-        catalog.apply(journal::decode(&key, Some(&value))?);
-        Ok(())
-    };
-    scan(txn, ranges, &mut apply).await
+/// Calls `visit` for each record in `ranges`, in their order.
+async fn scan_records(txn: &Txn, ranges: Vec<KeyRange>, visit: &mut (dyn FnMut(Record) + Send)) -> SqlResult<()> {
+    scan(txn, ranges, &mut |key, value| journal::decode(&key, Some(&value)).map(&mut *visit)).await
+}
+
+/// Makes a database's `catalog` equal to the records that `txn` sees. Returns the ids of the tables that may have
+/// changed.
+async fn reload(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<Vec<u32>> {
+    let ranges = database_ranges(catalog.database_id());
+    let mut reload = Reload::new(catalog);
+    scan_records(txn, ranges, &mut |record| reload.add(record)).await?;
+    Ok(reload.finish())
 }
 
 /// Loads the cluster part of the catalog, as `txn` sees it: roles, databases and their privileges.
@@ -78,23 +87,27 @@ pub async fn load_cluster(txn: &Txn) -> SqlResult<CatalogSnapshot> {
 
     let mut ranges = Vec::from_iter(CLUSTER_TABLES.map(|table| index_range(SQL_KEYSPACE, table, 0)));
     ranges.push(database_range(PROTECTIONS, SHARED));
-    apply_ranges(txn, ranges, &mut catalog).await?;
+    scan_records(txn, ranges, &mut |record| catalog.apply(record)).await?;
     Ok(catalog)
 }
 
 /// Loads the catalog of one database, as `txn` sees it.
 pub async fn load(txn: &Txn, database: u32) -> SqlResult<CatalogSnapshot> {
     let mut catalog = load_cluster(txn).await?.empty_database(database);
-    apply_ranges(txn, database_ranges(database), &mut catalog).await?;
+    reload(txn, &mut catalog).await?;
     Ok(catalog)
 }
 
-/// Loads the catalog of one database at a historical timestamp. It is empty if the cluster had no catalog yet.
-pub async fn load_past(txn: &Txn, database: u32) -> SqlResult<CatalogSnapshot> {
-    match counter(txn, CATALOG_VERSION).await? {
-        Some(_) => load(txn, database).await,
-        None => Ok(CatalogSnapshot::default().empty_database(database)),
+/// Loads the catalog that the database of `present` had at a historical timestamp. The two share the descriptors that
+/// are equal. It is empty if the cluster had no catalog yet.
+pub async fn load_past(txn: &Txn, present: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
+    if counter(txn, CATALOG_VERSION).await?.is_none() {
+        return Ok(CatalogSnapshot::default().empty_database(present.database_id()));
     }
+
+    let mut catalog = present.at_version_of(&load_cluster(txn).await?);
+    reload(txn, &mut catalog).await?;
+    Ok(catalog)
 }
 
 /// Returns the catalog of a database that `txn` sees, by applying the changes since its older `catalog`.
@@ -113,16 +126,11 @@ pub async fn catch_up(txn: &Txn, catalog: &CatalogSnapshot) -> SqlResult<Catalog
 ///
 /// A record that is read by its key may be newer than the next delta. A later delta then brings that state again.
 pub(crate) async fn apply_deltas(txn: &Txn, catalog: &mut CatalogSnapshot, deltas: &[Delta]) -> SqlResult<Vec<u32>> {
-    let mut touched = Vec::new();
     if deltas.iter().any(|delta| matches!(delta, Delta::Reload)) {
-        let database = catalog.database_id();
-        touched.extend(catalog.tables().map(|table| table.id));
-        *catalog = catalog.empty_database(database);
-        apply_ranges(txn, database_ranges(database), catalog).await?;
-        touched.extend(catalog.tables().map(|table| table.id));
-        return Ok(touched);
+        return reload(txn, catalog).await;
     }
 
+    let mut touched = Vec::new();
     for delta in deltas {
         match delta {
             Delta::Records(records) => touched.extend(catalog.apply_all(records)),
@@ -142,16 +150,10 @@ pub(crate) async fn apply_deltas(txn: &Txn, catalog: &mut CatalogSnapshot, delta
 impl CatalogSnapshot {
     /// Applies records, and returns the ids of the tables that may have changed.
     pub(crate) fn apply_all(&mut self, records: &[Record]) -> Vec<u32> {
-        let mut touched = Vec::new();
         for record in records {
-            match record {
-                Record::Table(table) => touched.push(table.id),
-                Record::Dropped(id) => touched.push(*id),
-                _ => {}
-            }
             self.apply(record.clone());
         }
-        touched
+        records.iter().filter_map(Record::table_id).collect()
     }
 }
 

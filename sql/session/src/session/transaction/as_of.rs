@@ -122,7 +122,6 @@ impl TransactionAccess<'_> {
         }
 
         let catalog = self.snapshot();
-        let database = self.backend.database.id;
         let begin = async {
             let time = as_of_time.parse(&settings)?;
             let history = match time {
@@ -133,7 +132,7 @@ impl TransactionAccess<'_> {
             let txn = client.begin_near(read_ts);
 
             let is_unchanged = tables.is_some_and(|tables| catalog.same_since(tables, read_ts));
-            let past = if is_unchanged { None } else { Some(store::load_past(&txn, database).await?) };
+            let past = if is_unchanged { None } else { Some(store::load_past(&txn, &catalog).await?) };
             let past = past.map(Arc::new);
 
             // Make the type cache know the types that were dropped since then. Load the current catalog last, so that

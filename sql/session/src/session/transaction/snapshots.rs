@@ -91,7 +91,7 @@ impl TransactionAccess<'_> {
         let database = self.backend.database.id;
         let newest = self.catalog.load(database).await?;
         if !newest.has_history_since(ts) {
-            let past = Box::pin(store::load_past(&client.begin_at(ts), database)).await?;
+            let past = Box::pin(store::load_past(&client.begin_at(ts), &newest)).await?;
             newest.record_earlier_changes(&past);
         }
 

@@ -22,7 +22,8 @@ pub(crate) async fn new_decoder(view: &SessionView<'_>, start: Lsn, options: Out
     let format = view.settings.format.clone();
     let session_snapshot = Arc::new(view.session_snapshot());
     let settings = OutputSettings { format, session_snapshot, encoding: view.settings.parsed.client_encoding };
-    Box::pin(Decoder::new(source, start, options, settings)).await
+    let catalog = view.gateway.database_catalog(source.database).await?;
+    Box::pin(Decoder::new(source, &catalog, start, options, settings)).await
 }
 
 /// The arguments of `pg_logical_slot_get_changes` and its kin.
