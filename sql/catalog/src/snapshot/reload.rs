@@ -25,6 +25,15 @@ impl<'a> Reload<'a> {
 
     /// Applies a stored record, unless the snapshot has it already.
     pub(crate) fn add(&mut self, mut record: Record) {
+        // A table that has lost its name must go first, or a refresh of its `callable` would take the name back.
+        if let Record::Table(table) = &record
+            && let Some(holder_id) = self.catalog.table(&table.schema, &table.name).map(|holder| holder.id)
+            && holder_id != table.id
+            && !self.stored_ids.contains(&holder_id)
+        {
+            self.apply(Record::Dropped(holder_id));
+        }
+
         let catalog = &*self.catalog;
         let (id, is_unchanged) = match &mut record {
             Record::Table(table) => {
