@@ -4,6 +4,9 @@ use std::borrow::Borrow;
 
 /// The maximum number of entries in one node (chunk) of the tree. A change copies each node that it touches.
 const CHUNK: usize = 32;
+/// The most entries for one call of the library's `insert_many`, whose time grows with the square of their number (see
+/// `findings/chunkmap_insert_many.sh`).
+const INSERT_BATCH: usize = 32 * CHUNK;
 
 /// A wrapper around the map of the crate `immutable-chunkmap`. Keys and values should be cheap to clone.
 #[derive(Clone, Debug)]
@@ -27,6 +30,14 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// Inserts an entry, and returns the previous value of the key.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert_cow(key, value)
+    }
+
+    /// Inserts entries with distinct keys. In ascending order, that is much faster than inserting one after the other.
+    pub(crate) fn extend(&mut self, entries: impl Iterator<Item = (K, V)>) {
+        let mut entries = entries.peekable();
+        while entries.peek().is_some() {
+            self.0 = self.0.insert_many(entries.by_ref().take(INSERT_BATCH));
+        }
     }
 
     /// Removes an entry, and returns its value.
@@ -83,6 +94,13 @@ impl<K: Ord + Clone, V: Ord + Clone> SharedMultimap<K, V> {
         // The values are taken out, so that they change in place unless a copy of the map shares them.
         let mut values = self.0.insert(key.clone(), SharedMap::default()).unwrap_or_default();
         values.insert(value, ());
+        self.0.insert(key, values);
+    }
+
+    /// Adds distinct values to a key; see [`SharedMap::extend`].
+    pub(crate) fn extend(&mut self, key: K, new_values: impl Iterator<Item = V>) {
+        let mut values = self.0.get(&key).cloned().unwrap_or_default();
+        values.extend(new_values.map(|value| (value, ())));
         self.0.insert(key, values);
     }
 

@@ -225,6 +225,8 @@ impl Gateway {
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
             let followed = Arc::clone(&catalog);
             self.config.spawn.spawn(async move { followed.follow().await }.boxed());
+            let updated = Arc::clone(&catalog);
+            self.config.spawn.spawn_bulk(async move { updated.apply_changes().await }.boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config
                 .spawn

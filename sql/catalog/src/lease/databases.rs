@@ -1,7 +1,7 @@
 //! The snapshots that a gateway has in memory: the cluster part, and the databases that are in use.
 //!
-//! A new catalog version is applied to the cluster part at once. For a loaded database it is only queued, and the next
-//! user of that database applies it. So a slow update delays no other database, and never the lease.
+//! A new catalog version is applied to the cluster part at once. For a loaded database it is only queued. A background
+//! task applies it, or else the database's next user. So a slow update delays no other database, and never the lease.
 //!
 //! A database is *behind* while its queue has a change that must be read from storage. Loading is such a change.
 
@@ -189,6 +189,16 @@ impl LoadedCatalogs {
         snapshot.copy_cluster_part(&cluster);
         snapshot.version = cluster.version;
         Some(snapshot)
+    }
+
+    /// Applies the queued changes of all databases that are not behind.
+    pub(super) fn apply_queues(&self) {
+        for slot in self.slots.load_full().values() {
+            let has_changes = !slot.queue.lock().is_empty();
+            if has_changes {
+                self.apply_queue(slot);
+            }
+        }
     }
 
     #[cold]

@@ -13,7 +13,7 @@
 //!
 //! One task renews the lease, and another follows the published versions. A version is acknowledged once the
 //! transactions that it breaks cannot commit, and no statement can start with an older snapshot. That needs only its
-//! journal entry: the databases apply their changes when they are used (`databases`).
+//! journal entry. A third task applies the changes to the databases, unless a statement does so first (`databases`).
 
 mod databases;
 
@@ -48,6 +48,8 @@ const RENEW_WAIT: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(8).saturating_add(RENEW_WAIT);
 /// The pause after a failed renewal, for example during the election of PD's leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The pause between two rounds of applying changes to the loaded databases. It bounds the cost of visiting them all.
+const APPLY_PAUSE: Duration = Duration::from_millis(50);
 /// The lease is shortened locally by 1/20 of its length, to allow for clock drift.
 const DRIFT_DIVISOR: u32 = 20;
 /// How long a statement waits for the renewal of an expired catalog lease before it fails.
@@ -405,6 +407,15 @@ impl LeasedCatalog {
             self.acknowledge().await;
             // The sender is a field of `self`, so it cannot be gone.
             let _ = announcements.changed().await;
+        }
+    }
+
+    /// Runs forever: applies the received changes to the loaded databases, so that their next statements need not.
+    pub async fn apply_changes(&self) {
+        let mut versions = self.acknowledged_version.subscribe();
+        while versions.changed().await.is_ok() {
+            self.clock.sleep(APPLY_PAUSE).await;
+            self.catalogs.apply_queues();
         }
     }
 

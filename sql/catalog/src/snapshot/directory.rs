@@ -197,6 +197,34 @@ impl Directory {
         }
     }
 
+    /// Adds many pairs of a key and an id. It is several times faster than [`Self::add`] for each.
+    pub(crate) fn add_all(&mut self, mut entries: Vec<(DirectoryKey, u32)>) {
+        entries.sort_unstable();
+        entries.dedup();
+
+        let mut single_ids = self.single_ids.clone();
+        let groups = entries.chunk_by(|(left, _), (right, _)| left == right);
+        single_ids.extend(groups.clone().filter(|group| self.is_new_single(group)).map(|group| group[0]));
+
+        for group in groups {
+            if self.is_new_single(group) {
+                continue;
+            }
+
+            let (key, _) = group[0];
+            if let Some(other_id) = single_ids.remove(&key) {
+                self.id_sets.insert(key, other_id);
+            }
+            self.id_sets.extend(key, group.iter().map(|(_, id)| *id));
+        }
+        self.single_ids = single_ids;
+    }
+
+    /// Returns true if `group` is one entry, whose key the directory lacks.
+    fn is_new_single(&self, group: &[(DirectoryKey, u32)]) -> bool {
+        matches!(group, [(key, _)] if self.single_ids.get(key).is_none() && self.id_sets.count(key) == 0)
+    }
+
     pub(crate) fn remove(&mut self, id: u32, keys: impl IntoIterator<Item = DirectoryKey>) {
         for key in keys {
             if self.single_ids.get(&key) == Some(&id) {
@@ -212,5 +240,40 @@ impl Directory {
         let single_id = self.single_ids.get(&key).copied();
         let id_set = single_id.is_none().then(|| self.id_sets.get(&key).copied());
         single_id.into_iter().chain(id_set.into_iter().flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn batches_and_single_changes_give_the_same_ids(
+            batches in prop::collection::vec(prop::collection::vec((0..3000_u32, 0..4_u32), 0..2500), 1..4),
+        ) {
+            let mut directory = Directory::default();
+            let mut model = BTreeSet::new();
+            for batch in batches {
+                directory.add_all(Vec::from_iter(batch.iter().map(|(oid, id)| (DirectoryKey::Member(*oid), *id))));
+                model.extend(batch.iter().copied());
+
+                for (oid, id) in batch.into_iter().take(50) {
+                    directory.remove(id, [DirectoryKey::Member(oid)]);
+                    model.remove(&(oid, id));
+                    directory.add(id, [DirectoryKey::Member(oid / 2)]);
+                    model.insert((oid / 2, id));
+                }
+            }
+
+            let entries_of = |oid: u32| directory.ids_for_key(DirectoryKey::Member(oid)).map(move |id| (oid, id));
+            prop_assert!((0..3000).flat_map(entries_of).eq(model));
+        }
     }
 }

@@ -402,14 +402,9 @@ impl CatalogSnapshot {
         self.tables.values()
     }
     /// Adds or replaces a table.
-    pub fn put(&mut self, mut table: Table) {
+    pub fn put(&mut self, table: Table) {
         let old = self.remove_descriptor(table.id);
-        let callable = ReferencedRoutines::of_table(&table, self);
-        if callable != table.family.callable {
-            Arc::make_mut(&mut table).family.callable = callable;
-        }
-        self.by_id.insert(table.id, Arc::clone(&table));
-        self.definitions.replace(table.id, self.is_part_of_type(table.id));
+        let table = self.insert_descriptor(table);
 
         match old {
             None => self.directory.add(table.id, DirectoryKey::of_table(&table)),
@@ -422,8 +417,19 @@ impl CatalogSnapshot {
             }
         }
 
-        self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
+    }
+    /// Adds a table, and leaves its keys in the directory to the caller. Returns it with its derived fields.
+    fn insert_descriptor(&mut self, mut table: Table) -> Table {
+        let callable = ReferencedRoutines::of_table(&table, self);
+        if callable != table.family.callable {
+            Arc::make_mut(&mut table).family.callable = callable;
+        }
+
+        self.by_id.insert(table.id, Arc::clone(&table));
+        self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
+        self.definitions.replace(table.id, self.is_part_of_type(table.id));
+        table
     }
     /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions use object `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
@@ -503,8 +509,12 @@ impl CatalogSnapshot {
     pub fn put_sequence(&mut self, sequence: Sequence) {
         self.remove_sequence(sequence.id);
         self.directory.add(sequence.id, DirectoryKey::of_sequence(&sequence));
+        self.insert_sequence(&sequence);
+    }
+    /// Adds a sequence, and leaves its keys in the directory to the caller.
+    fn insert_sequence(&mut self, sequence: &Sequence) {
         self.definitions.replace(sequence.id, false);
-        self.sequences.insert(sequence.id, Arc::clone(&sequence));
+        self.sequences.insert(sequence.id, Arc::clone(sequence));
         self.refresh_tables_naming(sequence.id);
     }
     /// Removes a sequence.

@@ -2,25 +2,34 @@
 //!
 //! Only the records that differ are applied. So the old and the new snapshot share all other descriptors, and a second
 //! version of a large catalog takes only the memory of the differences.
+//!
+//! A table has about 40 keys in the directory. Those of new tables and sequences are added together at the end.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use proto::Timestamp;
 
-use super::{CatalogSnapshot, Record, SearchPathAndRole, kind_generations::KindGenerations};
+use super::{CatalogSnapshot, Record, SearchPathAndRole, directory::DirectoryKey, kind_generations::KindGenerations};
 use crate::role::protection::ProtectionKey;
 
-/// A reload in progress. It takes each stored record of the database once.
+/// A reload in progress. It takes each stored record of the database once: the objects and sequences before the tables.
 pub(crate) struct Reload<'a> {
     catalog: &'a mut CatalogSnapshot,
     stored_ids: BTreeSet<u32>,
     stored_protections: BTreeSet<ProtectionKey>,
     changed_tables: Vec<u32>,
+    new_directory_entries: Vec<(DirectoryKey, u32)>,
 }
 
 impl<'a> Reload<'a> {
     pub(crate) fn new(catalog: &'a mut CatalogSnapshot) -> Self {
-        Reload { catalog, stored_ids: BTreeSet::new(), stored_protections: BTreeSet::new(), changed_tables: Vec::new() }
+        Reload {
+            catalog,
+            stored_ids: BTreeSet::new(),
+            stored_protections: BTreeSet::new(),
+            changed_tables: Vec::new(),
+            new_directory_entries: Vec::new(),
+        }
     }
 
     /// Applies a stored record, unless the snapshot has it already.
@@ -57,17 +66,38 @@ impl<'a> Reload<'a> {
         };
 
         self.stored_ids.insert(id);
+        match is_unchanged {
+            Some(true) => {}
+            Some(false) => self.apply(record),
+            None => self.insert(id, record),
+        }
+    }
+
+    /// Adds a descriptor that the snapshot lacks.
+    fn insert(&mut self, id: u32, record: Record) {
         // After a wrap of the counter, the oid may have belonged to a descriptor of another class.
-        if is_unchanged.is_none() && self.catalog.has(id) {
+        if self.catalog.has(id) {
             self.apply(Record::Dropped(id));
         }
-        if is_unchanged != Some(true) {
-            self.apply(record);
+
+        match record {
+            Record::Table(table) => {
+                let table = self.catalog.insert_descriptor(table);
+                self.new_directory_entries.extend(DirectoryKey::of_table(&table).map(|key| (key, id)));
+                self.changed_tables.push(id);
+            }
+            Record::Sequence(sequence) => {
+                self.catalog.insert_sequence(&sequence);
+                self.new_directory_entries.extend(DirectoryKey::of_sequence(&sequence).map(|key| (key, id)));
+            }
+            _ => self.apply(record),
         }
     }
 
     /// Removes what no stored record has confirmed. Returns the ids of the tables that may have changed.
     pub(crate) fn finish(mut self) -> Vec<u32> {
+        self.catalog.directory.add_all(std::mem::take(&mut self.new_directory_entries));
+
         let catalog = &*self.catalog;
         let ids = catalog.by_id.keys().chain(catalog.sequences.keys()).chain(catalog.objects.keys());
         let dropped_ids = ids.filter(|id| !self.stored_ids.contains(id)).map(|id| Record::Dropped(*id));
@@ -76,6 +106,11 @@ impl<'a> Reload<'a> {
         let removals = Vec::from_iter(dropped_ids.chain(dropped_protections.map(|key| Record::Protection(key, None))));
         for record in removals {
             self.apply(record);
+        }
+
+        // A `regclass` constant may name a table whose record came later.
+        for id in &self.changed_tables {
+            self.catalog.refresh_tables_naming(*id);
         }
         self.changed_tables
     }
