@@ -36,7 +36,9 @@ WIDE_ROW_COUNT = 1100
 
 
 def random_text(mib):
-    return base64.b64encode(random.Random(mib).randbytes((mib << 20) // 4 * 3)).decode()
+    # One call of `randbytes` yields less than 256 MiB.
+    chance = random.Random(mib)
+    return "".join(base64.b64encode(chance.randbytes(3 << 18)).decode() for _ in range(mib))
 
 
 def md5(value):
