@@ -226,7 +226,7 @@ impl Gateway {
             let followed = Arc::clone(&catalog);
             self.config.spawn.spawn(async move { followed.follow().await }.boxed());
             let updated = Arc::clone(&catalog);
-            self.config.spawn.spawn_bulk(async move { updated.apply_changes().await }.boxed());
+            self.config.spawn.spawn(async move { updated.apply_changes().await }.boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config
                 .spawn

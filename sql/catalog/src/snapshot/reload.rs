@@ -108,9 +108,12 @@ impl<'a> Reload<'a> {
             self.apply(record);
         }
 
-        // A `regclass` constant may name a table whose record came later.
+        // A `regclass` constant or a column of a row type may name a table that the directory did not link to it yet.
         for id in &self.changed_tables {
             self.catalog.refresh_tables_naming(*id);
+            if self.catalog.is_part_of_type(*id) {
+                self.catalog.definitions.advance(true);
+            }
         }
         self.changed_tables
     }

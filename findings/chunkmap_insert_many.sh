@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# immutable-chunkmap: the time of one bulk insert grows with the square of its entries.
+#
+# Library:   crate immutable-chunkmap 2.1.5
+# Behaviour: Map::insert_many(), and so collect(), takes each chunk from the front of one vector and moves the rest up.
+#            The same entries, given in batches of 1,024, take linear time.
+# Matters:   the documentation recommends insert_many() for speed. With small chunks it is the slowest way to fill a large map.
+# Seen:      400,000 sorted keys, chunks of 32: one call takes over 5 times as long as the batches
+set -euo pipefail
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+mkdir "$folder/src"
+cd "$folder"
+cat > Cargo.toml <<'TOML'
+[package]
+name = "chunkmap-insert-many"
+version = "0.0.0"
+edition = "2021"
+[workspace]
+[dependencies]
+immutable-chunkmap = "=2.1.5"
+TOML
+cat > src/main.rs <<'RS'
+use std::time::Instant;
+
+const KEYS: u64 = 400_000;
+
+fn seconds_in_batches_of(batch: u64) -> f64 {
+    let began = Instant::now();
+    let mut map = immutable_chunkmap::map::Map::<u64, u64, 32>::new();
+    for first in (0..KEYS).step_by(batch as usize) {
+        map = map.insert_many((first..KEYS.min(first + batch)).map(|key| (key, key)));
+    }
+    assert_eq!(map.len() as u64, KEYS);
+    began.elapsed().as_secs_f64()
+}
+
+fn main() {
+    let batches = seconds_in_batches_of(1024);
+    let one_call = seconds_in_batches_of(KEYS);
+    println!("batches {batches:.3} s, one call {one_call:.3} s");
+    assert!(one_call > 5.0 * batches);
+}
+RS
+cargo run --quiet --release --target-dir target
