@@ -117,7 +117,8 @@ async fn no_region_begins_among_the_versions_of_a_key() {
         wait_for("the store's refusal", async || {
             let request = OperatorsRequest { id: ids[0], ..OperatorsRequest::default() };
             let found = host.node.pd_client().operators(request).await.expect("PD answers").operators;
-            found.iter().any(|operator| operator.outcome.contains("among the versions"))
+            let mut failures = found.iter().filter(|operator| operator.state == OperatorState::Failed as i32);
+            failures.any(|operator| operator.outcome.contains("among the versions"))
         })
         .await;
     }
