@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use session::SqlNode;
 use session::{LocalSession, Step, TransactionStatus};
 
-use super::support::{connect, local, node};
+use super::support::{connect, local, node, on_a_server_thread};
 
 /// Runs a Query message and returns its command tags and rows as text, or its error.
 async fn simple(session: &mut LocalSession, sql: &str) -> Result<Vec<String>, SqlError> {
@@ -275,12 +275,6 @@ async fn deepest_statements() {
     // The grammar takes this one, so the analyser must refuse it.
     let too_deep = format!("create view v as select a{} from one", " * a".repeat(pg::stack::MAX_DEPTH + 1));
     assert_eq!(simple(&mut session, &too_deep).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
-}
-
-/// Runs `test` on a thread with the stack size of the server's threads.
-fn on_a_server_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
-    let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
-    std::thread::Builder::new().stack_size(pg::stack::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
 }
 
 async fn deep_and_long() {

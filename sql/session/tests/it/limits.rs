@@ -4,7 +4,7 @@
 use catalog::store::{storage_ids, temporary_storage};
 use session::LocalSession;
 
-use super::support::{connect, local, node, rows, spilling};
+use super::support::{connect, local, node, on_a_server_thread, rows, spilling};
 
 async fn run(session: &mut LocalSession, sql: &str) -> Vec<String> {
     rows(session, sql).await.expect(sql).concat()
@@ -101,8 +101,12 @@ async fn keys_and_messages_have_a_greatest_length() {
     check_bound(&mut session, 128, "22023", shards).await;
 }
 
-#[tokio::test]
-async fn nesting_has_a_greatest_depth() {
+#[test]
+fn nesting_has_a_greatest_depth() {
+    on_a_server_thread(check_nesting);
+}
+
+async fn check_nesting() {
     let local = local();
     let mut session = connect(&node(&local).await);
     run(&mut session, "CREATE EXTENSION ltree").await;
@@ -226,8 +230,12 @@ async fn a_comment_has_up_to_8_000_000_bytes_and_one_transaction_writes_more_of_
     assert!(error.message.starts_with("definition is too big"), "{}", error.message);
 }
 
-#[tokio::test]
-async fn a_tsquery_and_a_jsonpath_nest_about_1_000_levels() {
+#[test]
+fn a_tsquery_and_a_jsonpath_nest_about_1_000_levels() {
+    on_a_server_thread(check_tsquery_and_jsonpath);
+}
+
+async fn check_tsquery_and_jsonpath() {
     let local = local();
     let mut session = connect(&node(&local).await);
     let tsquery = |levels: usize| format!("SELECT numnode('a{}'::tsquery)", " | a".repeat(levels));

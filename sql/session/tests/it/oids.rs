@@ -231,7 +231,7 @@ async fn a_new_role_does_not_inherit_the_temporary_objects_of_a_dropped_one() {
     set_counter(&local, &mut admin, 2 * CYCLE + 50_000).await;
     run(&mut admin, "CREATE ROLE ann").await;
 
-    let owners = "SELECT (relowner = 'ann'::regrole)::text FROM pg_class WHERE relpersistence = 't'";
+    let owners = "SELECT (relowner = 'ann'::regrole)::text FROM pg_class WHERE relname IN ('t', 'v')";
     assert_eq!(run(&mut admin, owners).await, ["false", "false"]);
     assert_eq!(run(&mut orphan, "TABLE t").await, ["kept"]);
 }

@@ -92,3 +92,9 @@ pub async fn rows(session: &mut LocalSession, sql: &str) -> SqlResult<Vec<Vec<St
     }
     Ok(found)
 }
+
+/// Runs `test` on a thread with the stack size of the server's threads.
+pub fn on_a_server_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
+    let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
+    std::thread::Builder::new().stack_size(pg::stack::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
+}
