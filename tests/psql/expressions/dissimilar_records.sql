@@ -25,5 +25,5 @@ SELECT ROW(1, 2) EXCEPT SELECT ROW(2, 2::bigint);
 SELECT count(*) FROM (SELECT ROW(g) FROM generate_series(1, 3000) g UNION SELECT ROW(true)) u;
 SELECT count(*) FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION SELECT ROW(-g, true) FROM generate_series(1, 3000) g) u;
 SELECT DISTINCT ROW(g / 5, '1'::json) FROM generate_series(1, 2) g;
-SELECT r FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION ALL SELECT ROW(2999, true)) u(r) ORDER BY r;
+SELECT r FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION ALL SELECT ROW(2999, true) OFFSET 0) u(r) ORDER BY r;
 SELECT count(DISTINCT r) FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION ALL SELECT ROW(2999, true)) u(r);
