@@ -1,6 +1,6 @@
 //! Collects long messages within a memory budget that all connections share. This module does no I/O.
 //!
-//! A message is charged as its bytes arrive, so a client that only announces one is charged one step. If the
+//! A message reserves memory as its bytes arrive, so a client that only announces one reserves one step. If the
 //! budget or the node's memory runs out, the messages that have not advanced for the longest time are evicted. So a
 //! client that stalls or trickles loses its own message, and never makes that of another fail. The rest of an evicted
 //! message is discarded as it arrives, and its connection goes on with the next one.
@@ -22,7 +22,7 @@ type SharedBuffer = Arc<Mutex<Option<BytesMut>>>;
 
 /// The share of the budget that one message has.
 #[derive(Debug)]
-struct Charge {
+struct MemoryReservation {
     buffer: SharedBuffer,
     bytes: usize,
 }
@@ -31,33 +31,33 @@ struct Charge {
 #[derive(Clone, Debug)]
 pub struct MessageBudget {
     /// The message that has advanced by a step most recently is the last.
-    charges: Arc<Mutex<VecDeque<Charge>>>,
+    reservations: Arc<Mutex<VecDeque<MemoryReservation>>>,
     total_bytes: usize,
 }
 
 impl MessageBudget {
     /// Creates a budget that allows `bytes` bytes of large messages at a time.
     pub fn new(bytes: usize) -> Self {
-        Self { charges: Arc::default(), total_bytes: bytes }
+        Self { reservations: Arc::default(), total_bytes: bytes }
     }
 
-    fn charged_bytes(&self) -> usize {
-        self.charges.lock().iter().map(|charge| charge.bytes).sum()
+    fn reserved_bytes(&self) -> usize {
+        self.reservations.lock().iter().map(|reservation| reservation.bytes).sum()
     }
 
     /// Returns whether a message of `bytes` and a decoded copy of it would fit, if all others were evicted.
     fn could_hold(&self, bytes: usize) -> bool {
-        bytes <= self.total_bytes && memory::check_room((2 * bytes).saturating_sub(self.charged_bytes())).is_ok()
+        bytes <= self.total_bytes && memory::check_room((2 * bytes).saturating_sub(self.reserved_bytes())).is_ok()
     }
 
-    /// Sets the charge of `buffer` to `bytes`, and evicts other messages until the budget holds it and the node has
-    /// room for a decoded copy. Returns false if that does not suffice.
-    fn charge(&self, buffer: &SharedBuffer, bytes: usize) -> bool {
+    /// Sets the reservation of `buffer` to `bytes`, and evicts other messages until the budget holds it and the node
+    /// has room for a decoded copy. Returns false if that does not suffice.
+    fn reserve(&self, buffer: &SharedBuffer, bytes: usize) -> bool {
         self.release(buffer);
-        self.charges.lock().push_back(Charge { buffer: Arc::clone(buffer), bytes });
+        self.reservations.lock().push_back(MemoryReservation { buffer: Arc::clone(buffer), bytes });
 
-        while self.charged_bytes() > self.total_bytes || memory::check_room(bytes).is_err() {
-            let stalest = self.charges.lock().pop_front();
+        while self.reserved_bytes() > self.total_bytes || memory::check_room(bytes).is_err() {
+            let stalest = self.reservations.lock().pop_front();
             let Some(stalest) = stalest else { return false };
             *stalest.buffer.lock() = None;
             if Arc::ptr_eq(&stalest.buffer, buffer) {
@@ -68,7 +68,7 @@ impl MessageBudget {
     }
 
     fn release(&self, buffer: &SharedBuffer) {
-        self.charges.lock().retain(|charge| !Arc::ptr_eq(&charge.buffer, buffer));
+        self.reservations.lock().retain(|reservation| !Arc::ptr_eq(&reservation.buffer, buffer));
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct LongMessage {
     kind: u8,
     bytes: usize,
     arrived_bytes: usize,
-    charged_bytes: usize,
+    reserved_bytes: usize,
 }
 
 impl LongMessage {
@@ -110,7 +110,7 @@ impl LongMessage {
         }
 
         let buffer = Arc::new(Mutex::new(buffer));
-        LongMessage { budget: budget.clone(), buffer, kind, bytes, arrived_bytes: 0, charged_bytes: 0 }
+        LongMessage { budget: budget.clone(), buffer, kind, bytes, arrived_bytes: 0, reserved_bytes: 0 }
     }
 
     /// Takes the message's next bytes from the start of `input`. Returns whether all of it has arrived.
@@ -119,9 +119,9 @@ impl LongMessage {
         self.arrived_bytes += piece.len();
 
         let is_kept = self.buffer.lock().is_some();
-        if is_kept && self.arrived_bytes > self.charged_bytes {
-            self.charged_bytes = self.bytes.min(self.arrived_bytes.next_multiple_of(LONG_MESSAGE_BYTES));
-            if !self.budget.could_hold(self.bytes) || !self.budget.charge(&self.buffer, self.charged_bytes) {
+        if is_kept && self.arrived_bytes > self.reserved_bytes {
+            self.reserved_bytes = self.bytes.min(self.arrived_bytes.next_multiple_of(LONG_MESSAGE_BYTES));
+            if !self.budget.could_hold(self.bytes) || !self.budget.reserve(&self.buffer, self.reserved_bytes) {
                 self.budget.release(&self.buffer);
                 *self.buffer.lock() = None;
             }
@@ -170,7 +170,7 @@ mod tests {
         assert!(send(&mut trickling, 2 * STEP - 2));
         let is_kept = [steady, trickling, newest].map(|message| message.into_bytes().is_ok());
         assert_eq!(is_kept, [true, false, true]);
-        assert_eq!(budget.charged_bytes(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
     }
 
     #[test]

@@ -73,6 +73,11 @@ impl StoredKeys {
 }
 
 impl RecordComparabilityCheck {
+    /// Returns whether a checked key has contained a record.
+    pub fn has_seen_records(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Fails if PostgreSQL could not compare the current row's sort key with an earlier row's, because of a record
     /// field. See [`RecordComparabilityCheck::check`].
     #[inline]

@@ -16,7 +16,7 @@ use catalog::{
     shared_map::SharedMap,
     store::{
         self, decoding_notes,
-        past::{self, Difference},
+        past::{self, CatalogDiff},
     },
 };
 use kv::{ChangeScan, Client, FeedOptions};
@@ -72,12 +72,12 @@ impl CatalogVersion {
         Arc::new(CatalogVersion { catalog, published_storage_ids: published, changed_storage_ids: Vec::new() })
     }
 
-    /// Returns the next version, whose `catalog` differs from this one's by `difference`.
-    fn next(&self, catalog: CatalogSnapshot, difference: &Difference) -> Arc<Self> {
+    /// Returns the next version, whose `catalog` differs from this one's by `diff`.
+    fn next(&self, catalog: CatalogSnapshot, diff: &CatalogDiff) -> Arc<Self> {
         let is_of_publication =
             |id: &u32| is_publication_part(&self.catalog, *id) || is_publication_part(&catalog, *id);
-        let [old, new] = match difference {
-            Difference::Ids(ids) if !ids.iter().any(is_of_publication) => {
+        let [old, new] = match diff {
+            CatalogDiff::Ids(ids) if !ids.iter().any(is_of_publication) => {
                 [&self.catalog, &catalog].map(|side| published_storage_ids_of(side, ids))
             }
             _ => [self.published_storage_ids.keys().copied().collect(), all_published_storage_ids(&catalog)],
@@ -285,9 +285,9 @@ impl DecodingStep {
             commits.sort_unstable();
             for commit in commits {
                 let txn = client.begin_at(commit.commit_ts);
-                if let Some(difference) = past::advance(&txn, &mut self.latest_catalog.1).await? {
+                if let Some(diff) = past::advance(&txn, &mut self.latest_catalog.1).await? {
                     let previous = self.versions.back().map_or(&cursor.version, |(_, version)| version);
-                    let version = previous.next(self.latest_catalog.1.clone(), &difference);
+                    let version = previous.next(self.latest_catalog.1.clone(), &diff);
                     self.versions.push_back((commit, version));
                 }
                 self.latest_catalog.0 = commit.commit_ts;

@@ -20,3 +20,9 @@ CREATE UNIQUE INDEX ON listed (column_name);
 ALTER TABLE source ADD extra int;
 REFRESH MATERIALIZED VIEW CONCURRENTLY listed;
 SELECT * FROM listed ORDER BY ordinal_position;
+
+-- A cursor of the same session still reads the view.
+BEGIN;
+DECLARE reader CURSOR FOR TABLE listed;
+REFRESH MATERIALIZED VIEW CONCURRENTLY listed;
+ROLLBACK;

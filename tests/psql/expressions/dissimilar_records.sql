@@ -27,3 +27,4 @@ SELECT count(*) FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION SEL
 SELECT DISTINCT ROW(g / 5, '1'::json) FROM generate_series(1, 2) g;
 SELECT r FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION ALL SELECT ROW(2999, true) OFFSET 0) u(r) ORDER BY r;
 SELECT count(DISTINCT r) FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION ALL SELECT ROW(2999, true)) u(r);
+SELECT r FROM (SELECT ROW(g, g) FROM generate_series(1, 3000) g UNION ALL SELECT ROW(2999, true)) u(r) ORDER BY r;

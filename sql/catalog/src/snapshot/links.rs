@@ -65,6 +65,14 @@ impl CatalogSnapshot {
     pub fn is_other_temporary(&self, table: &TableDescriptor) -> bool {
         table.is_temporary() && *table.schema != *self.searched().temporary
     }
+    /// Fails with 0A000 for a temporary table of another session. `action` is the verb of the message, as in "alter".
+    pub fn check_not_other_temporary(&self, table: &TableDescriptor, action: &str) -> SqlResult<()> {
+        if self.is_other_temporary(table) {
+            let message = format!("cannot {action} temporary tables of other sessions");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
     /// If the partition `table` inherits its foreign key `key`, returns the parent table and the parent's matching key.
     pub fn inherited_key(
         &self,

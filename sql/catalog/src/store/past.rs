@@ -20,7 +20,7 @@ pub fn version_range() -> KeyRange {
 }
 
 /// What [`advance`] has changed among a database's permanent tables and objects.
-pub enum Difference {
+pub enum CatalogDiff {
     /// The tables and objects with these ids were created, altered or dropped.
     Ids(Vec<u32>),
     /// Any of them may have changed.
@@ -29,26 +29,26 @@ pub enum Difference {
 
 /// Brings `catalog`, an older catalog of one database, to the version that `txn` sees. Returns `None` if none of the
 /// database's permanent tables and objects has changed.
-pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<Option<Difference>> {
+pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<Option<CatalogDiff>> {
     let update = Update::read(txn, catalog.version).await?;
     let deltas = update.deltas_of(catalog.database_id());
-    let difference = difference(catalog, &deltas);
+    let diff = catalog_diff(catalog, &deltas);
 
     // A failed read must leave the catalog as it was.
     let mut advanced = catalog.clone();
     update.apply_to_cluster_part(&mut advanced);
     store::apply_deltas(txn, &mut advanced, &deltas).await?;
     *catalog = advanced;
-    Ok(difference)
+    Ok(diff)
 }
 
-fn difference(catalog: &CatalogSnapshot, deltas: &[Delta]) -> Option<Difference> {
+fn catalog_diff(catalog: &CatalogSnapshot, deltas: &[Delta]) -> Option<CatalogDiff> {
     let mut ids = Vec::new();
     for delta in deltas {
-        let Delta::Records(records) = delta else { return Some(Difference::Unknown) };
+        let Delta::Records(records) = delta else { return Some(CatalogDiff::Unknown) };
         ids.extend(records.iter().filter_map(|record| permanent_id(catalog, record)));
     }
-    (!ids.is_empty()).then_some(Difference::Ids(ids))
+    (!ids.is_empty()).then_some(CatalogDiff::Ids(ids))
 }
 
 /// Returns the id of the permanent table or object of `catalog` that the record changes, if any.

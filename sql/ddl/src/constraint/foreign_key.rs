@@ -128,8 +128,14 @@ fn is_unlogged(table: &TableDescriptor) -> bool {
     table.annotation(AnnotationKind::Unlogged, WHOLE).is_some()
 }
 
-/// Fails with 42P16 if the rows of `parent` may vanish before those of `child`, or only one table is temporary.
+/// Fails with 42P16 if the rows of `parent` may vanish before those of `child`, or if only one table is a temporary
+/// table of this session.
 fn check_persistence(child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
+    if child.is_temporary() && parent.is_temporary() && child.schema != parent.schema {
+        let message = "constraints on temporary tables must involve temporary tables of this session";
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+
     let (persistence, allowed, is_allowed) = match (child.is_temporary(), is_unlogged(child)) {
         (true, _) => ("temporary", "temporary", parent.is_temporary()),
         (_, true) => ("unlogged", "permanent or unlogged", !parent.is_temporary()),

@@ -346,6 +346,14 @@ async fn attach_to_parents(
             (false, true, None) => {
                 return wrong_kind_error(format!("cannot inherit from temporary relation \"{name}\""));
             }
+            (true, true, None) if pending.catalog.is_other_temporary(parent) => {
+                return wrong_kind_error("cannot inherit from temporary relation of another session");
+            }
+            (true, true, Some(_)) if table.schema != parent.schema => {
+                return wrong_kind_error(format!(
+                    "cannot {verb} as partition of temporary relation of another session"
+                ));
+            }
             _ if table.family.materialized.or(parent.family.materialized).is_some() => {
                 return wrong_kind_error("a materialized view takes no part in inheritance");
             }

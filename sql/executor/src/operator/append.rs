@@ -6,7 +6,10 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 use catalog::error::SqlResult;
 use planner::plan::Append;
 
-use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
+use crate::{
+    execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode},
+    incomparable::RecordComparabilityCheck,
+};
 
 /// The next row of one input of a merging Append, with its sort key.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +17,16 @@ struct BranchHead {
     sort_key: Vec<u8>,
     branch_index: usize,
     serialized_row: Vec<u8>,
+}
+
+impl BranchHead {
+    /// Makes this the current row of its branch and of the Append.
+    fn make_current(&self, node: &Append, execution: &mut Execution) -> SqlResult<()> {
+        let branch = &node.branches[self.branch_index];
+        execution.deserialize(&branch.node.output, &self.serialized_row)?;
+        execution.copy_from(branch, node.columns.iter().copied());
+        Ok(())
+    }
 }
 
 #[derive(Default)]
@@ -60,9 +73,19 @@ impl Operator for AppendState {
 
         // Output the smallest head. Its branch must supply a new one in the next call.
         let Some(Reverse(head)) = self.merge_heap.pop() else { return Ok(false) };
-        let branch = &node.branches[head.branch_index];
-        execution.deserialize(&branch.node.output, &head.serialized_row)?;
-        execution.copy_from(branch, node.columns.iter().copied());
+        head.make_current(&node, execution)?;
+
+        // A merge never compares two rows of one branch, so records are checked only against the next smallest head.
+        if let Some(Reverse(next_head)) = self.merge_heap.peek() {
+            let mut comparability_check = RecordComparabilityCheck::default();
+            comparability_check.check_current(&node.merge_keys, execution)?;
+            if comparability_check.has_seen_records() {
+                next_head.make_current(&node, execution)?;
+                comparability_check.check_current(&node.merge_keys, execution)?;
+                head.make_current(&node, execution)?;
+            }
+        }
+
         self.pending_branches.push(head.branch_index);
         Ok(true)
     }

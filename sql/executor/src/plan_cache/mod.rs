@@ -67,7 +67,8 @@ impl AsRef<Statement> for CachedQuery {
 
 impl CachedQuery {
     /// Caches `statement`, which was analysed against `catalog`. `text` is shown to sessions that wait for its locks.
-    /// Fails with 42809 if the statement modifies a materialized view.
+    /// Fails with 42809 if the statement modifies a materialized view, and with 0A000 if it uses a temporary table of
+    /// another session.
     pub fn new(statement: Statement, text: Arc<str>, catalog: &Arc<CatalogSnapshot>) -> SqlResult<Arc<Self>> {
         let query = statement.query();
         // The lock mode depends on whether a table is written, has its rows locked, or is only read.
@@ -87,6 +88,7 @@ impl CachedQuery {
             }
 
             let Some(table) = catalog.by_id(oid) else { continue };
+            catalog.check_not_other_temporary(table, "access")?;
             let mode = if written_oids.contains(&oid) {
                 if let Err(error) = table.check_changeable() {
                     // As in PostgreSQL, a missing privilege is reported first.

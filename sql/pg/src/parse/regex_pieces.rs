@@ -17,7 +17,7 @@ use rupg_types::{Array, Value};
 
 use crate::parse::regex_translation::translate;
 
-/// Below this length in bytes, compiling the search costs more than the pieces save.
+/// Below this length in bytes, compiling the matcher costs more than the pieces save.
 const MIN_SUBJECT_BYTES: usize = 8 << 10;
 /// The library's time for a piece is its length times its matches, and each call has a fixed cost too.
 const MATCHES_PER_PIECE: usize = 8;
@@ -26,7 +26,7 @@ const NON_ASCII: u8 = 0x80;
 
 /// The kind of a function's result, which says how those of the pieces are joined.
 #[derive(Clone, Copy)]
-enum Output {
+enum ResultKind {
     Text,
     Count,
     MatchRows,
@@ -41,7 +41,7 @@ pub(crate) fn call(
     arguments: &[Value],
     library: &dyn Fn(&[Value]) -> Result<Vec<Value>>,
 ) -> Result<Vec<Value>> {
-    let Some((output, search, subject)) = plan(function, arguments) else { return library(arguments) };
+    let Some((result_kind, matcher, subject)) = plan(function, arguments) else { return library(arguments) };
 
     let mut piece_arguments = vec![Value::Null];
     piece_arguments.extend_from_slice(&arguments[1..]);
@@ -52,60 +52,61 @@ pub(crate) fn call(
     let mut start = 0;
     loop {
         call.session.interrupted()?;
-        let char_count = search.piece_len(&bytes[start..]);
+        let char_count = matcher.piece_len(&bytes[start..]);
         let border = char_count.and_then(|count| rest.char_indices().nth(count)).map_or(rest.len(), |(at, _)| at);
         let (piece, later) = rest.split_at(border);
 
         piece_arguments[0] = Value::text(piece);
-        append(output, &mut values, library(&piece_arguments)?)?;
+        append(result_kind, &mut values, library(&piece_arguments)?)?;
         let Some(char_count) = char_count else { break };
 
         // The piece ends with a separator, so its last part is empty, and goes on in the next piece.
-        if matches!(output, Output::PartRows | Output::PartArray) {
+        if matches!(result_kind, ResultKind::PartRows | ResultKind::PartArray) {
             values.pop();
         }
         rest = later;
         start += char_count;
     }
 
-    if matches!(output, Output::PartArray) {
+    if matches!(result_kind, ResultKind::PartArray) {
         return Ok(vec![Value::Array(Box::new(Array::one(values.into_iter().map(Some).collect())))]);
     }
     Ok(values)
 }
 
-/// Returns the kind of result, the search and the string of a call that can run in pieces.
-fn plan(function: u32, arguments: &[Value]) -> Option<(Output, Search, &str)> {
+/// Returns the kind of result, the matcher and the string of a call that can run in pieces.
+fn plan(function: u32, arguments: &[Value]) -> Option<(ResultKind, LeftmostLongestMatcher, &str)> {
     let [Value::Text(subject), Value::Text(pattern), options @ ..] = arguments else { return None };
     if subject.len() < MIN_SUBJECT_BYTES {
         return None;
     }
 
-    let (output, flags) = match (function, options) {
+    let (result_kind, flags) = match (function, options) {
         // `regexp_replace` and `regexp_matches`.
-        (2285, [Value::Text(_), Value::Text(flags)]) if flags.contains('g') => (Output::Text, flags.as_str()),
-        (2764, [Value::Text(flags)]) if flags.contains('g') => (Output::MatchRows, flags.as_str()),
+        (2285, [Value::Text(_), Value::Text(flags)]) if flags.contains('g') => (ResultKind::Text, flags.as_str()),
+        (2764, [Value::Text(flags)]) if flags.contains('g') => (ResultKind::MatchRows, flags.as_str()),
         // `regexp_count`.
-        (6254, []) => (Output::Count, ""),
-        (6256, [Value::Int4(1), Value::Text(flags)]) => (Output::Count, flags.as_str()),
+        (6254, []) => (ResultKind::Count, ""),
+        (6256, [Value::Int4(1), Value::Text(flags)]) => (ResultKind::Count, flags.as_str()),
         // `regexp_split_to_table` and `regexp_split_to_array`.
-        (2765, []) => (Output::PartRows, ""),
-        (2766, [Value::Text(flags)]) => (Output::PartRows, flags.as_str()),
-        (2767, []) => (Output::PartArray, ""),
-        (2768, [Value::Text(flags)]) => (Output::PartArray, flags.as_str()),
+        (2765, []) => (ResultKind::PartRows, ""),
+        (2766, [Value::Text(flags)]) => (ResultKind::PartRows, flags.as_str()),
+        (2767, []) => (ResultKind::PartArray, ""),
+        (2768, [Value::Text(flags)]) => (ResultKind::PartArray, flags.as_str()),
         _ => return None,
     };
-    Some((output, Search::new(pattern, flags)?, subject.as_str()))
+    Some((result_kind, LeftmostLongestMatcher::new(pattern, flags)?, subject.as_str()))
 }
 
 /// Adds the library's result for one piece to the `values` of the pieces before it. An array adds its elements.
-fn append(output: Output, values: &mut Vec<Value>, piece_values: Vec<Value>) -> Result<()> {
+fn append(result_kind: ResultKind, values: &mut Vec<Value>, piece_values: Vec<Value>) -> Result<()> {
     for value in piece_values {
-        match (output, values.last_mut(), value) {
-            (Output::Text, Some(Value::Text(text)), Value::Text(more)) => text.push_str(&more),
-            (Output::Count, Some(Value::Int4(count)), Value::Int4(more)) => *count += more,
-            (Output::PartArray, _, Value::Array(parts)) => values.extend(parts.values.into_iter().flatten()),
-            (Output::Text | Output::Count, None, value) | (Output::MatchRows | Output::PartRows, _, value) => {
+        match (result_kind, values.last_mut(), value) {
+            (ResultKind::Text, Some(Value::Text(text)), Value::Text(more)) => text.push_str(&more),
+            (ResultKind::Count, Some(Value::Int4(count)), Value::Int4(more)) => *count += more,
+            (ResultKind::PartArray, _, Value::Array(parts)) => values.extend(parts.values.into_iter().flatten()),
+            (ResultKind::Text | ResultKind::Count, None, value)
+            | (ResultKind::MatchRows | ResultKind::PartRows, _, value) => {
                 values.push(value);
             }
             _ => return Err(Error::internal("a function of regular expressions returned another type")),
@@ -115,12 +116,12 @@ fn append(output: Output, values: &mut Vec<Value>, piece_values: Vec<Value>) -> 
 }
 
 /// Finds the matches that PostgreSQL finds: the one that starts first, and the longest of those.
-struct Search {
+struct LeftmostLongestMatcher {
     leftmost: meta::Regex,
     longest: meta::Regex,
 }
 
-impl Search {
+impl LeftmostLongestMatcher {
     /// Returns `None` for a pattern or flags with which a piece may have other matches than the whole string.
     fn new(pattern: &str, flags: &str) -> Option<Self> {
         let may_be_non_greedy = ["*?", "+?", "??", "}?"].into_iter().any(|quantifier| pattern.contains(quantifier));
@@ -144,7 +145,7 @@ impl Search {
         if leftmost.is_match("") {
             return None;
         }
-        Some(Search { leftmost, longest: compile(MatchKind::All)? })
+        Some(LeftmostLongestMatcher { leftmost, longest: compile(MatchKind::All)? })
     }
 
     /// Returns the end of the first [`MATCHES_PER_PIECE`] matches in `text`, or `None` if it has fewer.

@@ -89,6 +89,7 @@ fn resolve_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> 
     let name = relation_name(name)?;
     // An unknown name may be a view or a system table, so leave it, and any error, to the analyser.
     let table = catalog.resolve(name.schema.as_deref(), &name.name).map_err(|_| CompileError::Unknown)?;
+    catalog.check_not_other_temporary(table, "access")?;
     table.check_collator_versions()?;
     Ok(Table::clone(table))
 }
@@ -376,6 +377,7 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
     };
     let name = relation_name(name)?;
     let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
+    catalog.check_not_other_temporary(table, "access")?;
     table.check_collator_versions()?;
     Ok(Table::clone(table))
 }

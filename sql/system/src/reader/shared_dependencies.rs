@@ -21,7 +21,7 @@ use crate::access::pg_shdepend;
 
 /// A part of `pg_shdepend` whose rows are built together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Partition {
+enum RowGroup {
     /// The rows from the catalog of the database with this id.
     Catalog(u32),
     /// The rows for the large objects of the database with this id.
@@ -36,10 +36,10 @@ pub struct SharedDependencies {
     /// The cluster part, whose summaries tell which databases name which roles.
     cluster: Arc<CatalogSnapshot>,
     txn: kv::Txn,
-    /// The partitions that were built. They are kept, so that all lookups see the same rows.
-    tables: BTreeMap<Partition, Arc<SystemTable>>,
+    /// The rows of the groups that were read. They are kept, so that all lookups see the same rows.
+    tables: BTreeMap<RowGroup, Arc<SystemTable>>,
     key: Option<(String, Vec<Value>)>,
-    remaining_partitions: VecDeque<Partition>,
+    remaining_groups: VecDeque<RowGroup>,
 }
 
 impl SharedDependencies {
@@ -52,7 +52,7 @@ impl SharedDependencies {
             txn,
             tables: BTreeMap::new(),
             key: None,
-            remaining_partitions: VecDeque::new(),
+            remaining_groups: VecDeque::new(),
         })
     }
 
@@ -62,8 +62,8 @@ impl SharedDependencies {
         values.iter().map(Value::as_oid).collect()
     }
 
-    /// Returns the partitions that may have rows of the current lookup.
-    fn partitions(&self) -> VecDeque<Partition> {
+    /// Returns the groups that may have rows of the current lookup.
+    fn groups(&self) -> VecDeque<RowGroup> {
         // Any database may have rows whose `dbid` is 0, for its subscriptions.
         let databases = match self.wanted_oids("dbid").filter(|ids| !ids.contains(&0)) {
             Some(ids) => Vec::from_iter(ids.into_iter().filter(|id| self.snapshot.database_by_id(*id).is_some())),
@@ -82,16 +82,16 @@ impl SharedDependencies {
         // The summaries lack the uncommitted changes of the session's database.
         let own_id = self.snapshot.database_id();
         let catalogs = databases.iter().copied().filter(|id| *id == own_id || names_wanted_role(*id));
-        catalogs.map(Partition::Catalog).chain(databases.iter().copied().map(Partition::LargeObjects)).collect()
+        catalogs.map(RowGroup::Catalog).chain(databases.iter().copied().map(RowGroup::LargeObjects)).collect()
     }
 
-    async fn build(&self, partition: Partition) -> SqlResult<SystemTable> {
-        match partition {
-            Partition::Catalog(id) if id == self.snapshot.database_id() => {
+    async fn build(&self, group: RowGroup) -> SqlResult<SystemTable> {
+        match group {
+            RowGroup::Catalog(id) if id == self.snapshot.database_id() => {
                 pg_shdepend::rows_with_databases(&self.snapshot)
             }
-            Partition::Catalog(id) => pg_shdepend::rows(&*self.catalog.load(id).await?),
-            Partition::LargeObjects(id) => {
+            RowGroup::Catalog(id) => pg_shdepend::rows(&*self.catalog.load(id).await?),
+            RowGroup::LargeObjects(id) => {
                 let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
                 if let Some(database) = self.snapshot.database_by_id(id) {
                     let objects = LargeObjects::new(self.txn.clone(), database.large_objects);
@@ -106,16 +106,16 @@ impl SharedDependencies {
 impl SystemSource for SharedDependencies {
     fn start(&mut self, lookup: Lookup<'_>) {
         self.key = lookup.keys.into_iter().next().map(|(column, values)| (column.to_owned(), values));
-        self.remaining_partitions = self.partitions();
+        self.remaining_groups = self.groups();
     }
 
     fn next_batch(&mut self, host: &mut dyn ScanHost) -> SqlResult<Option<RowBatch>> {
-        let Some(partition) = self.remaining_partitions.pop_front() else { return Ok(None) };
-        let rows = match self.tables.get(&partition) {
+        let Some(group) = self.remaining_groups.pop_front() else { return Ok(None) };
+        let rows = match self.tables.get(&group) {
             Some(rows) => Arc::clone(rows),
-            None => Arc::new(wait_for(host, self.build(partition))?),
+            None => Arc::new(wait_for(host, self.build(group))?),
         };
-        self.tables.insert(partition, Arc::clone(&rows));
+        self.tables.insert(group, Arc::clone(&rows));
 
         let key = self.key.as_ref().map(|(column, values)| (column.as_str(), values.as_slice()));
         Ok(Some(RowBatch::matching(rows, key)))

@@ -661,6 +661,7 @@ async fn resolve_and_lock_target(
             };
 
         snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
+        snapshot.check_not_other_temporary(&table, "access")?;
         table.check_collator_versions()?;
         if snapshot.policies_for(&table, snapshot.user())?.is_some() {
             let message = "COPY FROM not supported with row-level security";

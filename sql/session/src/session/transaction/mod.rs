@@ -13,7 +13,7 @@ pub(super) mod savepoint;
 pub(super) mod serializable;
 pub(super) mod snapshots;
 pub(super) mod table_locks;
-mod tables_in_use;
+pub(crate) mod tables_in_use;
 mod triggers;
 
 use std::{

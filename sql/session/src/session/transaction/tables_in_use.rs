@@ -1,4 +1,5 @@
-//! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger.
+//! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger, or
+//! that is a temporary table of another session.
 
 use analyzer::ddl::{Ddl, Deferral};
 use catalog::{
@@ -75,9 +76,11 @@ impl Session {
         for table in query_tables.iter().chain(&trigger_tables).chain(&check_tables).filter_map(|id| before.by_id(*id))
         {
             // Refuse the statement if it drops or rewrites the table. With deferred triggers pending, also refuse a
-            // change of columns, because the queued rows have the old ones.
+            // change of columns, because the queued rows have the old ones. REFRESH CONCURRENTLY keeps the storage,
+            // but begins by turning the materialized view into a table.
             let is_replaced = after.catalog.by_id(table.id).is_none_or(|new_table| {
                 new_table.storage_id != table.storage_id
+                    || table.family.materialized.is_some() && new_table.family.materialized.is_none()
                     || trigger_tables.contains(&table.id) && new_table.columns != table.columns
             });
             if is_replaced || named_ids.contains(&table.id) {
@@ -86,7 +89,11 @@ impl Session {
                 } else {
                     "has pending trigger events"
                 };
-                let command = tag.replace("TRUNCATE TABLE", "TRUNCATE");
+                let command = match tag {
+                    "TRUNCATE TABLE" => "TRUNCATE",
+                    "MATERIALIZED VIEW" => "REFRESH MATERIALIZED VIEW",
+                    _ => tag,
+                };
                 let message = format!("cannot {command} \"{}\" because it {reason}", table.name);
                 return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
             }
@@ -113,6 +120,14 @@ impl Session {
         }
         Ok(false)
     }
+}
+
+/// Fails with 0A000 if this CREATE INDEX or ALTER TABLE reaches a temporary table of another session. As in PostgreSQL,
+/// a rename may.
+pub(crate) fn check_no_other_temporary_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    let action = if matches!(statement, Ddl::CreateIndex(_)) { "create indexes on" } else { "alter" };
+    let mut tables = tables_that_must_be_unused(statement, catalog).into_iter().filter_map(|id| catalog.by_id(id));
+    tables.try_for_each(|table| catalog.check_not_other_temporary(table, action))
 }
 
 /// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or

@@ -37,7 +37,7 @@ use crate::session::{
     },
     host::evaluator::SessionEvaluator,
     protocol::portal::RunningStatement,
-    transaction::retry::RetryCheckpoint,
+    transaction::{retry::RetryCheckpoint, tables_in_use::check_no_other_temporary_tables},
 };
 
 /// A statement that changes the schema.
@@ -236,6 +236,9 @@ impl Session {
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
+        if let SchemaStatement::Ddl(ddl, _) = statement {
+            check_no_other_temporary_tables(ddl, &before)?;
+        }
 
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
         // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.

@@ -101,6 +101,7 @@ fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> V
     for MaintenanceTarget { table: (schema, name), columns, only } in &statement.kept {
         let Ok(table) = catalog.resolve(schema.as_deref(), name) else { continue };
         let members = match statement.tag {
+            _ if catalog.is_other_temporary(table) => continue,
             CLUSTER_TAG => catalog.with_partitions(table.id),
             _ if *only => vec![table],
             _ => catalog.visible_descendants(table.id),
@@ -122,6 +123,7 @@ impl Session {
         let catalog = self.snapshot();
         let Ok(table) = catalog.resolve(target.table.0.as_deref(), &target.table.1) else { return Ok(()) };
         catalog.check_maintain(&Securable::table(table))?;
+        catalog.check_not_other_temporary(table, "cluster")?;
 
         let Some(index) = index else {
             if table.annotation(AnnotationKind::Cluster, WHOLE).is_some() {

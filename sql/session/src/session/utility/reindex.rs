@@ -80,7 +80,8 @@ fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
 }
 
 /// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
-/// for an unknown name, 42809 for another kind of relation, and 42501 without MAINTAIN.
+/// for an unknown name, 42809 for another kind of relation, 42501 without MAINTAIN, and 0A000 for a temporary table of
+/// another session.
 fn resolve_reindex_table<'a>(
     catalog: &'a CatalogSnapshot,
     name: &pg::TableName,
@@ -97,6 +98,9 @@ fn resolve_reindex_table<'a>(
         }
     };
     catalog.check_maintain(&relation)?;
+    if let Some(table) = table {
+        catalog.check_not_other_temporary(table, "reindex")?;
+    }
     Ok(table)
 }
 
