@@ -177,8 +177,10 @@ pub struct IndexDescriptor {
     pub name: String,
     /// The key columns.
     pub columns: Vec<IndexColumn>,
-    /// The positions of the INCLUDE columns. They are only recorded here: index entries do not store their values.
+    /// The positions of the INCLUDE columns.
     pub included: Vec<usize>,
+    /// Whether the entries hold the values of the INCLUDE columns. If not, `included` only serves the catalog.
+    pub stores_included: bool,
     /// The index is UNIQUE.
     pub unique: bool,
     /// NULLS DISTINCT: rows with a NULL in the key never conflict.
@@ -272,6 +274,9 @@ pub struct ExpressionIndex {
     pub nulls_distinct: bool,
     /// The key expressions.
     pub keys: Vec<IndexExpression>,
+    /// The ids of the INCLUDE columns whose values the entries hold. Empty unless `entries` is
+    /// [`IndexEntryKind::Values`]. Only `definition` says which columns the catalog shows.
+    pub stored_column_ids: Vec<u32>,
     /// The WHERE condition of a partial index, as SQL text.
     pub predicate: Option<String>,
     /// The CREATE INDEX statement, as `pg_get_indexdef` shows it.

@@ -158,6 +158,8 @@ struct ExpressionIndexRecord {
     only_pruned: bool,
     #[prost(message, optional, tag = "11")]
     exclusion: Option<ExclusionRecord>,
+    #[prost(uint32, repeated, tag = "12")]
+    stored_column_ids: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -203,6 +205,7 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             public,
             only_pruned,
             exclusion,
+            stored_column_ids,
         } = index.clone();
         ExpressionIndexRecord {
             id,
@@ -210,6 +213,7 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             unique,
             nulls_distinct,
             keys: keys.iter().map(key).collect(),
+            stored_column_ids,
             predicate,
             definition,
             entry_kind: entries.into(),
@@ -239,6 +243,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             building,
             only_pruned,
             exclusion,
+            stored_column_ids,
         } = record;
 
         let exclusion = exclusion.map(|ExclusionRecord { operators, deferral, key }| {
@@ -271,6 +276,7 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             public: !building,
             only_pruned,
             exclusion,
+            stored_column_ids,
         })
     }
 }
@@ -323,6 +329,8 @@ struct IndexRecord {
     included: Vec<u32>,
     #[prost(uint32, tag = "12")]
     hash_shards: u32,
+    #[prost(bool, tag = "13")]
+    stores_included: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -347,6 +355,7 @@ impl From<&IndexDescriptor> for IndexRecord {
             name: index.name.clone(),
             columns: index.columns.iter().map(column).collect(),
             included: index.included.iter().map(|at| *at as u32).collect(),
+            stores_included: index.stores_included,
             unique: index.unique,
             nulls_distinct: index.nulls_distinct,
             constraint: index.constraint,
@@ -380,6 +389,7 @@ impl TryFrom<IndexRecord> for IndexDescriptor {
             name: index.name,
             columns: index.columns.into_iter().map(column).collect(),
             included: index.included.into_iter().map(|at| at as usize).collect(),
+            stores_included: index.stores_included,
             unique: index.unique,
             nulls_distinct: index.nulls_distinct,
             constraint: index.constraint,
@@ -593,6 +603,7 @@ mod tests {
                 column_type: PgType::Text.plain(),
                 order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true },
             }],
+            stored_column_ids: vec![1],
             predicate: Some("k > 0".into()),
             definition: "CREATE UNIQUE INDEX …".into(),
             entries: IndexEntryKind::Values,
@@ -667,6 +678,7 @@ mod tests {
                 name: "t_k_idx".into(),
                 columns: vec![IndexColumn { at: 0, descending: true, nulls_first: true }],
                 included: vec![0],
+                stores_included: true,
                 unique: true,
                 nulls_distinct: true,
                 constraint: true,

@@ -34,6 +34,8 @@ use crate::{constraint::DdlTransaction, scan_job::ScanJob};
 
 /// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
 const BATCH_ROWS: u64 = 500;
+/// A batch ends early once the values of its entries have this many bytes, as long INCLUDE columns may.
+const BATCH_VALUE_BYTES: usize = 4 << 20;
 /// How long a backfill batch is retried while it conflicts with concurrent writers.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a batch.
@@ -171,7 +173,7 @@ pub async fn beside_writers(
     }
 }
 
-/// Writes the entries for the first `rows` rows of a range. Returns the last row's key and the row count, or `None` if
+/// Writes the entries for up to `rows` first rows of a range. Returns the last row's key and the row count, or `None` if
 /// the range has no rows.
 async fn fill_batch(
     gateway: &Gateway,
@@ -184,14 +186,22 @@ async fn fill_batch(
     let mut entries: Vec<(Entry, Vec<Datum>)> = Vec::new();
     let mut last: Option<(Bytes, usize)> = None;
     let input_columns = index.input_flags(&target.table);
-    while let Some(page) = scan.next_page().await? {
+    let mut value_bytes = 0;
+    'batch: while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
             let fetched_value = table::toast::detoast(&txn, &target.table, value, Some(&input_columns)).await?;
             let row = target.codec.decode_keeping_pointers(&key, &fetched_value)?;
-            // Only the error for a duplicate in a plain index needs the row, and such an index has no long values.
+            // Only the error for a duplicate in a plain index needs the row.
             let shown_row = if index.labels().is_some() { &[][..] } else { &row[..] };
-            entries.extend(index.entries(&row, &key, &evaluator)?.into_iter().map(|entry| (entry, shown_row.to_vec())));
+            for entry in index.entries(&row, &key, &evaluator)? {
+                value_bytes += entry.value.len();
+                entries.push((entry, shown_row.to_vec()));
+            }
+
             last = Some((key, last.map_or(1, |(_, count)| count + 1)));
+            if value_bytes >= BATCH_VALUE_BYTES {
+                break 'batch;
+            }
         }
     }
 

@@ -197,6 +197,7 @@ fn build_descriptor(
         unique,
         nulls_distinct,
         keys,
+        stored_column_ids: Vec::new(),
         predicate,
         definition,
         entries,
@@ -295,6 +296,11 @@ pub async fn create(
         on_expressions.entries = IndexEntryKind::ClassTerms;
     }
     check_vector(&on_expressions)?;
+    if on_expressions.entries == IndexEntryKind::Values && on_expressions.exclusion.is_none() {
+        for name in &create.included {
+            on_expressions.stored_column_ids.push(table.columns[table.place_of(name)?].id);
+        }
+    }
 
     let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
     let codec = IndexCodec::of_expressions(&calling, &on_expressions);
@@ -302,6 +308,7 @@ pub async fn create(
         codec.check()?;
     } else if !on_expressions.unique && codec.definition().is_none() {
         on_expressions.entries = IndexEntryKind::None;
+        on_expressions.stored_column_ids.clear();
     }
 
     let mut new = crate::constraint::foreign_key::next(&calling);

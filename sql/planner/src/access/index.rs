@@ -243,6 +243,7 @@ impl Index {
     /// Returns whether `column` can be read from the index entries alone.
     pub fn covers(&self, column: ScanColumn) -> bool {
         match column {
+            ScanColumn::Column(at) if self.codec.as_ref().is_some_and(|codec| codec.includes(at)) => true,
             ScanColumn::Column(at) => {
                 let mut keys = self.keys.iter().filter(|key| key.position == Some(at)).peekable();
                 keys.peek().is_some() && keys.all(|key| key.key_type.is_recoverable())

@@ -225,7 +225,7 @@ impl IndexRead {
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
         let mut rows = Rows::default();
         for (key, value) in entries.iter() {
-            let mut row = index.decode_entry(&read.target.codec, key, value)?;
+            let mut row = index.decode_entry(&read.target.codec, key, value, &read.needed_columns)?;
             if passes_filter(&read.selection, &Env { row: &row, ..env })? {
                 read.projection.consume(&mut row, &env, &mut rows.datums)?;
                 rows.count += 1;

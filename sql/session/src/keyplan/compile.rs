@@ -22,7 +22,7 @@ use table::write::Target;
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
 use crate::keyplan::{
     canonical::{self, is_default},
-    identity,
+    identity, index_only,
     returning::mark,
 };
 
@@ -121,7 +121,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
 
     let mut compiler = Compiler::over(&table, alias, params);
     let projection = Projection::compile(&mut compiler, &table, &select.projection)?;
-    let selection = access::select(&mut compiler, &table, select.selection.as_ref())?;
+    let mut selection = access::select(&mut compiler, &table, select.selection.as_ref())?;
     let limit = compile_limit(&mut compiler, query)?;
     let order = scan_order(&mut compiler, query, select, &table, &selection)?;
 
@@ -156,8 +156,16 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
 
     let target = Target::new(table.clone());
     let is_range = matches!(selection.access, Access::Range { .. });
-    let is_index_only =
+    let mut is_index_only =
         is_range && selection.index.is_some_and(|at| target.indexes[at].covers(&table, &needed_columns));
+    if !is_index_only
+        && lock.is_none()
+        && let Some(at) = index_only::find_covering_index(&target, &selection, &needed_columns, order != ScanOrder::Any)
+    {
+        selection.index = Some(at);
+        is_index_only = true;
+    }
+
     // Only statistics can tell whether fetching all these rows by key is faster than scanning the primary key's range.
     if selection.replaces_key_range && is_range && !is_index_only && limit.is_none() {
         return Err(CompileError::Unknown);

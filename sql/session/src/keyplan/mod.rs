@@ -21,6 +21,7 @@ pub(crate) mod execution_state;
 pub mod explain;
 mod hint;
 mod identity;
+mod index_only;
 mod long_values;
 pub mod returning;
 pub mod run;
@@ -144,7 +145,8 @@ impl KeyPlan {
             KeyPlan::Insert(_) => (speculation::insert_needs_rounds(table, single, catalog, client), 1),
             KeyPlan::Modify(plan) => {
                 let frees_keys = plan.assignments.is_none() && table.indexes.iter().any(|index| index.unique);
-                let locks_keys = frees_keys && !(single && self.writes_without_snapshot());
+                let locks_keys = (frees_keys || index_only::overwrites_unique_entry(plan))
+                    && !(single && self.writes_without_snapshot());
                 let shape = 2 + plan.assignments.as_ref().map_or(0, Vec::len);
                 (checks_keys || locks_keys || run::assigns_key_column(plan) || reads_many(&plan.selection), shape)
             }
@@ -174,7 +176,7 @@ pub struct ReadPlan {
     pub projection: Projection,
     /// For each column of the table, whether it has to be decoded.
     pub needed_columns: Vec<bool>,
-    /// Whether the plan scans a range of a secondary index whose entries hold all needed columns.
+    /// Whether the plan reads only the entries of a secondary index, which hold all needed columns.
     pub is_index_only: bool,
     /// Whether a range is scanned backwards.
     pub reverse: bool,

@@ -28,6 +28,7 @@ use super::{
     by_index::{self, IndexRead, index_scan_range},
     execution_state::ExecutionState,
     hint::HintedLookup,
+    index_only,
     long_values::{DecodedRow, RowSelector, fetch_values_of_failing_rows},
     returning::Projection,
     stored::StoredRows,
@@ -178,6 +179,16 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
     let limit = eval_limit(read, &env)?;
     state.reader.count(Counter::Scans, plan.scanned(), 1);
     let txn = state.reader.txn(read.target.table.storage_id);
+
+    if read.is_index_only
+        && matches!(read.selection.access, Access::Points(_))
+        && let Some(index) = plan.index()
+    {
+        if limit == Some(0) {
+            return Ok(Read::Rows(Rows::default()));
+        }
+        return Box::pin(index_only::read_points(read, index, txn, &env)).await.map(Read::Rows);
+    }
 
     // A hint is the matching row on this node's own, possibly stale, replica. One request to the leader then confirms
     // it, which saves fetching a snapshot timestamp first.

@@ -3,7 +3,7 @@
 //! A text is copied into the allocation of the value that it replaces, so a scan allocates nothing for most columns.
 
 use catalog::{
-    TableDescriptor,
+    ColumnDescriptor, TableDescriptor,
     error::SqlResult,
     types::{ColumnType, Datum, PgType, values},
 };
@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use super::{
     IndexCodec, Shards,
+    index::included::split_value,
     key::{self, KeyColumn},
     row::{self, Fields, Payload, StoredValue},
     table::{is_decodable_from_key, value_of},
@@ -117,14 +118,7 @@ impl RowDecoder {
             let column_type = column.column_type;
             match table.key.iter().position(|candidate| *candidate == at).filter(|_| is_decodable_from_key(column)) {
                 Some(place) => key.targets.push(KeyTarget { key_position: place, slot, column_type }),
-                None => fields.push(FieldTarget {
-                    id: column.id,
-                    slot,
-                    column_type,
-                    is_opaque: !column_type.pg_type.is_known(),
-                    missing_value: column.missing.clone(),
-                    enum_label_cache: Vec::new(),
-                }),
+                None => fields.push(FieldTarget::new(column, slot, column.missing.clone())),
             }
         }
 
@@ -191,7 +185,44 @@ impl RowDecoder {
     }
 }
 
+/// Decodes chosen INCLUDE columns of index entries.
+#[derive(Clone, Debug)]
+pub struct IncludedDecoder(RowDecoder);
+
+impl IncludedDecoder {
+    /// Creates a decoder for those of `wanted_columns` that `index` includes, and removes them from that list. Returns
+    /// `None` if there are none.
+    pub fn new(table: &TableDescriptor, index: &IndexCodec, wanted_columns: &mut Vec<(usize, usize)>) -> Option<Self> {
+        // An entry holds the default of an added column itself, so an absent field is NULL.
+        let target = |(at, slot): (usize, usize)| FieldTarget::new(&table.columns[at], slot, None);
+        let mut fields = Vec::from_iter(wanted_columns.extract_if(.., |(at, _)| index.includes(*at)).map(target));
+        if fields.is_empty() {
+            return None;
+        }
+
+        fields.sort_unstable_by_key(|target| target.id);
+        Some(IncludedDecoder(RowDecoder { key: KeyDecoder::default(), fields }))
+    }
+
+    /// Decodes the wanted columns of an entry's value into their slots in `out`. Fails with XX001 if it is corrupt.
+    pub fn decode(&self, value: &[u8], out: &mut [Value]) -> SqlResult<()> {
+        let (_, included) = split_value(value)?;
+        self.0.decode(&[], included, out)
+    }
+}
+
 impl FieldTarget {
+    fn new(column: &ColumnDescriptor, slot: usize, missing_value: Option<bytes::Bytes>) -> Self {
+        FieldTarget {
+            id: column.id,
+            slot,
+            column_type: column.column_type,
+            is_opaque: !column.column_type.pg_type.is_known(),
+            missing_value,
+            enum_label_cache: Vec::new(),
+        }
+    }
+
     #[inline]
     fn decode_into(&self, payload: Payload<'_>, out: &mut Value) -> SqlResult<()> {
         *out = match (self.column_type.pg_type, payload) {
@@ -228,8 +259,6 @@ impl FieldTarget {
 
 #[cfg(test)]
 mod tests {
-    use catalog::ColumnDescriptor;
-
     use super::*;
     use crate::codec::TableCodec;
 

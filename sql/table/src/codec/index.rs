@@ -7,6 +7,8 @@
 //!   value  version u8                          in the unique form followed by the row key's columns
 //! ```
 //!
+//! The value of an index with INCLUDE has these columns too (`included`).
+//!
 //! A unique index uses the unique form, with two exceptions: rows with a NULL, if NULLs are distinct, and indexes of
 //! deferrable constraints, which may hold duplicates for a while. A nullable column takes one byte more than a primary
 //! key column (see [`super::key`]).
@@ -22,6 +24,7 @@
 //! ([`KeyOrder`]). An inverted index has two columns: the number of the index key, and one of that key's search terms.
 
 mod exclusion;
+pub(super) mod included;
 
 use std::sync::Arc;
 
@@ -45,6 +48,7 @@ use proto::{
 };
 
 pub use self::exclusion::{ExclusionKey, GuardKeys};
+use self::included::IncludedColumns;
 use super::{
     ByteBuffer, Shards,
     key::{self, KeyColumn},
@@ -53,7 +57,7 @@ use super::{
 };
 use crate::expression::{Evaluator, Expression};
 
-/// The format version of an entry's value.
+/// The format version of an entry's value without included columns.
 const VERSION: u8 = 1;
 /// The byte that marks a guard key. A guard key is only locked, never written: it serializes the checks of one value of
 /// a deferrable unique constraint. No index entry has this byte after the index prefix, so the two cannot collide.
@@ -155,6 +159,7 @@ pub struct IndexCodec {
     expressions: Option<Arc<SqlResult<IndexExpressions>>>,
     /// Set for a vector index, whose keys have no columns besides the row key.
     vector: Option<VectorIndex>,
+    included: IncludedColumns,
 }
 
 /// The definition of an expression, partial or inverted index, which the planner matches against a query's conditions.
@@ -384,7 +389,8 @@ impl IndexCodec {
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let form = KeyForm::secondary(table, index);
         let row_shards = row_shards(table);
-        IndexCodec { form, row_shards, descriptor: index.clone(), expressions: None, vector: None }
+        let included = IncludedColumns::new(table, index.included.iter().copied().filter(|_| index.stores_included));
+        IndexCodec { form, row_shards, descriptor: index.clone(), expressions: None, vector: None, included }
     }
 
     /// Creates the codec of an expression, partial or inverted index, and compiles its expressions.
@@ -427,6 +433,7 @@ impl IndexCodec {
                 .map(|at| IndexColumn { at, descending: false, nulls_first: false })
                 .collect(),
             included: Vec::new(),
+            stores_included: false,
             unique: index.unique,
             nulls_distinct: index.nulls_distinct,
             constraint: false,
@@ -438,7 +445,10 @@ impl IndexCodec {
         };
 
         let form = KeyForm { storage_id: table.storage_id, index: index.id, columns, shards: Shards::default() };
-        IndexCodec { descriptor, form, row_shards: row_shards(table), expressions: Some(Arc::new(computed)), vector }
+        let is_stored = |at: &usize| index.stored_column_ids.contains(&table.columns[*at].id);
+        let included = IncludedColumns::new(table, (0..table.columns.len()).filter(is_stored));
+        let expressions = Some(Arc::new(computed));
+        IndexCodec { descriptor, form, row_shards: row_shards(table), expressions, vector, included }
     }
 
     /// Returns the key expressions of an expression index as error messages show them. `None` for a plain index.
@@ -515,9 +525,23 @@ impl IndexCodec {
         self.form.key_of(&stored.collect::<SqlResult<Vec<_>>>()?)
     }
 
-    /// Whether two versions of a row differ in a column that this index depends on.
+    /// Returns whether the entries hold the values of INCLUDE columns.
+    pub fn has_included_columns(&self) -> bool {
+        !self.included.is_empty()
+    }
+
+    /// Returns whether the value of each entry holds the table's column at position `at`.
+    pub fn includes(&self, at: usize) -> bool {
+        self.included.positions().any(|position| position == at)
+    }
+
+    /// Whether two versions of a row differ in a column that this index depends on, be it only an included one.
     pub fn is_affected(&self, old: &[Datum], new: &[Datum]) -> bool {
         let differs = |at: usize| !is_identical(&old[at], &new[at]);
+        if self.included.positions().any(differs) {
+            return true;
+        }
+
         match self.expressions.as_deref() {
             None => self.form.columns.iter().any(|(at, _)| differs(*at)),
             Some(Ok(computed)) => computed.expressions().flat_map(Expression::columns).any(differs),
@@ -587,8 +611,32 @@ impl IndexCodec {
     }
 
     /// Returns the entries of the row stored under `row_key`. Only an inverted index has more than one. Fails with
-    /// 54000 if a key is too long.
+    /// 54000 if a key or the included columns are too long.
     pub fn entries(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Vec<Entry>> {
+        let mut entries = self.entries_without_included(row, row_key, evaluator)?;
+        if self.has_included_columns() {
+            for entry in &mut entries {
+                let mut value = Vec::new();
+                self.included.append_value(&entry.value[1..], row, &mut value)?;
+                entry.value = value.into();
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Returns the key that no other row may have in this index, if `row` has one. It reads only the
+    /// [`IndexCodec::key_input_columns`].
+    pub fn unique_key(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Option<Bytes>> {
+        let entry = self.entries_without_included(row, &[], evaluator)?.pop();
+        Ok(entry.filter(|entry| entry.unique).map(|entry| entry.key))
+    }
+
+    fn entries_without_included(
+        &self,
+        row: &[Datum],
+        row_key: &[u8],
+        evaluator: &dyn Evaluator,
+    ) -> SqlResult<Vec<Entry>> {
         self.check()?;
         let Some(computed) = self.compiled_expressions() else { return Ok(vec![self.entry_of(row, row_key)?]) };
 
@@ -630,14 +678,25 @@ impl IndexCodec {
         scratch.clear();
         let suffix = self.encode_key(row, row_key, scratch)?;
         let key_len = scratch.len();
-        scratch.push(VERSION);
-        scratch.extend_from_slice(suffix.unwrap_or_default());
+        if self.has_included_columns() {
+            self.included.append_value(suffix.unwrap_or_default(), row, scratch)?;
+        } else {
+            scratch.push(VERSION);
+            scratch.extend_from_slice(suffix.unwrap_or_default());
+        }
         sink(&scratch[..key_len], &scratch[key_len..], suffix.is_some());
         Ok(())
     }
 
     /// Returns the positions of the columns that the entries are computed from, besides the row's key.
     pub fn input_columns(&self) -> Vec<usize> {
+        let mut positions = self.key_input_columns();
+        positions.extend(self.included.positions());
+        positions
+    }
+
+    /// Like [`IndexCodec::input_columns`], without the columns that are only included.
+    pub fn key_input_columns(&self) -> Vec<usize> {
         match self.expressions.as_deref() {
             None => self.form.columns.iter().map(|(at, _)| *at).collect(),
             Some(Ok(computed)) => computed.expressions().flat_map(Expression::columns).collect(),
@@ -709,12 +768,13 @@ impl IndexCodec {
     /// Writes the key of the row that an index entry points to into the empty buffer `row`. Otherwise like `row_key`.
     pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
         let value = if self.vector.is_some() && vector::is_vector_entry(value) { &[VERSION][..] } else { value };
-        let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
-        if *version != VERSION {
-            return Err(corrupt(&format!("its format is {version}, this build knows {VERSION}")));
-        }
+        let mut rest = match value {
+            [VERSION, suffix @ ..] => suffix,
+            [included::VERSION, ..] => included::split_value(value)?.0,
+            [version, ..] => return Err(corrupt(&format!("its format is {version}, this build knows {VERSION}"))),
+            [] => return Err(corrupt("it is empty")),
+        };
 
-        let mut rest = suffix;
         if rest.is_empty() {
             rest = self.form.shards.values_in(key);
             for (_, column) in &self.form.columns {
@@ -755,17 +815,27 @@ impl IndexCodec {
             types.contains(&column.column_type.pg_type) && !column.column_type.is_opaque() && column.collator.is_none()
         };
 
+        let has_column = |at: usize| positions().any(|key| key == at) || self.includes(at);
         self.expressions.is_none()
             && positions().all(is_exact)
-            && needed_columns.iter().enumerate().all(|(at, is_needed)| !is_needed || positions().any(|key| key == at))
+            && needed_columns.iter().enumerate().all(|(at, is_needed)| !is_needed || has_column(at))
     }
 
-    /// Decodes an entry of a [covering](Self::covers) index into a row of the table. Columns that are in neither the
-    /// index nor the primary key are NULL. Fails with XX001 if the entry is corrupt.
-    pub fn decode_entry(&self, table: &TableCodec, key: &[u8], value: &[u8]) -> SqlResult<Vec<Datum>> {
+    /// Decodes an entry of an index that [covers](Self::covers) `needed_columns` into a row of the table. The other
+    /// columns may be NULL. Fails with XX001 if the entry is corrupt.
+    pub fn decode_entry(
+        &self,
+        table: &TableCodec,
+        key: &[u8],
+        value: &[u8],
+        needed_columns: &[bool],
+    ) -> SqlResult<Vec<Datum>> {
         let mut row = table.decode_key(&self.row_key(key, value)?)?;
         for ((at, _), datum) in self.form.columns.iter().zip(self.values(key)?) {
             row[*at] = datum;
+        }
+        if self.has_included_columns() {
+            self.included.decode_into(value, needed_columns, &mut row)?;
         }
         Ok(row)
     }
@@ -806,6 +876,7 @@ mod tests {
                 IndexColumn { at: 2, descending: false, nulls_first: false },
             ],
             included: Vec::new(),
+            stores_included: false,
             unique,
             nulls_distinct: true,
             constraint: false,
@@ -852,6 +923,45 @@ mod tests {
             }
 
             assert!(index.row_key(b"", b"").is_err() && index.row_key(b"x", &[VERSION]).is_err());
+        }
+    }
+
+    #[test]
+    fn included_columns_change_only_the_value() {
+        let evaluator = &*crate::expression::DEFAULT_SETTINGS;
+        let row = [Datum::Int8(-3), Datum::Int4(5), Datum::text("x")];
+        let other_row = [Datum::Int8(-3), Datum::Int4(5), Datum::Null];
+
+        for unique in [false, true] {
+            let mut table = table(unique);
+            table.indexes[0].columns.truncate(1);
+            let rows = TableCodec::new(&table);
+            let row_key = rows.key(&row).unwrap();
+            let entry_in = |index: &IndexCodec| index.entry(&row, &row_key, evaluator).unwrap().unwrap();
+            let plain_entry = entry_in(&IndexCodec::new(&table, &table.indexes[0]));
+
+            // Unless the descriptor says that the columns are stored, INCLUDE has no effect.
+            table.indexes[0].included = vec![2, 2];
+            let index = IndexCodec::new(&table, &table.indexes[0]);
+            assert_eq!(entry_in(&index), plain_entry);
+            assert!(!index.covers(&table, &[true; 3]) && !index.is_affected(&row, &other_row));
+
+            table.indexes[0].stores_included = true;
+            let index = IndexCodec::new(&table, &table.indexes[0]);
+            let entry = entry_in(&index);
+            assert!(index.covers(&table, &[true; 3]) && index.is_affected(&row, &other_row));
+            assert_eq!((&entry.key, entry.unique), (&plain_entry.key, unique));
+            assert_eq!(index.row_key(&entry.key, &entry.value).unwrap(), row_key);
+            assert_eq!(index.decode_entry(&rows, &entry.key, &entry.value, &[true; 3]).unwrap(), row);
+
+            let mut values = Vec::new();
+            let collect = |_: &[u8], value: &[u8], _: bool| values.push(value.to_vec());
+            index.for_each_entry(&row, &row_key, evaluator, &mut Vec::new(), collect).unwrap();
+            assert_eq!(values, [entry.value.to_vec()]);
+
+            for corrupt_value in [&plain_entry.value[..], &entry.value[..2], &entry.value[..entry.value.len() - 1]] {
+                assert!(index.decode_entry(&rows, &entry.key, corrupt_value, &[true; 3]).is_err());
+            }
         }
     }
 }

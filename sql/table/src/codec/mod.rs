@@ -25,7 +25,7 @@ pub mod toast;
 pub mod vector;
 mod xmin;
 
-pub use decoder::{KeyDecoder, RowDecoder};
+pub use decoder::{IncludedDecoder, KeyDecoder, RowDecoder};
 pub use index::{Entry, ExclusionKey, GuardKeys, IndexCodec, IndexDefinition, KeyForm, TermKind};
 pub use shards::Shards;
 pub use table::TableCodec;

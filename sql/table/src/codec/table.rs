@@ -101,7 +101,7 @@ impl AsRef<[u8]> for TextBytes {
 }
 
 /// Appends the field of a value that is not NULL. `is_opaque` is [`ColumnType::is_opaque`].
-fn push_field(id: u32, column_type: ColumnType, is_opaque: bool, datum: &Datum, out: &mut impl ByteBuffer) {
+pub(super) fn push_field(id: u32, column_type: ColumnType, is_opaque: bool, datum: &Datum, out: &mut impl ByteBuffer) {
     match (datum, column_type.pg_type) {
         _ if !is_opaque => row::push(id, datum, out),
         (Datum::Toasted(_), _) => row::push(id, datum, out),

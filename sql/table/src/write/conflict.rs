@@ -103,7 +103,7 @@ impl Arbiters {
         let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);
         let maintained = target.indexes.iter().filter(|index| !index.descriptor.only_pruned);
         for index in maintained.filter(|index| self.indexes.contains(&index.descriptor.id)) {
-            keys.extend(index.entry(row, &[], evaluator)?.filter(|entry| entry.unique).map(|entry| entry.key));
+            keys.extend(index.unique_key(row, evaluator)?);
         }
         Ok(keys)
     }

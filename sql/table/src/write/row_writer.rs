@@ -4,6 +4,9 @@
 //! index entries, because their keys end with the row's key. Other rows may compete for a unique key, so unique keys go
 //! to [`PendingKeys`], which locks and checks many at once.
 //!
+//! An update of only the included columns of a unique entry overwrites that entry. The row neither frees nor takes the
+//! key, so nothing checks it for duplicates, and foreign keys see no change.
+//!
 //! An index that is still being built is maintained like the others, and its entries are locked against the backfill.
 //! In the delete-only phase of the build (`only_pruned`), it gets no new entries: a node that does not know the index
 //! yet may change the row next, and would leave those entries dangling.
@@ -178,7 +181,11 @@ impl<'a> RowWriter<'a> {
                 if old_entries.get(&entry.key) == Some(&entry) {
                     old_entries.remove(&entry.key);
                 } else if !index.descriptor.only_pruned && !self.plant.has(Planted::ForgetEntry) {
-                    new.entries.push((at, entry));
+                    if entry.unique && new.value.is_none() && old_entries.remove(&entry.key).is_some() {
+                        self.overwrite_unique_entry(entry)?;
+                    } else {
+                        new.entries.push((at, entry));
+                    }
                 }
             }
 
@@ -259,6 +266,13 @@ impl<'a> RowWriter<'a> {
         if index.descriptor.public {
             return Ok(self.txn.put_covered(entry.key, entry.value)?);
         }
+        self.pending.add_lock(&entry.key);
+        Ok(self.txn.put(entry.key, entry.value)?)
+    }
+
+    /// Gives a row's own entry a new value. The key is locked, because the writers of other rows may be probing it.
+    fn overwrite_unique_entry(&mut self, entry: Entry) -> SqlResult<()> {
+        self.pending.entry_count += 1;
         self.pending.add_lock(&entry.key);
         Ok(self.txn.put(entry.key, entry.value)?)
     }

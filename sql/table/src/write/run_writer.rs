@@ -270,7 +270,8 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Returns whether an update leaves the row's key and all its unique index entries as they are.
+    /// Returns whether an update leaves the row's key and all its unique index entries as they are, with their included
+    /// columns. Writing such an entry needs its lock.
     pub fn keeps_keys(&self, change: &Change) -> bool {
         let is_changed = |index: &IndexCodec| index.descriptor.unique && index.is_affected(&change.old, &change.row);
         !self.target.indexes.iter().any(is_changed) && !self.target.changes_key(change)

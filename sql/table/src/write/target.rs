@@ -142,8 +142,10 @@ impl Target {
         let mut positions = Vec::from_iter(table.foreign_keys.iter().flat_map(|key| key.columns.iter().copied()));
         for index in &self.indexes {
             let inputs = index.input_columns();
-            if may_move || index.descriptor.unique || index.exclusion().is_some() || inputs.iter().any(may_change) {
+            if may_move || inputs.iter().any(may_change) {
                 positions.extend(inputs);
+            } else if index.descriptor.unique || index.exclusion().is_some() {
+                positions.extend(index.key_input_columns());
             }
         }
 

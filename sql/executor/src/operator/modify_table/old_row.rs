@@ -48,10 +48,10 @@ fn clause_registers(node: &ModifyTable) -> Vec<&RowRegisters> {
     registers
 }
 
-/// Returns the positions of the columns that the unique indexes of `table` read.
+/// Returns the positions of the columns that the keys of the unique indexes of `table` read.
 fn unique_key_inputs(table: &ResultTable) -> Vec<usize> {
     let unique_indexes = table.target.indexes.iter().filter(|index| index.descriptor.unique);
-    unique_indexes.flat_map(|index| index.input_columns()).collect()
+    unique_indexes.flat_map(|index| index.key_input_columns()).collect()
 }
 
 /// Returns for each column of `table` whether the statement reads its old value; `None` if it reads whole rows.

@@ -5,7 +5,7 @@ use catalog::error::SqlResult;
 use pg::{Value, eval::as_column, tree::ExprKind};
 use planner::plan::{Access, ColumnId, Scalar, Scan, ScanColumn};
 use table::codec::{
-    IndexCodec, KeyDecoder, Pointers, RowDecoder, TableCodec,
+    IncludedDecoder, IndexCodec, KeyDecoder, Pointers, RowDecoder, TableCodec,
     locator::{self, Locator},
 };
 
@@ -24,6 +24,8 @@ pub(super) struct ScanProjection {
     post_filter_decoder: Option<Box<RowDecoder>>,
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
     index_only_decoder: Option<(KeyDecoder, BytesMut)>,
+    /// For an index-only scan that reads INCLUDE columns: their decoder.
+    included_decoder: Option<Box<IncludedDecoder>>,
     has_system_columns: bool,
     /// Whether the system columns are set only for rows that pass the filter.
     defers_system_columns: bool,
@@ -63,9 +65,12 @@ impl ScanProjection {
     /// Creates the decoder of a scan. `needs_rows` forces it to decode full rows even if the plan is index-only.
     pub(super) fn new(node: &Scan, needs_rows: bool) -> Self {
         let index = covering_index(node).filter(|_| !needs_rows);
+        let mut included_decoder = None;
         let (early, entry) = match index {
             Some(index) => {
                 let mut columns = stored_columns(node).collect();
+                // The included columns come first, because they are exact even where the same column in a key is not.
+                included_decoder = IncludedDecoder::new(&node.table, index, &mut columns).map(Box::new);
                 let entry = KeyDecoder::of_index(&node.table, index, &mut columns);
                 (RowDecoder::new(&node.table, columns), Some((entry, BytesMut::new())))
             }
@@ -77,6 +82,7 @@ impl ScanProjection {
             pre_filter_decoder: early,
             post_filter_decoder: None,
             index_only_decoder: entry,
+            included_decoder,
             has_system_columns,
             defers_system_columns: false,
             ctid_state: None,
@@ -123,10 +129,14 @@ impl ScanProjection {
             self.optimize_decoders_for_long_scan(node, value)?;
         }
 
-        // An index entry has its columns in its own key, and those of the primary key in the row key.
+        // An index entry has its columns in its own key, the included ones in its value, and those of the primary key
+        // in the row key.
         let (key, value) = match &mut self.index_only_decoder {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
                 decoder.decode(key, registers_for_writing(node, execution))?;
+                if let Some(included_decoder) = &self.included_decoder {
+                    included_decoder.decode(value, registers_for_writing(node, execution))?;
+                }
                 row_key.clear();
                 index.append_row_key(key, value, row_key)?;
                 (&row_key[..], &[][..])
