@@ -24,11 +24,13 @@ const TABLE: &str = "CREATE TABLE r (k int PRIMARY KEY, a int UNIQUE, b int, c t
 /// A table with deferrable unique constraints: duplicates are allowed until the end of the statement or transaction.
 const LATE: &str = "CREATE TABLE s (k int PRIMARY KEY DEFERRABLE, a int UNIQUE DEFERRABLE INITIALLY DEFERRED, b int,
     UNIQUE NULLS NOT DISTINCT (b, a) DEFERRABLE)";
-const INDEXES: [&str; 4] = [
+const INDEXES: [&str; 6] = [
     "CREATE INDEX r_b ON r (b DESC, c)",
     "CREATE UNIQUE INDEX r_c ON r (c, a) NULLS NOT DISTINCT",
     "CREATE INDEX r_terms ON r USING gin ((ARRAY[a, b]))",
     "CREATE INDEX r_some ON r (length(c)) WHERE b > 2",
+    "CREATE UNIQUE INDEX r_included ON r (a) INCLUDE (c, b)",
+    "CREATE INDEX r_some_included ON r (b) INCLUDE (c) WHERE a > 2",
 ];
 
 async fn pairs(txn: &kv::Txn, range: proto::KeyRange) -> BTreeMap<Bytes, Bytes> {
@@ -150,7 +152,7 @@ fn statement() -> impl Strategy<Value = SessionStatement> {
         "ROLLBACK TO s",
         "DROP INDEX IF EXISTS r_b",
         INDEXES[0],
-        "CREATE INDEX CONCURRENTLY r_b ON r (b DESC, c)",
+        "CREATE INDEX CONCURRENTLY r_b ON r (b DESC, c) INCLUDE (a)",
         "DROP INDEX IF EXISTS r_terms",
         "CREATE INDEX CONCURRENTLY r_terms ON r USING gin ((ARRAY[a, b]))",
         "TRUNCATE r",
