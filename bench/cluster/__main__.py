@@ -9,7 +9,6 @@
                 snapshot
     gateways    clients on all three nodes ÷ PostgreSQL with two standbys
     tpcc        TPC-C through three nodes ÷ PostgreSQL with two standbys, and the latency of each statement
-    scale       the CPU time of a TPC-C transaction on 9 nodes ÷ on 3, and the busiest node's share of it
 
 Prints each figure with its limit and its aim. Fails when a limit is missed.
 """
@@ -33,7 +32,6 @@ PARTS = {
     "queue": (job_queue.queue, 3, job_queue.KINDS),
     "gateways": (throughput.gateways, 3, throughput.KINDS),
     "tpcc": (tpcc.tpcc, 20, ()),
-    "scale": (tpcc.scale, 20, ()),
 }
 
 
@@ -65,13 +63,11 @@ def arguments():
     )
     parser.add_argument("--scale", type=positive, default=10, help="clients, gateways: pgbench's scale")
     parser.add_argument("--clients", type=positive, default=3, help="gateways: clients of each node")
-    parser.add_argument("--warehouses", type=positive, help="tpcc [4], scale [9]")
-    parser.add_argument("--sessions", type=positive, help="terminals: tpcc [12], scale [18]")
-    parser.add_argument("--shrink", type=positive, default=1, help="tpcc, scale: divides TPC-C's items and customers")
-    parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table, as in scale")
-    parser.add_argument(
-        "--random-node", action="store_true", help="tpcc, scale: each transaction goes through a random node"
-    )
+    parser.add_argument("--warehouses", type=positive, default=4, help="tpcc [4]")
+    parser.add_argument("--sessions", type=positive, default=12, help="tpcc: terminals [12]")
+    parser.add_argument("--shrink", type=positive, default=1, help="tpcc: divides TPC-C's items and customers")
+    parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table")
+    parser.add_argument("--random-node", action="store_true", help="tpcc: each transaction goes through a random node")
     parser.add_argument(
         "--baseline", metavar="BINARY", help="tpcc: another build of FlareDB, which runs in turns with this one"
     )

@@ -1,37 +1,17 @@
-"""The benchmarks `tpcc` and `scale`: `flaredb workload tpcc` beside PostgreSQL, and on 3 and 9 nodes."""
+"""The benchmark `tpcc`: `flaredb workload tpcc` beside PostgreSQL."""
 
 import collections
 import contextlib
 import json
 import statistics
-import subprocess
-import time
 
-from tests.harness.servers import FlareDB, cpu_seconds
 from tests.harness.systems import flaredb, systems
-from tests.harness.tpcc import check, load, run_verb, workload_command
-
-SCALE_NODES = (3, 9)
-# PD counts as settled after this long without an operator: longer than it needs to find the gateway of a rarely used
-# region.
-REST_SECONDS = 15
-REST_DEADLINE_SECONDS = 300
-# The time that PD needs before it moves a rarely used region towards its gateway.
-AFFINITY_SECONDS = 25
-
-
-def node_cpu_seconds(system):
-    """The CPU seconds of each FlareDB node, or one total for PostgreSQL."""
-    return (
-        [cpu_seconds({process.pid}) for process in system.processes]
-        if isinstance(system, FlareDB)
-        else [system.cpu_seconds()]
-    )
+from tests.harness.tpcc import check, load, run_verb
 
 
 def measure(system, sessions, seconds, seed, flags):
-    """The report of a run, with the CPU seconds of each node as `cpu`."""
-    before = node_cpu_seconds(system)
+    """The report of a run, with the CPU seconds of all servers as `cpu`."""
+    before = system.cpu_seconds()
     result = json.loads(
         run_verb(
             system,
@@ -47,7 +27,7 @@ def measure(system, sessions, seconds, seed, flags):
             *flags,
         )
     )
-    return {**result, "cpu": [now - then for now, then in zip(node_cpu_seconds(system), before)]}
+    return {**result, "cpu": system.cpu_seconds() - before}
 
 
 def in_turns(started, sessions, options):
@@ -63,7 +43,7 @@ def in_turns(started, sessions, options):
 
 def cpu_ms(runs):
     """The median CPU time of all servers for one transaction."""
-    return statistics.median(1000 * sum(run["cpu"]) / run["completed"] for run in runs)
+    return statistics.median(1000 * run["cpu"] / run["completed"] for run in runs)
 
 
 def tpmc(runs):
@@ -100,7 +80,7 @@ def latencies(started, results):
 
 
 def tpcc(options, report):
-    warehouses, sessions = options.warehouses or 4, options.sessions or 12
+    warehouses, sessions = options.warehouses, options.sessions
     with systems(options, 3) as started, contextlib.ExitStack() as stack:
         if options.baseline:
             started.append(
@@ -125,70 +105,3 @@ def tpcc(options, report):
             report.errors(f"{system.name}: errors", errors(runs))
             check(system, report, f"{system.name}: the consistency conditions hold")
         latencies(started, results)
-
-
-def wait_for_rest(cluster):
-    """Returns the seconds until PD has no more operators, or None after the deadline."""
-    began = busy = time.monotonic()
-    while time.monotonic() - busy < REST_SECONDS:
-        if time.monotonic() - began > REST_DEADLINE_SECONDS:
-            return None
-        time.sleep(0.5)
-        if cluster.ctl("operator", "list"):
-            busy = time.monotonic()
-    return busy - began
-
-
-def settle_under_load(cluster, sessions):
-    """Runs the load until PD has placed replicas and leaders for it.
-
-    The seconds that took; None if PD does not come to rest.
-    """
-    began = time.monotonic()
-    command = workload_command(
-        cluster, "tpcc", "run", "--sessions", sessions, "--duration", f"{REST_DEADLINE_SECONDS + AFFINITY_SECONDS}s"
-    )
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as running:
-        try:
-            time.sleep(AFFINITY_SECONDS)
-            return None if wait_for_rest(cluster) is None else time.monotonic() - began - REST_SECONDS
-        finally:
-            running.terminate()
-
-
-def scale(options, report):
-    """The tables are cut by warehouse: data that fits on one machine is too small for PD to cut it into enough regions
-    by size.
-    """
-    warehouses, sessions = options.warehouses or 9, options.sessions or 18
-    with contextlib.ExitStack() as stack:
-        report.head(f"scale, {warehouses} warehouses, {sessions} terminals")
-        clusters = [stack.enter_context(flaredb(options.folder / f"flaredb{nodes}", nodes)) for nodes in SCALE_NODES]
-        for nodes, cluster in zip(SCALE_NODES, clusters):
-            load(cluster, warehouses, options, is_split=True)
-            rest = settle_under_load(cluster, sessions)
-            report.line(
-                f"{nodes} nodes: PD is at rest under the load after, s",
-                rest,
-                f"not within {REST_DEADLINE_SECONDS} s" * (rest is None),
-            )
-        few, many = results = in_turns(clusters, sessions, options)
-        for nodes, cluster, runs in zip(SCALE_NODES, clusters, results):
-            cpu = [sum(of_node) for of_node in zip(*(run["cpu"] for run in runs))]
-            shares = [nodes * seconds / sum(cpu) for seconds in cpu]
-            report.line(f"{nodes} nodes: CPU of a transaction, ms", cpu_ms(runs), f"{tpmc(runs):,} tpmC")
-            report.at_most(
-                f"{nodes} nodes: the busiest node's share ÷ an even share",
-                max(shares),
-                2,
-                1.3,
-                " ".join(f"{s:.2f}" for s in shares),
-            )
-            report.errors(f"{nodes} nodes: errors", errors(runs))
-            check(cluster, report, f"{nodes} nodes: the consistency conditions hold")
-        report.at_most(
-            f"CPU of a transaction on {SCALE_NODES[1]} nodes ÷ on {SCALE_NODES[0]}",
-            cpu_ms(many) / cpu_ms(few),
-            1.5,
-            1.15,
-        )

@@ -1,0 +1,1 @@
+"""`./dev bench scale`: how capacity grows with the nodes."""
