@@ -103,6 +103,14 @@ pub enum Planted {
     /// Injected client bug: a speculative statement's constraint checks are validated before other stores have granted
     /// its locks.
     ValidateBeforeLocks,
+    /// Injected client bug: a speculative statement without locks does not validate what it has read at leaders.
+    TrustLeaderReads,
+    /// Injected store bug: the validation of a speculative statement does not raise `max_ts` to its snapshot.
+    SpeculateWithoutMaxTs,
+    /// Injected client bug: a speculative statement is valid although a row that it locks is newer than its snapshot.
+    SpeculateOnNewerRows,
+    /// Injected client bug: the reads of a speculative statement do not join a serializable transaction's read set.
+    ForgetSpeculativeReads,
     /// Injected client bug: a transaction reads from followers after it has bulk-loaded keys at its own snapshot.
     FollowerAfterLoad,
     /// Injected store bug: a follower answers after a read barrier although it has not applied the read index.
@@ -112,6 +120,8 @@ pub enum Planted {
     /// Injected store bug: a leader's row cache answers its own gateway without raising `max_ts`, and without regard
     /// to writes in flight.
     CachedWithoutMaxTs,
+    /// Injected store bug: an index lookup returns the newest rows of its entries, instead of those at its timestamp.
+    LookupReadsNewestRows,
     /// Injected store bug: a write does not wait for the read leases of its table.
     WriteUnderReadLease,
     /// Injected store bug: the change feed ignores locks, so its resolved timestamp passes commits that are under way.

@@ -26,12 +26,13 @@ use super::{
         PointReadOptions,
         barrier::ReadBarrier,
         follower_read::ReadSource,
+        index_lookup::IndexLookup,
         scan::{Scan, ScanOptions},
         snapshot::LazyReadTs,
         substitute::SubstituteSnapshot,
     },
     reinsert::ReinsertedKeys,
-    serializable::tracked_reads::TrackedReads,
+    serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
     speculation::{NEWEST_TS, SpeculationLog, single_row::SpeculativeRead},
     undo_marks::UndoMark,
 };
@@ -129,12 +130,16 @@ pub struct Txn {
     pub(crate) statement_start: Option<UndoMark>,
     /// Whether reads also see the writes made since the current statement began.
     pub(crate) sees_all_own_writes: bool,
+    /// See [`Txn::is_speculating`].
+    pub(crate) is_speculating: bool,
     /// Counts the read and row lock requests sent through this handle, for EXPLAIN ANALYZE.
     pub(crate) round_trips: Option<RoundTrips>,
     /// If set, reads use this timestamp instead of the transaction's snapshot. Needed for bulk-loaded keys.
     pub(crate) substitute_snapshot: Option<Arc<SubstituteSnapshot>>,
     /// Lets this node's replicas answer the reads of one statement; see [`Txn::expect_reads`].
     pub(crate) read_barrier: Option<ReadBarrier>,
+    /// Lets reads of index entries bring their rows; see [`Txn::with_index_lookup`].
+    pub(crate) index_lookup: Option<Arc<IndexLookup>>,
 }
 
 pub(crate) struct SharedTxnState {
@@ -308,9 +313,11 @@ impl Txn {
             snapshot: LazyReadTs::at(start_ts),
             statement_start: None,
             sees_all_own_writes: true,
+            is_speculating: false,
             round_trips: None,
             substitute_snapshot: None,
             read_barrier: None,
+            index_lookup: None,
         }
     }
 
@@ -395,12 +402,14 @@ impl Txn {
             // A speculative statement reads the newest versions, without a timestamp. Its validation has to know
             // whether those reads follow a lock.
             Some(log) => {
+                log.has_fresh_snapshot = true;
                 log.wants_new_snapshot_after_lock |= !log.deferred_locks.is_empty();
                 LazyReadTs::at(NEWEST_TS)
             }
             None => LazyReadTs::deferred(),
         };
-        Txn { snapshot, read_barrier: None, ..self.clone() }
+        let is_speculating = snapshot.known_ts() == Some(NEWEST_TS);
+        Txn { snapshot, is_speculating, read_barrier: None, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
@@ -456,8 +465,8 @@ impl Txn {
             let mut state = self.inner.state.lock();
             let own_write = state.lookup_own_write(key, self.visible_write_generation());
             // A serializable transaction validates only the reads that its own writes do not answer.
-            if let (BufferLookup::Unknown, Some(reads)) = (&own_write, &mut state.tracked_reads) {
-                reads.add_key(key, self.read_ts_taken())?;
+            if own_write == BufferLookup::Unknown && state.tracked_reads.is_some() {
+                self.track_range(&mut state, &prefix_range(key))?;
             }
             own_write
         };
@@ -480,7 +489,7 @@ impl Txn {
         match self.own(key) {
             Some(value) => Ok(value),
             None if self.read_ts_taken().is_none() && !self.has_spilled() => {
-                self.round_trip_counting_client().read_latest(key).await
+                self.round_trip_counting_client().read_latest(key, self.usable_index_lookup()).await
             }
             None => self.get(key).await,
         }
@@ -496,6 +505,7 @@ impl Txn {
             barrier,
             own_spilled_writes: self.spilled_writes_filter(),
             speculating_txn: self.is_speculating().then_some(self),
+            index_lookup: self.usable_index_lookup(),
         }
     }
 
@@ -516,11 +526,7 @@ impl Txn {
         requested_keys.sort_unstable();
         requested_keys.dedup();
 
-        if let Some(reads) = &mut self.inner.state.lock().tracked_reads {
-            for key in &requested_keys {
-                reads.add_key(key, self.read_ts_taken())?;
-            }
-        }
+        self.track_reads(&requested_keys)?;
 
         let pairs = if requested_keys.is_empty() {
             Vec::new()
@@ -778,14 +784,17 @@ impl Txn {
             // The locks that a speculative statement has only noted are counted after the requested ones.
             let deferred_count = place.0.saturating_sub(state.locks.request_count());
             if let Some(log) = &mut state.speculative_statement_log {
-                log.deferred_locks.truncate(deferred_count);
+                log.truncate_locks(deferred_count);
             }
 
             let released = state.locks.take_locks_requested_since(place.0);
             let downgrade = state.locks.undo_upgrades_since(place.0);
-            state.track_unlocked_rows_as_reads(
-                released.values().chain(downgrade.keys_by_store_and_mode.values()).flatten(),
-            );
+            // A speculation that is undone has shown none of its rows.
+            if !self.is_speculating {
+                state.track_unlocked_rows_as_reads(
+                    released.values().chain(downgrade.keys_by_store_and_mode.values()).flatten(),
+                );
+            }
             (released, downgrade)
         };
         self.inner.client.release_and_downgrade_locks(self.inner.start_ts, released, downgrade).await;

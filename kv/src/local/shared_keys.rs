@@ -105,6 +105,26 @@ async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
     }
 }
 
+/// The read of "f" is validated by the child's one-phase commit, and that of "y" before it.
+#[tokio::test]
+async fn a_serializable_child_needs_a_check_only_if_its_prewrite_comes_after_the_lease() {
+    for read_key in [b"f", b"y"] {
+        for (delay, checks) in [(Duration::ZERO, 0), (LOCK_LEASE_DURATION * 2, 1)] {
+            let (_local, client, rpc) = start_store(PlantedSlot::default()).await;
+            let child = client.begin_serializable().await.unwrap();
+            let mode = RowLockMode::KeyShare;
+            let lock = RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
+            child.lock_rows(&[PARENT_KEY], &lock).await.unwrap();
+            child.get(read_key).await.unwrap();
+            child.insert(CHILD_ROW_KEYS[0], "child").unwrap();
+
+            *rpc.prewrite_delay.lock() = delay;
+            commit(&child, CommitTsFloor::Pd).await.unwrap();
+            assert_eq!(rpc.count.load(Ordering::Relaxed), checks, "{read_key:?} after {delay:?}");
+        }
+    }
+}
+
 /// The parent's leader changes while the prewrites of `count` children take `delay`. Returns whether the children are
 /// committed, and whether the parent's next owner sees them.
 async fn race_children_with_parent_locker(plant: PlantedSlot, count: usize, delay: Duration) -> (bool, bool) {

@@ -96,6 +96,7 @@ impl RequestContext<'_> {
         let floor = self.min_commit_ts_above_reads(&memory_locks, floor, request.newest_reads).await?;
         let choice = memory_locks.choose_as_reader(floor);
         let commit_ts = choice.commit_ts;
+        let are_rows_locked = self.are_lock_leases_valid(&request);
         if self.inner.planted_bug.has(Planted::MaxTsAboveTso) {
             concurrency.raise(commit_ts);
         }
@@ -126,9 +127,11 @@ impl RequestContext<'_> {
                 return Ok((batch, response));
             }
             match txn::reads_hold(&reader, &spans, (owner, Timestamp(request.snapshot_ts)), commit_ts, &[])? {
-                Validity::Holds => Ok((batch, response)),
-                // The reads are too many for one request, so fall back to two-phase commit.
-                Validity::HoldsUpTo(_) => txn::prewrite(&reader, &request, PrewriteMode::Locks, &blocker),
+                Validity::Holds if are_rows_locked => Ok((batch, response)),
+                // The lock leases have ended, or the reads are too many for one request. Fall back to two-phase commit.
+                Validity::Holds | Validity::HoldsUpTo(_) => {
+                    txn::prewrite(&reader, &request, PrewriteMode::Locks, &blocker)
+                }
                 Validity::Refused(error) => {
                     Ok((Default::default(), PrewriteResponse { errors: vec![error], ..Default::default() }))
                 }

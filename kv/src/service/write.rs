@@ -173,7 +173,10 @@ impl RequestContext<'_> {
         if request.validated_ts != 0 {
             let validated_ts = Timestamp(request.validated_ts);
             let was_read = self.may_have_untimestamped_read(&memory_locks, request.newest_reads);
-            let can_commit = validated_ts > floor && !was_read && memory_locks.take_commit_ts(validated_ts);
+            let can_commit = validated_ts > floor
+                && !was_read
+                && memory_locks.take_commit_ts(validated_ts)
+                && self.are_lock_leases_valid(request);
             return Ok((can_commit.then_some(validated_ts), memory_locks));
         }
 
@@ -182,9 +185,13 @@ impl RequestContext<'_> {
         let commit_ts = if self.inner.planted_bug.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
         debug_assert!(commit_ts.0 > request.start_ts, "a transaction commits after it has started");
 
-        // The leases are checked after the timestamp is chosen, which proves that the rows were still locked then.
-        let is_in_time = !request.needs_lock_lease || self.is_lock_lease_valid(request.lock_lease_end);
-        Ok((is_in_time.then_some(commit_ts), memory_locks))
+        Ok((self.are_lock_leases_valid(request).then_some(commit_ts), memory_locks))
+    }
+
+    /// Returns whether the lock leases that a prewrite relies on, if any, still hold. Call it after the commit timestamp
+    /// is chosen, to prove that the rows were still locked then.
+    pub(super) fn are_lock_leases_valid(&self, request: &PrewriteRequest) -> bool {
+        !request.needs_lock_lease || self.is_lock_lease_valid(request.lock_lease_end)
     }
 
     /// Returns the transaction whose row lock conflicts with `write`, if any. Returns timestamp zero (an unknown

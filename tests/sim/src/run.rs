@@ -165,6 +165,21 @@ pub enum Kind {
     LargeWrite,
     /// The bank workload ([`Kind::Bank`]) beside copies of its nodes, which must all be refused.
     Twins,
+    /// The list-append workload through SQL at SERIALIZABLE, whose statements speculate.
+    #[cfg(feature = "sql")]
+    SqlAppend,
+    /// [`Kind::SqlAppend`] at REPEATABLE READ.
+    #[cfg(feature = "sql")]
+    SqlAppendSnapshot,
+    /// SQL reads through indexes on five nodes, so that some have no replica, while entries and rows change.
+    #[cfg(feature = "sql")]
+    IndexLookup,
+    /// [`Kind::ForeignKey`] on five nodes, so that some speculate without a replica.
+    #[cfg(feature = "sql")]
+    ForeignKeyOfFive,
+    /// [`Kind::SqlAppend`] on five nodes.
+    #[cfg(feature = "sql")]
+    SqlAppendOfFive,
 }
 
 /// All kinds of runs in this build.
@@ -219,6 +234,16 @@ pub const KINDS: &[Kind] = &[
     #[cfg(feature = "sql")]
     Kind::LargeWrite,
     Kind::Twins,
+    #[cfg(feature = "sql")]
+    Kind::SqlAppend,
+    #[cfg(feature = "sql")]
+    Kind::SqlAppendSnapshot,
+    #[cfg(feature = "sql")]
+    Kind::IndexLookup,
+    #[cfg(feature = "sql")]
+    Kind::ForeignKeyOfFive,
+    #[cfg(feature = "sql")]
+    Kind::SqlAppendOfFive,
 ];
 
 impl Kind {
@@ -249,7 +274,11 @@ impl Kind {
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
-            Kind::Warehouse | Kind::LargeWrite => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup => (faults::USUAL.to_vec(), TORMENT),
+            #[cfg(feature = "sql")]
+            Kind::SqlAppend | Kind::SqlAppendSnapshot => (faults::USUAL.to_vec(), TORMENT),
+            #[cfg(feature = "sql")]
+            Kind::ForeignKeyOfFive | Kind::SqlAppendOfFive => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::Starved => (faults::OVERLOAD.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
@@ -265,6 +294,10 @@ impl Kind {
             Kind::Rebalance | Kind::FeedRebalance | Kind::LinksOfFive => MOVING_NODES,
             #[cfg(feature = "sql")]
             Kind::Placement => sql::ZONES.len(),
+            #[cfg(feature = "sql")]
+            Kind::IndexLookup => MOVING_NODES,
+            #[cfg(feature = "sql")]
+            Kind::ForeignKeyOfFive | Kind::SqlAppendOfFive => MOVING_NODES,
             _ => NODES,
         }
     }
@@ -373,9 +406,13 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
             run_scenario(kind, world.clone(), gateways, sql::checked::<Schema>())
         }
         Kind::Migrations => run_sql_sessions::<Migrations>(kind, &world, settings),
+        Kind::SqlAppend => run_sql_sessions::<sql::Lists<true>>(kind, &world, settings),
+        Kind::SqlAppendSnapshot => run_sql_sessions::<sql::Lists<false>>(kind, &world, settings),
         Kind::Warehouse => run_sql_sessions::<Warehouse>(kind, &world, settings),
         Kind::LargeWrite => run_sql_sessions::<sql::LargeWriteWorkload>(kind, &world, settings),
         Kind::ForeignKey => run_sql_sessions::<ForeignKeyWorkload>(kind, &world, settings),
+        Kind::ForeignKeyOfFive => run_sql_sessions_on_five::<ForeignKeyWorkload>(kind, &world, settings),
+        Kind::SqlAppendOfFive => run_sql_sessions_on_five::<sql::Lists<true>>(kind, &world, settings),
         Kind::DeferredUnique => run_sql_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
         Kind::Exclusion => run_sql_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
         Kind::Prepared => run_sql_sessions::<sql::PreparedWorkload>(kind, &world, settings),
@@ -384,6 +421,11 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
             run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<IndexWorkload>>())
+        }
+        Kind::IndexLookup => {
+            let rules = aggressive_pd_rules();
+            let gateways = Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), Gateways::Mixed, rules);
+            run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<sql::IndexLookupWorkload>>())
         }
         Kind::Placement => {
             let gateways = Nodes::cluster_with(
@@ -434,6 +476,14 @@ fn run_link_faults(kind: Kind, world: &World, settings: &Settings, seed: u64) ->
 fn run_sql_sessions<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
     let application = if matches!(kind, Kind::LargeWrite) { Gateways::EarlyFlush } else { Gateways::Mixed };
     let gateways = Nodes::cluster(world.clone(), NODES, settings.clone(), application);
+    run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<A>>())
+}
+
+/// Runs a workload of SQL sessions on five nodes, whose regions PD changes.
+#[cfg(feature = "sql")]
+fn run_sql_sessions_on_five<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
+    let gateways =
+        Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), Gateways::Mixed, aggressive_pd_rules());
     run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<A>>())
 }
 

@@ -136,8 +136,9 @@ impl SerializableReads {
         tracked.add_locked_rows(unwritten_locks.iter().map(|lock| &lock.key));
 
         // The prewrite checks each written key for versions newer than its `seen_ts`. If `seen_ts` is not later than
-        // the transaction's start, that check already covers the read, so the key needs no validation.
-        for mutation in mutations.iter().filter(|mutation| mutation.seen_ts <= txn.start_ts().0) {
+        // the transaction's start or its snapshot, that check already covers the read, so the key needs no validation.
+        let validated_since = snapshot.max(txn.start_ts());
+        for mutation in mutations.iter().filter(|mutation| mutation.seen_ts <= validated_since.0) {
             spans.remove_key(&mutation.key);
         }
         SerializableReads {
@@ -390,7 +391,8 @@ impl CommitDriver {
     /// locks.
     async fn validate_reads(&self, commit_ts: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
         let CommitParams { client, start_ts, reads, .. } = &self.params;
-        if reads.spans.is_empty() {
+        // Reads hold at their own snapshot, where a single statement may commit (`speculation/fixed_snapshot.rs`).
+        if reads.spans.is_empty() || commit_ts == reads.snapshot_ts {
             return Ok(());
         }
 

@@ -171,13 +171,16 @@ impl Txn {
             // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
             // commit.
             let has_locked_newer_row = max_locked_commit_ts > start_snapshot;
+            // Leases spare the commit a check of its row locks after the prewrites.
+            let uses_leases = client.can_use_lock_leases(&unwritten_locks);
+            // Reads need a timestamp for their validation. The leases might not outlast a later request for it.
+            let lacks_validation_ts = uses_leases && !reads.spans.is_empty() && start_snapshot == start_ts;
             let needs_pd = options.floor == CommitTsFloor::Pd
+                || lacks_validation_ts
                 || needs_new_ts
                 || has_locked_newer_row
                 || reads.forbids_earlier_serial_order();
 
-            // Leases spare the commit a check of its row locks after the prewrites.
-            let uses_leases = reads.spans.is_empty() && client.can_use_lock_leases(&unwritten_locks);
             // A lease is at least one round trip old. It must last for one more, or for two if PD is asked first.
             let max_age = if needs_pd { LOCK_LEASE_DURATION / 4 } else { LOCK_LEASE_DURATION * 2 / 5 };
             let lease_start = client

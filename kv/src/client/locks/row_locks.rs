@@ -359,6 +359,7 @@ impl Txn {
         let mut rows = self.lock_key_subset(keys, requested_keys, lock, snapshot).await?;
         // A key that was inserted without a lock may only now turn out to be a duplicate.
         self.check_unlocked_inserts(keys, &rows)?;
+        self.keep_locked_values(keys, &rows, lock);
 
         // Bulk-loaded versions do not show which keys have changed since the transaction's own snapshot.
         if let Some(substitute) = &self.substitute_snapshot {
@@ -652,8 +653,10 @@ impl Txn {
                 // A uniqueness check (`Probe`) may find a row that is newer than the snapshot. Do not add such a row to
                 // the read set: the caller uses it only to choose which key to lock next.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
+                // A speculation has noted its reads during its run.
                 if !row.skipped
                     && !is_hint
+                    && !self.is_speculating()
                     && let Some(reads) = &mut state.tracked_reads
                 {
                     // The key stays unlocked, so a serializable transaction must validate this read at commit.

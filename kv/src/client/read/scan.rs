@@ -171,7 +171,11 @@ impl Scan {
                 }
             };
             if let Some(txn) = &self.serializable_txn {
-                txn.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
+                let range = &fetched.scanned_range;
+                match &self.speculating_txn {
+                    Some(handle) => handle.track_range(&mut txn.state.lock(), range)?,
+                    None => txn.record_range_read(range, self.snapshot.known_ts().unwrap_or_default())?,
+                }
             }
 
             let page = self.build_page(fetched.scanned_range, fetched.response, fetched.pushdown_result);

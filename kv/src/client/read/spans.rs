@@ -152,9 +152,9 @@ impl Txn {
             merge_own_writes(page, span, options, state.buffer.range(&covered, self.visible_write_generation()));
         }
 
-        if let Some(reads) = &mut state.tracked_reads {
+        if state.tracked_reads.is_some() {
             // The merge may have cut the page short, so its range is computed again.
-            reads.add_range(&page.scanned_range(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
+            self.track_range(state, &page.scanned_range(span, options.reverse).unwrap_or(covered))?;
         }
         Ok(())
     }
@@ -300,6 +300,8 @@ impl Client {
                 reverse,
                 own: read_options.own_spilled_writes,
                 passed: lock_wait.bypassed_txns(),
+                lookup: None,
+                leader_read: None,
             });
 
             let reply =

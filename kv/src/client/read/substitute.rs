@@ -84,6 +84,7 @@ impl Txn {
         Txn {
             snapshot: LazyReadTs::at(substitute.substitute_read_ts),
             substitute_snapshot: Some(Arc::clone(substitute)),
+            is_speculating: false,
             ..self.clone()
         }
     }

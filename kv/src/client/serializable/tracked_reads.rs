@@ -158,8 +158,10 @@ impl Txn {
     /// [`Error::ReadConflict`], like a real read.
     pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
-        let Some(reads) = &mut state.tracked_reads else { return Ok(()) };
-        keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
+        if state.tracked_reads.is_none() {
+            return Ok(());
+        }
+        keys.iter().try_for_each(|key| self.track_range(&mut state, &prefix_range(key)))
     }
 
     /// Forbids placing this serializable transaction earlier in the serial order than its commit timestamp. It then

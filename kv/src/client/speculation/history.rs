@@ -16,8 +16,8 @@ const MAX_REMEMBERED_COMMITS: usize = 32;
 
 pub(crate) struct SpeculationHistory {
     statement_penalties: [u8; STATEMENT_HASH_SLOTS],
-    /// The start timestamps of committed transactions whose locks this node's replicas may still have.
-    recent_committed_txns: VecDeque<u64>,
+    /// The start and commit timestamps of transactions whose locks this node's replicas may still have.
+    recent_committed_txns: VecDeque<(Timestamp, Timestamp)>,
     /// The highest commit timestamp of those transactions.
     pub(super) max_commit_ts: Timestamp,
     /// The commit indexes that leaders have sent to this node's replicas after its writes, newest first.
@@ -55,7 +55,7 @@ impl SpeculationHistory {
     pub(crate) fn record_commit(&mut self, start_ts: Timestamp, commit_ts: Timestamp) {
         self.max_commit_ts = self.max_commit_ts.max(commit_ts);
         self.recent_committed_txns.truncate(MAX_REMEMBERED_COMMITS - 1);
-        self.recent_committed_txns.push_front(start_ts.0);
+        self.recent_committed_txns.push_front((start_ts, commit_ts));
     }
 
     pub(crate) fn record_leader_commit_index(&mut self, region: RegionId, index: LogIndex) {
@@ -63,8 +63,10 @@ impl SpeculationHistory {
         self.leader_commit_indexes.push_front((region, index));
     }
 
-    pub(super) fn recent_committed_txns(&self) -> Vec<u64> {
-        self.recent_committed_txns.iter().copied().collect()
+    /// Returns the start timestamps of the recent transactions that a read at `read_ts` sees.
+    pub(super) fn txns_committed_by(&self, read_ts: Timestamp) -> Vec<u64> {
+        let visible_txns = self.recent_committed_txns.iter().filter(|(_, commit_ts)| *commit_ts <= read_ts);
+        visible_txns.map(|(start_ts, _)| start_ts.0).collect()
     }
 
     pub(super) fn leader_commit_index(&self, region: RegionId) -> Option<LogIndex> {
@@ -75,6 +77,14 @@ impl SpeculationHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_read_sees_only_the_commits_up_to_its_timestamp() {
+        let mut history = SpeculationHistory::default();
+        history.record_commit(Timestamp(1), Timestamp(5));
+        history.record_commit(Timestamp(2), Timestamp(6));
+        assert_eq!([4, 5, 6].map(|ts| history.txns_committed_by(Timestamp(ts))), [vec![], vec![1], vec![2, 1]]);
+    }
 
     #[test]
     fn a_failing_statement_seldom_speculates_and_recovers() {

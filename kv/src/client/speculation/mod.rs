@@ -1,4 +1,4 @@
-//! Speculative execution: a READ COMMITTED statement costs one round trip, whatever it reads and locks.
+//! Speculative execution: a short statement costs one round trip, whatever it reads and locks.
 //!
 //! ```text
 //!   run        reads: the newest rows of this node's replicas     locks: only noted     writes: buffered, as always
@@ -14,12 +14,18 @@
 //! A constraint check reads at a fresh snapshot *after* it has locked, so its reads must be validated after those locks
 //! are granted. One store does both in one request. Several stores take a second round.
 //!
-//! A speculating handle has the snapshot [`NEWEST_TS`], which no leader accepts. So a kind of read that is not recorded
-//! here fails, and ends the speculation. `service/speculation` has the leader's half.
+//! A speculating handle reads the newest rows at [`NEWEST_TS`], which no leader accepts. So a kind of read that is not
+//! recorded here fails, and ends the speculation. `service/speculation` has the leader's half.
+//!
+//! That is READ COMMITTED. `fixed_snapshot.rs` has what REPEATABLE READ and SERIALIZABLE add.
+//!
+//! A region without a replica on this node is read at its leader, which costs a round trip (`leader_read.rs`).
 //!
 //! A transaction that changes one row by its key needs no validation of its own; its commit does that (`single_row.rs`).
 
+mod fixed_snapshot;
 mod history;
+mod leader_read;
 pub(super) mod single_row;
 mod validate;
 
@@ -34,10 +40,11 @@ use proto::{
 use raftstore::Target;
 
 pub(super) use self::history::SpeculationHistory;
+use self::leader_read::LeaderReads;
 use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
 use crate::{Error, Reply, codec};
 
-/// The snapshot of a speculating handle: the newest version of each key.
+/// The fresh snapshot of a speculating handle: the newest version of each key.
 pub(super) const NEWEST_TS: Timestamp = Timestamp::MAX;
 /// The most row locks, and the most keys or spans read, of a statement that still counts as short.
 const MAX_SPECULATED_KEYS: usize = 512;
@@ -63,7 +70,15 @@ pub(super) struct DeferredLock {
 struct SpeculativeRegionReads {
     region_route: Route,
     follower_apply_progress: FollowerProgress,
+    /// Whether the replica is the leader's, because this node has none.
+    is_at_leader: bool,
     spans: Vec<wire::KeyRange>,
+}
+
+impl SpeculativeRegionReads {
+    fn to_wire(&self) -> wire::RegionReads {
+        wire::RegionReads { replica: Some(self.follower_apply_progress), spans: self.spans.clone() }
+    }
 }
 
 /// What the running statement has read, and what it has to lock.
@@ -71,15 +86,42 @@ struct SpeculativeRegionReads {
 pub(crate) struct SpeculationLog {
     reads_by_region: BTreeMap<RegionId, SpeculativeRegionReads>,
     read_bytes: usize,
+    leader_reads: LeaderReads,
+    /// At least the commit timestamp of each version read: at leaders, and after the run also in this node's replicas.
+    max_commit_ts: u64,
     /// The locks, in the order of their requests.
     pub(super) deferred_locks: Vec<DeferredLock>,
     statement_text: Bytes,
     /// Whether the statement has asked for a fresh snapshot after a lock.
     pub(super) wants_new_snapshot_after_lock: bool,
-    /// Whether it has read since then.
+    /// Whether it has read the newest rows since then.
     has_read_after_lock: bool,
     /// Set by any failure, because a caller might ignore the error.
     has_failed: bool,
+    /// The transaction's snapshot, at REPEATABLE READ and SERIALIZABLE.
+    snapshot: Option<Timestamp>,
+    /// Whether the statement has asked for a fresh snapshot.
+    pub(super) has_fresh_snapshot: bool,
+    /// The reads that join a serializable transaction's read set if the run is valid, each with its timestamp.
+    serializable_reads: Vec<(KeyRange, Option<Timestamp>)>,
+}
+
+impl SpeculationLog {
+    fn span_count(&self) -> usize {
+        self.reads_by_region.values().map(|reads| reads.spans.len()).sum()
+    }
+
+    /// Returns whether the statement has read so little that it is worth speculating on.
+    fn is_short(&self) -> bool {
+        self.span_count() <= MAX_SPECULATED_KEYS && self.read_bytes <= MAX_READ_BYTES
+    }
+
+    /// Drops all but the first `count` deferred locks.
+    pub(super) fn truncate_locks(&mut self, count: usize) {
+        // Only its grant would tell whether a row has changed since the transaction's snapshot.
+        self.has_failed |= self.snapshot.is_some() && count < self.deferred_locks.len();
+        self.deferred_locks.truncate(count);
+    }
 }
 
 impl MutableTxnState {
@@ -125,13 +167,9 @@ impl Drop for Speculation {
 
 impl super::Client {
     /// Returns whether a statement should speculate on this run. `statement` is a hash by which its failures are
-    /// remembered, and `key` lies in its table.
-    pub fn should_speculate(&self, statement: u64, key: &[u8]) -> bool {
-        let route = self.inner.region_map.read().locate(key);
-        let store = self.inner.rpc.local_store();
-        // A speculation reads this node's replicas, so it cannot succeed in a region that has none here.
-        route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
-            && self.speculation_history().should_speculate(statement)
+    /// remembered.
+    pub fn should_speculate(&self, statement: u64) -> bool {
+        self.speculation_history().should_speculate(statement)
     }
 }
 
@@ -139,6 +177,11 @@ impl Txn {
     /// Makes the handles from [`Txn::at_fresh_snapshot`] speculate, until the result is dropped. Only for READ
     /// COMMITTED. Returns `None` if the transaction has stored writes, which this node's replicas may lack.
     pub fn speculate(&self, statement: u64) -> Option<Speculation> {
+        self.begin_speculation(statement, None)
+    }
+
+    /// Begins a statement's speculation. `snapshot` is the transaction's, if it keeps one.
+    fn begin_speculation(&self, statement: u64, snapshot: Option<Timestamp>) -> Option<Speculation> {
         let savepoint = self.savepoint();
         let mut state = self.state().ok()?;
         if self.is_historical()
@@ -148,8 +191,9 @@ impl Txn {
         {
             return None;
         }
-        state.speculative_statement_log = Some(Box::default());
-        Some(Speculation { txn: self.clone(), statement_hash: statement, savepoint })
+        state.speculative_statement_log = Some(Box::new(SpeculationLog { snapshot, ..SpeculationLog::default() }));
+        let txn = Txn { is_speculating: true, ..self.clone() };
+        Some(Speculation { txn, statement_hash: statement, savepoint })
     }
 
     /// Fails if a statement of the transaction is speculating, and ends that run. For an action that cannot be undone.
@@ -159,7 +203,7 @@ impl Txn {
 
     /// Returns whether this handle reads speculatively, and defers its row locks.
     pub fn is_speculating(&self) -> bool {
-        self.read_ts_taken() == Some(NEWEST_TS)
+        self.is_speculating
     }
 
     /// Runs `change` on the log. If it returns `None`, the speculation fails.
@@ -195,10 +239,10 @@ impl Txn {
 
     /// Reads the committed rows of the sorted `keys`, and defers their locks.
     pub(super) async fn lock_speculatively(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let pairs =
-            self.round_trip_counting_client().read_many(keys.to_vec(), self.point_read_options(NEWEST_TS)).await?;
+        let pairs = self.read_rows_to_lock(keys).await?;
         let existing_keys = Vec::from_iter(pairs.iter().map(|pair| pair.key.clone()));
         self.defer_locks(if lock.absent { keys } else { &existing_keys }, lock, None)?;
+        self.probe_unlocked_keys(keys, &existing_keys, lock)?;
 
         let value = |key| existing_keys.binary_search(key).ok().map(|index| pairs[index].value.clone());
         Ok(keys.iter().map(|key| LockedRow { value: value(key), ..LockedRow::default() }).collect())
@@ -217,23 +261,33 @@ impl Txn {
         deadline: Deadline,
     ) -> Result<Reply, Error> {
         let client = self.client();
+        let read_ts = match &body {
+            Body::Get(request) => Timestamp(request.read_ts),
+            Body::ScanSpans(request) => Timestamp(request.read_ts),
+            _ => NEWEST_TS,
+        };
+        if client.lacks_replica_of(route) {
+            return Box::pin(self.read_speculatively_at_leader(route, body, read_ts, deadline)).await;
+        }
         let progress = self.local_follower_progress(route);
+
         // The replica may lag behind this node's own commits. To see them, the read waits for the commit index that the
         // leader has last sent, and treats their remaining locks as committed.
         let (pushed_index, commits) = {
             let history = client.speculation_history();
-            (history.leader_commit_index(route.region.id).unwrap_or_default(), history.recent_committed_txns())
+            (history.leader_commit_index(route.region.id).unwrap_or_default(), history.txns_committed_by(read_ts))
         };
 
         // The region is recorded before its first read, so that the validation covers all writes from that index on.
         let index = self.update_speculation_log(|log| {
             let progress = progress?;
-            log.has_read_after_lock |= log.wants_new_snapshot_after_lock;
+            log.has_read_after_lock |= log.wants_new_snapshot_after_lock && read_ts == NEWEST_TS;
             let replica =
                 FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
             let new_reads = || SpeculativeRegionReads {
                 region_route: route.clone(),
                 follower_apply_progress: replica,
+                is_at_leader: false,
                 spans: Vec::new(),
             };
             let reads = log.reads_by_region.entry(route.region.id).or_insert_with(new_reads);
@@ -243,23 +297,27 @@ impl Txn {
         })?;
 
         let reply = client.read_follower_at_index(route, index, body.clone(), commits, deadline).await;
-        // Record which keys the result depends on. A statement that reads too much is not worth speculating on.
+        // Record which keys the result depends on.
         self.update_speculation_log(|log| {
             let (spans, bytes) = spans_read(body, reply.as_ref()?.response.body.as_ref()?)?;
             log.reads_by_region.get_mut(&route.region.id)?.spans.extend(spans);
             log.read_bytes += bytes;
-            let span_count: usize = log.reads_by_region.values().map(|reads| reads.spans.len()).sum();
-            reply.filter(|_| span_count <= MAX_SPECULATED_KEYS && log.read_bytes <= MAX_READ_BYTES)
+            reply.filter(|_| log.is_short())
         })
     }
 }
 
+/// Returns the span that holds only `key`.
+pub(crate) fn span_of_key(key: &Bytes) -> wire::KeyRange {
+    (&KeyRange::new(key.clone(), codec::behind_versions(key))).into()
+}
+
 /// Returns the spans on which the response to a read depends, and the bytes of its rows.
-fn spans_read(request: Body, response: &kv_response::Body) -> Option<(Vec<wire::KeyRange>, usize)> {
+pub(crate) fn spans_read(request: Body, response: &kv_response::Body) -> Option<(Vec<wire::KeyRange>, usize)> {
     match (request, response) {
         (Body::Get(request), kv_response::Body::Get(response)) => {
-            let span = |key: &Bytes| (&KeyRange::new(key.clone(), codec::behind_versions(key))).into();
-            Some((request.keys.iter().map(span).collect(), response.pairs.iter().map(|pair| pair.value.len()).sum()))
+            let bytes = response.pairs.iter().map(|pair| pair.value.len()).sum();
+            Some((request.keys.iter().map(span_of_key).collect(), bytes))
         }
         (Body::ScanSpans(mut request), kv_response::Body::ScanSpans(response)) => {
             // The result depends only on the keys that were scanned.

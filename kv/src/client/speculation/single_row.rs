@@ -80,6 +80,13 @@ impl SpeculativeRead {
 }
 
 impl Client {
+    /// Returns the newest value of `key` in this node's replica. It may be stale, and `None` does not prove that the key
+    /// is absent.
+    pub async fn get_hint(&self, key: &Bytes) -> Option<Bytes> {
+        let route = self.inner.region_map.read().locate(key)?;
+        self.read_newest_from_local_replica(&route, key).await.map(|(value, _)| value)
+    }
+
     /// Returns the newest value of `key` in this node's replica, and its commit timestamp.
     async fn read_newest_from_local_replica(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
         let mut response = self.read_local_replica(route, key).await?;
@@ -134,8 +141,7 @@ impl Txn {
         if let Some(own_write) = self.own(key) {
             return own_write;
         }
-        let route = self.client().inner.region_map.read().locate(key)?;
-        self.client().read_newest_from_local_replica(&route, key).await.map(|(value, _)| value)
+        self.client().get_hint(key).await
     }
 
     /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors

@@ -5,11 +5,8 @@ use std::{collections::BTreeMap, sync::atomic::Ordering};
 use bytes::Bytes;
 use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use proto::{
-    RegionId, StoreId, Term,
-    wire::{
-        FollowerProgress, LockRowsResponse, RegionLocks, RegionReads, RowLockMode, SpeculationRequest,
-        kv_request::Body, kv_response,
-    },
+    RegionId, StoreId, Term, Timestamp,
+    wire::{LockRowsResponse, RegionLocks, RowLockMode, SpeculationRequest, kv_request::Body, kv_response},
 };
 
 use super::{DeferredLock, Speculation, SpeculationLog};
@@ -59,27 +56,52 @@ impl Speculation {
         Box::pin(async move {
             let inner = &self.txn.inner;
             let client = self.txn.client();
-            let Some(log) = inner.state.lock().speculative_statement_log.take().filter(|log| !log.has_failed) else {
+            let Some(mut log) = inner.state.lock().speculative_statement_log.take().filter(|log| !log.has_failed)
+            else {
                 return false;
             };
+            if self.note_replicas_after_run(&mut log).is_none() {
+                return false;
+            }
 
-            let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
+            let commits = is_whole_txn && self.txn.write_count() > 0;
+            let known_floor = self.snapshot_as_commit_floor(&log).filter(|_| commits);
+            let floor = OptionFuture::from((commits && known_floor.is_none()).then(|| client.timestamp()));
             let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
+            if self.track_validated_reads(&log).is_err() {
+                return false;
+            }
 
             // The commit uses this timestamp as its lower bound. It follows all reads, so PD need not be asked again.
-            if let Some(Ok(floor)) = floor {
+            if let Some(floor) = known_floor.or(floor.and_then(Result::ok)) {
                 inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));
                 inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
             }
-            let is_valid = true;
-            client.speculation_history().record_outcome(self.statement_hash, is_valid);
+            client.speculation_history().record_outcome(self.statement_hash, !log.is_slower_than_locking());
             true
         })
+    }
+
+    /// Records the terms that this node's replicas have after the run, and the newest commit that they may have shown.
+    /// Returns `None` if one is no longer readable.
+    fn note_replicas_after_run(&self, log: &mut SpeculationLog) -> Option<()> {
+        for reads in log.reads_by_region.values_mut().filter(|reads| !reads.is_at_leader) {
+            let progress = self.txn.local_follower_progress(&reads.region_route)?;
+            let replica = &mut reads.follower_apply_progress;
+            replica.term = progress.term;
+            replica.reads += progress.reads;
+            log.max_commit_ts = log.max_commit_ts.max(progress.max_commit_ts);
+        }
+        Some(())
     }
 
     /// Takes the row locks that the statement has deferred, and checks that its reads are still current. Returns `None`
     /// if either fails.
     async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {
+        if log.is_validated_by_last_read() {
+            return Some(());
+        }
+
         let client = self.txn.client();
         let mut groups = Vec::new();
         for ((mode, absent), keys) in strongest_locks(&log.deferred_locks)? {
@@ -157,6 +179,9 @@ impl Speculation {
         }
 
         for (group, grant) in groups.iter().zip(response.locks) {
+            if !grant.rows.iter().all(|row| self.accepts_locked_version(log, Timestamp(row.commit_ts))) {
+                return None;
+            }
             self.record_granted_locks(group, grant, sent_at)?;
         }
         Some(())
@@ -169,21 +194,18 @@ impl Speculation {
         groups: &[&RegionLockGroup],
         store: StoreId,
     ) -> Option<SpeculationRequest> {
-        let max_commit_ts = self.txn.client().speculation_history().max_commit_ts.0;
-        let mut request =
-            SpeculationRequest { max_commit_ts, reads_follow_locks: log.has_read_after_lock, ..Default::default() };
+        let max_commit_ts = self.txn.client().speculation_history().max_commit_ts.0.max(log.max_commit_ts);
+        let mut request = SpeculationRequest {
+            max_commit_ts,
+            reads_follow_locks: log.has_read_after_lock,
+            snapshot_ts: log.snapshot.unwrap_or_default().0,
+            ..Default::default()
+        };
 
         // With each region's reads goes the state of the replica that served them, so that the leader can look for
         // later writes.
         for reads in log.reads_by_region.values().filter(|reads| reads.region_route.store == store) {
-            let progress = self.txn.local_follower_progress(&reads.region_route)?;
-            let replica = FollowerProgress {
-                term: progress.term,
-                reads: reads.follower_apply_progress.reads + progress.reads,
-                ..reads.follower_apply_progress
-            };
-            request.max_commit_ts = request.max_commit_ts.max(progress.max_commit_ts);
-            request.reads.push(RegionReads { replica: Some(replica), spans: reads.spans.clone() });
+            request.reads.push(reads.to_wire());
         }
 
         for RegionLockGroup { route, lock_options: lock, keys } in groups {

@@ -8,6 +8,7 @@
 //! writes in flight, and then at those that it has applied since that index. A write enters the second list before it
 //! leaves the first. The first step only spares the caller the release of locks.
 
+mod leader_read;
 mod recent_writes;
 
 use std::{sync::Arc, time::Duration};
@@ -99,7 +100,11 @@ impl<'a> RequestContext<'a> {
     /// Takes the row locks of a statement that has run on a follower's data, and checks that its reads are current.
     /// Returns `None` if the request is refused before it has taken a lock.
     async fn lock_and_validate(&self, caller: StoreId, request: SpeculationRequest) -> Option<SpeculationResponse> {
-        let SpeculationRequest { locks, reads, reads_follow_locks, max_commit_ts } = request;
+        let SpeculationRequest { locks, reads, reads_follow_locks, max_commit_ts, snapshot_ts } = request;
+        // A write that is not found below must commit above the statement's snapshot.
+        if snapshot_ts > 0 && !self.inner.planted_bug.has(Planted::SpeculateWithoutMaxTs) {
+            self.prepare_read(Timestamp(snapshot_ts), |_, _| None).await.ok()?.ok()?;
+        }
         // A write that the statement has missed must not commit before one that it has seen. A commit timestamp may be
         // one above what PD has issued, and `max_ts` may not.
         if max_commit_ts > 1 {

@@ -4,15 +4,20 @@
 //! version of that row at its leader. If it matches too, it is the answer at that instant, because no other row can
 //! have the same unique key. Otherwise the statement runs at a snapshot. So a stale hint costs time, but changes no
 //! result.
+//!
+//! On a node without those replicas, the hint of a read is the newest index entry, and the same request brings the
+//! newest version of its row. If there is no entry, no row had the key at that instant. So the answer always rests on
+//! the newest version of one key, which has every commit acknowledged before the statement, and cannot show half of one.
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
-use kv::{OnLocked, RowLockMode, RowStatus, Txn};
+use kv::{Client, OnLocked, RowLockMode, RowStatus, Txn};
+use scalar::Env;
 
-use table::read::bounds::Spans;
+use table::{codec::IndexCodec, read::bounds::Spans};
 
 use super::{
-    Access, by_index,
+    Access, ReadPlan, by_index,
     execution_state::ExecutionState,
     long_values::{DecodedRow, RowSelector},
     run::{passes_filter, point_lookup_keys},
@@ -67,11 +72,39 @@ impl<'a> HintedLookup<'a> {
         self.decode_row_if_matches_filter(key, &value)
     }
 
-    /// Returns the newest version of the hinted row, if it matches.
-    pub(super) async fn read_row_guessed_from_replica(&self) -> SqlResult<Option<Vec<Datum>>> {
-        let Some(DecodedRow { key, .. }) = self.guess_row_from_local_replicas().await else { return Ok(None) };
-        let Some(value) = self.txn.get_alone(&key).await? else { return Ok(None) };
-        Ok(self.decode_row_if_matches_filter(key, &value).map(|row| row.datums))
+    /// Returns the statement's result, which is one row or none. Returns `None` if that needs a snapshot.
+    pub(super) async fn read_newest_rows(&self) -> SqlResult<Option<Vec<Vec<Datum>>>> {
+        let Some((index, entry_key)) = self.entry_without_local_replicas() else {
+            let Some(DecodedRow { key, .. }) = self.guess_row_from_local_replicas().await else { return Ok(None) };
+            return self.read_row_if_matches_filter(self.txn, key).await;
+        };
+
+        let txn = self.txn.with_index_lookup(&entry_key, || index.layout());
+        let entry = match txn.get_hint(&entry_key).await {
+            None => txn.get_alone(&entry_key).await?,
+            hint => hint,
+        };
+        let Some(entry) = entry else { return Ok(Some(Vec::new())) };
+        self.read_row_if_matches_filter(&txn, index.row_key(&entry_key, &entry)?).await
+    }
+
+    /// Returns the index and the key of the wanted entry, if this node lacks a replica of it or of the first rows.
+    fn entry_without_local_replicas(&self) -> Option<(&IndexCodec, Bytes)> {
+        let RowSelector { selection, target, .. } = &self.selector;
+        let index = &target.indexes[selection.index?];
+        let spans = by_index::spans(&selection.access, index.form(), &self.execution_state.env(&[]));
+        let Ok(Spans::Points(mut entry_keys)) = spans else { return None };
+
+        let entry_key = entry_keys.pop()?;
+        let client = self.txn.client();
+        let lacks_replica = client.lacks_replica(&entry_key) || client.lacks_replica(&target.table.rows().start);
+        lacks_replica.then_some((index, entry_key))
+    }
+
+    /// Returns the newest version of the row under `key` as the only row, or `None` if it is absent or does not match.
+    async fn read_row_if_matches_filter(&self, txn: &Txn, key: Bytes) -> SqlResult<Option<Vec<Vec<Datum>>>> {
+        let Some(value) = txn.get_alone(&key).await? else { return Ok(None) };
+        Ok(self.decode_row_if_matches_filter(key, &value).map(|row| vec![row.datums]))
     }
 
     /// Locks the hinted row in the mode that `mode_of` gives for it, and returns its newest version. Returns
@@ -109,4 +142,17 @@ impl<'a> HintedLookup<'a> {
         let row = self.selector.decode(key, value).ok()?;
         passes_filter(self.selector.selection, &self.execution_state.env(&row.datums)).ok()?.then_some(row)
     }
+}
+
+/// Returns the key of the row that a SELECT of one value of a unique index finds in this node's replica of that index.
+/// Returns `None` for any other plan. The plan's filter tells whether a version of that row matches.
+pub async fn guess_row_key(plan: &ReadPlan, env: &Env<'_>, client: &Client) -> Option<Bytes> {
+    let index = &plan.target.indexes[plan.selection.index?];
+    if plan.is_index_only || plan.limit.is_some() {
+        return None;
+    }
+
+    let Ok(Spans::Points(entry_keys)) = by_index::spans(&plan.selection.access, index.form(), env) else { return None };
+    let [entry_key] = &entry_keys[..] else { return None };
+    index.row_key(entry_key, &client.get_hint(entry_key).await?).ok()
 }

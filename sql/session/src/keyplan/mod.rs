@@ -19,7 +19,7 @@ mod canonical;
 pub mod compile;
 pub(crate) mod execution_state;
 pub mod explain;
-mod hint;
+pub(crate) mod hint;
 mod identity;
 mod index_only;
 mod long_values;
@@ -127,11 +127,13 @@ impl KeyPlan {
 
     /// Returns the plan's hash if it should speculate on this run, because one request cannot do all its work. To
     /// speculate is to run on this node's own replicas, and to verify those reads afterwards.
-    /// `single` means that the statement is its whole transaction.
+    /// `single` means that the statement is its whole transaction, and `keeps_snapshot` that this is at REPEATABLE READ
+    /// or SERIALIZABLE.
     pub fn admit_speculation(
         &self,
         single: bool,
         checks_keys: bool,
+        keeps_snapshot: bool,
         catalog: &catalog::CatalogSnapshot,
         client: &kv::Client,
     ) -> Option<u64> {
@@ -152,11 +154,26 @@ impl KeyPlan {
             }
         };
 
+        // At the transaction's snapshot, a row is read before it is locked.
+        let needs_rounds = needs_rounds || (keeps_snapshot && self.reads_for_write());
+        // So is a row that an index or a filter selects, unless this node's replicas give a hint for it.
+        let needs_rounds = needs_rounds
+            || (self.searches_rows_to_lock() && client.lacks_replicas_in(&catalog::store::rows_of(table.storage_id)));
         let takes_locks = self.writes() || self.reads_for_write();
         if !needs_rounds || !speculation::saves_round_trips(client, takes_locks, [table].into_iter()) {
             return None;
         }
         speculation::admit(client, table, (shape, takes_locks, self.scanned()))
+    }
+
+    /// Returns whether the plan locks rows that their primary keys alone do not select.
+    fn searches_rows_to_lock(&self) -> bool {
+        let selection = match self {
+            KeyPlan::Read(plan) if plan.lock.is_some() => &plan.selection,
+            KeyPlan::Modify(plan) => &plan.selection,
+            _ => return false,
+        };
+        selection.index.is_some() || selection.filter.is_some()
     }
 
     /// Returns whether the plan is an INSERT, UPDATE or DELETE.

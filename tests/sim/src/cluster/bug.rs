@@ -161,6 +161,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedWithoutMaxTs),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::LookupReadsNewestRows),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::WriteUnderReadLease),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::KeepStaleReserve),
@@ -174,6 +176,14 @@ pub const BUGS: &[Bug] = &[
     Bug::Kv(kv::planted::Planted::IgnoreRecentWrites),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ValidateBeforeLocks),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::TrustLeaderReads),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::SpeculateWithoutMaxTs),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::SpeculateOnNewerRows),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::ForgetSpeculativeReads),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LostIsRefused),
     #[cfg(feature = "planted-bugs")]

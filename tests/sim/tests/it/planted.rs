@@ -11,7 +11,8 @@
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
 //! - the bugs of run locks in `runs.rs`, and in `kv`'s test `local::runs`
 //! - `ForgetDurableLocks` in `prepared.rs`
-//! - `ValidateBeforeLocks` in `speculation.rs`
+//! - `ValidateBeforeLocks` and `SpeculateWithoutMaxTs` in `speculation.rs`
+//! - `TrustLeaderReads` in `leader_reads.rs`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
 use kv::planted::Planted as Kv;
@@ -197,6 +198,12 @@ fn a_read_barrier_that_omits_writes_in_flight_is_found() {
 #[test]
 fn a_cached_read_that_later_commits_can_undercut_is_found() {
     must_be_found(Kind::Bank, 10, Bug::Kv(Kv::CachedWithoutMaxTs));
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn an_index_lookup_that_leaves_its_snapshot_is_found() {
+    must_be_found(Kind::IndexLookup, 5, Bug::Kv(Kv::LookupReadsNewestRows));
 }
 
 #[test]
@@ -396,6 +403,16 @@ mod gateways {
     #[test]
     fn accepting_a_speculation_on_a_stale_replica_is_found() {
         must_be_found(Kind::ForeignKey, 40, Bug::Kv(Kv::IgnoreRecentWrites));
+    }
+
+    #[test]
+    fn accepting_a_speculation_on_rows_newer_than_its_snapshot_is_found() {
+        must_be_found(Kind::SqlAppendSnapshot, 20, Bug::Kv(Kv::SpeculateOnNewerRows));
+    }
+
+    #[test]
+    fn forgetting_the_reads_of_a_speculation_is_found() {
+        must_be_found(Kind::SqlAppend, 20, Bug::Kv(Kv::ForgetSpeculativeReads));
     }
 
     #[test]

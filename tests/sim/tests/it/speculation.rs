@@ -11,10 +11,11 @@ use std::time::Duration;
 
 #[cfg(feature = "planted-bugs")]
 use kv::planted::Planted;
+use kv::{CommitOptions, CommitTsFloor};
 use sim::{
     cluster::Bug,
     runtime::{NodeIndex, Owner},
-    sql::SqlClient,
+    sql::{FIRST_STORAGE_ID, SqlClient, row_key},
 };
 
 use self::Validation::{Accepted, NotRequested, Refused};
@@ -69,9 +70,10 @@ async fn set_up(fixture: &Fixture, child_leader: NodeIndex) -> (SqlClient, SqlCl
     fixture.place_system_leaders(PD, PD).await;
     fixture.sleep(CATCH_UP).await;
 
-    // Each node finds the leaders, at an isolation level that does not speculate.
-    let lock_all = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM parent FOR UPDATE;
-        SELECT id FROM child FOR UPDATE; SELECT id FROM late FOR UPDATE; SELECT setval('child_id_seq', 1); COMMIT";
+    // Each node finds the leaders, with statements that `setval` keeps from speculating.
+    let lock_all = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT setval('child_id_seq', 1) FROM parent FOR UPDATE;
+        SELECT setval('child_id_seq', 1) FROM child FOR UPDATE; SELECT setval('child_id_seq', 1) FROM late FOR UPDATE;
+        COMMIT";
     for node in 0..NODES {
         run(&mut fixture.client(node), lock_all).await;
     }
@@ -393,5 +395,122 @@ fn a_users_function_speculates_until_it_runs_a_query() {
         run(&mut other, ADD_TEN).await;
         let reads = "UPDATE parent SET v = total() WHERE id > 3 RETURNING v";
         assert_eq!(speculate(&mut client, reads).await, (Ok(vec![11]), NotRequested));
+    });
+}
+
+/// The statements that begin a block which keeps its snapshot.
+const SNAPSHOT_BLOCKS: [&str; 2] = ["BEGIN ISOLATION LEVEL REPEATABLE READ", "BEGIN ISOLATION LEVEL SERIALIZABLE"];
+/// Takes a block's snapshot, by a read of a row that no test writes.
+const TAKE_SNAPSHOT: &str = "SELECT v FROM parent WHERE id = 3";
+
+#[test]
+fn a_snapshot_has_the_commits_that_its_replica_lacks() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        for (begin, sum) in SNAPSHOT_BLOCKS.into_iter().zip([11, 23]) {
+            run(&mut other, ADD_TEN).await;
+            for outcome in [(Ok(vec![sum]), Refused), (Ok(vec![sum + 1]), Accepted)] {
+                run(&mut client, begin).await;
+                assert_eq!(speculate(&mut client, INCREMENT_BY_SCAN).await, outcome, "{begin}");
+                run(&mut client, "COMMIT").await;
+                fixture.sleep(CATCH_UP).await;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_commit_between_the_run_and_its_validation_is_a_conflict() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, _) = set_up(&fixture, LEADER).await;
+        fixture.cluster.network().degrade((GATEWAY, LEADER), fixed_delay(2 * LAG));
+        for begin in SNAPSHOT_BLOCKS {
+            run(&mut client, begin).await;
+            run_after(LAG / 2, fixture.client(LEADER), ADD_TEN);
+            assert_eq!(speculate(&mut client, INCREMENT_BY_SCAN).await, (Err("40001"), Refused), "{begin}");
+            run(&mut client, "ROLLBACK").await;
+            fixture.sleep(CATCH_UP).await;
+        }
+    });
+}
+
+/// The replica has each change here, so the leader accepts the reads. Only the versions of the locked keys tell.
+#[test]
+fn a_change_after_the_snapshot_has_its_ordinary_effect() {
+    let copy = "UPDATE parent SET v = 5 + (SELECT v FROM parent WHERE id = 1) WHERE id = 2 RETURNING v";
+    let upsert = "INSERT INTO parent VALUES (7, 6, 0) ON CONFLICT (code) DO NOTHING";
+    for begin in SNAPSHOT_BLOCKS {
+        simulate(Bug::None, move |fixture| async move {
+            let (mut client, mut other) = set_up(&fixture, LEADER).await;
+            for (change, statement, result) in [
+                (ADD_TEN, copy, Ok(vec![5])),
+                (ADD_TEN, "UPDATE parent SET v = v + 1 WHERE id = 1", Err("40001")),
+                ("DELETE FROM parent WHERE id = 4", "SELECT v FROM parent WHERE id = 4 FOR UPDATE", Err("40001")),
+                ("INSERT INTO parent VALUES (5, 5, 0)", "UPDATE parent SET code = 5 WHERE id = 2", Err("23505")),
+                ("INSERT INTO parent VALUES (6, 6, 0)", upsert, Err("40001")),
+                ("INSERT INTO parent VALUES (8, 8, 0)", "UPDATE child SET parent = 8 WHERE id = 1", Err("23503")),
+            ] {
+                run(&mut client, &format!("{begin}; {TAKE_SNAPSHOT}")).await;
+                run(&mut other, change).await;
+                fixture.sleep(CATCH_UP).await;
+                assert_eq!(speculate(&mut client, statement).await, (result, Accepted), "{begin}; {statement}");
+                run(&mut client, "ROLLBACK").await;
+                fixture.sleep(CATCH_UP).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn serializable_refuses_the_write_skew_of_speculative_statements() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        let copy =
+            |from, to| format!("UPDATE parent SET v = 1 + (SELECT v FROM parent WHERE id = {from}) WHERE id = {to}");
+        run(&mut client, "BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+        assert_eq!(speculate(&mut client, &copy(1, 2)).await, (Ok(vec![]), Accepted));
+        run(&mut other, &format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {}; COMMIT", copy(2, 1))).await;
+        assert_eq!(sqlstate(&mut client, "COMMIT").await, "40001");
+    });
+}
+
+/// A writer that began before the snapshot inserts into a range after its validation. It asks PD for no timestamp, so
+/// only the leader's `max_ts` can move its commit. Returns the rows that the snapshot then has in that range.
+async fn insert_below_validated_snapshot(fixture: Fixture) -> Vec<i64> {
+    let (mut client, mut other) = set_up(&fixture, LEADER).await;
+    // A new leader's first commit takes a timestamp from PD.
+    run(&mut other, ADD_TEN).await;
+    fixture.sleep(CATCH_UP).await;
+    let writer = other.kv().begin().await.unwrap();
+    let row = writer.get(&row_key(FIRST_STORAGE_ID, 4)).await.unwrap().unwrap();
+
+    run(&mut client, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    assert_eq!(speculate(&mut client, INCREMENT_BY_SCAN).await, (Ok(vec![11]), Accepted));
+    writer.put(row_key(FIRST_STORAGE_ID, 0), row).unwrap();
+    writer.commit(CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() }).await.unwrap();
+    run(&mut client, "SELECT v FROM parent WHERE id < 2 ORDER BY id").await
+}
+
+#[test]
+fn no_commit_lands_below_a_validated_snapshot() {
+    assert_eq!(simulate(Bug::None, insert_below_validated_snapshot), [11]);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn validating_without_max_ts_shows_a_phantom() {
+    assert_eq!(simulate(Bug::Kv(Planted::SpeculateWithoutMaxTs), insert_below_validated_snapshot), [0, 11]);
+}
+
+#[test]
+fn a_single_read_by_a_unique_index_does_not_trust_its_stale_entry() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut client, "SET default_transaction_isolation = 'serializable'").await;
+        let read = "SELECT v FROM parent WHERE code = 1";
+        run(&mut other, ADD_TEN).await;
+        assert_eq!(run(&mut client, read).await, [10]);
+        run(&mut other, "UPDATE parent SET code = 9 WHERE id = 1; UPDATE parent SET code = 1 WHERE id = 2").await;
+        assert_eq!(run(&mut client, read).await, [0]);
     });
 }

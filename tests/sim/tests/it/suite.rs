@@ -465,6 +465,31 @@ fn prepared_transactions_end_as_decided() {
 
 #[cfg(feature = "sql")]
 #[test]
+fn speculative_statements_keep_their_isolation_level() {
+    let required = [
+        "crashes",
+        "splits",
+        "single statements on lists",
+        "blocks on lists",
+        "transactions on lists in conflict",
+        "speculations accepted",
+        "speculations refused",
+    ];
+    suite_of(Kind::SqlAppend, seeds(), &required);
+    suite_of(Kind::SqlAppendSnapshot, seeds(), &required);
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn speculation_without_replicas_keeps_foreign_keys_and_the_serial_order() {
+    let required = ["crashes", "speculative gets at leaders", "speculations accepted", "speculations refused"];
+    for kind in [Kind::ForeignKeyOfFive, Kind::SqlAppendOfFive] {
+        suite_of(kind, (seeds() * 2 / 5).max(1), &required);
+    }
+}
+
+#[cfg(feature = "sql")]
+#[test]
 fn children_have_parents() {
     suite(
         Kind::ForeignKey,
@@ -580,6 +605,13 @@ fn money_stays_while_regions_split_and_move() {
         "leaders moved by PD",
     ];
     suite_of(Kind::Rebalance, (seeds() * 2 / 5).max(1), &required);
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn reads_through_indexes_are_current_and_whole_without_replicas() {
+    let required = ["crashes", "partitions", "trades", "index lookups in one round trip", "audits without a replica"];
+    suite_of(Kind::IndexLookup, (seeds() * 2 / 5).max(1), &required);
 }
 
 #[cfg(feature = "sql")]

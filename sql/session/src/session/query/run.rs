@@ -23,7 +23,7 @@ use table::{
 
 use super::{counted_run::StatementStatsRecorder, query_portal::BoundPlan};
 use crate::{
-    keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
+    keyplan::{KeyPlan, execution_state::ExecutionState, hint, run as keyrun},
     plan::{ConstraintChecks, PlanKind, StatementPlan},
     session::{
         Session, Step, TransactionAccess,
@@ -551,6 +551,9 @@ impl Session {
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
     /// snapshot. Returns `None` for any other plan, and for a row with a long value, whose chunks need one.
+    ///
+    /// At REPEATABLE READ and SERIALIZABLE, whose transactions begin with a snapshot, it also tries the [`hint`] of a
+    /// read by a unique index.
     async fn run_point_get(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
@@ -561,12 +564,20 @@ impl Session {
         let now_us = self.ensure_open_transaction()?.now_us;
         let shape = self.settings.result_row_shape(plan);
         let env = scalar::Env { row: &[], params, now_us, settings: &shape.settings };
-        let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
+        let isolation = self.transaction.isolation(&self.settings)?;
+        let is_hinted = isolation.keeps_snapshot() && key_plan.reads_one_by_index();
+        let keys = if is_hinted {
+            let client = self.gateway.client();
+            Box::pin(hint::guess_row_key(read, &env, client)).await.map(|key| vec![key])
+        } else {
+            keyrun::single_key(read, &env)?
+        };
+        let Some(keys) = keys else { return Ok(None) };
 
         let mut rows = keyrun::Rows::default();
         for key in &keys {
             let client = self.gateway.client();
-            if self.transaction.isolation(&self.settings)? == Isolation::Serializable {
+            if isolation == Isolation::Serializable {
                 client.track_latest_read(key);
             }
             let value = run_interruptible(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
@@ -574,8 +585,15 @@ impl Session {
                 if read.needs_detoast(&value)? {
                     return Ok(None);
                 }
-                keyrun::project(read, [(key, &value)], &env, &mut rows)?;
+                match keyrun::project(read, [(key, &value)], &env, &mut rows) {
+                    // The hint may have led to another row. The run at a snapshot meets a real error again.
+                    Err(_) if is_hinted => return Ok(None),
+                    result => result?,
+                }
             }
+        }
+        if is_hinted && rows.count == 0 {
+            return Ok(None);
         }
 
         // The row may reach the client only if its table's definition was still current after the read.

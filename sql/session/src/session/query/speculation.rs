@@ -23,12 +23,13 @@ impl Session {
         bound: &BoundPlan,
         single: bool,
     ) -> Option<u64> {
-        // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes, and reads
-        // of current data in a block, under READ COMMITTED and without uncommitted DDL.
+        // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes without
+        // uncommitted DDL, and reads of current data in a block. A read that has its snapshot takes one round anyway.
         let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
         let is_current_read =
             open.explicit && !open.past_read.reads_nearest && !portal.is_paged && portal.plan.as_of.is_none();
-        if open.isolation.keeps_snapshot() || open.pending.is_some() || !(portal.plan.writes || is_current_read) {
+        let keeps_snapshot = open.isolation.keeps_snapshot();
+        if open.pending.is_some() || !(portal.plan.writes || (is_current_read && !keeps_snapshot)) {
             return None;
         }
 
@@ -36,7 +37,7 @@ impl Session {
         let client = self.gateway.client();
         let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
         match (&portal.plan.kind, portal.plan.queries()) {
-            (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, &catalog, client),
+            (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, keeps_snapshot, &catalog, client),
             // After `setseed`, a second run would get other values from `random`.
             (_, [query]) if (query.writes || !portal.is_paged) && !self.transaction.routines.is_seeded => {
                 bound.plan.as_ref()?.admit_speculation(query, portal.plan.writes, single, &catalog, client)
@@ -55,9 +56,7 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let is_whole_txn = single && self.ensure_open_transaction()?.txn.is_none();
-            self.transaction().begin_without_snapshot()?;
-            let txn = self.transaction().kv_txn_for_locks().await?;
-            let Some(speculation) = txn.speculate(hash) else {
+            let (txn, Some(speculation)) = self.transaction().speculate(hash, is_whole_txn).await? else {
                 return self.start_plan(portal, bound, single, false).await;
             };
 

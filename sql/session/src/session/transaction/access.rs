@@ -9,7 +9,7 @@ use catalog::{
 use ddl::PendingDdl;
 use futures::future::BoxFuture;
 use gateway::sequence::LockOwner;
-use kv::Txn;
+use kv::{Speculation, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, TOAST_INDEX, index_range},
@@ -60,7 +60,7 @@ impl TransactionAccess<'_> {
             Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
                 Ok(open.txn.insert(txn.with_late_snapshot().await?).clone())
             }
-            Isolation::RepeatableRead | Isolation::Serializable => Ok(txn),
+            Isolation::RepeatableRead | Isolation::Serializable => Ok(txn.joining_speculation()),
         }
     }
 
@@ -111,6 +111,29 @@ impl TransactionAccess<'_> {
             self.attach_kv_txn(&txn)?;
         }
         Ok(())
+    }
+
+    /// Begins the speculation of the statement with this `hash`, and the KV transaction if necessary. Returns no
+    /// speculation if the transaction's state allows none. `is_whole_txn` means that it has no other statement.
+    pub(crate) async fn speculate(&mut self, hash: u64, is_whole_txn: bool) -> SqlResult<(Txn, Option<Speculation>)> {
+        let isolation = self.get_or_begin_transaction()?.isolation;
+        if !isolation.keeps_snapshot() {
+            self.begin_without_snapshot()?;
+            let txn = self.kv_txn_for_locks().await?;
+            let speculation = txn.speculate(hash);
+            return Ok((txn, speculation));
+        }
+
+        // With an older start timestamp, the statement can commit at its snapshot, where its reads need no validation.
+        if is_whole_txn
+            && isolation == Isolation::Serializable
+            && let Some(txn) = self.gateway.client().begin_serializable_with_spare_timestamp()
+        {
+            self.attach_kv_txn(&txn)?;
+        }
+        let txn = self.txn().await?;
+        let speculation = txn.speculate_at_snapshot(hash);
+        Ok((txn, speculation))
     }
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.

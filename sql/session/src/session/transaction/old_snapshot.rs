@@ -67,6 +67,8 @@ impl TransactionAccess<'_> {
                 return Err(unreadable());
             }
 
+            // What is found here outlasts the statement, so it must not come from reads that may be stale.
+            reader.main().forbid_speculation()?;
             if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
                 let database = self.backend.database.id;
                 // A slot does not wait for a running rewrite, and its stream never has the rewritten rows.
