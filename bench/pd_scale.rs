@@ -12,11 +12,13 @@ use std::{
 
 use bytes::Bytes;
 use pd::{
-    ClockReading, Cluster, Operators, Rules, SchedulingView, placement_rules::PlacementRules, planner, violations,
+    ClockReading, Cluster, Operators, PlacementGroups, Rules, SchedulingView, placement_rules::PlacementRules, planner,
+    violations,
 };
 use proto::{
     KeyRange, RegionId, StoreId, Term,
-    placement::RULES_FORMAT,
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix, table_prefix},
+    placement::{REPORTED_TABLES_MAX, RULES_FORMAT},
     wire::{self, PeerRole, RegionStatus, peer_change_step::Kind as Change, region_step::Kind as Step},
 };
 
@@ -25,6 +27,10 @@ const ZONES: u64 = 3;
 /// A phase that needs this many planning rounds fails as not converging.
 const ROUNDS_MAX: u64 = 3_000;
 const DOWN_AFTER_MS: u64 = 10_000;
+/// The number of regions in a table, and of tables in a database.
+const FAN_OUT: u64 = 10;
+/// The number of rounds under load. They cover the time in which PD finds the groups, and begins to move them.
+const BUSY_ROUNDS: usize = 30;
 
 #[allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
@@ -34,13 +40,18 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 
 /// The first key of the region at this position.
 fn key(position: u64) -> Bytes {
-    Bytes::copy_from_slice(&position.to_be_bytes())
+    let table = FIRST_USER_TABLE + position / FAN_OUT;
+    match position % FAN_OUT {
+        0 => table_prefix(SQL_KEYSPACE, table),
+        index => index_prefix(SQL_KEYSPACE, table, index as u32),
+    }
 }
 
 /// The benchmark's simulated cluster: PD's state (its view of the cluster, its running region changes and its rules),
 /// and the true state of the stores.
 struct Model {
     cluster: Cluster,
+    groups: PlacementGroups,
     operators: Operators,
     rules: Rules,
     now: ClockReading,
@@ -61,6 +72,7 @@ impl Model {
     fn new(stores: u64, regions: u64) -> Model {
         let mut model = Model {
             cluster: Cluster::default().with_patience(DOWN_AFTER_MS),
+            groups: PlacementGroups::default(),
             operators: Operators::new(Term(1)),
             rules: Rules::default(),
             now: ClockReading::default(),
@@ -208,8 +220,10 @@ impl Model {
             self.cluster.observe_store(self.now, &status);
         }
 
-        let (plans, took) =
-            timed(|| planner::plan(&SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now)));
+        let (plans, took) = timed(|| {
+            let scheduling_view = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
+            planner::plan(&scheduling_view.with_groups(&mut self.groups))
+        });
         let count = plans.len();
 
         for mut plan in plans {
@@ -251,6 +265,29 @@ impl Model {
             assert!(placement.violations.is_empty(), "{}: {placement:?}", view.id());
         }
 
+        phase.rounds.sort_unstable();
+        phase
+    }
+
+    /// Runs `BUSY_ROUNDS` planning rounds in which every gateway uses as many tables as it can report.
+    fn serve_load(&mut self) -> Phase {
+        let table_count = (self.regions.len() as u64 / FAN_OUT).min(REPORTED_TABLES_MAX as u64);
+        let tables = Vec::from_iter((0..table_count).map(|index| wire::TableLoad {
+            table: FIRST_USER_TABLE + index,
+            database: (index / FAN_OUT) as u32,
+            load: 600,
+            ..Default::default()
+        }));
+
+        let mut phase = Phase { operators: 0, rounds: Vec::new() };
+        for _ in 0..BUSY_ROUNDS {
+            for store in &self.live {
+                self.groups.report(self.now, StoreId(*store), tables.clone());
+            }
+            let (plans, took) = self.round();
+            phase.operators += plans;
+            phase.rounds.push(took);
+        }
         phase.rounds.sort_unstable();
         phase
     }
@@ -299,7 +336,7 @@ fn main() -> Result<(), String> {
     println!("{stores} stores, {regions} regions");
     println!("first reports of all stores: {:.0?}; later full reports: {:.0?}", model.report_all(), model.report_all());
 
-    run(&mut model, |name, model, Phase { operators, rounds }| {
+    let print = |name: &str, model: &Model, Phase { operators, rounds }| {
         let median = rounds[rounds.len() / 2];
         let longest = rounds[rounds.len() - 1];
         let (least, most) = model.unevenness();
@@ -307,7 +344,10 @@ fn main() -> Result<(), String> {
             "{name}: {operators} operators in {} rounds of {median:.0?}, the longest {longest:.0?}; {least} to {most} replicas a store",
             rounds.len()
         );
-    });
+    };
+    run(&mut model, print);
+    let phase = model.serve_load();
+    print("databases become busy", &model, phase);
     Ok(())
 }
 

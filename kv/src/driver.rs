@@ -141,6 +141,15 @@ pub trait Pd: Send + Sync + 'static {
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
     /// Stores the replica placement rules durably at PD, unless PD has rules of the same or a newer catalog version.
     async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;
+    /// Tells PD how much this node's gateway uses its busiest tables. Retries only briefly, because reports recur.
+    async fn report_loads(&self, _tables: Vec<proto::wire::TableLoad>) -> Result<(), PdError> {
+        Ok(())
+    }
+    /// Returns the store that PD has chosen to lead a database, or its busiest part. `None` if the database has too
+    /// little load to be placed, or if that store cannot lead at present.
+    async fn database_leader(&self, _database: u32) -> Result<Option<StoreId>, PdError> {
+        Ok(None)
+    }
     /// Returns the operator (a change to a region) with this id, if PD still remembers it.
     async fn operator(&self, id: u64) -> Result<Option<OperatorStatus>, PdError>;
     /// Reports all row lock waits of this node's store, and returns the deadlocks whose victim waits there. Retries

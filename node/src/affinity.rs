@@ -1,7 +1,7 @@
 //! Finds out which SQL gateway uses a region most, or that several share it. This is the region's *affinity*. This
 //! module does no I/O.
 //!
-//! PD moves the region's leader to that gateway, and gathers shared regions (`pd::scheduler::colocate_leader`). Only
+//! PD moves the region's leader to that gateway (`pd::scheduler::colocate_leader`). Only
 //! short requests count, such as point reads and prewrites. Pushed-down scans do not, because they benefit from running
 //! on many stores.
 

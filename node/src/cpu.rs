@@ -15,14 +15,15 @@ pub struct CpuMeter {
 }
 
 impl CpuMeter {
-    /// Returns the usage in the last complete window, from 0 to 100. `used` is the current reading of a
+    /// Returns the usage in the last complete window, in percent. It exceeds 100 if the process takes more cores than it
+    /// counts as its own. `used` is the current reading of a
     /// [`crate::CpuProbe`].
     pub fn percent(&mut self, now: Instant, used: Duration) -> u32 {
         let (since, before) = *self.window_start.get_or_insert((now, used));
         if now.since(since) >= WINDOW {
             let share = used.saturating_sub(before).div_duration_f64(now.since(since));
             self.window_start = Some((now, used));
-            self.percent = (share * 100.0).round().min(100.0) as u32;
+            self.percent = (share * 100.0).round() as u32;
         }
         self.percent
     }
@@ -37,8 +38,8 @@ mod tests {
         let mut meter = CpuMeter::default();
         let mut percent = |now, used| meter.percent(Instant(Duration::from_secs(now)), Duration::from_secs(used));
         assert_eq!(
-            [percent(5, 3), percent(10, 8), percent(15, 12), percent(20, 12), percent(25, 13)],
-            [0, 0, 90, 90, 10]
+            [percent(5, 3), percent(10, 8), percent(15, 12), percent(20, 12), percent(25, 13), percent(35, 28)],
+            [0, 0, 90, 90, 10, 150]
         );
     }
 }

@@ -15,7 +15,7 @@ use crate::DiskSpace;
 /// Returns the size and free space of the store's disk.
 pub type DiskProbe = Arc<dyn Fn() -> DiskSpace + Send + Sync>;
 
-/// Returns the CPU time of this process so far, divided by the number of CPU cores that it may use.
+/// Returns the CPU time of this process so far, divided by the number of CPU cores that it counts as its own.
 pub type CpuProbe = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Runs the store's state machine (`StoreCore`) until the node stops. Production uses threads, and tests may use the

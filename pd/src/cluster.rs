@@ -145,7 +145,8 @@ pub enum CpuLevel {
 }
 
 impl CpuLevel {
-    fn from_percent(percent: u32) -> CpuLevel {
+    /// Returns the level of a CPU usage, in percent of the cores that the process counts as its own.
+    pub fn from_percent(percent: u32) -> CpuLevel {
         match percent {
             ..65 => CpuLevel::Spare,
             65..85 => CpuLevel::Busy,
@@ -502,6 +503,11 @@ impl Cluster {
     /// Returns whether this PD has had a recent heartbeat from the store.
     pub fn is_live(&self, now: ClockReading, store: StoreId) -> bool {
         self.stores.get(&store).is_some_and(|view| self.is_connected(now, view))
+    }
+
+    /// Returns the store's last reported CPU usage in percent, which may exceed 100; 0 if it has not reported.
+    pub fn cpu_percent(&self, store: StoreId) -> u32 {
+        self.stores.get(&store).and_then(|view| view.report.as_ref()).map_or(0, |report| report.cpu_percent)
     }
 
     /// Returns whether the store has been [`CpuLevel::Overloaded`], and the load that caused it may still be there.

@@ -34,6 +34,7 @@
 //!
 //! - [`planner`] runs the [`checker`]s and [`scheduler`]s.
 //! - [`scheduling_view`] is their input. It counts running operators as done, so that nothing is moved twice.
+//! - [`groups`] decides which tables lie together, and on which store.
 //! - [`operator`] sends a plan's steps, and judges from the region's reports whether a step is done.
 //! - [`placement_rules`] give each key's replica count, and the stores that may hold and lead it.
 //!
@@ -50,6 +51,7 @@ pub mod catalog_lease;
 pub mod checker;
 pub mod cluster;
 pub mod gateways;
+pub mod groups;
 pub mod ids;
 pub mod keys;
 pub mod meta;
@@ -72,6 +74,7 @@ pub mod violations;
 pub use catalog_lease::CatalogLeases;
 pub use cluster::Cluster;
 pub use gateways::Gateways;
+pub use groups::PlacementGroups;
 pub use meta::{MetaError, MetaStore, MetaWrite};
 pub use operator::Operators;
 pub use rules::{GcRules, MERGE_PART, Rules};

@@ -86,7 +86,8 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     }
 
     for scheduler in SCHEDULERS.iter().filter(|s| scheduling_view.rules.has(s)) {
-        if !round.is_full() {
+        let awaits_groups = scheduler.balances && scheduling_view.homes.is_pending();
+        if !round.is_full() && !awaits_groups {
             for plan in (scheduler.plan)(&round.scheduling_view) {
                 round.try_add_plan(plan);
             }

@@ -4,17 +4,16 @@
 //! the full store still looks full.
 
 mod eligibility;
-mod leader_groups;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 pub use eligibility::Eligibility;
-use leader_groups::LeaderGroups;
 use proto::{Region, RegionId, StoreId, placement::PlacementPolicy, wire::StoreState};
 
 use crate::{
     ClockReading, Cluster,
     cluster::{CpuLevel, RegionView},
+    groups::{Homes, PlacementGroups},
     operator::{Operators, Plan},
     placement,
     rules::{LABEL_LEVELS, Rules},
@@ -72,6 +71,10 @@ impl StoreStats {
     pub fn takes_leaders(&self) -> bool {
         self.state == StoreState::Up && self.live && !self.slow && !self.stopping
     }
+    /// Returns whether the store has room, and either takes leaders or may soon do so again.
+    pub fn may_recover(&self) -> bool {
+        matches!(self.state, StoreState::Up | StoreState::Disconnected) && !self.full
+    }
 }
 
 /// The cluster state for one planning round.
@@ -88,7 +91,8 @@ pub struct SchedulingView<'a> {
     store_stats: BTreeMap<StoreId, StoreStats>,
     /// The stores that each placement policy admits, indexed by policy id.
     eligibilities: Arc<[Eligibility]>,
-    groups: Arc<LeaderGroups>,
+    /// Where the placement groups put their regions. Empty unless the view is [`Self::with_groups`].
+    pub homes: Arc<Homes>,
     /// The number of splits and merges in progress.
     pub borders: usize,
 }
@@ -155,14 +159,20 @@ impl<'a> SchedulingView<'a> {
             eligibility
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
-        let groups = Arc::new(LeaderGroups::new(cluster, operators, now));
+        let homes = Arc::default();
 
         let mut view =
-            SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, groups, borders: 0 };
+            SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, homes, borders: 0 };
         for operator in operators.running() {
             view.count(&operator.plan);
         }
         view
+    }
+
+    /// Updates the placement groups, and returns the view with their homes. Call it once for each planning round.
+    pub fn with_groups(mut self, groups: &mut PlacementGroups) -> Self {
+        self.homes = Arc::new(groups.update(&self));
+        self
     }
 
     /// Updates the stores' totals as if the plan had been executed.
@@ -226,7 +236,11 @@ impl<'a> SchedulingView<'a> {
     }
     /// Returns the stores that the region's placement policy admits.
     pub fn eligibility(&self, view: &RegionView) -> &Eligibility {
-        &self.eligibilities[self.cluster.placement_rules().policy_at(&view.region.range.start)]
+        self.eligibility_of(self.cluster.placement_rules().policy_at(&view.region.range.start))
+    }
+    /// Returns the stores that a placement policy admits. `policy` must be an index of the cluster's present policies.
+    pub fn eligibility_of(&self, policy: usize) -> &Eligibility {
+        &self.eligibilities[policy]
     }
     /// Whether the region's keys have different placement policies.
     pub fn spans_policies(&self, view: &RegionView) -> bool {
@@ -263,38 +277,20 @@ impl<'a> SchedulingView<'a> {
             && view.id() != proto::PD_REGION
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
-    /// Returns the store that should lead the region, to save network messages.
-    ///
-    /// That is the store on the node whose SQL gateway uses the region most, or else the store of the region's group
-    /// (see `leader_groups`). If the group's store cannot lead the region, it is the one with the lowest id that can.
-    pub fn home(&self, view: &RegionView) -> Option<StoreId> {
-        view.gateway().or_else(|| {
-            let group_store = self.groups.store_of(view.id())?;
-            let stores = self.possible_leaders(view).map(|site| site.store);
-            stores.min_by_key(|store| (*store != group_store, *store))
-        })
-    }
-    fn possible_leaders(&self, view: &RegionView) -> impl Iterator<Item = &StoreStats> {
-        let sites = view.voters().filter_map(move |peer| self.site(peer.store));
-        sites.filter(move |site| site.takes_leaders() && self.may_lead(view, site.store))
-    }
-    /// Returns whether the region has no main gateway, and should be led by `store` together with other regions.
-    pub fn is_grouped_on(&self, view: &RegionView, store: StoreId) -> bool {
-        view.gateway().is_none() && self.home(view) == Some(store)
-    }
-    /// Returns whether the `colocate-leader` scheduler wants the region's leader on its [`Self::home`]. The balancing
-    /// schedulers must not move such a leader.
+    /// Returns whether the `colocate-leader` scheduler decides where the region is led: by its group's home, or by the
+    /// store whose SQL gateway uses it most. The balancing schedulers must not move such a leader.
     pub fn is_bound(&self, view: &RegionView) -> bool {
-        let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
-        let is_spare = |site: &StoreStats| site.cpu == CpuLevel::Spare;
-        let holds = match (view.is_led_by(home.store), view.gateway()) {
-            (true, Some(_)) => home.cpu != CpuLevel::Overloaded,
-            (false, Some(_)) => is_spare(home) && home.takes_leaders() && view.is_on(home.store),
-            // Spreading a group costs CPU, so it helps only if another store has some to spare.
-            (true, None) => home.cpu != CpuLevel::Overloaded || !self.possible_leaders(view).any(is_spare),
-            (false, None) => is_spare(home) && !self.cluster.was_overloaded(home.store) && self.groups.may_gather(),
+        if self.homes.of(view.id()).is_some() {
+            return true;
+        }
+
+        let Some(gateway) = view.gateway().and_then(|store| self.site(store)) else { return false };
+        let holds = if view.is_led_by(gateway.store) {
+            gateway.cpu != CpuLevel::Overloaded
+        } else {
+            gateway.cpu == CpuLevel::Spare && gateway.takes_leaders() && view.is_on(gateway.store)
         };
-        holds && self.may_lead(view, home.store) && !self.rules.disabled.contains(colocate_leader::RULE)
+        holds && self.may_lead(view, gateway.store) && !self.rules.disabled.contains(colocate_leader::RULE)
     }
     /// Returns whether the plan fits the concurrency limits.
     pub fn has_room(&self, plan: &Plan) -> bool {

@@ -9,6 +9,7 @@
 
 mod admin;
 mod catalog;
+mod groups;
 mod heartbeat;
 mod operators;
 mod placement;
@@ -39,7 +40,8 @@ use tokio::sync::watch;
 
 use self::timestamps::TimestampOracle;
 use crate::{
-    CatalogLeases, ClockReading, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Operators, Rules, SafePoint, Tso,
+    CatalogLeases, ClockReading, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Operators, PlacementGroups, Rules,
+    SafePoint, Tso,
     ids::{self, NextIds, Sequence},
     keys,
     planner::PlanningInputs,
@@ -135,6 +137,7 @@ struct State {
     /// The last catalog version that was persisted. After a fail-over, the new PD refuses leases on older versions.
     durable_catalog: u64,
     gateways: Gateways,
+    groups: PlacementGroups,
     operators: Operators,
     safe_point: SafePoint,
     rules: Rules,
@@ -188,6 +191,7 @@ impl Service {
             catalog_change: None,
             durable_catalog: published,
             gateways: Gateways::new(now.monotonic_ms),
+            groups: PlacementGroups::new(now),
             operators: Operators::new(settings.term),
             safe_point: safe_point::load(&durable, rules.gc, now)?,
             rules,
@@ -334,6 +338,8 @@ impl Service {
             Body::GatewayAlive(r) => Out::GatewayAlive(self.gateway_alive(now, r.gateway_id)),
             Body::LiveGateways(_) => Out::LiveGateways(self.live_gateways(now).await?),
             Body::SetPlacementRules(r) => Out::SetPlacementRules(self.set_placement_rules(r).await?),
+            Body::ReportLoads(r) => Out::ReportLoads(self.report_loads(now, r)?),
+            Body::DatabaseLeader(r) => Out::DatabaseLeader(self.database_leader(now, r.database)),
             Body::FinalizeUpgrade(_) => Out::FinalizeUpgrade(self.finalize_upgrade(now).await?),
             Body::ReportWaits(_) => return Err(RequestError::Refused("PD's role answers reports of waits".into())),
             Body::CatalogLease(_) | Body::CatalogPublish(_) => unreachable!("calls that wait go their own way"),

@@ -24,6 +24,7 @@
 //! | **Operator, step** | a change to a region that PD is executing, and one stage of it |
 //! | **Placement policy, rule** | the number of replicas, the allowed stores and the preferred leaders; a policy with its key ranges |
 //! | **Affinity** | the gateway that uses a region most, or that several share it; places the region's leader |
+//! | **Placement group, home, copyset** | tables that are used together; the store that should lead them; the stores of their replicas |
 //! | **Merge: source, target** | one region taken over by its neighbour; the target keeps its id |
 //! | **Mark** | an entry at which every replica hashes its state, so that replicas can be compared |
 //! | **Founder, founding record** | the nodes that made the cluster, and what they agreed on |

@@ -13,6 +13,8 @@ pub const RULES_FORMAT: u32 = 1;
 /// Maximum size of the encoded [`wire::PlacementRules`], in bytes, because PD stores them in one record. Each table
 /// with a placement policy adds about 22 bytes.
 pub const RULES_BYTES_MAX: usize = 1 << 20;
+/// The most tables in a gateway's report of its loads, about 50 kB. A gateway that uses more reports the busiest.
+pub const REPORTED_TABLES_MAX: usize = 2_048;
 
 /// A condition on the labels of a store, written `zone=a,zone=b,rack=7`.
 ///

@@ -118,6 +118,9 @@ pub struct PlacementOptions {
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
     pub labels: Option<Vec<String>>,
+    /// The CPU cores that this node counts as its own when it reports its load, such as 0.5; not a limit [default: all that it may use]
+    #[arg(long, value_name = "FRACTION")]
+    pub cpus: Option<f64>,
     /// The silence after which a node's replicas are recreated elsewhere; the same on every node [default: 30min]
     #[arg(long, value_name = "DURATION")]
     #[serde(default, deserialize_with = "text_or_number")]
@@ -192,6 +195,7 @@ impl PlacementOptions {
             user_regions: self.user_regions.or(base.user_regions),
             old_counters: self.old_counters.or(base.old_counters),
             labels: self.labels.or(base.labels),
+            cpus: self.cpus.or(base.cpus),
             down_after: self.down_after.or(base.down_after),
             split_size: self.split_size.or(base.split_size),
             gc_retention: self.gc_retention.or(base.gc_retention),
@@ -350,6 +354,8 @@ pub struct Placement {
     pub initial_counters: InitialCounters,
     /// This node's location labels.
     pub labels: BTreeMap<String, String>,
+    /// The CPU cores that this node counts as its own; above 0.
+    pub cpus: f64,
     /// The time without a heartbeat after which a store counts as down.
     pub down_after: Duration,
     /// The size above which a region is split.
@@ -375,6 +381,8 @@ impl Placement {
             by_name.insert(key.to_string(), value.to_string());
         }
 
+        let is_in_range = options.cpus.is_none_or(|cpus| (0.01..=4096.0).contains(&cpus));
+        ensure!(is_in_range, "--cpus must be between 0.01 and 4096");
         let down_after = duration_flag("--down-after", down_after, DOWN_AFTER_MIN..=DURATION_MAX)?;
         let split_bytes = size_flag("--split-size", split_size, 1 << 20..=16 << 30)?;
         let gc_retention = duration_flag("--gc-retention", gc_retention, SECOND..=GC_RETENTION_MAX)?;
@@ -386,6 +394,7 @@ impl Placement {
                 InitialCounters::NEW
             },
             labels: by_name,
+            cpus: options.cpus.unwrap_or_else(platform::cores::available_cores),
             down_after: down_after.unwrap_or(Duration::from_millis(defaults.down_after_ms)),
             split_bytes: split_bytes.unwrap_or(defaults.split_bytes),
             gc_retention: gc_retention.unwrap_or(Duration::from_millis(defaults.gc.retention_ms)),
@@ -555,6 +564,8 @@ mod tests {
             ("user-regions = 0", "--user-regions"),
             ("labels = ['zone']", "KEY=VALUE"),
             ("labels = ['colour=red']", "zone"),
+            ("cpus = 0", "--cpus"),
+            ("cpus = nan", "--cpus"),
             ("down-after = 1", "--down-after"),
             ("split-size = 0", "--split-size"),
             ("gc-retention = 0", "--gc-retention"),

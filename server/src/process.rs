@@ -46,7 +46,10 @@ use uuid::Uuid;
 use crate::{
     config::NodeSettings,
     http,
-    rpc::{client::GrpcRpc, links::GrpcLinks, server, services::Services, streams::RaftStreams},
+    rpc::{
+        client::GrpcRpc, links::FrameLinks, server, services::Services, session_hosts::SessionHosts,
+        streams::RaftStreams,
+    },
     storage::{self, Storage},
 };
 
@@ -150,24 +153,27 @@ impl Server {
             StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), storage.failure_callback());
         let threads = Arc::new(threads);
 
+        let links = FrameLinks::new(tls.clone(), routes.clone(), tasks.clone());
         let drivers = Drivers {
             engine,
             log,
             runner: threads.clone(),
             rpc: Arc::new(GrpcRpc::new(channels.clone(), tasks.clone())),
             frames: streams.clone(),
-            links: Some(LinkMonitor::new(Arc::new(GrpcLinks::new(tls.clone(), routes.clone())), clock.clone())),
+            links: Some(LinkMonitor::new(Arc::new(links), clock.clone())),
             clock,
             spawn: Arc::new(tasks.clone()),
             scan: Some(Arc::new(RowScan::default())),
             disk,
-            cpu: cpu_probe(),
+            cpu: cpu_probe(settings.placement.cpus),
             version,
         };
 
         let node = Node::open(node_config(&settings), drivers)?;
         let weak_node = Arc::downgrade(&node);
         routes.expect_peers(move |address| weak_node.upgrade().map(|node| node.stores_at(address)).unwrap_or_default());
+        let session_hosts = SessionHosts { node: node.clone(), channels: channels.clone() };
+        sql_listener.relay.peers.get_or_init(|| Arc::new(session_hosts));
         settings.memory.enforce(&node);
         kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
 
@@ -179,6 +185,7 @@ impl Server {
             has_tls: tls.is_some(),
             data_dir: settings.data_dir.clone(),
             memory_limit_bytes: settings.memory.bytes(),
+            cpus: settings.placement.cpus,
         };
         let server = Arc::new(Server {
             node,

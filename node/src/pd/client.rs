@@ -48,7 +48,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause between attempts. Short compared with an election, so that a new PD is found soon.
 const MAX_PAUSE: Duration = Duration::from_millis(160);
-/// The deadline for reporting row lock waits to PD. It is short, because a report is soon out of date.
+/// The deadline for reporting row lock waits or loads to PD. It is short, because a report is soon out of date.
 const REPORT_DEADLINE: Duration = Duration::from_millis(500);
 /// How long one request asks PD to wait for the gateways to acknowledge a catalog version.
 const PUBLISH_WAIT_MS: u64 = 5_000;
@@ -771,6 +771,22 @@ impl kv::Pd for PdClient {
     async fn set_placement_rules(&self, rules: wire::PlacementRules) -> Result<(), PdError> {
         match self.call(Body::SetPlacementRules(rules), self.deadline()).await? {
             Out::SetPlacementRules(_) => Ok(()),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    async fn report_loads(&self, tables: Vec<wire::TableLoad>) -> Result<(), PdError> {
+        let store_id = self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0);
+        let deadline = self.inner.drivers.clock.now() + REPORT_DEADLINE;
+        match self.call(Body::ReportLoads(wire::ReportLoadsRequest { store_id, tables }), deadline).await? {
+            Out::ReportLoads(_) => Ok(()),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    async fn database_leader(&self, database: u32) -> Result<Option<StoreId>, PdError> {
+        match self.call(Body::DatabaseLeader(wire::DatabaseLeaderRequest { database }), self.deadline()).await? {
+            Out::DatabaseLeader(answer) => Ok(Some(StoreId(answer.store_id)).filter(|store| store.0 != 0)),
             _ => Err(unexpected_response()),
         }
     }

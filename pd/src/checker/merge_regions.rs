@@ -1,5 +1,6 @@
 //! Merges two adjacent regions that are small and idle, and have the same placement policy. Borders between tables
-//! are no exception, so the regions of dropped tables go.
+//! are no exception, so the regions of dropped tables go. A border between two placement groups stays while PD
+//! remembers both.
 //!
 //! The parts of a split by size merge sooner and up to a larger size, so that they average over a third of the split
 //! size. They shrink when a load's locks become versions, when it is rolled back, and after a large delete.
@@ -29,7 +30,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     }
 
     let right = scheduling_view.cluster.right_of(view)?;
-    if !may_merge(view, right) {
+    if !may_merge(view, right) || scheduling_view.homes.keep_apart(view.id(), right.id()) {
         return None;
     }
 

@@ -1,5 +1,5 @@
-//! Remembers which region borders exist only because of size. Unlike a border that a person or a load has asked for,
-//! such a border may go as soon as the data has shrunk. A new PD knows none.
+//! Remembers which region borders exist only because of size, or of placement groups. Unlike a border that a person or
+//! a load has asked for, such a border may go as soon as the data has shrunk and the groups are gone. A new PD knows none.
 
 use std::collections::BTreeSet;
 

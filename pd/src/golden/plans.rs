@@ -6,6 +6,10 @@
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
 //!        [gateway=STORE]                  the region's affinity; 0 if several gateways share it
 //!        [append=KEY]                     a bulk load appends to the region, and has reached this key
+//! use TABLE db=N load=N via=1,2,3 [schema=N] [relay=yes]   these gateways report the accesses a second in equal parts
+//! idle                                    the gateways report no more loads
+//! groups                                  prints the home of each placement group
+//! failover                                PD forgets its groups and operators
 //! policy START..END [replicas=N] [constraints=LABELS] [leader-preference=LABELS]     one more placement rule
 //! no-policies                             no placement rules
 //! violations                              prints where each region is, and how it violates its policy
@@ -14,25 +18,36 @@
 //! round                                   runs a planning round, starts its operators, and prints them
 //! do                                      executes and prints every step that is due
 //! settle                                  repeats `round` and `do` until nothing is planned; prints the plans' rules
+//! run SECONDS                             the same, once a second for this long
 //! spread                                  prints the replica and leader counts of each store
 //! operators | finished | cancel ID | steps STORE
 //! by-hand move|transfer|merge|split …     an administrator's request; only its admission is tested here
 //! ```
+//!
+//! The key `t100` is the start of the SQL table with that storage id, and `t100/x` lies inside the table.
 
-use std::{collections::BTreeSet, error::Error, fmt::Write};
+mod steady_load;
 
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error,
+    fmt::Write,
+};
+
+use bytes::Bytes;
 use goldenscript::{Command, Context, Runner};
 use proto::{
-    Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
+    Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
+    keyspace::{SQL_KEYSPACE, keyspace_range, table_prefix},
     placement::RULES_FORMAT,
     wire::{self, OperatorState, StoreState, StoreStatus},
 };
 
-use super::{Output, key_range, number};
+use super::{Output, number};
 use crate::{
-    ClockReading, Cluster, Operators, Rules, SchedulingView,
+    ClockReading, Cluster, Operators, PlacementGroups, Rules, SchedulingView,
     cluster::{Load, Progress, RegionView},
-    operator::{Kind, OperatorId, Plan, Step},
+    operator::{ChildIds, Kind, OperatorId, Plan, SplitBy, Step},
     placement, planner, violations,
 };
 
@@ -48,6 +63,9 @@ pub(super) struct PlanScript {
     disks: Vec<(u64, [u64; 2], [bool; 3])>,
     next_id: u64,
     placement_rules: Vec<wire::PlacementRule>,
+    groups: PlacementGroups,
+    /// What the gateways report, each entry with its gateway's store.
+    table_loads: Vec<(u64, wire::TableLoad)>,
 }
 
 impl Default for PlanScript {
@@ -61,6 +79,8 @@ impl Default for PlanScript {
             disks: Vec::new(),
             next_id: 1_000,
             placement_rules: Vec::new(),
+            groups: PlacementGroups::default(),
+            table_loads: Vec::new(),
         }
     }
 }
@@ -68,6 +88,26 @@ impl Default for PlanScript {
 fn numbers(text: Option<&str>) -> Result<Vec<u64>, Box<dyn Error>> {
     let parse = |text: &str| text.split(',').map(str::parse).collect::<Result<Vec<u64>, _>>();
     Ok(text.map(parse).transpose()?.unwrap_or_default())
+}
+
+fn key(text: &str) -> Bytes {
+    let (name, rest) = text.split_once('/').unwrap_or((text, ""));
+    match name.strip_prefix('t').and_then(|table| table.parse().ok()) {
+        Some(table) => [&table_prefix(SQL_KEYSPACE, table)[..], rest.as_bytes()].concat().into(),
+        None => Bytes::copy_from_slice(text.as_bytes()),
+    }
+}
+
+fn key_range(text: &str) -> Result<KeyRange, Box<dyn Error>> {
+    let (start, end) = text.split_once("..").ok_or("a range is start..end")?;
+    Ok(KeyRange::new(key(start), key(end)))
+}
+
+/// The number of plans that each rule has made.
+type PlanCounts = BTreeMap<&'static str, usize>;
+
+fn list(counts: &PlanCounts) -> String {
+    Vec::from_iter(counts.iter().map(|(rule, count)| format!("{count} {rule}"))).join(", ")
 }
 
 fn say(plan: &Plan) -> String {
@@ -90,12 +130,15 @@ impl PlanScript {
             };
             if !self.silent.contains(&id) {
                 self.cluster.observe_store(self.now, &status);
+                let tables = self.table_loads.iter().filter(|(store, _)| *store == id).map(|(_, table)| *table);
+                self.groups.report(self.now, StoreId(id), tables.collect());
             }
         }
     }
 
-    fn plans(&self) -> Vec<Plan> {
-        let mut plans = planner::plan(&SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now));
+    fn plans(&mut self) -> Vec<Plan> {
+        let scheduling_view = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let mut plans = planner::plan(&scheduling_view.with_groups(&mut self.groups));
         plans.retain(|plan| self.operators.objection(self.now, plan, &self.cluster).is_ok());
         plans
     }
@@ -143,24 +186,61 @@ impl PlanScript {
         out
     }
 
+    /// Starts `plans` and counts them, executes the steps that are due, and lets a second pass.
+    fn tick(&mut self, plans: Vec<Plan>, counts: &mut PlanCounts) {
+        for plan in plans {
+            *counts.entry(plan.rule).or_default() += 1;
+            let _ = self.admit(plan);
+        }
+        self.carry_out();
+        self.now.monotonic_ms += 1_000;
+        self.report();
+    }
+
     fn settle(&mut self) -> String {
-        let mut rules = std::collections::BTreeMap::<&str, usize>::new();
+        let mut counts = PlanCounts::new();
         for _ in 0..200 {
             let plans = self.plans();
             if plans.is_empty() && self.operators.running().len() == 0 {
                 break;
             }
-            for plan in plans {
-                *rules.entry(plan.rule).or_default() += 1;
-                let _ = self.admit(plan);
-            }
-            self.carry_out();
-            self.now.monotonic_ms += 1_000;
-            self.report();
+            self.tick(plans, &mut counts);
         }
         let left = self.operators.running().len();
-        let list: Vec<_> = rules.iter().map(|(rule, count)| format!("{count} {rule}")).collect();
-        format!("{}{}", list.join(", "), if left > 0 { format!(", {left} still run") } else { String::new() })
+        format!("{}{}", list(&counts), if left > 0 { format!(", {left} still run") } else { String::new() })
+    }
+
+    fn run_for(&mut self, seconds: u64) -> String {
+        let mut counts = PlanCounts::new();
+        for _ in 0..seconds {
+            let plans = self.plans();
+            self.tick(plans, &mut counts);
+        }
+        list(&counts)
+    }
+
+    fn fail_over(&mut self) {
+        self.operators = Operators::new(Term(2));
+        self.groups = PlacementGroups::new(self.now);
+        self.report();
+    }
+
+    fn use_table(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Output {
+        let table = args.next_pos().ok_or("a table")?.parse()?;
+        let gateways = numbers(args.take_key("via"))?;
+        let load: u32 = number(args, "load")?.ok_or("load=")?;
+        let entry = wire::TableLoad {
+            table,
+            database: number(args, "db")?.ok_or("db=")?,
+            schema: number(args, "schema")?.unwrap_or(0),
+            load: (load * 60).checked_div(gateways.len() as u32).ok_or("via=")?,
+            relays_sessions: args.take_key("relay").is_some(),
+        };
+
+        self.table_loads.retain(|(_, other)| other.table != table);
+        self.table_loads.extend(gateways.into_iter().map(|store| (store, entry)));
+        self.report();
+        Ok(String::new())
     }
 
     fn spread(&self) -> String {
@@ -337,9 +417,27 @@ impl PlanScript {
     }
 }
 
+fn caught_up(peer: PeerId) -> Progress {
+    Progress { peer, matched: LogIndex(COMMITTED), active: true, needs_snapshot: false }
+}
+
+/// Ends `view` at `border`, and returns the new region that has the rest.
+fn split_off(view: &mut RegionView, border: Bytes, ids: &ChildIds) -> RegionView {
+    let mut child = view.clone();
+    view.region.range.end = border.clone();
+
+    child.region.id = ids.region;
+    child.region.range.start = border;
+    for (peer, id) in child.region.peers.iter_mut().zip(&ids.peers) {
+        peer.id = *id;
+    }
+    child.leader = child.region.peer_on(view.leader.expect("is led").store);
+    child.progress = child.region.peers.iter().map(|p| caught_up(p.id)).collect();
+    child
+}
+
 /// The regions that change when a step is carried out.
 fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView> {
-    let caught_up = |peer: PeerId| Progress { peer, matched: LogIndex(COMMITTED), active: true, needs_snapshot: false };
     let set = |view: &mut RegionView, stores: &[StoreId], role| {
         for peer in view.region.peers.iter_mut().filter(|p| stores.contains(&p.store)) {
             peer.role = role;
@@ -369,24 +467,26 @@ fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView
             view.leader = view.region.peer_on(*to);
             view.progress.extend(old.map(|p| caught_up(p.id)));
         }
+        Step::Split { by: SplitBy::Keys(keys), ids } if keyspace_range(SQL_KEYSPACE).contains(&keys[0]) => {
+            view.region.epoch.version += 1;
+            view.approximate_bytes /= keys.len() as u64 + 1;
+            let mut parts = Vec::new();
+            for (border, ids) in keys.iter().zip(ids).rev() {
+                parts.push(split_off(&mut view, border.clone(), ids));
+            }
+            parts.insert(0, view);
+            return parts;
+        }
         Step::Split { ids, .. } => {
             view.region.epoch.version += 1;
-            let mut child = view.clone();
-            let (border, child_bytes) = match view.append_key.take() {
+            let (border, child_bytes) = match view.append_key.clone() {
                 Some(key) => (key, 0),
                 None => ([&view.region.range.start[..], b"5"].concat().into(), view.approximate_bytes / 2),
             };
-            let end = std::mem::replace(&mut view.region.range.end, border);
+            let mut child = split_off(&mut view, border, &ids[0]);
+            view.append_key = None;
             view.approximate_bytes -= child_bytes;
             child.approximate_bytes = child_bytes;
-
-            child.region.id = ids[0].region;
-            child.region.range = proto::KeyRange::new(view.region.range.end.clone(), end);
-            for (peer, id) in child.region.peers.iter_mut().zip(&ids[0].peers) {
-                peer.id = *id;
-            }
-            child.leader = child.region.peer_on(view.leader.expect("is led").store);
-            child.progress = child.region.peers.iter().map(|p| caught_up(p.id)).collect();
             return vec![view, child];
         }
         Step::Merge { into } => {
@@ -427,6 +527,18 @@ impl Runner for PlanScript {
                 String::new()
             }
             "region" => self.region(&mut args)?,
+            "use" => self.use_table(&mut args)?,
+            "idle" => {
+                self.table_loads.clear();
+                self.report();
+                String::new()
+            }
+            "groups" => self.groups.homes().map(|(group, home)| format!("{group}: {home}\n")).collect(),
+            "failover" => {
+                self.fail_over();
+                String::new()
+            }
+            "run" => self.run_for(args.next_pos().ok_or("seconds")?.parse()?),
             "policy" => self.policy(&mut args)?,
             "no-policies" => self.set_placement_rules(Vec::new())?,
             "violations" => self.violations(),

@@ -127,7 +127,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the ids of the new regions if PD has planned this as a split by size or ahead of a load, else `None`.
+    /// Returns the ids of the new regions if PD has planned this as a split by size, ahead of a load or between
+    /// placement groups, else `None`. Such a border may go again soon.
     pub fn size_split_children(&self) -> Option<&[ChildIds]> {
         match (self.kind, &self.steps[..]) {
             (Kind::Improve, [Step::Split { by: SplitBy::Size(_) | SplitBy::Keys(_), ids }]) => Some(ids),

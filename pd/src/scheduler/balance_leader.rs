@@ -2,7 +2,7 @@
 //! is not moved if that would unbalance the stores' load.
 //!
 //! A leader is not moved:
-//! - if `colocate_leader` keeps it near the clients that use it, or with the regions that it is used with;
+//! - if `colocate_leader` keeps it near the clients that use it, or with its placement group;
 //! - if the move would violate the leader preference of its placement policy.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -88,17 +88,16 @@ fn movable_regions<'a>(
     replicas
 }
 
-/// Returns whether the region's replica on `store` must stay, to be near the region's users.
+/// Returns whether the region's replica on `store` must stay, to be with the region's group or near its users.
 pub(super) fn is_pinned(
     scheduling_view: &SchedulingView<'_>,
     copysets: &mut Copysets,
     view: &RegionView,
     store: StoreId,
 ) -> bool {
-    scheduling_view.site(store).is_some_and(|site| match view.gateway() {
-        Some(_) => copysets.pins_replica(scheduling_view, view, site),
-        None => scheduling_view.is_grouped_on(view, store) && scheduling_view.is_bound(view) && !site.full,
-    })
+    let Some(site) = scheduling_view.site(store) else { return false };
+    let leads_group = view.is_led_by(store) && scheduling_view.homes.of(view.id()).is_some();
+    (leads_group && !site.full) || copysets.pins_replica(scheduling_view, view, site)
 }
 
 impl<'a> BalanceRound<'a> {

@@ -1,15 +1,14 @@
-//! Moves a region's leader to the node whose SQL gateway uses the region most, which saves a network round trip per
-//! request.
+//! Moves a region's leader to the home of its placement group ([`crate::groups`]), or else to the node whose SQL gateway
+//! uses the region most. Either saves a transaction network round trips. A policy's leader preference overrides both.
 //!
-//! If no gateway dominates, the leaders of small tables gather on PD's store. PD's own leader moves to the node that
-//! requests the most timestamps, unless the regions that would have to follow it are busier than that node's.
-//!
-//! [`SchedulingView::home`] chooses the store, unless a placement policy's leader preference overrides it.
+//! PD's own leader moves to the node that requests the most timestamps, unless the groups on PD's store are busier than
+//! that node's regions.
 
 use proto::PD_REGION;
 
 use crate::{
     cluster::RegionView,
+    groups::Claim,
     operator::{Kind, Plan, Step},
     placement::plan as make,
     scheduling_view::SchedulingView,
@@ -18,14 +17,13 @@ use crate::{
 /// The scheduler's name.
 pub const RULE: &str = "colocate-leader";
 
-/// Plans leader transfers that move each region's leader to the node whose SQL gateway uses the region most. If there
-/// is no such gateway, the leader moves next to the regions that it is used with.
+/// Plans leader transfers to the homes of groups, and to the nodes whose SQL gateways use regions most.
 pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let mut scheduling_view = scheduling_view.clone();
     let (users, pd): (Vec<_>, Vec<_>) = scheduling_view
         .cluster
         .views()
-        .filter(|view| scheduling_view.home(view).is_some())
+        .filter(|view| view.gateway().is_some() || scheduling_view.homes.of(view.id()).is_some())
         .partition(|view| view.id() != PD_REGION);
 
     let mut plans = Vec::new();
@@ -41,6 +39,7 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     // Move PD's own leader only while no region is being changed and all stores are live. A new PD would forget the
     // running operators, and how long a store has been silent.
     let is_quiet = scheduling_view.borders == 0
+        && !scheduling_view.homes.is_pending()
         && scheduling_view.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
         && scheduling_view.cluster.member_ids().into_iter().all(|store| scheduling_view.is_live(store));
     let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled() && outweighs_group(&scheduling_view, view));
@@ -48,25 +47,29 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Returns whether the regions of the gateway that attracts PD have more load than the group on PD's store, if any.
+/// Returns whether the regions of the gateway that attracts PD have more load than the groups on PD's store, if any.
 fn outweighs_group(scheduling_view: &SchedulingView<'_>, pd: &RegionView) -> bool {
     let load = |view: &RegionView| view.load_at(scheduling_view.now).score();
     let views = || scheduling_view.cluster.views().filter(|view| view.id() != PD_REGION);
-    let group =
-        views().filter(|view| pd.leader.is_some_and(|leader| scheduling_view.is_grouped_on(view, leader.store)));
+    let group = views().filter(|view| scheduling_view.homes.of(view.id()).is_some_and(|home| pd.is_led_by(home.store)));
     let gateway_load = views().filter(|view| view.gateway() == pd.gateway()).map(load).fold(0, u64::saturating_add);
     group.map(load).reduce(u64::saturating_add).is_none_or(|group_load| gateway_load > group_load)
 }
 
 fn transfer_home(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let to = scheduling_view.home(view).filter(|home| !view.is_led_by(*home) && scheduling_view.is_bound(view))?;
-    if scheduling_view.cluster.clock_bars_leader(view.id(), to) {
+    let home = scheduling_view.homes.of(view.id());
+    let to = match home {
+        Some(home) if home.claim == Claim::Gather => home.store,
+        Some(_) => return None,
+        None => view.gateway().filter(|_| scheduling_view.is_bound(view))?,
+    };
+    if view.is_led_by(to) || !view.is_on(to) || scheduling_view.cluster.clock_bars_leader(view.id(), to) {
         return None;
     }
 
-    let reason = match view.gateway() {
-        None => format!("small tables in use gather on {to}"),
-        Some(_) => format!("the gateway of {to} sends most of its requests"),
+    let reason = match home {
+        Some(home) => format!("{} belongs on {to}", home.group),
+        None => format!("the gateway of {to} sends most of its requests"),
     };
     Some(make(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason))
         .filter(|plan| scheduling_view.has_room(plan))

@@ -1,19 +1,20 @@
-//! Moves the replicas of the regions that one SQL gateway uses onto one group of stores. The group consists of the
-//! store on the gateway's own node, and the stores with the next higher ids.
+//! Moves the replicas of a placement group, or of the regions that one SQL gateway uses, onto one *copyset* of stores
+//! (Cidon et al., USENIX ATC 2013). It consists of the group's home or the gateway's store, and the stores with the next
+//! higher ids. So each store follows as many copysets as any other, and even leaders make for even followers.
 //!
-//! `colocate-leader` can then make the gateway's requests local. Commits that span these regions also need the same
-//! followers, so they share network messages and log syncs, however large the cluster is. Such a group of stores is a
-//! copyset (Cidon et al., USENIX ATC 2013).
+//! `colocate-leader` can then move the leaders there. Commits that span these regions also need the same followers, so
+//! they share network messages and log syncs, however large the cluster is.
 //!
 //! Balancing has priority. No replica moves to a store that has much more data than the average, and `balance-region`
 //! may move any replica off a store that has grown even larger.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use proto::StoreId;
 
 use crate::{
     cluster::{CpuLevel, RegionView},
+    groups::Claim,
     operator::{Kind, Plan, Step},
     placement::{self, may_move, plan as make},
     scheduling_view::{SchedulingView, StoreStats, weight},
@@ -21,8 +22,8 @@ use crate::{
 
 /// The scheduler's name.
 pub const RULE: &str = "colocate-replica";
-/// How long the same SQL gateway must have been a region's main user before PD moves the region's replicas near it, in
-/// ms. Brief use does not justify the snapshots that a move needs.
+/// How long a region must have had the same home or main SQL gateway before PD moves its replicas there, in ms. Brief
+/// use does not justify the snapshots that a move needs.
 const STEADY_MS: u64 = 10_000;
 /// A region is moved near its SQL gateway only if it is busy for its size. With this value, it needs at least one
 /// request per second for each MiB.
@@ -33,10 +34,12 @@ const ARRIVE_PERCENT: u64 = 125;
 /// A replica stays near its SQL gateway as long as its store is below this percentage of the average store size. The
 /// value is above `ARRIVE_PERCENT`, so that replicas do not move back and forth.
 const STAY_PERCENT: u64 = 150;
+/// The bytes by which a placement group may exceed those limits, so that it fits one copyset of a nearly empty cluster.
+const GROUP_ALLOWANCE_BYTES: u64 = 1 << 30;
 
-/// The copysets of one planning round. A copyset is the group of stores that should hold one gateway's regions.
+/// The copysets of one planning round. A copyset is the set of stores that should hold the regions of one leading store.
 pub(super) struct Copysets {
-    /// A cache of the store groups chosen so far, keyed by the SQL gateway's own store and the placement policy.
+    /// A cache of the copysets chosen so far, keyed by the leading store and the placement policy.
     cache: BTreeMap<(StoreId, usize), Vec<StoreId>>,
     mean_weight: u64,
 }
@@ -48,52 +51,52 @@ impl Copysets {
         Copysets { cache: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
     }
 
-    /// Returns the stores that should hold the region's replicas. The first is on the node whose SQL gateway uses the
-    /// region most. The list is empty if there is no such gateway, or if that store is unfit to lead the region.
+    /// Returns the stores that should hold the region's replicas. The first is the home of its group, or else the store
+    /// whose SQL gateway uses the region most. The list is empty if there is neither, or if that store is unfit to lead.
     fn copyset_for(&mut self, scheduling_view: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
-        let gateway = view.gateway().and_then(|store| scheduling_view.site(store));
+        let leader = match scheduling_view.homes.of(view.id()) {
+            Some(home) => scheduling_view.site(home.store).filter(|_| home.claim == Claim::Gather),
+            None => {
+                let gateway = view.gateway().and_then(|store| scheduling_view.site(store));
+                gateway.filter(|site| site.cpu != CpuLevel::Overloaded)
+            }
+        };
         let eligibility = scheduling_view.eligibility(view);
-        let may_lead = |site: &&StoreStats| {
-            site.takes_replicas()
-                && site.cpu != CpuLevel::Overloaded
-                && eligibility.allows(site.store)
-                && eligibility.prefers(site.store)
-        };
-        let Some(gateway) = gateway.filter(may_lead).filter(|_| !scheduling_view.rules.disabled.contains(RULE)) else {
-            return &[];
-        };
+        let may_hold = |site: &&StoreStats| site.takes_replicas() && eligibility.allows(site.store);
+        let leader = leader.filter(may_hold).filter(|site| eligibility.prefers(site.store));
+        let Some(leader) = leader.filter(|_| !scheduling_view.rules.disabled.contains(RULE)) else { return &[] };
 
         let policy = scheduling_view.cluster.placement_rules().policy_at(&view.region.range.start);
-        self.cache.entry((gateway.store, policy)).or_insert_with(|| {
-            let mut ring = Vec::from_iter(
-                scheduling_view.sites().filter(|site| site.takes_replicas() && eligibility.allows(site.store)),
-            );
-            ring.sort_by_key(|site| (site.store < gateway.store, site.store));
+        self.cache.entry((leader.store, policy)).or_insert_with(|| {
+            let ring = ring_from(leader, &Vec::from_iter(scheduling_view.sites().filter(may_hold)));
             placement::spread(ring, eligibility.replicas).iter().map(|site| site.store).collect()
         })
     }
 
-    /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, to keep it near the
-    /// SQL gateway that uses the region.
+    /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, to keep it in its
+    /// copyset.
     pub(super) fn pins_replica(
         &mut self,
         scheduling_view: &SchedulingView<'_>,
         view: &RegionView,
         site: &StoreStats,
     ) -> bool {
-        site.weight <= self.weight_limit(STAY_PERCENT, view)
+        site.weight <= self.weight_limit(scheduling_view, STAY_PERCENT, view)
             && self.copyset_for(scheduling_view, view).contains(&site.store)
     }
 
-    fn weight_limit(&self, percent: u64, view: &RegionView) -> u64 {
-        self.mean_weight / 100 * percent + 2 * weight(view)
+    fn weight_limit(&self, scheduling_view: &SchedulingView<'_>, percent: u64, view: &RegionView) -> u64 {
+        let allowance = if scheduling_view.homes.of(view.id()).is_some() { GROUP_ALLOWANCE_BYTES } else { 0 };
+        self.mean_weight / 100 * percent + 2 * weight(view) + allowance
     }
 
-    /// Plans one replica move towards the group of stores that should hold the region (its copyset).
+    /// Plans one replica move towards the region's copyset.
     fn next_move(&mut self, scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-        let limit = self.weight_limit(ARRIVE_PERCENT, view);
+        let limit = self.weight_limit(scheduling_view, ARRIVE_PERCENT, view);
         let copyset = self.copyset_for(scheduling_view, view);
-        let gateway = scheduling_view.site(*copyset.first()?).filter(|site| site.cpu == CpuLevel::Spare)?.store;
+        let home = scheduling_view.homes.of(view.id());
+        let leader =
+            scheduling_view.site(*copyset.first()?).filter(|site| home.is_some() || site.cpu == CpuLevel::Spare)?.store;
         let to = *copyset.iter().find(|store| !view.is_on(**store))?;
         scheduling_view
             .site(to)
@@ -104,8 +107,12 @@ impl Copysets {
             .filter(|from| may_move(scheduling_view, view, *from, to))
             .min_by_key(|from| view.is_led_by(*from))?;
 
-        let reason =
-            format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
+        let reason = match home {
+            Some(home) => format!("{} belongs on {leader} and its copyset", home.group),
+            None => {
+                format!("the gateway of {leader} sends most of its requests, and its regions gather on the same stores")
+            }
+        };
         // If the replica to move is the leader, plan only a leader transfer for now. A transfer on its own waits until
         // the region's row locks are released, whereas one within a move would abort the transactions that hold them.
         let steps = if view.is_led_by(from) && view.region.peers.len() > 1 {
@@ -117,17 +124,38 @@ impl Copysets {
     }
 }
 
-/// Plans replica moves that put the regions of one SQL gateway on the same group of stores. Only regions that the
-/// gateway uses steadily and often are moved.
+/// Sorts `sites`, which are ordered by id, as candidates for the copyset of `leader`: by their position in their own
+/// zone, counted from the leader's position in its zone. Otherwise the first store of a zone would follow all others.
+fn ring_from<'s>(leader: &StoreStats, sites: &[&'s StoreStats]) -> Vec<&'s StoreStats> {
+    let position_in_zone = |site: &StoreStats| {
+        let zone = || sites.iter().filter(|other| other.labels[..2] == site.labels[..2]);
+        (zone().filter(|other| other.store < site.store).count(), zone().count())
+    };
+    let (start, _) = position_in_zone(leader);
+
+    let mut ring = sites.to_vec();
+    ring.sort_by_cached_key(|site| {
+        let (position, zone_size) = position_in_zone(site);
+        ((position + zone_size - start % zone_size) % zone_size, site.store < leader.store, site.store)
+    });
+    ring
+}
+
+/// Plans replica moves that put regions on their copysets. A region that is in no group moves only if its gateway uses
+/// it steadily and often.
 pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::new();
     let mut copysets = Copysets::new(&scheduling_view);
     let now = scheduling_view.now;
-    let is_worth_it = |view: &&RegionView| {
-        view.affinity.is_some()
-            && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS
-            && view.load_at(now).score() >= weight(view) / BYTES_A_REQUEST
+    let homes = Arc::clone(&scheduling_view.homes);
+    let is_worth_it = |view: &&RegionView| match homes.of(view.id()) {
+        Some(home) => now.monotonic_ms >= home.since_ms + STEADY_MS,
+        None => {
+            view.affinity.is_some()
+                && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS
+                && view.load_at(now).score() >= weight(view) / BYTES_A_REQUEST
+        }
     };
 
     for view in scheduling_view.cluster.views().filter(is_worth_it) {

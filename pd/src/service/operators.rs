@@ -48,7 +48,7 @@ impl Service {
     pub async fn plan(&self, now: ClockReading) -> Result<(), MetaError> {
         let plans = {
             let mut state = self.state.lock();
-            let State { cluster, operators, rules, planned_ms, at_rest, .. } = &mut *state;
+            let State { cluster, groups, operators, rules, planned_ms, at_rest, .. } = &mut *state;
             operators.advance(now, cluster);
             if planned_ms.is_some_and(|at| now.monotonic_ms.saturating_sub(at) < PLAN_EVERY_MS) {
                 return Ok(());
@@ -56,7 +56,7 @@ impl Service {
             *planned_ms = Some(now.monotonic_ms);
 
             let inputs = PlanningInputs::of(cluster, rules, now);
-            let idle = operators.running().len() == 0;
+            let idle = operators.running().len() == 0 && groups.is_empty();
             let is_recent = |time_ms: u64| now.monotonic_ms.saturating_sub(time_ms) < LOOK_AGAIN_MS;
             if idle
                 && at_rest.as_ref().is_some_and(|(time_ms, last_inputs)| is_recent(*time_ms) && *last_inputs == inputs)
@@ -64,7 +64,7 @@ impl Service {
                 return Ok(());
             }
 
-            let mut plans = planner::plan(&SchedulingView::new(cluster, operators, rules, now));
+            let mut plans = planner::plan(&SchedulingView::new(cluster, operators, rules, now).with_groups(groups));
             #[cfg(feature = "planted-bugs")]
             if self.settings.planted == Some(crate::Planted::RemovalBelowQuorum) {
                 operators.skip_safety_check = true;

@@ -75,6 +75,8 @@ pub struct Host {
     pub data_dir: PathBuf,
     /// The memory limit of the process, in bytes.
     pub memory_limit_bytes: usize,
+    /// The CPU cores that the node counts as its own; above 0.
+    pub cpus: f64,
 }
 
 /// The console's state on one node.

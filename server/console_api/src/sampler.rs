@@ -88,7 +88,7 @@ fn written_bytes() -> Option<u64> {
 
 /// Takes a sample of this node at each multiple of [`SAMPLE_MS`], until the node drains.
 pub(super) async fn run_local_sampler(console: Arc<Console>) {
-    let cpu = cpu_probe();
+    let cpu = cpu_probe(console.host.cpus);
     let mut before = CounterReading::read(&console, &cpu);
     while console.host.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(Duration::from_millis(SAMPLE_MS - console.now_ms() % SAMPLE_MS)).await;

@@ -43,13 +43,11 @@ impl kv::Clock for SystemClock {
     }
 }
 
-/// Returns a function that reports this process's CPU time, divided by the number of cores. In a container, the CPU
-/// quota determines that number.
-pub fn cpu_probe() -> node::CpuProbe {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u32;
+/// Returns a function that reports this process's CPU time, divided by `cores`, which must be above 0.
+pub fn cpu_probe(cores: f64) -> node::CpuProbe {
     std::sync::Arc::new(move || {
         let used = clock_gettime(ClockId::ProcessCPUTime);
-        Duration::new(used.tv_sec as u64, used.tv_nsec as u32) / cores
+        Duration::new(used.tv_sec as u64, used.tv_nsec as u32).div_f64(cores)
     })
 }
 

@@ -8,6 +8,7 @@
 //!                                    socket, relay       a socket to a node: direct, or through a third node
 //!                                    peer_check          whether a socket has reached the store that was meant
 //!                                    preauth_limit       the limit on connections that have not logged in
+//!                                    cores               the CPU cores that the process may use
 //!                                    memory, telemetry   the resident memory; the export of traces
 //! ```
 //!
@@ -17,6 +18,7 @@
 pub mod background;
 pub mod channels;
 pub mod clock;
+pub mod cores;
 pub mod data_dir;
 pub mod memory;
 pub mod peer_check;

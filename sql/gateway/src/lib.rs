@@ -35,6 +35,7 @@ pub mod setting_units;
 pub mod split;
 pub mod statement_statistics;
 pub mod supervisor;
+mod table_loads;
 pub mod table_locks;
 mod temporary;
 pub mod thread;
@@ -223,6 +224,10 @@ impl Gateway {
             let backends = Arc::clone(&self.backends);
             self.config.spawn.spawn_bulk(temporary::reclaim(Arc::downgrade(self), self.config.clone()).boxed());
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+            let counters = Arc::clone(&self.counters.0);
+            self.config
+                .spawn
+                .spawn(table_loads::report_forever(self.config.clone(), Arc::clone(&catalog), counters).boxed());
             let followed = Arc::clone(&catalog);
             self.config.spawn.spawn(async move { followed.follow().await }.boxed());
             let updated = Arc::clone(&catalog);

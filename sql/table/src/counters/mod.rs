@@ -92,10 +92,17 @@ pub enum Counter {
     DeadRows = 27,
     /// The number of times that VACUUM without FULL has run on a table.
     Vacuums = 28,
+    /// The scans and weighted writes of a table or an index since [`Counters::take_accesses`]. They place its regions.
+    Accesses = 29,
 }
 
 /// The counter with the highest number.
-const LAST_COUNTER: Counter = Counter::Vacuums;
+const LAST_COUNTER: Counter = Counter::Accesses;
+/// The most scans or rows of one object that a transaction adds to [`Counter::Accesses`], so that a bulk load or a
+/// large join does not pass for many short statements.
+const ACCESSES_MAX: u64 = 16;
+/// A written row counts as this many accesses, because each replica logs and applies it.
+const WRITE_ACCESSES: u64 = 4;
 
 const FUNCTION_COUNTERS: [Counter; 3] = [Counter::Calls, Counter::CallMicros, Counter::OwnCallMicros];
 
@@ -172,6 +179,8 @@ pub struct Counters {
     values: DashMap<(u32, u64), AtomicU64>,
     /// The catalogs with the temporary objects of the database's sessions on this node.
     session_catalogs: Mutex<Vec<Weak<SessionCatalog>>>,
+    /// The ids whose [`Counter::Accesses`] are above zero, so that they are found without a walk over all counters.
+    accessed_ids: Mutex<BTreeSet<u64>>,
 }
 
 /// A session's committed catalog, while it has temporary objects.
@@ -181,10 +190,42 @@ impl Counters {
     /// Adds to a counter.
     pub fn add(&self, counter: Counter, id: impl Into<u64>, count: u64) {
         debug_assert!(counter <= LAST_COUNTER, "`list` knows all kinds of counters");
-        let key = (counter as u32, id.into());
+        let id = id.into();
+        self.fetch_add(counter, id, count);
+        if counter == Counter::Scans {
+            self.add_accesses(id, count, 1);
+        }
+    }
+
+    /// Adds a transaction's `count` scans or written rows of one object to [`Counter::Accesses`], each with `weight`.
+    fn add_accesses(&self, id: u64, count: u64, weight: u64) {
+        if self.fetch_add(Counter::Accesses, id, count.min(ACCESSES_MAX) * weight) == 0 {
+            self.accessed_ids.lock().insert(id);
+        }
+    }
+
+    /// Adds to a counter, and returns its previous value.
+    fn fetch_add(&self, counter: Counter, id: u64, count: u64) -> u64 {
+        let key = (counter as u32, id);
         // Only the first count needs the map's write lock.
-        if self.values.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
-            self.values.entry(key).or_default().fetch_add(count, Ordering::Relaxed);
+        let previous = self.values.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed));
+        previous.unwrap_or_else(|| self.values.entry(key).or_default().fetch_add(count, Ordering::Relaxed))
+    }
+
+    /// Returns the oids that were scanned or written since the last call, each with its [`Counter::Accesses`].
+    pub fn take_accesses(&self) -> Vec<(u32, u64)> {
+        let ids = std::mem::take(&mut *self.accessed_ids.lock());
+        let take = |id: u64| {
+            let count = self.values.get(&(Counter::Accesses as u32, id))?.swap(0, Ordering::Relaxed);
+            Some((u32::try_from(id).ok()?, count))
+        };
+        ids.into_iter().filter_map(take).collect()
+    }
+
+    /// Takes one count back, unless the counter has been reset since.
+    pub fn decrement(&self, counter: Counter, id: impl Into<u64>) {
+        if let Some(value) = self.values.get(&(counter as u32, id.into())) {
+            let _ = value.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
         }
     }
 

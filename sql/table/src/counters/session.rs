@@ -12,7 +12,7 @@ use catalog::{CatalogSnapshot, TableDescriptor};
 use parking_lot::Mutex;
 use proto::wire::CounterStatus;
 
-use super::{Counter, Counters, NodeCounters, SessionCatalog};
+use super::{Counter, Counters, NodeCounters, SessionCatalog, WRITE_ACCESSES};
 
 /// The counters of written rows.
 const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Deleted];
@@ -296,6 +296,7 @@ impl SessionCounters {
         {
             self.node.add(counter, oid, count);
             if WRITES.contains(&counter) {
+                self.node.add_accesses(oid, count, WRITE_ACCESSES);
                 self.shared.add(counter, self.database, count);
             }
         }
@@ -327,5 +328,20 @@ mod tests {
         assert_eq!((node.get(Counter::NetRows, oid), all.shared().get(Counter::Inserted, 5u32)), (2, 5));
         assert_eq!((node.get(Counter::LiveRows, oid), node.get(Counter::ModifiedRows, oid)), (2, 2));
         assert_eq!(all.of(6).get(Counter::Inserted, oid), 0, "the same oid in another database");
+    }
+
+    #[test]
+    fn accesses_are_taken_once_and_a_bulk_write_counts_little() {
+        let all = NodeCounters::default();
+        let table = TableDescriptor::new(100, "t", Vec::new(), Vec::new());
+        let session = SessionCounters::new(&all, 5);
+
+        for _ in 0..2 {
+            session.wrote(Counter::Inserted, &table, 1_000_000);
+            session.add(Counter::Scans, 101, 3);
+            session.end_transaction(true);
+            assert_eq!(all.of(5).take_accesses(), [(100, 64), (101, 3)]);
+            assert!(all.of(5).take_accesses().is_empty());
+        }
     }
 }

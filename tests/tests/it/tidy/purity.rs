@@ -45,6 +45,7 @@ const PURE: &[&str] = &[
     "pd/src/ids.rs",
     "pd/src/catalog_lease.rs",
     "pd/src/gateways.rs",
+    "pd/src/groups/",
     "pd/src/safe_point.rs",
     "pd/src/service_safe_points.rs",
     "pd/src/unsafe_recovery.rs",

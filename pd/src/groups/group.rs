@@ -1,0 +1,430 @@
+//! Forms the groups of one planning round: which are busy, which are divided, and which store attracts each.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use proto::{PD_REGION, RegionId, StoreId};
+
+use super::{
+    CPU_IS_KNOWN_AFTER_MS,
+    tables::{Table, load_weight},
+};
+use crate::{
+    SchedulingView,
+    cluster::{CpuLevel, RegionView},
+    scheduling_view::StoreStats,
+};
+
+/// The accesses a second from which a database or a schema becomes a group. It stays busy down to a quarter of that.
+pub(super) const BUSY_LOAD: f64 = 20.0;
+/// The same for a table or a region of a divided group.
+const BUSY_PART_LOAD: f64 = 1.0;
+/// How long a new group is only observed, in ms. By then each gateway has reported it.
+const OBSERVE_MS: u64 = 4_000;
+/// After this many ms without load, a group moves no more regions.
+const PAUSE_AFTER_MS: u64 = 30_000;
+/// After this many ms without load, a group is forgotten.
+pub(super) const KEPT_MS: u64 = 600_000;
+/// The time over which a group's load is averaged, in ms.
+const AVERAGE_MS: u64 = 16_000;
+/// A group with more regions is divided, if that is also more than a store's share of all regions.
+pub(super) const SMALL_GROUP_REGIONS: usize = 32;
+/// A database is divided only if it has this many times a store's share of the load. For its parts one share is enough.
+const DIVIDE_SHARES: f64 = 1.25;
+/// Load leaves an overloaded store only if another store's CPU usage is lower by this many percentage points.
+pub(super) const CPU_GAP: u32 = 20;
+/// A divided group becomes one again after this many ms in which it would have fitted a store.
+const REJOIN_AFTER_MS: u64 = 300_000;
+/// How long a store must attract a group before the group moves there, in ms. The reports of one interval arrive at
+/// different times, so a change of the load first looks like a main gateway.
+const ATTRACT_MS: u64 = 3_000;
+/// The share of a group's load with which a gateway attracts the group, and that with which it keeps it.
+const GATEWAY_ATTRACTS: f64 = 0.66;
+const GATEWAY_KEEPS: f64 = 0.55;
+/// A gateway's majority is not by chance if (share − ½)² × accesses a second reaches this: four standard deviations.
+const SIGNIFICANT: f64 = 4.0;
+/// The share of all groups' load with which a group goes to PD's store, and that with which it stays there.
+const PD_ATTRACTS: f64 = 0.75;
+const PD_KEEPS: f64 = 0.5;
+
+/// What a group consists of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// A whole database.
+    Database,
+    /// The schema with this id.
+    Schema(u64),
+    /// The table with this storage id, with its indexes.
+    Table(u64),
+    /// A table's keys in one region. The table's first region has no id, because a split before the table changes it.
+    Region(u64, Option<RegionId>),
+}
+
+/// A group's name, as administrators see it in the reasons of operators.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupName {
+    /// The id of the group's database.
+    pub database: u32,
+    /// The part of that database.
+    pub level: Level,
+}
+
+impl fmt::Display for GroupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.level {
+            Level::Database => {}
+            Level::Schema(_) => write!(f, "a schema of ")?,
+            Level::Table(table) => write!(f, "table {table} of ")?,
+            Level::Region(table, _) => write!(f, "a part of table {table} of ")?,
+        }
+        write!(f, "database {}", self.database)
+    }
+}
+
+/// Identifies a group from one round to the next. Tables with different placement policies are in different groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct GroupKey {
+    pub name: GroupName,
+    pub policy: usize,
+}
+
+/// What PD remembers of a group. Times are in ms on its monotonic clock, and loads in accesses a second.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Group {
+    /// The average load.
+    pub load: f64,
+    /// When the group became busy, at first or after a pause.
+    since_ms: u64,
+    /// When the group was last busy.
+    busy_ms: u64,
+    /// The store that should lead the group. `None` if the group is divided, or if no store may lead it.
+    pub home: Option<StoreId>,
+    pub home_since_ms: u64,
+    /// Whether the home is the store of the group's main gateway, or PD's store for a group with most of the load.
+    pub is_anchored: bool,
+    /// The other store that attracts the group, and since when.
+    attraction: Option<(StoreId, u64)>,
+    division: Option<Division>,
+}
+
+/// Why a group is divided.
+#[derive(Clone, Copy, Debug)]
+struct Division {
+    /// The load at which the group has outgrown its store; `None` if only its size has.
+    load: Option<f64>,
+    /// When the group last did not fit a store.
+    needed_ms: u64,
+}
+
+impl Group {
+    pub(super) fn age_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.since_ms)
+    }
+
+    fn is_new(&self, now_ms: u64) -> bool {
+        self.age_ms(now_ms) < OBSERVE_MS
+    }
+
+    fn is_paused(&self, now_ms: u64) -> bool {
+        now_ms >= self.busy_ms + PAUSE_AFTER_MS
+    }
+
+    /// Returns whether the group's regions should move to its home.
+    pub(super) fn is_active(&self, now_ms: u64) -> bool {
+        !self.is_new(now_ms) && !self.is_paused(now_ms)
+    }
+
+    pub(super) fn move_to(&mut self, store: Option<StoreId>, now_ms: u64) {
+        if self.home != store {
+            self.home = store;
+            self.home_since_ms = now_ms;
+        }
+    }
+}
+
+/// The tables or the region of a group, as of this round.
+pub(super) struct Members<'a> {
+    pub key: GroupKey,
+    /// At least one table.
+    tables: &'a [Table<'a>],
+    /// The one region of a group of [`Level::Region`].
+    region: Option<&'a RegionView>,
+    /// The reported accesses a second.
+    load: f64,
+}
+
+impl<'a> Members<'a> {
+    fn new(tables: &'a [Table<'a>], level: Level) -> Self {
+        let key = GroupKey { name: GroupName { database: tables[0].database, level }, policy: tables[0].policy };
+        Members { key, tables, region: None, load: tables.iter().map(|table| table.load).sum() }
+    }
+
+    /// Returns the groups of the highest level. `tables` are sorted by database, policy and schema.
+    pub(super) fn databases(tables: &'a [Table<'a>]) -> impl Iterator<Item = Members<'a>> {
+        let databases = tables.chunk_by(|a, b| a.database == b.database && a.policy == b.policy);
+        databases.map(|tables| Members::new(tables, Level::Database))
+    }
+
+    /// Returns the groups of the next level.
+    fn parts(&self) -> Vec<Members<'a>> {
+        let tables = self.tables;
+        match self.key.name.level {
+            Level::Database => {
+                let schemas = tables.chunk_by(|a, b| a.schema == b.schema);
+                schemas.map(|tables| Members::new(tables, Level::Schema(tables[0].schema))).collect()
+            }
+            Level::Schema(_) => tables.chunks(1).map(|table| Members::new(table, Level::Table(table[0].id))).collect(),
+            Level::Table(table) => {
+                let part = |(position, (view, load)): (usize, (&'a RegionView, f64))| {
+                    let level = Level::Region(table, (position > 0).then_some(view.id()));
+                    Members { region: Some(view), load, ..Members::new(tables, level) }
+                };
+                tables[0].region_loads().enumerate().map(part).collect()
+            }
+            Level::Region(..) => Vec::new(),
+        }
+    }
+
+    /// Returns each table with each of its regions in the group. A region with several tables occurs several times.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = (&Table<'a>, &RegionView)> {
+        self.tables.iter().flat_map(move |table| {
+            let regions = if self.region.is_some() { self.region.as_slice() } else { table.regions.as_slice() };
+            regions.iter().map(move |view| (table, *view))
+        })
+    }
+
+    /// Returns the share of the group that each store leads, by load.
+    fn leader_shares(&self) -> BTreeMap<StoreId, f64> {
+        let total_weight = self.pieces().map(|(_, view)| load_weight(view)).sum::<f64>();
+        let mut shares = BTreeMap::<StoreId, f64>::new();
+        for (_, view) in self.pieces() {
+            if let Some(leader) = view.leader {
+                *shares.entry(leader.store).or_default() += load_weight(view) / total_weight;
+            }
+        }
+        shares
+    }
+
+    /// Returns the share of the group's load that each gateway sends. It is empty if the sessions follow the data.
+    fn gateway_shares(&self) -> BTreeMap<StoreId, f64> {
+        let total_load = self.tables.iter().map(|table| table.load).sum::<f64>();
+        let mut shares = BTreeMap::<StoreId, f64>::new();
+        for (store, load) in self.tables.iter().flat_map(|table| &table.gateway_loads).filter(|(_, load)| *load > 0.0) {
+            *shares.entry(*store).or_default() += load / total_load;
+        }
+        shares
+    }
+}
+
+/// The inputs and the results of one update of the groups. Loads are in accesses a second.
+pub(super) struct Round<'a> {
+    pub view: &'a SchedulingView<'a>,
+    /// The time since the previous update.
+    pub elapsed_ms: u64,
+    /// Whether this PD is new, and may meet groups that its predecessor has divided.
+    pub is_recovering: bool,
+    /// Whether the stores' CPU usage shows the effect of all moves.
+    pub is_cpu_known: bool,
+    /// The load of the tables that do not follow gateways.
+    pub grouped_load: f64,
+    pub total_load: f64,
+    pub previous_store_loads: BTreeMap<StoreId, f64>,
+    pub previous_groups: BTreeMap<GroupKey, Group>,
+    pub divided_groups: BTreeMap<GroupKey, Group>,
+    pub whole_groups: Vec<(Members<'a>, Group)>,
+    /// Whether a group has got another home in this round.
+    pub has_moved: bool,
+}
+
+/// Returns whether a store can take a group now.
+pub(super) fn takes_groups(site: &StoreStats) -> bool {
+    site.takes_leaders() && site.takes_replicas()
+}
+
+impl<'a> Round<'a> {
+    pub(super) fn now_ms(&self) -> u64 {
+        self.view.now.monotonic_ms
+    }
+
+    pub(super) fn cpu(&self, store: StoreId) -> u32 {
+        self.view.cluster.cpu_percent(store)
+    }
+
+    /// Returns the stores that can take a group now, by id.
+    pub(super) fn open_stores(&self) -> impl Iterator<Item = &StoreStats> {
+        self.view.sites().filter(|site| takes_groups(site))
+    }
+
+    /// Returns the sum of those stores' CPU usage, in percent.
+    pub(super) fn total_cpu(&self) -> u32 {
+        self.open_stores().map(|site| self.cpu(site.store)).fold(0, u32::saturating_add)
+    }
+
+    /// Returns whether the group's placement policy lets `store` lead it.
+    pub(super) fn permits(&self, key: GroupKey, store: StoreId) -> bool {
+        let eligibility = self.view.eligibility_of(key.policy);
+        eligibility.allows(store) && eligibility.prefers(store)
+    }
+
+    /// Adds a group to the round if it is busy or lately was. If it is divided, adds its parts too.
+    pub(super) fn visit(&mut self, members: Members<'a>) {
+        let Some(mut group) = self.observe(&members) else { return };
+
+        group.division = self.division(&members, &group);
+        if group.division.is_some() {
+            group.home = None;
+            self.divided_groups.insert(members.key, group);
+            for part in members.parts() {
+                self.visit(part);
+            }
+        } else {
+            self.choose_home(&members, &mut group);
+            self.whole_groups.push((members, group));
+        }
+    }
+
+    /// Returns the group's state with its new load, or `None` if it is no group.
+    fn observe(&mut self, members: &Members<'_>) -> Option<Group> {
+        let now_ms = self.now_ms();
+        let busy_load = match members.key.name.level {
+            Level::Database | Level::Schema(_) => BUSY_LOAD,
+            Level::Table(_) | Level::Region(..) => BUSY_PART_LOAD,
+        };
+        let is_busy = members.load >= busy_load;
+
+        let mut group = match self.previous_groups.remove(&members.key) {
+            Some(group) if is_busy && group.is_paused(now_ms) => Group { since_ms: now_ms, ..group },
+            Some(group) if is_busy || (!group.is_new(now_ms) && now_ms < group.busy_ms + KEPT_MS) => group,
+            None if is_busy => Group { since_ms: now_ms, ..Group::default() },
+            _ => return None,
+        };
+        if is_busy || (members.load * 4.0 >= busy_load && !group.is_paused(now_ms)) {
+            group.busy_ms = now_ms;
+        }
+
+        // The average begins after the first reports, which may lack some gateways.
+        let history_ms = group.age_ms(now_ms).saturating_sub(OBSERVE_MS).min(AVERAGE_MS);
+        let history_weight = history_ms as f64 / (history_ms + self.elapsed_ms).max(1) as f64;
+        group.load = group.load * history_weight + members.load * (1.0 - history_weight);
+        Some(group)
+    }
+
+    /// Decides whether the group is divided.
+    fn division(&self, members: &Members<'_>, group: &Group) -> Option<Division> {
+        if members.region.is_some() {
+            return None;
+        }
+
+        let now_ms = self.now_ms();
+        let earlier_load = group.division.and_then(|division| division.load);
+        let load = self.outgrows_store(members, group).then_some(group.load).or(earlier_load);
+        // Spreading lowers each store's CPU usage, so that alone is no sign that the group would fit again.
+        let is_too_busy = load.is_some_and(|load| group.load * 3.0 >= load && !self.fits_one_store());
+        if is_too_busy {
+            return Some(Division { load, needed_ms: now_ms });
+        }
+
+        let regions = BTreeSet::from_iter(members.pieces().map(|(_, view)| view.id())).len();
+        if regions > SMALL_GROUP_REGIONS && regions * self.open_stores().count() > self.view.cluster.region_count() {
+            return Some(Division { load: None, needed_ms: now_ms });
+        }
+        group.division.filter(|division| now_ms < division.needed_ms + REJOIN_AFTER_MS)
+    }
+
+    /// Returns whether one store could do the work of all.
+    fn fits_one_store(&self) -> bool {
+        CpuLevel::from_percent(self.total_cpu()) == CpuLevel::Spare
+    }
+
+    fn outgrows_store(&self, members: &Members<'_>, group: &Group) -> bool {
+        let is_database = members.key.name.level == Level::Database;
+        let share = self.total_load / self.open_stores().count().max(1) as f64;
+        if group.load <= if is_database { share * DIVIDE_SHARES } else { share } {
+            return false;
+        }
+
+        if group.is_new(self.now_ms()) {
+            // The elections after the loss of its home leave a whole group on two stores. A divided one is on more.
+            let shares = members.leader_shares();
+            return self.is_recovering && shares.len() > 2 && shares.values().all(|share| *share < 0.75);
+        }
+        if !is_database {
+            return self.open_stores().any(|site| site.cpu == CpuLevel::Overloaded);
+        }
+
+        let Some(home) = group.home.and_then(|home| self.view.site(home)) else { return false };
+        let home_load = self.previous_store_loads.get(&home.store).copied().unwrap_or_default();
+        let has_room = |site: &StoreStats| {
+            self.permits(members.key, site.store)
+                && self.cpu(site.store).saturating_add(CPU_GAP) <= self.cpu(home.store)
+        };
+        self.is_cpu_known
+            && group.age_ms(self.now_ms()) >= CPU_IS_KNOWN_AFTER_MS
+            && home.cpu == CpuLevel::Overloaded
+            && group.load * 1.5 >= home_load
+            && self.open_stores().any(has_room)
+    }
+
+    /// Gives the group a home if it lacks one, and moves it to a store that has attracted it for long enough.
+    fn choose_home(&mut self, members: &Members<'_>, group: &mut Group) {
+        let now_ms = self.now_ms();
+        // A group waits for a store that restarts, so that its copyset stays.
+        let home = group.home.and_then(|home| self.view.site(home));
+        let keeps_home = home.is_some_and(|site| site.may_recover() && self.permits(members.key, site.store));
+        if group.is_new(now_ms) || !keeps_home {
+            group.move_to(self.main_leader(members), now_ms);
+        }
+
+        let (attractor, is_anchored) = self.attractor(members, group.home);
+        group.is_anchored = is_anchored;
+        let may_attract = |store: &StoreId| {
+            self.view.site(*store).is_some_and(|site| takes_groups(site) && site.cpu == CpuLevel::Spare)
+                && self.permits(members.key, *store)
+                && !self.view.cluster.was_overloaded(*store)
+        };
+        let Some(store) = attractor.filter(|store| group.home != Some(*store)).filter(may_attract) else {
+            group.attraction = None;
+            return;
+        };
+
+        let since_ms = group.attraction.filter(|(earlier, _)| *earlier == store).map_or(now_ms, |(_, since)| since);
+        group.attraction = Some((store, since_ms));
+        if group.is_active(now_ms) && now_ms >= since_ms + ATTRACT_MS {
+            group.move_to(Some(store), now_ms);
+            group.is_anchored = true;
+            self.has_moved = true;
+        }
+    }
+
+    /// Returns the store that leads most of the group, among those that may. Ties go to the lowest id.
+    fn main_leader(&self, members: &Members<'_>) -> Option<StoreId> {
+        let shares = members.leader_shares();
+        let share = |store: &StoreId| shares.get(store).copied().unwrap_or_default();
+        let stores = self.open_stores().map(|site| site.store).filter(|store| self.permits(members.key, *store));
+        stores.min_by(|a, b| share(b).total_cmp(&share(a)))
+    }
+
+    /// Returns the store on which the group would save messages, if any, and whether it saves them on `home`.
+    fn attractor(&self, members: &Members<'_>, home: Option<StoreId>) -> (Option<StoreId>, bool) {
+        let shares = members.gateway_shares();
+        let is_main =
+            |share: f64| share >= GATEWAY_ATTRACTS && (share - 0.5) * (share - 0.5) * members.load >= SIGNIFICANT;
+        let gateway = shares.iter().find(|(_, share)| is_main(**share)).map(|(store, _)| *store);
+        let is_at_gateway = home.and_then(|home| shares.get(&home)).is_some_and(|share| *share >= GATEWAY_KEEPS);
+        if gateway.is_some() || is_at_gateway {
+            return (gateway, is_at_gateway);
+        }
+
+        // Sessions that follow the data would be left behind by a move. PD follows their gateway instead.
+        if shares.is_empty() {
+            return (None, false);
+        }
+
+        // On PD's store, commits need no message for their timestamps.
+        let pd = self.view.region(PD_REGION).and_then(|view| view.leader).map(|leader| leader.store);
+        let is_dominant = members.load >= BUSY_LOAD && members.load >= self.grouped_load * PD_ATTRACTS;
+        (pd.filter(|_| is_dominant), home == pd && members.load > self.grouped_load * PD_KEEPS)
+    }
+}

@@ -1,0 +1,145 @@
+//! Turns the homes of groups into those of regions, and finds the regions in which two homes meet.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proto::{
+    RegionId, StoreId,
+    keyspace::{SQL_KEYSPACE, table_prefix},
+};
+
+use super::{
+    GroupName, Level,
+    group::{Round, SMALL_GROUP_REGIONS, takes_groups},
+    tables::Table,
+};
+use crate::cluster::CpuLevel;
+
+/// The maximum number of keys in one split, because each new region holds an election.
+const BORDERS_MAX: usize = 64;
+
+/// What a table asks of one of its regions. If a region's tables differ, the last of these variants wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    /// The leader stays where it is: its group is new or has paused, or the region awaits a split.
+    Stay,
+    /// The leader and the replicas move to the group's home.
+    Gather,
+    /// The region follows its own main gateway.
+    FollowGateway,
+}
+
+/// Where a region of a table in use belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Home {
+    /// The group that the region belongs to.
+    pub group: GroupName,
+    /// The store that should lead the region.
+    pub store: StoreId,
+    /// Since when that store has been the group's home, in ms on PD's monotonic clock.
+    pub since_ms: u64,
+    /// What follows from the home.
+    pub claim: Claim,
+}
+
+/// The homes of the regions, for one planning round.
+#[derive(Debug, Default)]
+pub struct Homes {
+    homes: BTreeMap<RegionId, Home>,
+    borders: BTreeMap<RegionId, Vec<Bytes>>,
+    is_pending: bool,
+}
+
+/// The homes that the tables in each region ask for, by the tables' storage ids.
+type TableHomes = BTreeMap<RegionId, BTreeMap<u64, Home>>;
+
+impl Homes {
+    pub(super) fn new(round: &Round<'_>, gateway_tables: &[Table<'_>], is_pending: bool) -> Homes {
+        let mut table_homes = TableHomes::new();
+        add_groups(round, &mut table_homes);
+        for table in gateway_tables {
+            add_gateway_table(round, table, &mut table_homes);
+        }
+
+        let mut homes = Homes { is_pending, ..Homes::default() };
+        for (region, tables) in table_homes {
+            let Some(mut home) = tables.values().copied().max_by_key(|home| home.claim) else { continue };
+            let borders = borders_between(&tables);
+            if !borders.is_empty() {
+                home.claim = Claim::Stay;
+                homes.borders.insert(region, borders);
+            }
+            homes.homes.insert(region, home);
+        }
+        homes
+    }
+
+    /// Returns the home that a group gives the region. `None` if it is in no group, or follows its own gateway.
+    pub fn of(&self, region: RegionId) -> Option<&Home> {
+        self.homes.get(&region).filter(|home| home.claim != Claim::FollowGateway)
+    }
+
+    /// Returns the keys inside the region at which its tables' homes change, in order.
+    pub fn borders_in(&self, region: RegionId) -> Option<&[Bytes]> {
+        self.borders.get(&region).map(Vec::as_slice)
+    }
+
+    /// Returns whether two regions are in use by different databases, or belong on different stores.
+    pub fn keep_apart(&self, a: RegionId, b: RegionId) -> bool {
+        let homes = self.homes.get(&a).zip(self.homes.get(&b));
+        homes.is_some_and(|(a, b)| a.store != b.store || a.group.database != b.group.database)
+    }
+
+    /// Returns whether PD is new, and has yet to find the groups of a cluster under load. Balancing would scatter them.
+    pub fn is_pending(&self) -> bool {
+        self.is_pending
+    }
+}
+
+fn add_groups(round: &Round<'_>, table_homes: &mut TableHomes) {
+    for (members, group) in &round.whole_groups {
+        let Some(site) = group.home.and_then(|home| round.view.site(home)) else { continue };
+        let claim = if group.is_active(round.now_ms()) && takes_groups(site) { Claim::Gather } else { Claim::Stay };
+        let home = Home { group: members.key.name, store: site.store, since_ms: group.home_since_ms, claim };
+
+        for (table, view) in members.pieces() {
+            // A region's main gateway is known sooner than a new group, and outlasts a paused one.
+            if claim == Claim::Gather || view.gateway().is_none() || table.relays_sessions {
+                table_homes.entry(view.id()).or_default().insert(table.id, home);
+            }
+        }
+    }
+}
+
+/// Adds the regions of a table that follows its gateways. If it is small, a gateway's store also keeps the idle regions
+/// that it leads already. It attracts none, because the table may be partitioned by gateway.
+fn add_gateway_table(round: &Round<'_>, table: &Table<'_>, table_homes: &mut TableHomes) {
+    let gateways = table.region_gateways();
+    let keeps_idle_regions = |store: &StoreId| {
+        table.regions.len() <= SMALL_GROUP_REGIONS
+            && gateways.contains(store)
+            && CpuLevel::from_percent(round.cpu(*store)) != CpuLevel::Overloaded
+    };
+
+    let group = GroupName { database: table.database, level: Level::Table(table.id) };
+    for view in &table.regions {
+        let keeper = view.leader.map(|leader| leader.store).filter(keeps_idle_regions);
+        let (store, claim) = match (view.gateway(), keeper) {
+            (Some(gateway), _) => (gateway, Claim::FollowGateway),
+            (None, Some(store)) if view.affinity.is_none() => (store, Claim::Stay),
+            _ => continue,
+        };
+        let home = Home { group, store, since_ms: view.gateway_since_ms, claim };
+        table_homes.entry(view.id()).or_default().insert(table.id, home);
+    }
+}
+
+/// Returns the first key of each table that belongs on another store than the table in use before it.
+fn borders_between(tables: &BTreeMap<u64, Home>) -> Vec<Bytes> {
+    let in_use = || tables.iter().filter(|(_, home)| home.claim != Claim::Stay);
+    // A table that shares a region with one that follows a gateway goes along, if both are of one database.
+    let differ =
+        |a: &Home, b: &Home| a.store != b.store && (a.claim == b.claim || a.group.database != b.group.database);
+    let changes = in_use().zip(in_use().skip(1)).filter(|((_, before), (_, after))| differ(before, after));
+    changes.take(BORDERS_MAX).map(|(_, (table, _))| table_prefix(SQL_KEYSPACE, *table)).collect()
+}

@@ -1,0 +1,147 @@
+//! The gateways' reports, and the tables in use that follow from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::{
+    StoreId,
+    keyspace::{FIRST_USER_TABLE, LAST_TABLE, SQL_KEYSPACE, table_range},
+    wire::TableLoad,
+};
+
+use super::group::{BUSY_LOAD, KEPT_MS};
+use crate::{Cluster, cluster::RegionView};
+
+/// How long a gateway's report counts, in ms. A gateway with load sends one every two seconds.
+const REPORT_LASTS_MS: u64 = 6_000;
+/// The most tables that are remembered after their last report. It bounds the work of a planning round.
+const RECENT_TABLES_MAX: usize = 8_192;
+/// A table with more regions is in no group. It has enough of them to be balanced by their number.
+const TABLE_REGIONS_MAX: usize = 256;
+
+/// The latest report of each gateway.
+#[derive(Debug, Default)]
+pub(super) struct LoadReports {
+    /// Each report with the time of its arrival, in ms.
+    by_gateway: BTreeMap<StoreId, (u64, Vec<TableLoad>)>,
+    /// The tables of busy databases by storage id, each with the time of its last use. They outlast a pause in the load.
+    recent_tables: BTreeMap<u64, (u64, TableLoad)>,
+}
+
+/// A table of a database that is busy, or lately was.
+#[derive(Debug)]
+pub(super) struct Table<'a> {
+    /// The table's storage id.
+    pub id: u64,
+    pub database: u32,
+    /// The index of the table's placement policy.
+    pub policy: usize,
+    pub schema: u64,
+    /// Whether the sessions follow the table, so that it must not follow them.
+    pub relays_sessions: bool,
+    /// The accesses a second through all gateways.
+    pub load: f64,
+    /// The accesses a second through each gateway. Empty with `relays_sessions`.
+    pub gateway_loads: Vec<(StoreId, f64)>,
+    /// The regions that overlap the table and its indexes, in key order; at least one.
+    pub regions: Vec<&'a RegionView>,
+}
+
+fn per_second(entry: &TableLoad) -> f64 {
+    f64::from(entry.load) / 60.0
+}
+
+/// Returns a positive weight by which a table's load is shared out among its regions.
+pub(super) fn load_weight(view: &RegionView) -> f64 {
+    view.load.score() as f64 + 1.0
+}
+
+impl LoadReports {
+    pub(super) fn replace(&mut self, now_ms: u64, gateway: StoreId, mut tables: Vec<TableLoad>) {
+        tables.retain(|entry| (FIRST_USER_TABLE..=LAST_TABLE).contains(&entry.table));
+        self.by_gateway.insert(gateway, (now_ms, tables));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_gateway.is_empty() && self.recent_tables.is_empty()
+    }
+
+    /// Forgets what has expired, and returns the tables in use, sorted by database, policy, schema and id.
+    pub(super) fn tables<'a>(&mut self, cluster: &'a Cluster, now_ms: u64) -> Vec<Table<'a>> {
+        self.by_gateway.retain(|_, (at_ms, _)| now_ms < *at_ms + REPORT_LASTS_MS);
+        self.recent_tables.retain(|_, (at_ms, _)| now_ms < *at_ms + KEPT_MS);
+
+        let mut database_loads = BTreeMap::<u32, f64>::new();
+        for entry in self.by_gateway.values().flat_map(|(_, entries)| entries) {
+            *database_loads.entry(entry.database).or_default() += per_second(entry);
+        }
+
+        let mut entries = BTreeMap::from_iter(self.recent_tables.iter().map(|(id, (_, entry))| (*id, *entry)));
+        let mut loads = BTreeMap::<u64, Vec<(StoreId, f64)>>::new();
+        for (gateway, (_, report)) in &self.by_gateway {
+            for entry in report {
+                let is_busy = database_loads.get(&entry.database).is_some_and(|load| *load >= BUSY_LOAD);
+                let is_recent = self.recent_tables.contains_key(&entry.table);
+                if is_recent || (is_busy && self.recent_tables.len() < RECENT_TABLES_MAX) {
+                    self.recent_tables.insert(entry.table, (now_ms, *entry));
+                }
+                if is_recent || is_busy {
+                    entries.insert(entry.table, *entry);
+                    loads.entry(entry.table).or_default().push((*gateway, per_second(entry)));
+                }
+            }
+        }
+
+        let table = |entry: TableLoad| Table::new(cluster, &entry, loads.remove(&entry.table).unwrap_or_default());
+        let mut tables = Vec::from_iter(entries.into_values().filter_map(table));
+        tables.sort_by_key(|table| (table.database, table.policy, table.schema, table.id));
+        tables
+    }
+}
+
+impl<'a> Table<'a> {
+    fn new(cluster: &'a Cluster, entry: &TableLoad, gateway_loads: Vec<(StoreId, f64)>) -> Option<Self> {
+        let range = table_range(SQL_KEYSPACE, entry.table);
+        let regions = cluster.regions(&range, TABLE_REGIONS_MAX + 1);
+        if !(1..=TABLE_REGIONS_MAX).contains(&regions.len()) {
+            return None;
+        }
+
+        Some(Table {
+            id: entry.table,
+            database: entry.database,
+            policy: cluster.placement_rules().policy_at(&range.start),
+            schema: entry.schema,
+            relays_sessions: entry.relays_sessions,
+            load: gateway_loads.iter().map(|(_, load)| load).sum(),
+            gateway_loads: if entry.relays_sessions { Vec::new() } else { gateway_loads },
+            regions,
+        })
+    }
+
+    /// Returns the table's regions, each with its estimated part of the table's load.
+    pub(super) fn region_loads(&self) -> impl Iterator<Item = (&'a RegionView, f64)> {
+        let total_weight = self.regions.iter().map(|view| load_weight(view)).sum::<f64>();
+        self.regions.iter().map(move |view| (*view, self.load * load_weight(view) / total_weight))
+    }
+
+    /// Returns the stores whose gateways are the main user of one of the table's regions.
+    pub(super) fn region_gateways(&self) -> BTreeSet<StoreId> {
+        self.regions.iter().filter_map(|view| view.gateway()).collect()
+    }
+
+    /// Returns whether the table's regions follow their own main gateways, and not a group.
+    pub(super) fn follows_gateways(&self) -> bool {
+        let weight_of = |has_gateway: bool| {
+            let in_use = self.regions.iter().filter(|view| view.affinity.is_some());
+            in_use.filter(|view| view.gateway().is_some() == has_gateway).map(|view| load_weight(view)).sum::<f64>()
+        };
+        if self.relays_sessions || weight_of(true) <= weight_of(false) {
+            return false;
+        }
+
+        // The reports must confirm a single gateway. It may only have loaded the table, or use a neighbouring one.
+        let gateways = self.region_gateways();
+        let loads = self.gateway_loads.iter().filter(|(store, _)| gateways.contains(store));
+        gateways.len() > 1 || loads.map(|(_, load)| load).sum::<f64>() * 2.0 >= self.load
+    }
+}
