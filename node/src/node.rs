@@ -606,6 +606,10 @@ impl Node {
     pub fn links(&self) -> Vec<LinkStatus> {
         self.drivers.links.iter().flat_map(|links| links.statuses()).collect()
     }
+    /// Returns the gRPC address of a store, if this node knows it.
+    pub fn store_address(&self, store: StoreId) -> Option<String> {
+        self.book.address(store)
+    }
     /// Returns whether `address` is the gRPC address of a store of this cluster.
     pub fn is_store_address(&self, address: &str) -> bool {
         self.book.stores().into_iter().any(|store| self.book.address(store).as_deref() == Some(address))

@@ -121,6 +121,13 @@ fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
 
     scrape.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
     scrape.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
+
+    let relay = &server.sql_listener.relay;
+    scrape.gauge("sql_relayed_sessions", "Clients whose sessions run on other nodes.", relay.open_sessions() as u64);
+    scrape.counter("sql_relays_total", "Sessions that were relayed to other nodes.", load(&relay.relayed_total));
+    let help = "Sessions that stayed because no node accepted them in time.";
+    scrape.counter("sql_relay_fallbacks_total", help, load(&relay.fallbacks_total));
+
     let help = "Statements that the server ran again after a conflict.";
     scrape.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
 

@@ -1,6 +1,13 @@
 //! Connections to other nodes, one per address, shared by all calls.
 
-use std::{collections::HashMap, error::Error, io, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    error::Error,
+    io,
+    os::fd::{AsFd, OwnedFd},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::TryFutureExt;
 use hyper_util::rt::TokioIo;
@@ -14,7 +21,7 @@ use tonic::{
 use crate::{
     peer_check::{self, ExpectedPeers},
     relay::{self, RoutedSocket, Routes},
-    socket::{CONNECT_TIMEOUT, FRAMES_MARKER, Socket, connect_tcp, exchange_preface, tls_handshake},
+    socket::{CONNECT_TIMEOUT, FRAMES_MARKER, SESSION_MARKER, Socket, connect_tcp, exchange_preface, tls_handshake},
     tls::Tls,
 };
 
@@ -92,6 +99,22 @@ impl Channels {
         Ok(Box::new(socket))
     }
 
+    /// Opens a socket to `address` for a relayed SQL session, and returns it with a duplicate of its descriptor. It
+    /// outlasts a change of route. The caller must limit the wait.
+    ///
+    /// Fails while the route leads through a third node, which would close the socket of an idle session.
+    pub async fn connect_for_session(&self, address: &str) -> io::Result<(Box<dyn Socket>, OwnedFd)> {
+        if self.routes.route_to(address).relay.is_some() {
+            return Err(io::Error::other("the direct link to the node is down or slow"));
+        }
+
+        let stream = connect_tcp(address).await?;
+        let descriptor = stream.as_fd().try_clone_to_owned()?;
+        let expected = &self.routes.expected_peers;
+        let socket = handshake(Box::new(stream), address, Some(SESSION_MARKER), expected, self.tls.as_deref()).await?;
+        Ok((socket, descriptor))
+    }
+
     fn connect_lazy(&self, address: &str, endpoint: Endpoint) -> Channel {
         self.connect_lazy_to(address, endpoint, self.routes.expected_peers.clone())
     }
@@ -122,8 +145,7 @@ impl Channels {
     }
 }
 
-/// Connects by the current route, and sends `marker` before the TLS handshake. Fails if stores are `expected` there,
-/// and the callee is none of them.
+/// Connects by the current route, and performs the [`handshake`].
 async fn connect(
     address: String,
     marker: Option<u8>,
@@ -133,27 +155,38 @@ async fn connect(
 ) -> io::Result<RoutedSocket> {
     let route = routes.route_to(&address);
     let tls = tls.as_deref();
-    let checks_peer = !expected.at(&address).is_empty();
-    let markers =
-        if checks_peer { vec![peer_check::MARKER, marker.unwrap_or(peer_check::GRPC)] } else { Vec::from_iter(marker) };
-
     let connecting = async {
-        let mut socket: Box<dyn Socket> = match &route.relay {
+        let socket: Box<dyn Socket> = match &route.relay {
             Some(relay) => relay::connect(relay, &address, tls).await?,
             None => Box::new(connect_tcp(&address).await?),
         };
-        socket.write_all(&markers).await?;
-        socket.flush().await?;
-
-        let mut socket = tls_handshake(socket, &address, tls).await?;
-        if checks_peer {
-            expected.verify(&mut socket, &address).await?;
-        }
-        Ok::<_, io::Error>(socket)
+        handshake(socket, &address, marker, &expected, tls).await
     };
 
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
     Ok(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route))
+}
+
+/// Sends `marker`, and performs the TLS handshake. Fails if stores are `expected` at `address`, and the callee is none
+/// of them.
+async fn handshake(
+    mut socket: Box<dyn Socket>,
+    address: &str,
+    marker: Option<u8>,
+    expected: &ExpectedPeers,
+    tls: Option<&Tls>,
+) -> io::Result<Box<dyn Socket>> {
+    let checks_peer = !expected.at(address).is_empty();
+    let markers =
+        if checks_peer { vec![peer_check::MARKER, marker.unwrap_or(peer_check::GRPC)] } else { Vec::from_iter(marker) };
+    socket.write_all(&markers).await?;
+    socket.flush().await?;
+
+    let mut socket = tls_handshake(socket, address, tls).await?;
+    if checks_peer {
+        expected.verify(&mut socket, address).await?;
+    }
+    Ok(socket)
 }
 
 /// Builds the endpoint for an address. The scheme is `http` even with TLS, which the connector adds.

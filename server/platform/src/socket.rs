@@ -17,6 +17,9 @@ pub const FRAMES_MARKER: u8 = 0xF2;
 /// What each side of such a connection sends after the TLS handshake. It ends with the protocol's version.
 const FRAMES_PREFACE: [u8; 8] = *b"FLAREDB1";
 
+/// The first byte of a connection that relays a client's SQL session to another node. It precedes the TLS handshake.
+pub const SESSION_MARKER: u8 = 0xF4;
+
 /// TCP, or TLS over TCP.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}

@@ -46,10 +46,14 @@ pub struct Keepalive {
 impl Keepalive {
     /// Starts to monitor `socket`, a duplicate of the descriptor of the session's client.
     pub fn start(socket: Arc<OwnedFd>, session: &Session, tasks: &Tasks) -> Keepalive {
-        let applied = session.connection_settings();
+        Keepalive::new(socket, session.connection_settings(), session.cancel_token(), tasks)
+    }
+
+    /// Starts to monitor any socket. `cancel` learns that the peer is gone, if the settings have a check interval.
+    pub fn new(socket: Arc<OwnedFd>, applied: ConnectionSettings, cancel: CancelToken, tasks: &Tasks) -> Keepalive {
         set_options(&socket, applied);
         let (sender, settings) = watch::channel(applied);
-        tasks.run("sql connection monitor", monitor(Arc::clone(&socket), settings, session.cancel_token()));
+        tasks.run("sql connection monitor", monitor(Arc::clone(&socket), settings, cancel));
         Keepalive { socket, applied_settings: applied, monitor: sender }
     }
 

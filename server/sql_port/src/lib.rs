@@ -12,6 +12,8 @@
 //! The crate `pgwire` encodes and decodes messages. Its decoders accept much input that PostgreSQL refuses, so
 //! [`guard`] validates each message first.
 //!
+//! After its login, a session may move to the node that leads its data ([`relay`]).
+//!
 //! A replication connection also takes replication commands, and reads and writes at once while it streams changes.
 //!
 //! Executing statements, encoding values (`catalog::types`) and managing roles are left to the SQL crates.
@@ -25,7 +27,8 @@ pub mod login;
 pub mod long_message;
 pub mod password;
 mod recode;
-mod socket;
+pub mod relay;
+pub mod socket;
 pub mod startup;
 mod trace;
 pub mod wire;

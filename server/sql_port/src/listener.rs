@@ -1,6 +1,7 @@
 //! The SQL port: accepts connections, limits their number, and drains them at shutdown.
 
 use std::{
+    any::Any,
     io,
     os::fd::{AsFd, OwnedFd},
     panic::AssertUnwindSafe,
@@ -39,6 +40,7 @@ use super::{
     keepalive::Keepalive,
     login::{self, Caller},
     long_message::MessageBudget,
+    relay::{Login, SessionRelay},
     socket::Socket,
     startup::{self, StartupFailure},
     wire::MessageStream,
@@ -87,8 +89,8 @@ pub struct ListenerConfig {
     pub message_bytes: usize,
 }
 
-/// The shutdown phase of the process, as sessions see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The shutdown phase of the process, as sessions see it. The phases are in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// The port accepts new connections and serves its sessions.
     Serving,
@@ -102,12 +104,14 @@ pub enum Phase {
 pub struct SqlListener {
     /// The node's SQL layer (the gateway), which creates sessions. It is set once the node has joined its cluster.
     pub sql_node: OnceLock<Arc<SqlNode>>,
+    /// The sessions that this node relays to others, and those that it runs for them.
+    pub relay: SessionRelay,
     config: ListenerConfig,
-    large_message_memory: MessageBudget,
-    session_permits: Arc<Semaphore>,
+    pub(crate) large_message_memory: MessageBudget,
+    pub(crate) session_permits: Arc<Semaphore>,
     login_throttle: Mutex<Throttle>,
     phase: watch::Sender<Phase>,
-    tasks: Tasks,
+    pub(crate) tasks: Tasks,
     counters: Counters,
     /// When the last readiness probe succeeded. A probe checks that admission control would let a statement start.
     probed_at: Mutex<Instant>,
@@ -152,6 +156,7 @@ impl SqlListener {
     pub fn new(config: ListenerConfig) -> Arc<Self> {
         Arc::new(SqlListener {
             sql_node: OnceLock::new(),
+            relay: SessionRelay::default(),
             large_message_memory: MessageBudget::new(config.message_bytes),
             session_permits: Arc::new(Semaphore::new(config.max_connections)),
             login_throttle: Mutex::default(),
@@ -222,15 +227,24 @@ impl SqlListener {
 
     /// Waits up to `grace` for sessions to end, and then terminates the rest with SQLSTATE 57P01 (admin shutdown).
     pub async fn drain(&self, grace: Duration) {
-        self.phase.send_replace(Phase::Draining);
         self.tasks.close();
-        if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
-            self.phase.send_replace(Phase::Closing);
-            if let Some(gateway) = self.gateway() {
-                gateway.terminate_all();
-            }
-            let _ = tokio::time::timeout(CLOSING_GRACE, self.tasks.wait()).await;
+        if tokio::time::timeout(grace, self.end_sessions(Phase::Draining)).await.is_err() {
+            let _ = tokio::time::timeout(CLOSING_GRACE, self.end_sessions(Phase::Closing)).await;
         }
+    }
+
+    /// Enters a phase of the shutdown, and waits until all connections have ended.
+    async fn end_sessions(&self, phase: Phase) {
+        self.phase.send_replace(phase);
+        self.relay.shut_down_hosted_sessions(None, phase);
+        if phase == Phase::Closing
+            && let Some(gateway) = self.gateway()
+        {
+            gateway.terminate_all();
+        }
+
+        self.notify_hosts(phase).await;
+        self.tasks.wait().await;
     }
 
     /// The port's configuration.
@@ -275,9 +289,16 @@ impl SqlListener {
     fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         let sql_listener = self.clone();
+        self.spawn_connection(async move { sql_listener.serve_connection(stream, permit).await });
+    }
+
+    /// Runs the future of a connection under admission control. [`Self::drain`] waits for it.
+    pub(crate) fn spawn_connection(&self, connection: impl Future<Output = io::Result<()>> + Send + 'static) {
+        // Without the box, the task would have room for the future twice.
+        let connection = connection.boxed();
         self.tasks.run("sql connection", async move {
             let mut thread = SessionThread::new(&ADMISSION);
-            if let Err(error) = thread.run(async move { sql_listener.serve_connection(stream, permit).await }).await {
+            if let Err(error) = thread.run(connection).await {
                 tracing::debug!(%error, "connection ended");
             }
         });
@@ -336,12 +357,7 @@ impl SqlListener {
                 tracing::info!(target: gateway::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
-            Err(panic) => {
-                tracing::error!(panic = panic_message(&*panic), "a session panicked and was ended");
-                let error = SqlError::internal("internal error: the session was ended, see the server's log");
-                wire.drop_output();
-                wire.say().report(&error.fatal());
-            }
+            Err(panic) => report_panic(wire, &*panic),
         }
 
         let close = async {
@@ -374,17 +390,35 @@ impl SqlListener {
         let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
 
         let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?)?;
-        let session = Box::pin(startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)).await?;
-        let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
-        session.log().connection(&caller.permit.address.to_string(), transport);
+        let parameters = startup::session_parameters(&hello, system_user, caller.permit.address)?;
+        let mut session = Box::pin(startup::open_session(sql_node, parameters.clone())).await?;
         caller.permit.leave();
 
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
+        let has_tls = caller.tls.is_some();
+        let protocol_minor = u32::from(hello.protocol_number_minor);
+        if session.asks_for_relay()
+            && let Some(host) =
+                self.hand_over(database, Login::new(parameters, has_tls, protocol_minor)).boxed().await?
+        {
+            session.discard();
+            return Ok(Box::pin(host.serve(wire)).await?);
+        }
+
+        startup::welcome(&mut session, &caller.permit.address.to_string(), has_tls, protocol_minor, wire);
         let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();
         catalog::user_types::in_session(database, serving).await;
         Ok(())
     }
+}
+
+/// Logs a panic that has ended a session, and replaces the unsent output with a FATAL error.
+pub(crate) fn report_panic<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut MessageStream<S>, panic: &(dyn Any + Send)) {
+    tracing::error!(panic = panic_message(panic), "a session panicked and was ended");
+    let error = SqlError::internal("internal error: the session was ended, see the server's log");
+    wire.drop_output();
+    wire.say().report(&error.fatal());
 }
 
 fn startup_timeout_error() -> SqlError {

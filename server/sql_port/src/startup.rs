@@ -146,32 +146,41 @@ pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
     hello.parameters.get("replication").map(String::as_str).map_or(Ok(false), session::asks_for_replication)
 }
 
-/// Creates the session, and writes all startup responses except the first ReadyForQuery.
-pub async fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
-    sql_node: &Arc<SqlNode>,
-    hello: Startup,
+/// Returns the parameters of the session that an authenticated client asks for.
+pub fn session_parameters(
+    hello: &Startup,
     system_user: Option<String>,
-    wire: &mut MessageStream<S>,
     address: SocketAddr,
-) -> Result<Session, SqlError> {
-    let user = user(&hello)?;
-    let is_replication = asks_for_replication(&hello)?;
-    let database = database(&hello)?;
+) -> Result<gateway::config::Startup, SqlError> {
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
-    let startup = gateway::config::Startup {
-        user: user.to_owned(),
-        database: database.to_owned(),
+    Ok(gateway::config::Startup {
+        user: user(hello)?.to_owned(),
+        database: database(hello)?.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
         client_address: address.to_string(),
-        is_replication,
-        is_subscription_worker: false,
-        is_internal: false,
+        is_replication: asks_for_replication(hello)?,
         system_user,
-    };
+        ..Default::default()
+    })
+}
 
+/// Loads the database's catalog, and creates the session. Fails as [`SqlNode::connect`] does.
+pub async fn open_session(sql_node: &Arc<SqlNode>, startup: gateway::config::Startup) -> Result<Session, SqlError> {
     sql_node.open_database(&startup.database).await?;
-    let mut session = sql_node.connect(startup)?;
-    let secret = generate_cancel_key(hello.protocol_number_minor);
+    sql_node.connect(startup)
+}
+
+/// Logs the connection, and writes all startup responses except the first ReadyForQuery. The client speaks version
+/// 3.`protocol_minor` of the protocol.
+pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
+    session: &mut Session,
+    client_address: &str,
+    has_tls: bool,
+    protocol_minor: u32,
+    wire: &mut MessageStream<S>,
+) {
+    session.log().connection(client_address, if has_tls { "TLS" } else { "plain" });
+    let secret = generate_cancel_key(protocol_minor);
     session.backend().set_secret(secret.clone());
 
     wire.encoding = session.client_encoding();
@@ -181,11 +190,10 @@ pub async fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         say.parameter_status(name, value);
     }
     say.key_data(session.backend().pid, secret);
-    Ok(session)
 }
 
 /// Generates a session's cancel key for protocol 3.`minor`. Before 3.2 the key has exactly four bytes.
-fn generate_cancel_key(minor: u16) -> Bytes {
+fn generate_cancel_key(minor: u32) -> Bytes {
     const BYTES_3_0: usize = 4;
     // Use a version 4 UUID as the source of secure random bytes. Its first four bytes are fully random.
     let random = Bytes::copy_from_slice(Uuid::new_v4().as_bytes());

@@ -82,6 +82,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         self.stream
     }
 
+    /// Lends the socket to a caller that needs no messages, with the bytes that have been read but not consumed. Frees
+    /// the buffers, so the output must have been flushed.
+    pub fn take_over(&mut self) -> (&mut S, Vec<u8>) {
+        debug_assert!(self.output.is_empty() && self.long_message.is_none(), "no message is half done");
+        self.output = BytesMut::new();
+        let unread_input = std::mem::take(&mut self.input).to_vec();
+        (&mut self.stream, unread_input)
+    }
+
     /// Reads the next startup packet. Returns `None` if the client has disconnected.
     pub async fn opening(&mut self) -> Result<Option<PgWireFrontendMessage>, WireError> {
         loop {

@@ -1,8 +1,10 @@
 //! Admits gRPC connections: limits unauthenticated ones, performs the TLS handshake, and reads the certificate's role.
-//! A node's connection may instead carry plain frames, or ask to be relayed to another node ([`platform::relay`]).
+//! A node's connection may instead carry plain frames, ask to be relayed to another node ([`platform::relay`]),
+//! or bring a client's SQL session ([`sql_port::relay`]).
 
 use std::{
     io,
+    os::fd::{AsFd, OwnedFd},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -17,13 +19,14 @@ use platform::{
         PreauthListener, PreauthPermit, {self},
     },
     relay,
-    socket::{FRAMES_MARKER, Socket},
+    socket::{FRAMES_MARKER, SESSION_MARKER, Socket},
     tls::{
         Tls,
         certificate::{CertificateRole, Subject},
         {self},
     },
 };
+use sql_port::SqlListener;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
@@ -47,6 +50,15 @@ pub struct AuthenticatedConnection {
     _slot: OwnedSemaphorePermit,
 }
 
+/// What a connection carries, according to its first bytes.
+enum Protocol {
+    Grpc,
+    Frames,
+    Relay,
+    /// A relayed SQL session. Holds a duplicate of the socket's descriptor.
+    Session(OwnedFd),
+}
+
 /// A gRPC interceptor that requires the caller's TLS certificate to have at least this role. Other calls fail with
 /// PERMISSION_DENIED.
 #[derive(Clone, Copy)]
@@ -66,11 +78,12 @@ impl Interceptor for RequireRole {
 
 /// Accepts connections on the gRPC port, and yields those that pass authentication. Without TLS, every caller gets the
 /// rights of a node. Connections that carry frames for `node`, or are to be relayed to another store of its cluster,
-/// are served in `tasks` instead.
+/// are served in `tasks` instead. Relayed SQL sessions go to `sql_listener`.
 pub fn admitted(
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     node: Arc<Node>,
+    sql_listener: Arc<SqlListener>,
     tasks: Tasks,
 ) -> impl Stream<Item = io::Result<AuthenticatedConnection>> {
     let slots = [(); 3].map(|()| Arc::new(Semaphore::new(CONNECTIONS)));
@@ -82,6 +95,7 @@ pub fn admitted(
         let tls = tls.clone();
         let slots = slots.clone();
         let node = node.clone();
+        let sql_listener = sql_listener.clone();
         let tasks = tasks.clone();
         async move {
             let identified = permit
@@ -89,16 +103,20 @@ pub fn admitted(
                     timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls, &node)).await?
                 })
                 .await;
-            let (socket, caller, marker) = identified
+            let (socket, caller, protocol) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
 
             let slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
-            match marker {
-                None => return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot })),
-                Some(_) if caller.role != CertificateRole::Node => {}
-                Some(relay::MARKER) => tasks.run("relay", serve_relay(socket, node, slot)),
-                Some(_) => tasks.run("frames of a node", serve_frames(socket, node, slot)),
+            match protocol {
+                Protocol::Grpc => {
+                    return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot }));
+                }
+                _ if caller.role != CertificateRole::Node => {}
+                Protocol::Relay => tasks.run("relay", serve_relay(socket, node, slot)),
+                Protocol::Frames => tasks.run("frames of a node", serve_frames(socket, node, slot)),
+                // Sessions keep no slot, or they could crowd out Raft. `--max-connections` limits them.
+                Protocol::Session(descriptor) => sql_listener.admit_entry_node(socket, descriptor),
             }
             None
         }
@@ -120,33 +138,44 @@ async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemap
     }
 }
 
-/// Returns the connection after its handshake, the caller, and the marker byte of a connection that is not gRPC.
+/// Returns the connection after its handshake, the caller, and the protocol.
 /// Tells a node that asks for it which store it has reached.
 async fn authenticate(
     mut stream: TcpStream,
     permit: &PreauthPermit,
     tls: Option<Arc<Tls>>,
     node: &Node,
-) -> io::Result<(Box<dyn Socket>, Subject, Option<u8>)> {
+) -> io::Result<(Box<dyn Socket>, Subject, Protocol)> {
     let first_byte = permit.first_byte(&stream).await?;
     let marker = match first_byte {
-        relay::MARKER | FRAMES_MARKER => Some(stream.read_u8().await?),
+        relay::MARKER | FRAMES_MARKER | SESSION_MARKER => Some(stream.read_u8().await?),
         peer_check::MARKER => {
             let [_, protocol] = stream.read_u16().await?.to_be_bytes();
-            (protocol == FRAMES_MARKER).then_some(protocol)
+            matches!(protocol, FRAMES_MARKER | SESSION_MARKER).then_some(protocol)
         }
         _ => None,
     };
 
-    let (mut socket, caller) = handshake(stream, tls).await?;
+    let protocol = match marker {
+        None => Protocol::Grpc,
+        Some(relay::MARKER) => Protocol::Relay,
+        Some(SESSION_MARKER) => Protocol::Session(stream.as_fd().try_clone_to_owned()?),
+        Some(_) => Protocol::Frames,
+    };
+
+    let (mut socket, caller) = match protocol {
+        // A session's own thread blocks on this socket, as it does on that of a client.
+        Protocol::Session(_) => handshake(sql_port::socket::Socket::new(stream), tls).await?,
+        _ => handshake(stream, tls).await?,
+    };
     if first_byte == peer_check::MARKER && caller.role == CertificateRole::Node {
         peer_check::introduce(&mut socket, node.running_store()).await?;
     }
-    Ok((socket, caller, marker))
+    Ok((socket, caller, protocol))
 }
 
 /// Performs the TLS handshake, if there is `tls`, and returns the connection and the caller.
-async fn handshake(stream: TcpStream, tls: Option<Arc<Tls>>) -> io::Result<(Box<dyn Socket>, Subject)> {
+async fn handshake(stream: impl Socket + 'static, tls: Option<Arc<Tls>>) -> io::Result<(Box<dyn Socket>, Subject)> {
     let Some(tls) = tls else {
         let anybody = Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX };
         return Ok((Box::new(stream), anybody));

@@ -7,10 +7,10 @@
 //!   raftstore ─ Transport ─┘   (lazy, it reconnects)           └─ Raft service ── raftstore
 //! ```
 //!
-//! Short kv calls, timestamp requests and Raft messages bypass gRPC: they travel as plain frames to the same port
-//! (`frames`), Raft messages on a connection of their own (`streams`). Other calls to the Kv and Pd services use
-//! long-lived gRPC streams (`call_streams`). While a link has failed, all its connections go through a third node
-//! (`links`).
+//! Short kv calls, timestamp requests, pings and Raft messages bypass gRPC: they travel as plain frames to the same
+//! port (`frames`). Raft messages (`streams`) and pings (`links`) have connections of their own. Other calls to the Kv
+//! and Pd services use long-lived gRPC streams (`call_streams`). While a link has failed, its connections go through a
+//! third node, except that of the pings.
 //!
 //! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
 //! returns either a response or an error that says whether the request may have been sent.
@@ -28,6 +28,7 @@ mod restore_database;
 mod samples;
 pub mod server;
 pub mod services;
+pub mod session_hosts;
 mod snapshots;
 mod status;
 pub mod streams;

@@ -8,8 +8,8 @@ use platform::{
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     stubs::{
         admin_server::AdminServer, backup_server::BackupServer, founding_server::FoundingServer,
-        integrity_server::IntegrityServer, kv_server::KvServer, links_server::LinksServer, pd_server::PdServer,
-        public_kv_server::PublicKvServer, raft_server::RaftServer,
+        integrity_server::IntegrityServer, kv_server::KvServer, pd_server::PdServer, public_kv_server::PublicKvServer,
+        raft_server::RaftServer,
     },
     tls::{Tls, certificate::CertificateRole},
 };
@@ -70,9 +70,9 @@ pub async fn serve(
     let backup = BackupServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let integrity = IntegrityServer::new(services.clone());
     let samples = SamplesServer::new(services.clone());
-    let links = LinksServer::new(services.clone());
     let query_tasks = QueryTasks { service: engine.worker().into_worker_server(), engine };
-    let connections = admitted(listener, tls, services.node.clone(), services.tasks.clone());
+    let connections =
+        admitted(listener, tls, services.node.clone(), services.sql_listener.clone(), services.tasks.clone());
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
 
     Server::builder()
@@ -85,7 +85,6 @@ pub async fn serve(
         .add_service(InterceptedService::new(raft, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(pd, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(founding, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(links, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(samples, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(query_tasks, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(admin, RequireRole(CertificateRole::Admin)))

@@ -8,5 +8,6 @@ mod membership;
 pub(crate) mod placement;
 mod placement_rules;
 mod regions;
+mod session_relay;
 mod ttl;
 mod upgrade;

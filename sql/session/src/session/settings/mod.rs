@@ -9,6 +9,7 @@ pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
 mod schema_listing;
+mod session_relay;
 pub(super) mod start_options;
 pub(super) mod steering;
 mod system;
@@ -202,6 +203,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting(COLUMNAR_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     define_setting(DISTRIBUTED_EXECUTION_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     schema_listing::LIST_FLAREDB_SCHEMA_SETTING_DEFINITION,
+    session_relay::SESSION_RELAY_SETTING_DEFINITION,
     define_setting(
         "plan_cache_mode",
         "auto",

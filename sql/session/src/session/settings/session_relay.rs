@@ -1,0 +1,26 @@
+//! The setting `flaredb.session_relay`, by which a new session runs on the node that leads its database's data.
+//!
+//! Only its value at login counts. The SQL port does the relaying.
+
+use table::counters::Counter;
+
+use super::{BOOLEAN_SETTING_KIND, SettingDefinition, define_setting};
+use crate::session::Session;
+
+pub(super) const SESSION_RELAY_SETTING_DEFINITION: SettingDefinition =
+    define_setting("flaredb.session_relay", "off", BOOLEAN_SETTING_KIND, false);
+
+impl Session {
+    /// Returns whether this new session should run on the node that leads its database's data. A replication connection
+    /// chooses its node itself, and a session that reads from the nearest replica gains nothing from the leader.
+    pub fn asks_for_relay(&self) -> bool {
+        self.settings.is_on(SESSION_RELAY_SETTING_DEFINITION.name)
+            && !self.settings.parsed.reads_nearest
+            && !self.backend.is_walsender()
+    }
+
+    /// Ends a session that has run nothing, because another node takes its place. `pg_stat_database` does not count it.
+    pub fn discard(self) {
+        self.gateway.counters().decrement(Counter::Sessions, self.backend.database.id);
+    }
+}
