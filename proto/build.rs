@@ -11,6 +11,11 @@ fn main() {
         .boxed(".flaredb.v1.PrewriteRequest.sorted")
         .boxed(".flaredb.v1.LockedRow.row_end")
         .boxed(".flaredb.v1.ScanRequest.nearest")
+        .boxed(".flaredb.v1.GetRequest.lookup")
+        .boxed(".flaredb.v1.ScanSpansRequest.lookup")
+        .boxed(".flaredb.v1.GetRequest.leader_read")
+        .boxed(".flaredb.v1.ScanSpansRequest.leader_read")
+        .boxed(".flaredb.v1.KvResponse.leader_read")
         .boxed(".flaredb.v1.RegionStatus.placement")
         .compile_fds(descriptors)
         .expect("messages are generated");

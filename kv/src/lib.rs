@@ -43,6 +43,8 @@
 //!   its reads have changed, a transaction may still take an earlier position in the serial order (`reorder.rs`).
 //! - **A single read by key** needs no timestamp: the leader returns the newest version, and keeps the read ordered
 //!   with transactions (`newest.rs`).
+//! - **Index lookups**: on a node without replicas, a read of index entries also brings the rows that the same store
+//!   leads ([`client`], `index_lookup.rs`).
 //! - **Sequences** are handed out by their key's leader, from a reserve that it commits ahead ([`sequence`]).
 //! - **Bulk loads** fill a range that is not in use yet, such as a new index, without transactions: sorted rows become
 //!   versions at one timestamp, without locks or conflict checks ([`client`], `load.rs`).
@@ -100,10 +102,10 @@ pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
-    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockOrder, LockPlace,
-    LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, PreparedState, PreparedTxn, PreparingTxn,
-    ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart,
-    SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
+    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, IndexLayout,
+    LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, PreparedState, PreparedTxn,
+    PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus, Savepoint, Scan,
+    ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
 };
 pub use driver::{
     CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,

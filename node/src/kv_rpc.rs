@@ -96,6 +96,7 @@ impl KvRpc {
             _ => 0,
         };
         if let Some(counted) = counted {
+            self.load.count_looked_up_rows(self.clock.now(), &counted, response);
             self.load.count(self.clock.now(), counted, response, chunk);
         }
     }

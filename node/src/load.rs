@@ -201,6 +201,21 @@ impl LoadMeter {
         }
     }
 
+    /// Counts the rows that came with the index entries of `request` as one read in each of their regions, as if the
+    /// gateway had asked for them.
+    pub fn count_looked_up_rows(&self, now: Instant, request: &RequestSample, response: &KvResponse) {
+        for rows in &response.looked_up_rows {
+            let read = RequestSample {
+                region: RegionId(rows.region_id),
+                sample: rows.pairs.first().map(|pair| Sample { first: pair.key.clone(), last: None }),
+                follower_reads: 0,
+                ..*request
+            };
+            let bytes = rows.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+            self.count(now, read, &KvResponse::default(), bytes);
+        }
+    }
+
     /// Counts a read barrier as one short read in each region that `gateway` has read since its last request. A barrier
     /// also names regions that nobody reads, and their leaders should stay where they are.
     pub fn count_follower_reads(&self, now: Instant, gateway: StoreId, follower: &proto::wire::FollowerProgress) {

@@ -57,6 +57,7 @@ use region_map::RegionMap;
 
 pub use self::locks::row_locks::{LockRelease, LockedRow, OnLocked, RowLock, RowStatus};
 pub use self::read::barrier::ReadBarrier;
+pub use self::read::index_lookup::IndexLayout;
 pub use self::read::scan::{Page, Scan, ScanOptions};
 pub use self::read::spans::{SpanOptions, SpanPage};
 pub use self::read::substitute::SubstituteSnapshot;
@@ -68,6 +69,7 @@ pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
 pub use speculation::Speculation;
+pub(crate) use speculation::{span_of_key, spans_read};
 pub use statement::OwnChange;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
@@ -297,7 +299,7 @@ impl Client {
     /// Returns the newest committed value of a key without asking PD for a timestamp, for an autocommit read of one
     /// key. The read is ordered after all transactions that had ended before it. Several calls do not form a snapshot.
     pub async fn get_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.read_latest(key).await
+        self.read_latest(key, None).await
     }
 
     /// Returns the regions that overlap `range`, in key order, each with its part of `range`. The parts never overlap.

@@ -29,7 +29,7 @@ impl Client {
                 match response.error.map(KeyErrorClass::from) {
                     None => return Ok(response.state),
                     // A read waits for the lock's transaction, or resolves the lock.
-                    Some(KeyErrorClass::Locked(_)) => drop(Box::pin(self.read_latest(&request.key)).await?),
+                    Some(KeyErrorClass::Locked(_)) => drop(Box::pin(self.read_latest(&request.key, None)).await?),
                     Some(KeyErrorClass::Error(
                         Error::Conflict { .. } | Error::RowLocked { .. } | Error::SnapshotTooOld { .. },
                     )) => {}

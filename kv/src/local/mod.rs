@@ -631,6 +631,8 @@ mod chaos;
 #[cfg(test)]
 mod feed;
 #[cfg(test)]
+mod index_lookup;
+#[cfg(test)]
 mod long_rows;
 #[cfg(test)]
 mod order;

@@ -61,8 +61,8 @@ use futures::future::{Either, select};
 use proto::{
     Epoch, KeyRange, LogIndex, PD_REGION, Region, RegionId, Timestamp,
     wire::{
-        GatewayRequest, KvRequest, KvResponse, RegionError, RequestHeader, SafePointGrant, key_error, kv_request::Body,
-        kv_response,
+        GatewayRequest, GetRequest, KvRequest, KvResponse, RegionError, RequestHeader, SafePointGrant,
+        ScanSpansRequest, key_error, kv_request::Body, kv_response,
     },
 };
 use raftstore::{Instant, RegionSnapshot, Target};
@@ -92,6 +92,8 @@ pub use self::caches::read_leases::ReadLeaseLimits;
 pub use follower_read::FollowerReads;
 pub use locking::LockWaitCounts;
 pub use quiesce::QuiesceGuard;
+pub(crate) use read::index_lookup::MAX_ROW_REGIONS;
+pub use read::index_lookup::row_key;
 pub(crate) use read_barrier::MAX_BARRIER_REGIONS;
 pub use sequence::SequenceFlushGuard;
 
@@ -346,8 +348,14 @@ impl SharedServiceState {
 
         // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
+            Body::Get(GetRequest { leader_read: Some(_), .. })
+            | Body::ScanSpans(ScanSpansRequest { leader_read: Some(_), .. }) => {
+                Box::pin(call.read_for_speculation(caller_store, body)).await
+            }
+            Body::Get(request) if request.lookup.is_some() => Box::pin(call.get_with_rows(request)).await,
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,
+            Body::ScanSpans(request) if request.lookup.is_some() => Box::pin(call.scan_spans_with_rows(request)).await,
             Body::ScanSpans(request) => Box::pin(call.scan_spans(request)).await,
             Body::ReadBarrier(request) => Box::pin(call.read_indexes_for_follower(caller_store, request)).await,
             Body::Speculation(request) => Box::pin(call.validate_speculation(caller_store, request)).await,

@@ -1,5 +1,7 @@
 //! Reads: get and scan.
 
+pub(super) mod index_lookup;
+
 use std::convert::Infallible;
 
 use bytes::{Bytes, BytesMut};

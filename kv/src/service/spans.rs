@@ -85,7 +85,7 @@ impl SpanPagesBuilder {
 impl RequestContext<'_> {
     /// Returns a page of rows for each of several key ranges, as a follower if the client allows it.
     pub(super) async fn scan_spans(&self, request: ScanSpansRequest) -> Result<Reply, RegionError> {
-        let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
+        let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed, .. } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
         let spec = scan_spec_of(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
         let bypass = bypassed_locks(own, passed);

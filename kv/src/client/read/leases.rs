@@ -17,12 +17,12 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{
-    Epoch, LogIndex, RegionId, keyspace,
+    Epoch, LogIndex, RegionId, Timestamp, keyspace,
     wire::{GetRequest, kv_request::Body, kv_response},
 };
 use raftstore::{Instant, Target};
 
-use super::parse_get_reply;
+use super::{index_lookup::IndexLookup, parse_get_reply};
 use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LEASE_DURATION};
 
 /// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
@@ -83,7 +83,11 @@ impl ReadLeases {
 
 impl Client {
     /// Reads the newest version of `key` under a lease, or else at the leader, which may answer with a key error.
-    pub(super) async fn try_read_latest(&self, key: &Bytes) -> Result<Result<Option<Bytes>, KeyErrorClass>, Error> {
+    pub(super) async fn try_read_latest(
+        &self,
+        key: &Bytes,
+        index_lookup: Option<&IndexLookup>,
+    ) -> Result<Result<Option<Bytes>, KeyErrorClass>, Error> {
         let clock = &self.inner.clock;
         let leases = &self.inner.store_reports.read_leases;
         let start = clock.now();
@@ -110,8 +114,20 @@ impl Client {
             }
         }
 
-        let request = || Body::Get(GetRequest { keys: vec![key.clone()], wants_lease, ..Default::default() });
-        let (route, reply) = self.call(key, self.new_operation_deadline(), request).await?;
+        let request = || {
+            let mut request = Body::Get(GetRequest { keys: vec![key.clone()], wants_lease, ..Default::default() });
+            if let Some(lookup) = index_lookup {
+                let route = self.inner.region_map.read().locate(key);
+                if let Some(route) = route {
+                    lookup.ask_for_rows(&mut request, self, route.store);
+                }
+            }
+            request
+        };
+        let (route, mut reply) = self.call(key, self.new_operation_deadline(), request).await?;
+        if let Some(lookup) = index_lookup {
+            lookup.keep_rows(Timestamp::ZERO, &mut reply);
+        }
 
         if let (Some(scope), Some(kv_response::Body::Get(get))) =
             (self.leasable_region_and_table(&route, key), &reply.response.body)

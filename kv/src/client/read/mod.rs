@@ -3,6 +3,7 @@
 pub(super) mod barrier;
 mod cached_read;
 pub(super) mod follower_read;
+pub(super) mod index_lookup;
 pub(super) mod leases;
 pub(super) mod scan;
 pub(super) mod snapshot;
@@ -16,8 +17,13 @@ use proto::{
     wire::{GetRequest, GetResponse, KeyValue, OwnWrites, kv_request::Body, kv_response},
 };
 
-use self::{barrier::ReadBarrier, follower_read::ReadSource};
-use super::{Client, Route, backoff::Backoff, locks::resolver::LockResolveState, route::Deadline};
+use self::{barrier::ReadBarrier, follower_read::ReadSource, index_lookup::IndexLookup};
+use super::{
+    Client, Route,
+    backoff::Backoff,
+    locks::resolver::LockResolveState,
+    route::{AttemptOutcome, Deadline},
+};
 use crate::{Error, Reply, error::KeyErrorClass};
 
 /// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
@@ -36,6 +42,8 @@ pub(crate) struct PointReadOptions<'a> {
     pub(crate) barrier: Option<&'a ReadBarrier>,
     /// The handle that makes and records the read, if it speculates.
     pub(crate) speculating_txn: Option<&'a super::Txn>,
+    /// Keeps the rows that a read of index entries brings, and answers the reads of those rows.
+    pub(crate) index_lookup: Option<&'a IndexLookup>,
 }
 
 impl PointReadOptions<'_> {
@@ -46,9 +54,19 @@ impl PointReadOptions<'_> {
 
 impl Client {
     /// Returns the newest committed value of `key`. If a lock blocks the read, reads at a fresh timestamp instead.
-    pub(crate) async fn read_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    pub(crate) async fn read_latest(
+        &self,
+        key: &[u8],
+        index_lookup: Option<&IndexLookup>,
+    ) -> Result<Option<Bytes>, Error> {
         let key = Bytes::copy_from_slice(key);
-        match self.try_read_latest(&key).await? {
+        if let Some(row) =
+            index_lookup.and_then(|lookup| lookup.take_rows(Timestamp::ZERO, &mut vec![key.clone()]).pop())
+        {
+            return Ok(Some(row.value));
+        }
+
+        match self.try_read_latest(&key, index_lookup).await? {
             Ok(value) => Ok(value),
             Err(KeyErrorClass::Locked(_)) => {
                 // Only a read at a timestamp can wait for the lock's transaction, or resolve the lock.
@@ -59,6 +77,7 @@ impl Client {
                     own_spilled_writes: None,
                     barrier: None,
                     speculating_txn: None,
+                    index_lookup: None,
                 };
                 self.read_at(key, options).await
             }
@@ -115,7 +134,10 @@ impl Client {
     ) -> Result<Vec<KeyValue>, Error> {
         debug_assert!(unread_keys.is_sorted(), "the keys of a read are sorted");
 
-        let mut pairs: Vec<KeyValue> = Vec::new();
+        let mut pairs =
+            options.index_lookup.map_or_else(Vec::new, |lookup| lookup.take_rows(options.ts, &mut unread_keys));
+        let needs_sort = !pairs.is_empty() && !unread_keys.is_empty();
+
         let mut backoff = Backoff::ROUTING;
         let mut lock_wait = LockResolveState::for_point_read(options.ts);
         let mut tries_follower = options.allows_follower();
@@ -129,6 +151,8 @@ impl Client {
                 own: options.own_spilled_writes,
                 passed: lock_wait.bypassed_txns(),
                 wants_lease: false,
+                lookup: None,
+                leader_read: None,
             });
 
             let reply = self.attempt_read(&route, request, options, tries_follower, &mut backoff, deadline).await?;
@@ -157,6 +181,10 @@ impl Client {
                 Err(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
+
+        if needs_sort {
+            pairs.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        }
         Ok(pairs)
     }
 
@@ -165,7 +193,7 @@ impl Client {
     async fn attempt_read(
         &self,
         route: &Route,
-        request: Body,
+        mut request: Body,
         options: PointReadOptions<'_>,
         tries_follower: bool,
         backoff: &mut Backoff,
@@ -179,7 +207,13 @@ impl Client {
             return Ok(Box::pin(self.read_follower_after_barrier(route, request, options, deadline)).await);
         }
 
-        let attempt = self.send_once_to(route, options.source, request, backoff.attempt_timeout(), deadline).await;
+        if let Some(lookup) = options.index_lookup {
+            lookup.ask_for_rows(&mut request, self, route.store);
+        }
+        let mut attempt = self.send_once_to(route, options.source, request, backoff.attempt_timeout(), deadline).await;
+        if let (Some(lookup), AttemptOutcome::Answer(reply)) = (options.index_lookup, &mut attempt) {
+            lookup.keep_rows(options.ts, reply);
+        }
         self.reply_or_back_off(attempt, backoff, deadline).await
     }
 }

@@ -1,7 +1,7 @@
 //! Reads rows through a secondary index for a key plan (a simple statement that bypasses the planner). The index
 //! entries are read first, and their rows are then fetched in batches, unless the entries hold all needed columns.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{borrow::Cow, collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
@@ -87,6 +87,11 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
 /// Looks up these values in a unique index, and returns the keys of the rows found.
 pub async fn rows_at(points: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let keys = index_point_keys(points, index.form(), env)?;
+    // A speculation keeps the rows that come with the entries, for the caller's next read.
+    let txn = match keys.first() {
+        Some(entry) if txn.is_speculating() => txn.with_index_lookup(entry, || index.layout()),
+        _ => Cow::Borrowed(txn),
+    };
     let values = match keys.as_slice() {
         [] => Vec::new(),
         [one] => vec![txn.get(one).await?],
@@ -183,18 +188,34 @@ impl IndexRead {
         Ok(Some(rows))
     }
 
+    /// Returns a handle through which the next index entries bring their rows, if this node has no replica of them.
+    fn index_lookup_txn(&self) -> SqlResult<Option<Txn>> {
+        let (_, index) = as_index_read_plan(&self.plan)?;
+        let next_entry = match &self.entry_source {
+            IndexEntrySource::Points(points) => points.first(),
+            IndexEntrySource::Range(range, _) => Some(&range.start),
+            IndexEntrySource::End => None,
+        };
+        Ok(match next_entry.map(|entry| self.txn.with_index_lookup(entry, || index.layout())) {
+            Some(Cow::Owned(txn)) => Some(txn),
+            _ => None,
+        })
+    }
+
     /// Reads the rows of the next index entries into `pending_rows`. Returns `false` if there are no more.
     async fn read_more_rows(&mut self) -> SqlResult<bool> {
-        if self.unfetched_row_keys.is_empty() && !self.read_more_row_keys().await? {
+        let lookup_txn = self.index_lookup_txn()?;
+        if self.unfetched_row_keys.is_empty() && !self.read_more_row_keys(lookup_txn.as_ref()).await? {
             return Ok(false);
         }
 
         let count = fetch_batch_size(self.remaining_limit);
         let keys: Vec<Bytes> = self.unfetched_row_keys.drain(..count.min(self.unfetched_row_keys.len())).collect();
+        let txn = lookup_txn.as_ref().unwrap_or(&self.txn);
         let stored_rows = match keys.as_slice() {
-            keys if let Some(values) = self.txn.get_cached(keys) => values,
-            [one] => vec![self.txn.get(one).await?],
-            many => self.txn.get_many(many).await?,
+            keys if let Some(values) = txn.get_cached(keys) => values,
+            [one] => vec![txn.get(one).await?],
+            many => txn.get_many(many).await?,
         };
 
         for (key, value) in keys.into_iter().zip(stored_rows) {
@@ -219,7 +240,7 @@ impl IndexRead {
 
     /// Computes the next batch of rows of an index-only scan; `None` at the end.
     async fn next_index_only_batch(&mut self) -> SqlResult<Option<Rows>> {
-        let Some(entries) = self.next_entry_page().await? else { return Ok(None) };
+        let Some(entries) = self.next_entry_page(None).await? else { return Ok(None) };
 
         let (read, index) = as_index_read_plan(&self.plan)?;
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
@@ -241,9 +262,10 @@ impl IndexRead {
     }
 
     /// Reads the next page of a range of index entries; `None` at the end.
-    async fn next_entry_page(&mut self) -> SqlResult<Option<PackedRows>> {
+    async fn next_entry_page(&mut self, lookup_txn: Option<&Txn>) -> SqlResult<Option<PackedRows>> {
         let IndexEntrySource::Range(range, options) = &self.entry_source else { return Ok(None) };
-        let page = self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
+        let txn = lookup_txn.unwrap_or(&self.txn);
+        let page = txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
 
         // Pages grow, so that a short read fetches few entries and a long one needs few requests.
         let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_SIZE_GROWTH_FACTOR), ..*options };
@@ -252,7 +274,7 @@ impl IndexRead {
     }
 
     /// Reads more index entries into `unfetched_row_keys`. Returns `false` if there are no more.
-    async fn read_more_row_keys(&mut self) -> SqlResult<bool> {
+    async fn read_more_row_keys(&mut self, lookup_txn: Option<&Txn>) -> SqlResult<bool> {
         let plan = Arc::clone(&self.plan);
         let (_, index) = as_index_read_plan(&plan)?;
         while self.unfetched_row_keys.is_empty() {
@@ -261,9 +283,10 @@ impl IndexRead {
                 IndexEntrySource::Points(points) => {
                     let points = std::mem::take(points);
                     self.entry_source = IndexEntrySource::End;
+                    let txn = lookup_txn.unwrap_or(&self.txn);
                     let found = match points.as_slice() {
-                        [one] => vec![self.txn.get(one).await?],
-                        many => self.txn.get_many(many).await?,
+                        [one] => vec![txn.get(one).await?],
+                        many => txn.get_many(many).await?,
                     };
 
                     for (key, value) in points.iter().zip(found) {
@@ -273,7 +296,7 @@ impl IndexRead {
                     }
                 }
                 IndexEntrySource::Range(..) => {
-                    let entries = self.next_entry_page().await?.unwrap_or_default();
+                    let entries = self.next_entry_page(lookup_txn).await?.unwrap_or_default();
                     for (key, value) in entries.iter() {
                         self.unfetched_row_keys.push_back(index.row_key(key, value)?);
                     }

@@ -196,9 +196,9 @@ pub async fn read(plan: &Arc<KeyPlan>, state: &ExecutionState<'_>) -> SqlResult<
     if needs_snapshot
         && limit != Some(0)
         && let Some(lookup) = HintedLookup::new(read.selector(), state)
-        && let Some(row) = Box::pin(read_via_replica_guess(read, lookup)).await?
+        && let Some(rows) = Box::pin(read_via_replica_guess(read, lookup)).await?
     {
-        return eval_returning(Some(&read.projection), &[row], state).map(Read::Rows);
+        return eval_returning(Some(&read.projection), &rows, state).map(Read::Rows);
     }
 
     if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
@@ -263,9 +263,9 @@ async fn stream_long_rows(
     Ok(Read::Range(range_scan))
 }
 
-async fn read_via_replica_guess(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Datum>>> {
-    let Some(clause) = &plan.lock else { return lookup.read_row_guessed_from_replica().await };
-    Ok(lookup.lock_row_guessed_from_replica(|_| Some(clause.mode)).await?.map(|row| row.datums))
+async fn read_via_replica_guess(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Vec<Datum>>>> {
+    let Some(clause) = &plan.lock else { return lookup.read_newest_rows().await };
+    Ok(lookup.lock_row_guessed_from_replica(|_| Some(clause.mode)).await?.map(|row| vec![row.datums]))
 }
 
 /// Locks the rows under `keys` and returns their projections, for SELECT … FOR UPDATE and the like.

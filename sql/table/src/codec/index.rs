@@ -25,6 +25,7 @@
 
 mod exclusion;
 pub(super) mod included;
+mod layout;
 
 use std::sync::Arc;
 

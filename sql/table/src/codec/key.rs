@@ -27,6 +27,7 @@ use catalog::{
 };
 
 use pg::collation::Collator;
+use proto::wire::KeyField;
 
 use super::{ByteBuffer, numeric_key};
 
@@ -82,6 +83,28 @@ impl KeyColumn {
         let mut out = BytesMut::from(prefix);
         out.put_u8(NOT_NULL);
         out.freeze()
+    }
+    /// Describes how a store finds the end of this nullable column in a key, as [`skip`] does. Returns `None` for a
+    /// `numeric`, which has neither a fixed width nor a terminator that occurs only at its end.
+    pub(super) fn key_field(self) -> Option<KeyField> {
+        let field = KeyField { value_marker: NOT_NULL.into(), ..KeyField::default() };
+        if self.has_terminator() {
+            let terminator = Bytes::from_static(terminator(self.descending));
+            return Some(KeyField { terminator, terminator_count: 1 + u32::from(self.has_prefix()), ..field });
+        }
+
+        let width = match self.pg_type {
+            PgType::Bool => 1,
+            PgType::Int2 => 2,
+            PgType::Int4 | PgType::Date | PgType::Float4 | PgType::Oid | PgType::Regclass | PgType::Regtype => 4,
+            PgType::Int8 | PgType::Timestamp | PgType::TimestampTz | PgType::Float8 => 8,
+            PgType::Uuid => 16,
+            _ => return None,
+        };
+        Some(KeyField { width, ..field })
+    }
+    fn has_terminator(self) -> bool {
+        self.pg_type.is_text() || self.pg_type == PgType::Bytea || !self.pg_type.is_known()
     }
 }
 
@@ -252,8 +275,7 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
 
 /// Advances `key` past one column, like [`decode`] but without copying a text.
 pub fn skip(key: &mut &[u8], column: KeyColumn) -> SqlResult<()> {
-    let has_terminator = column.pg_type.is_text() || column.pg_type == PgType::Bytea || !column.pg_type.is_known();
-    if !has_terminator || (column.nullable && key.first() != Some(&NOT_NULL)) {
+    if !column.has_terminator() || (column.nullable && key.first() != Some(&NOT_NULL)) {
         return decode(key, column).map(drop);
     }
     take(key, column.nullable.into())?;
@@ -263,8 +285,13 @@ pub fn skip(key: &mut &[u8], column: KeyColumn) -> SqlResult<()> {
     skip_bytes(key, column.descending)
 }
 
+/// Returns the bytes that end an encoded text or `bytea`.
+fn terminator(descending: bool) -> &'static [u8; 2] {
+    if descending { &[!0, !TERMINATOR] } else { &[0, TERMINATOR] }
+}
+
 fn skip_bytes(key: &mut &[u8], descending: bool) -> SqlResult<()> {
-    let end = if descending { [!0, !TERMINATOR] } else { [0, TERMINATOR] };
+    let end = *terminator(descending);
     let at = key.windows(2).position(|pair| pair == end).ok_or_else(corrupt)?;
     take(key, at + 2).map(drop)
 }

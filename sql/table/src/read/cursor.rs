@@ -6,9 +6,10 @@
 //! ```
 //!
 //! A cursor never blocks: when its buffer is empty, the caller refills it with [`IndexRead::fill`]. Each refill fetches
-//! more rows than the one before, up to a limit.
+//! more rows than the one before, up to a limit. On a node without a replica of the index, the request for the entries
+//! also brings their rows ([`Txn::with_index_lookup`]).
 
-use std::collections::VecDeque;
+use std::{borrow::Cow, collections::VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::SqlResult;
@@ -105,6 +106,16 @@ impl IndexCursor {
             return IndexCursor::default();
         }
         IndexCursor { filters, filtered_page_rows: self.batch_rows, ..self }
+    }
+
+    /// Returns where the next request for entries begins, if the rows of all these entries are wanted.
+    fn next_entry_to_follow(&self) -> Option<&Bytes> {
+        if !self.filters.is_empty() || self.merged_shards.is_sharded() {
+            return None;
+        }
+
+        let started_range = self.pages.front().and_then(|page| page.rest.as_ref());
+        self.keys.front().or_else(|| Some(&started_range.or(self.ranges.front())?.start))
     }
 
     fn page_rows(&self) -> usize {
@@ -237,10 +248,17 @@ impl IndexRead<'_> {
         let key_limit = MAX_KEYS.max(cursors[0].batch_rows);
         let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, key_limit));
 
+        let txn = match self.rows_of {
+            Some(index) if let Some(entry) = cursors[0].next_entry_to_follow() => {
+                self.txn.with_index_lookup(entry, || index.layout())
+            }
+            _ => Cow::Borrowed(self.txn),
+        };
+
         let mut batch = KeyBatch::default();
         if cursors[0].keys.is_empty() {
             if !cursors[0].has_entry() {
-                self.read_pages(cursors).await?;
+                self.read_pages(&txn, cursors).await?;
             }
             if let Some(index) = self.rows_of {
                 take_entries(cursors, index, most_keys, &mut batch)?;
@@ -254,7 +272,7 @@ impl IndexRead<'_> {
                 batch.cursor_indexes.resize(batch.keys.len(), owner);
             }
             if let Some(index) = self.rows_of {
-                for ((owner, key), value) in std::mem::take(&mut batch).get(self.txn).await? {
+                for ((owner, key), value) in std::mem::take(&mut batch).get(&txn).await? {
                     if let Some(value) = value {
                         batch.push_row_of(owner, index, (&key, &value))?;
                     }
@@ -272,7 +290,7 @@ impl IndexRead<'_> {
 
         let mut count = 0;
         let mut bytes = 0_usize;
-        for ((owner, key), value) in batch.get(self.txn).await? {
+        for ((owner, key), value) in batch.get(&txn).await? {
             match (value, self.rows_of) {
                 (Some(value), _) => {
                     count += 1;
@@ -292,8 +310,9 @@ impl IndexRead<'_> {
         Ok(())
     }
 
-    /// Sends scan requests for the cursors that have no buffered entries.
-    async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
+    /// Sends scan requests for the cursors that have no buffered entries. Those whose entries are followed next go
+    /// through `lookup_txn`.
+    async fn read_pages(self, lookup_txn: &Txn, cursors: &mut [IndexCursor]) -> SqlResult<()> {
         let options = SpanOptions { limit: cursors[0].page_rows(), reverse: self.reverse };
 
         let first = &mut cursors[0];
@@ -310,7 +329,7 @@ impl IndexRead<'_> {
         if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
             let mut pages = match first.read_ahead.take() {
                 Some(ahead) => ahead.await?,
-                None => Box::pin(self.txn.scan_spans(&[rest], options)).await?,
+                None => Box::pin(lookup_txn.scan_spans(&[rest], options)).await?,
             };
             first.apply_filters(&mut pages, self.reverse);
 
@@ -338,7 +357,7 @@ impl IndexRead<'_> {
 
         let mut pages = match &spans[..] {
             [span] if let Some(page) = self.txn.scan_cached(span, options) => vec![page],
-            spans => Box::pin(self.txn.scan_spans(spans, options)).await?,
+            spans => Box::pin(lookup_txn.scan_spans(spans, options)).await?,
         };
 
         for (cursor, count) in cursors.iter_mut().zip(counts).rev().filter(|(_, count)| *count > 0) {

@@ -1,0 +1,128 @@
+//! Index lookups: on a node without a replica of an index, one request returns index entries and their rows.
+//!
+//! ```text
+//!   read of entries ── with a rule for row keys ──► leader ──► entries, and the rows that it leads too ──► kept here
+//!   read of rows ── kept here? ── yes ──► answer
+//!                       └ no ──► the row's leader
+//! ```
+//!
+//! The caller reads entries and rows as always, and makes the row keys itself. A kept row is only an early answer to
+//! the get of that key at that timestamp. So own writes and the read set are handled as for any get, and a wrong rule
+//! costs time but changes no result. A row that the store has left out, for whatever reason, is read in the ordinary
+//! way. The store's half is in `service/read/index_lookup.rs`.
+//!
+//! The newest version of an entry brings the newest version of its row. These are two latest-version reads
+//! (`newest.rs`): each sees every commit that was acknowledged before the request, but together they are no snapshot.
+//! So the caller must base its result on one of them alone: on the entry's absence, or on a row that proves itself.
+
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::{
+    KeyRange, StoreId, Timestamp,
+    wire::{self, KeyValue, RowKeyRule, RowRegion, kv_request::Body},
+};
+
+use crate::{
+    Reply,
+    client::{Client, Txn},
+    service::MAX_ROW_REGIONS,
+};
+
+/// Maximum number of a table's regions among which a request looks for those of its store. The rows of further regions
+/// take a request of their own.
+const MAX_SEARCHED_REGIONS: usize = 256;
+
+/// A secondary index, as far as a store must know it to find the rows of its entries.
+#[derive(Clone, Debug)]
+pub struct IndexLayout {
+    /// The keys of all entries.
+    pub entries: KeyRange,
+    /// The keys of all rows.
+    pub rows: KeyRange,
+    /// How a row's key is made from an entry.
+    pub rule: RowKeyRule,
+}
+
+/// The rows that the reads of one index have brought.
+pub(crate) struct IndexLookup {
+    layout: IndexLayout,
+    /// The values, by the timestamp of the read and the key. Timestamp zero stands for the newest version.
+    rows: Mutex<BTreeMap<(Timestamp, Bytes), Bytes>>,
+}
+
+impl Txn {
+    /// Returns a handle whose gets and span scans of an index also fetch the entries' rows, and whose gets of those rows
+    /// then need no request. Returns this handle if the node has a replica of `first_entry`, or `layout` gives `None`.
+    ///
+    /// The handle keeps up to 1 MiB of rows for each request, so use it for one batch of entries and their rows.
+    pub fn with_index_lookup(&self, first_entry: &[u8], layout: impl FnOnce() -> Option<IndexLayout>) -> Cow<'_, Txn> {
+        if self.client().lacks_replica(first_entry)
+            && let Some(layout) = layout()
+        {
+            let lookup = IndexLookup { layout, rows: Mutex::default() };
+            return Cow::Owned(Txn { index_lookup: Some(Arc::new(lookup)), ..self.clone() });
+        }
+        Cow::Borrowed(self)
+    }
+
+    /// Returns the handle's lookup if reads may use it. Its rows lack the transaction's spilled writes, and a
+    /// speculation keeps the rows itself (`speculation/leader_read.rs`).
+    pub(in crate::client) fn usable_index_lookup(&self) -> Option<&IndexLookup> {
+        self.index_lookup.as_deref().filter(|_| !self.has_spilled() && !self.is_speculating())
+    }
+}
+
+impl Client {
+    /// Returns whether the region of `key` is cached, and has no replica on this node.
+    pub fn lacks_replica(&self, key: &[u8]) -> bool {
+        let local_store = self.inner.rpc.local_store();
+        let route = self.inner.region_map.read().locate(key);
+        route.is_some_and(|route| local_store.and_then(|store| route.region.peer_on(store)).is_none())
+    }
+}
+
+impl IndexLookup {
+    /// If `request` reads entries of the index, makes it ask for their rows in the regions that `store` leads.
+    pub(in crate::client) fn ask_for_rows(&self, request: &mut Body, client: &Client, store: StoreId) {
+        let (first_key, lookup) = match request {
+            Body::Get(get) => (get.keys.first(), &mut get.lookup),
+            Body::ScanSpans(scan) => (scan.spans.first().map(|span| &span.start_key), &mut scan.lookup),
+            _ => return,
+        };
+        if !first_key.is_some_and(|key| self.layout.entries.contains(key)) {
+            return;
+        }
+
+        let region_map = client.inner.region_map.read();
+        let routes = region_map.routes_in(&self.layout.rows).take(MAX_SEARCHED_REGIONS);
+        let row_regions: Vec<RowRegion> = routes
+            .filter(|route| route.store == store)
+            .take(MAX_ROW_REGIONS)
+            .map(|route| RowRegion { region_id: route.region.id.0, epoch: Some(route.region.epoch.into()) })
+            .collect();
+        if !row_regions.is_empty() {
+            *lookup = Some(Box::new(wire::IndexLookup { rule: Some(self.layout.rule.clone()), row_regions }));
+        }
+    }
+
+    /// Takes the rows out of the reply to a read at `ts`.
+    pub(super) fn keep_rows(&self, ts: Timestamp, reply: &mut Reply) {
+        let pairs = reply.response.looked_up_rows.drain(..).flat_map(|region| region.pairs);
+        self.rows.lock().extend(pairs.map(|pair| ((ts, pair.key), pair.value)));
+    }
+
+    /// Removes from `keys` those whose rows at `ts` are kept, and returns these rows in the order of `keys`. A row is
+    /// returned once, so that a later read of the newest version is not stale.
+    pub(super) fn take_rows(&self, ts: Timestamp, keys: &mut Vec<Bytes>) -> Vec<KeyValue> {
+        let mut rows = self.rows.lock();
+        let mut pairs = Vec::new();
+        keys.retain(|key| {
+            let Some(value) = rows.remove(&(ts, key.clone())) else { return true };
+            pairs.push(KeyValue { key: key.clone(), value });
+            false
+        });
+        pairs
+    }
+}
