@@ -183,4 +183,7 @@ fn an_entry_that_does_not_fit_the_rule_has_no_row_key() {
     assert_eq!(row_key(&rule, (b"i\x027", b"w")), None);
     let key = b"i\x01;text;";
     assert!((0..=key.len()).all(|len| row_key(&rule, (&key[..len], b"v")).is_none()));
+
+    let long_rule = RowKeyRule { row_prefix: vec![0; 1 << 10].into(), ..rule };
+    assert_eq!(row_key(&long_rule, (b"", b"v7")), None);
 }

@@ -95,7 +95,7 @@ fn stream_channel(channels: &Channels, address: &str) -> Result<Channel, Status>
     channels.to(&address.into()).map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
 }
 
-pub(super) async fn with_timeout<T>(
+async fn with_timeout<T>(
     address: &str,
     limit: Duration,
     call: impl Future<Output = Result<T, CallError>>,

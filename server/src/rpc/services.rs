@@ -40,7 +40,7 @@ use tracing::Instrument;
 use super::{
     call_streams::{ResponseStream, answers},
     frames::{Frame, FrameKind, serve::ResponseFuture},
-    key_text, snapshots,
+    key_text, links, snapshots,
     status::too_long_response,
 };
 
@@ -87,6 +87,7 @@ pub(super) fn handle_frame(node: &Arc<Node>, frame: Frame) -> io::Result<Option<
             let request = PdRequest::decode(frame.payload)?;
             Box::pin(async move { node.pd(request).await.encode_to_vec() })
         }
+        FrameKind::Ping => Box::pin(std::future::ready(links::answer_ping(node, frame.payload)?)),
         FrameKind::Raft => {
             return node.raft(RaftFrame::decode(frame.payload)?).map(|()| None).map_err(io::Error::other);
         }

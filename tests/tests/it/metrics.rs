@@ -74,3 +74,17 @@ async fn a_nodes_counters_move_with_what_it_does() {
     let stores = node.ctl(&["store", "list"]).expect("stores");
     assert_eq!(stores[0]["snapshots_received"], 0, "{stores}");
 }
+
+#[tokio::test]
+async fn each_node_measures_its_links_by_pings() {
+    let cluster = Cluster::start_ready(3).await;
+    for node in cluster.nodes() {
+        wait::until("both peers answer pings", LIMIT, || async {
+            let samples = scrape(node).await?;
+            let links_up = samples.keys().filter(|name| name.starts_with("flaredb_link_latency_seconds{")).count();
+            ensure!(links_up == 2, "{links_up} links are up");
+            Ok(())
+        })
+        .await;
+    }
+}

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 
+use super::locked_values::LockedValues;
 use crate::{Instant, latch, row_locks::LockScope};
 
 /// The rows that a transaction has locked or requested to lock.
@@ -27,6 +28,7 @@ pub(crate) struct HeldRowLocks {
     pack_ranges_by_anchor: BTreeMap<Bytes, KeyRange>,
     /// A Bloom filter of the rows whose locks a delayed request of this transaction could still release or weaken.
     unleasable_rows_bloom_filter: u128,
+    pub(super) values: LockedValues,
 }
 
 /// A request to the stores to weaken row locks.

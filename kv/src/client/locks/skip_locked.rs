@@ -104,6 +104,8 @@ impl Txn {
             self.state()?.locks.cancel_request(key);
         }
         let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
-        self.on_locks_granted(keys, scope, lock, lease_start, response.rows).map(Some)
+        let rows = self.on_locks_granted(keys, scope, lock, lease_start, response.rows)?;
+        self.keep_locked_values(keys, &rows, lock);
+        Ok(Some(rows))
     }
 }

@@ -14,8 +14,13 @@ use crate::{
 };
 
 impl Txn {
-    /// Returns the result of [`Txn::get_many`], if the row cache of this node's store has it.
+    /// Returns the result of [`Txn::get_many`], if the row cache of this node's store has it, or the statement has got
+    /// the rows with their locks.
     pub fn get_cached(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        self.get_from_row_cache(keys).or_else(|| self.get_locked(keys))
+    }
+
+    fn get_from_row_cache(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let (read, state) = self.prepare_local_store_read(keys.first()?, |key| keys.contains(key))?;
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
 

@@ -73,15 +73,19 @@ impl Txn {
     }
 
     /// Defers the check of those of `keys` that `lock` leaves unlocked, and tracks them as a lock request would. Both
-    /// `keys` and `existing_keys` are sorted. Does nothing at READ COMMITTED.
+    /// `keys` and `existing_keys` are sorted. Fails if a key is known to have changed since the snapshot. Does nothing
+    /// at READ COMMITTED.
     pub(super) fn probe_unlocked_keys(
         &self,
         keys: &[Bytes],
         existing_keys: &[Bytes],
         lock: &RowLock,
     ) -> Result<(), Error> {
-        if self.update_speculation_log(|log| Some(log.snapshot.is_none()))? {
-            return Ok(());
+        let Some(snapshot) = self.update_speculation_log(|log| Some(log.snapshot))? else { return Ok(()) };
+
+        // A key that is locked already gets no probe. Its version is known, and may be a delete after the snapshot.
+        if keys.iter().any(|key| self.locked_version(key, RowLockMode::KeyShare) > Some(snapshot)) {
+            return self.forbid_speculation();
         }
 
         let stays_unlocked = |key: &&Bytes| {

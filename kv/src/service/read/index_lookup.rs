@@ -29,6 +29,8 @@ pub(crate) const MAX_ROW_REGIONS: usize = 32;
 const MAX_ENTRIES: usize = 256;
 /// Rows are added to a response only while they and the entries have at most this many bytes.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// A rule with a longer row prefix finds no rows, because each row key is a copy of that prefix.
+const MAX_ROW_PREFIX_BYTES: usize = 256;
 
 impl RequestContext<'_> {
     /// Serves a get of index entries, and adds their rows.
@@ -141,7 +143,7 @@ pub fn row_key(rule: &RowKeyRule, (key, value): (&[u8], &[u8])) -> Option<Bytes>
         }
     }
 
-    if suffix.is_empty() {
+    if suffix.is_empty() || rule.row_prefix.len() > MAX_ROW_PREFIX_BYTES {
         return None;
     }
     Some([&rule.row_prefix[..], suffix].concat().into())

@@ -112,6 +112,12 @@ impl FrameCalls {
         FrameCalls { channels, tasks, lanes_per_node: cores.div_ceil(2).min(MAX_LANES), lanes: RwLock::default() }
     }
 
+    /// Like [`FrameCalls::new`], but all threads share one connection to each node. That suits rare calls, because each
+    /// connection costs keep-alives.
+    pub fn with_one_lane(channels: Arc<Channels>, tasks: Tasks) -> Self {
+        FrameCalls { channels, tasks, lanes_per_node: 1, lanes: RwLock::default() }
+    }
+
     /// Sends a small request, and waits for its response for about `limit`. Fails with `Unreachable` only if the
     /// request has not been sent and never will be.
     pub async fn call<Q: Message, A: Message + Default>(

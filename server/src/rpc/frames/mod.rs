@@ -1,4 +1,5 @@
-//! The frame protocol: short kv calls, timestamp requests and Raft messages as length-prefixed frames on the gRPC port.
+//! The frame protocol: short kv calls, timestamp requests, pings and Raft messages as length-prefixed frames on the
+//! gRPC port.
 //!
 //! ```text
 //!   connection   FRAMES_MARKER, TLS handshake, a preface each way (`platform::socket`), then frames both ways
@@ -40,11 +41,14 @@ pub enum FrameKind {
     Cancel = 5,
     /// A `RaftFrame`, which has no response.
     Raft = 6,
+    /// A `PingRequest`.
+    Ping = 7,
 }
 
 impl FrameKind {
     fn from_byte(byte: u8) -> Option<FrameKind> {
-        let kinds = [Self::KeepAlive, Self::Close, Self::Kv, Self::Pd, Self::Response, Self::Cancel, Self::Raft];
+        let kinds =
+            [Self::KeepAlive, Self::Close, Self::Kv, Self::Pd, Self::Response, Self::Cancel, Self::Raft, Self::Ping];
         kinds.into_iter().find(|kind| *kind as u8 == byte)
     }
 }

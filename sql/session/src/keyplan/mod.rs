@@ -154,11 +154,17 @@ impl KeyPlan {
             }
         };
 
-        // At the transaction's snapshot, a row is read before it is locked.
-        let needs_rounds = needs_rounds || (keeps_snapshot && self.reads_for_write());
-        // So is a row that an index or a filter selects, unless this node's replicas give a hint for it.
-        let needs_rounds = needs_rounds
-            || (self.searches_rows_to_lock() && client.lacks_replicas_in(&catalog::store::rows_of(table.storage_id)));
+        // At the transaction's snapshot, a row is read before it is locked. So is a row that an index or a filter
+        // selects, unless this node's replicas give a hint for it. A read by key costs a round only at a remote leader.
+        let rows = || catalog::store::rows_of(table.storage_id);
+        let reads_before_locking = || {
+            if self.searches_rows_to_lock() {
+                keeps_snapshot || client.lacks_replicas_in(&rows())
+            } else {
+                keeps_snapshot && self.reads_for_write() && client.is_partly_remote(&rows())
+            }
+        };
+        let needs_rounds = needs_rounds || reads_before_locking();
         let takes_locks = self.writes() || self.reads_for_write();
         if !needs_rounds || !speculation::saves_round_trips(client, takes_locks, [table].into_iter()) {
             return None;

@@ -23,7 +23,7 @@ pub fn saves_round_trips<'t>(
 /// other statements, so that a hot one does not stop them from speculating.
 pub fn admit(client: &Client, table: &TableDescriptor, shape: impl Hash) -> Option<u64> {
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((table.id, shape));
-    client.should_speculate(hash, &table.rows().start).then_some(hash)
+    client.should_speculate(hash).then_some(hash)
 }
 
 /// Returns whether an INSERT must read, or wait for a serial key or a deferred check. Otherwise it locks its keys and

@@ -107,6 +107,8 @@ pub struct Nodes<T: Application> {
     pd_checker: PdInvariantChecker,
     /// Whether the nodes watch their links, and route around those that fail.
     uses_relays: bool,
+    /// The number of the first nodes that found the cluster. The others join it.
+    founder_count: usize,
 }
 
 /// One incarnation of a node, from boot to crash.
@@ -137,12 +139,21 @@ impl<T: Application> Nodes<T> {
         application: T,
         rules: node::Rules,
     ) -> Arc<Cluster<Self>> {
-        Cluster::new(
-            world,
-            nodes,
-            settings,
-            Nodes { application, rules, pd_checker: PdInvariantChecker::default(), uses_relays: false },
-        )
+        Self::cluster_with_joiners(world, nodes, 0, settings, application, rules)
+    }
+
+    /// Like `cluster_with`, but `joiner_count` more nodes join the founded cluster, and so begin without replicas.
+    pub fn cluster_with_joiners(
+        world: World,
+        founder_count: usize,
+        joiner_count: usize,
+        settings: Settings,
+        application: T,
+        rules: node::Rules,
+    ) -> Arc<Cluster<Self>> {
+        let pd_checker = PdInvariantChecker::default();
+        let software = Nodes { application, rules, pd_checker, uses_relays: false, founder_count };
+        Cluster::new(world, founder_count + joiner_count, settings, software)
     }
 
     /// Creates a cluster whose nodes route around failed links. PD balances leaders but does not colocate them, because
@@ -151,7 +162,8 @@ impl<T: Application> Nodes<T> {
         let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
         rules.disabled.insert("colocate-leader".into());
         let pd_checker = PdInvariantChecker::default();
-        Cluster::new(world, nodes, settings, Nodes { application, rules, pd_checker, uses_relays: true })
+        let software = Nodes { application, rules, pd_checker, uses_relays: true, founder_count: nodes };
+        Cluster::new(world, nodes, settings, software)
     }
 
     /// Returns the I/O of a process on `machine`. `seed` decides the timing of its store.
@@ -197,7 +209,7 @@ impl<T: Application> Nodes<T> {
                 .map(|zone| ("zone".into(), zone.into()))
                 .into_iter()
                 .collect(),
-            join: (0..cluster.machines.len()).map(address).collect(),
+            join: (0..cluster.software.founder_count).map(address).collect(),
             user_regions: USER_REGIONS,
             fresh_uuid: rng.random(),
             fresh_cluster_id: rng.random_range(1..=u64::MAX),
@@ -459,6 +471,7 @@ fn count_kv_request(world: &World, request: &Asked, response: &Answered) {
             world.count("sorted writes skipped", p.skipped.len() as u64);
         }
         (Asked::Validate(_), Answered::Validate(v)) if v.error.is_none() => world.count("reads as they were", 1),
+        (Asked::Get(r), _) if r.leader_read.is_some() => world.count("speculative gets at leaders", 1),
         (_, Answered::Speculation(s)) if s.are_reads_current => world.count("speculations accepted", 1),
         (_, Answered::Speculation(_)) => world.count("speculations refused", 1),
         (Asked::CheckSecondaries(_), _) => world.count("secondaries asked", 1),

@@ -33,10 +33,20 @@ pub fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     bug: Bug,
     scenario: impl FnOnce(Fixture) -> F + Send + 'static,
 ) -> T {
-    let world = World::new(1, NODES);
+    simulate_with_joiners(bug, 0, scenario)
+}
+
+/// Like [`simulate`], with `joiner_count` further nodes that have no replicas.
+pub fn simulate_with_joiners<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    bug: Bug,
+    joiner_count: usize,
+    scenario: impl FnOnce(Fixture) -> F + Send + 'static,
+) -> T {
+    let world = World::new(1, NODES + joiner_count);
     let disabled = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name.to_owned()).collect();
     let rules = node::Rules { disabled, ..node::Rules::default() };
-    let cluster = Nodes::cluster_with(world.clone(), NODES, Settings { bug }, Gateways::Production, rules);
+    let cluster =
+        Nodes::cluster_with_joiners(world.clone(), NODES, joiner_count, Settings { bug }, Gateways::Production, rules);
     for node in 0..NODES {
         cluster.boot(node);
     }
@@ -47,6 +57,12 @@ pub fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     world.spawn(Owner::Harness, async move {
         while (0..NODES).any(|node| fixture.cluster.client(node).is_none()) {
             fixture.sleep(POLL_INTERVAL).await;
+        }
+        for node in NODES..NODES + joiner_count {
+            fixture.cluster.boot(node);
+            while fixture.cluster.client(node).is_none() {
+                fixture.sleep(POLL_INTERVAL).await;
+            }
         }
         fixture.sleep(CATCH_UP).await;
         let value = scenario(fixture).await;

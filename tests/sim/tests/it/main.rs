@@ -3,6 +3,8 @@
 mod check;
 #[cfg(feature = "sql")]
 mod fixture;
+#[cfg(feature = "sql")]
+mod leader_reads;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 #[cfg(feature = "sql")]

@@ -1,18 +1,19 @@
 //! Holds the round trips of the statements in `bench/workloads/billing`, placed as `./dev bench zones` places them.
 //!
 //! All links have the same fixed delay, so a statement's virtual time gives its round trips. Beside that figure stands
-//! the count of [`kv::critical_path`], in parentheses. `UPDATE_GOLDENFILES=1` rewrites `round_trips.out`.
+//! the count of [`kv::critical_path`], in parentheses. `UPDATE_GOLDENFILES=1` rewrites the files in `round_trips`.
+//! Blocks and the taking of jobs also have limits, which no rewrite changes.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use sim::{cluster::Bug, runtime::NodeIndex, sql::SqlClient};
 
-use crate::fixture::{DELAY, Fixture, NODES, fixed_delay, simulate};
+use crate::fixture::{DELAY, Fixture, NODES, fixed_delay, run, simulate_with_joiners};
 
 const SCHEMA: &str = include_str!("../../../../bench/workloads/billing/schema.sql");
 const STATEMENTS: &str = include_str!("../../../../bench/workloads/billing/statements.sql");
-const GOLDEN_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/round_trips.out");
+const GOLDEN_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/round_trips");
 /// The rows of each table: enough for the planner to choose indexes.
 const ROWS: i64 = 1000;
 /// The pause before each run, in which the cleanup of the previous commit reaches all replicas.
@@ -20,6 +21,49 @@ const PAUSE: Duration = Duration::from_millis(450);
 /// The runs of a section through each node. The fastest counts, because the others may fill caches, wake regions or
 /// queue behind background work.
 const RUNS: usize = 4;
+/// The titles of the placements of leaders.
+const PLACEMENTS: [&str; 2] = ["node 3 leads tables and indexes", "the nodes lead tables and indexes in turn"];
+/// The block that misses its limit on a node without replicas, and the levels of dependent reads in its statements.
+/// Stores run no statements, so each level takes a round trip there.
+const DEEP_BLOCK: (&str, u128) = ("block of four writes that read first", 6);
+
+/// A cluster, and the way in which it is used.
+#[derive(Clone, Copy)]
+struct Layout {
+    /// The name of the golden file.
+    name: &'static str,
+    /// The number of nodes without replicas, beside the three that have all.
+    joiner_count: usize,
+    /// The nodes through which the statements are sent.
+    gateways: &'static [NodeIndex],
+    isolation: &'static str,
+    /// How many of [`PLACEMENTS`] are measured. The limits hold for the first.
+    placement_count: usize,
+}
+
+const THREE_NODES: Layout = Layout {
+    name: "three_nodes",
+    joiner_count: 0,
+    gateways: &[0, 1, 2],
+    isolation: "read committed",
+    placement_count: PLACEMENTS.len(),
+};
+
+/// Returns the most link delays that a section may take through `node`, of which a round trip has two.
+fn delay_limit(section: &str, node: NodeIndex) -> Option<u128> {
+    if section.contains("SKIP LOCKED") {
+        return Some(2 * 6);
+    }
+    if !section.contains("BEGIN;") {
+        return None;
+    }
+
+    // A block of n statements may take 1.5 n + 3 round trips.
+    let statement_count = statements(section).filter(|statement| !matches!(*statement, "BEGIN" | "COMMIT")).count();
+    let (deep_block, read_levels) = DEEP_BLOCK;
+    let extra_round_trips = if node >= NODES && section.starts_with(deep_block) { read_levels } else { 0 };
+    Some(3 * statement_count as u128 + 2 * (3 + extra_round_trips))
+}
 
 fn statements(script: &str) -> impl Iterator<Item = &str> {
     script.lines().filter_map(|line| line.strip_suffix(';'))
@@ -81,44 +125,89 @@ impl Zones {
         (delays, connection.session().sequential_round_trips() - before)
     }
 
-    async fn report(mut self) -> String {
+    /// Returns the result of the fastest run of a section through each of `gateways`. `step` counts the placements.
+    async fn measure_section(&mut self, section: &str, gateways: &[NodeIndex], step: usize) -> Vec<(u128, u64)> {
+        let run_count = RUNS * gateways.len();
+        let mut fastest = vec![(u128::MAX, 0); gateways.len()];
+        for run in step * run_count..(step + 1) * run_count {
+            let position = run % gateways.len();
+            let result = self.run_section(section, gateways[position], run as i64 + 1).await;
+            fastest[position] = fastest[position].min(result);
+        }
+        fastest
+    }
+
+    /// Returns the table of round trips, and the sections that miss their limits.
+    async fn report(mut self, layout: Layout) -> (String, Vec<String>) {
         let borders = self.load().await;
         self.fixture.place_system_leaders(0, 1).await;
+        for node in layout.gateways {
+            run(&mut self.clients[*node], &format!("SET default_transaction_isolation = '{}'", layout.isolation)).await;
+        }
         self.fixture.cluster.network().set_quality(fixed_delay(DELAY));
 
         let mut report =
             "Round trips by the clock (and as counted). Node 1 leads PD, and node 2 the sequences.\n".to_owned();
-        for (step, title) in
-            ["node 3 leads tables and indexes", "the nodes lead tables and indexes in turn"].iter().enumerate()
-        {
+        let mut misses = Vec::new();
+        for (step, title) in PLACEMENTS.iter().take(layout.placement_count).enumerate() {
             for (position, border) in borders.iter().enumerate() {
                 self.fixture.transfer_leader(border, (2 + position * step) % NODES).await;
             }
 
-            report += &format!("\n{title:<50}{:>12}{:>12}{:>12}\n", "node 1", "node 2", "node 3");
-            for section in STATEMENTS.split("-- name: ").skip(1) {
-                let mut fastest = [(u128::MAX, 0); NODES];
-                for run in step * RUNS * NODES..(step + 1) * RUNS * NODES {
-                    let node = run % NODES;
-                    fastest[node] = fastest[node].min(self.run_section(section, node, run as i64 + 1).await);
-                }
-                let [a, b, c] = fastest.map(|(delays, count)| format!("{} ({count})", delays as f64 / 2.0));
-                report += &format!("  {:<48}{a:>12}{b:>12}{c:>12}\n", section.lines().next().unwrap());
+            report += &format!("\n{title:<50}");
+            for node in layout.gateways {
+                report += &format!("{:>12}", format!("node {}", node + 1));
             }
+            for section in STATEMENTS.split("-- name: ").skip(1) {
+                let name = section.lines().next().unwrap();
+                let fastest = self.measure_section(section, layout.gateways, step).await;
+                report += &format!("\n  {name:<48}");
+                for (node, (delays, count)) in layout.gateways.iter().zip(fastest) {
+                    report += &format!("{:>12}", format!("{} ({count})", delays as f64 / 2.0));
+                    if step == 0 && delay_limit(section, *node).is_some_and(|limit| delays > limit) {
+                        misses.push(format!("{name}, through node {}", node + 1));
+                    }
+                }
+            }
+            report += "\n";
         }
-        report
+        (report, misses)
     }
+}
+
+fn check_round_trips(layout: Layout) {
+    let (report, misses) = simulate_with_joiners(Bug::None, layout.joiner_count, move |fixture| {
+        let clients = (0..NODES + layout.joiner_count).map(|node| fixture.client(node)).collect();
+        Zones { fixture, clients, last_key: ROWS }.report(layout)
+    });
+
+    let golden_file = format!("{GOLDEN_FOLDER}/{}.out", layout.name);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(&golden_file, &report).unwrap();
+    }
+    assert!(misses.is_empty(), "these sections miss their limits: {misses:#?}\n{report}");
+    let expected = std::fs::read_to_string(&golden_file).unwrap_or_default();
+    assert!(report == expected, "the round trips differ from {golden_file}:\n{report}");
 }
 
 #[test]
 fn billing_statements_take_their_recorded_round_trips() {
-    let report = simulate(Bug::None, |fixture| {
-        let clients = (0..NODES).map(|node| fixture.client(node)).collect();
-        Zones { fixture, clients, last_key: ROWS }.report()
-    });
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(GOLDEN_FILE, &report).unwrap();
-    }
-    let expected = std::fs::read_to_string(GOLDEN_FILE).unwrap_or_default();
-    assert!(report == expected, "the round trips differ from {GOLDEN_FILE}:\n{report}");
+    check_round_trips(THREE_NODES);
+}
+
+/// Nodes 4 and 5 have no replicas. They are alike, so one of them is measured.
+#[test]
+fn billing_statements_take_few_round_trips_without_replicas() {
+    check_round_trips(Layout { name: "five_nodes", joiner_count: 2, gateways: &[NODES], ..THREE_NODES });
+}
+
+#[test]
+fn billing_statements_take_few_round_trips_at_repeatable_read() {
+    let isolation = "repeatable read";
+    check_round_trips(Layout { name: "repeatable_read", isolation, placement_count: 1, ..THREE_NODES });
+}
+
+#[test]
+fn billing_statements_take_few_round_trips_at_serializable() {
+    check_round_trips(Layout { name: "serializable", isolation: "serializable", placement_count: 1, ..THREE_NODES });
 }

@@ -461,6 +461,20 @@ fn a_change_after_the_snapshot_has_its_ordinary_effect() {
     }
 }
 
+/// The insert locks the key 4 in advance, and then skips that row for its `code`.
+#[test]
+fn a_delete_after_the_snapshot_is_a_conflict_under_an_earlier_lock_of_its_key() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut client, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {TAKE_SNAPSHOT}")).await;
+        run(&mut other, "DELETE FROM parent WHERE id = 4").await;
+        fixture.sleep(CATCH_UP).await;
+
+        run(&mut client, "INSERT INTO parent VALUES (7, 9, 0), (4, 9, 0) ON CONFLICT DO NOTHING").await;
+        assert_eq!(sqlstate(&mut client, "UPDATE parent SET v = 1 WHERE id = 4").await, "40001");
+    });
+}
+
 #[test]
 fn serializable_refuses_the_write_skew_of_speculative_statements() {
     simulate(Bug::None, |fixture| async move {

@@ -1,0 +1,163 @@
+//! Statements on a node without replicas, whose speculations ([`kv::Speculation`]) read at the leaders.
+//!
+//! ```text
+//!   GATEWAY ── slow ──► the leaders of `parent` and `child`        all other links are fast
+//! ```
+//!
+//! So another node's transaction fits between two requests of a statement.
+
+use std::time::Duration;
+
+#[cfg(feature = "planted-bugs")]
+use kv::planted::Planted;
+use sim::{
+    cluster::Bug,
+    runtime::{NodeIndex, Owner},
+    sql::SqlClient,
+};
+
+use crate::fixture::{CATCH_UP, Fixture, NODES, fixed_delay, run, simulate_with_joiners, sqlstate};
+
+const LEADER: NodeIndex = 0;
+const OTHER_LEADER: NodeIndex = 1;
+/// The node that leads PD, the catalog and the sequences.
+const PD: NodeIndex = 2;
+/// The node that has joined the cluster, and has no replica.
+const GATEWAY: NodeIndex = NODES;
+/// The delay of a slow link: many times that of a commit.
+const LAG: Duration = Duration::from_millis(200);
+
+const SCHEMA: &str = "CREATE TABLE parent (id bigint PRIMARY KEY, code bigint UNIQUE, v bigint);
+    CREATE TABLE child (id bigint PRIMARY KEY, parent bigint REFERENCES parent, v bigint);
+    INSERT INTO parent SELECT g, g, 50 FROM generate_series(1, 1000) g;
+    INSERT INTO child VALUES (1, 1, 50); ANALYZE parent, child";
+const SUM: &str = "SELECT (SELECT v FROM parent WHERE id = 1) + (SELECT v FROM child WHERE id = 1)";
+const TRANSFER: &str = "BEGIN; UPDATE parent SET v = v - 10 WHERE id = 1; UPDATE child SET v = v + 10; COMMIT";
+
+/// Loads [`SCHEMA`] with a region for each table. Returns a client of [`GATEWAY`], in a transaction block.
+async fn set_up(fixture: &Fixture, child_leader: NodeIndex) -> SqlClient {
+    run(&mut fixture.client(LEADER), SCHEMA).await;
+    for (table, leader) in [("child", child_leader), ("parent", LEADER)] {
+        let borders = fixture.borders(table).await;
+        fixture.split_at(&borders[..1]).await;
+        fixture.transfer_leader(&borders[0], leader).await;
+    }
+    fixture.place_system_leaders(PD, PD).await;
+    fixture.sleep(CATCH_UP).await;
+
+    // Each node finds the leaders. A read that is its whole transaction does not speculate.
+    for node in 0..=GATEWAY {
+        run(&mut fixture.client(node), SUM).await;
+    }
+    for leader in [LEADER, OTHER_LEADER] {
+        fixture.cluster.network().degrade((GATEWAY, leader), fixed_delay(LAG));
+    }
+
+    let mut client = fixture.client(GATEWAY);
+    run(&mut client, "BEGIN").await;
+    client
+}
+
+/// Runs `script` through [`LEADER`] after the gateway's next request has arrived, and before the one that follows.
+fn run_between_requests(fixture: &Fixture, script: &'static str) {
+    let mut client = fixture.client(LEADER);
+    let pause = fixture.world.sleep(Owner::Harness, LAG + LAG / 5);
+    fixture.world.spawn(Owner::Harness, async move {
+        pause.await;
+        run(&mut client, script).await;
+    });
+}
+
+/// Returns a statement's values and its round trips.
+async fn run_counted(client: &mut SqlClient, statement: &str) -> (Vec<i64>, u64) {
+    let before = client.connection().unwrap().session().sequential_round_trips();
+    let values = run(client, statement).await;
+    (values, client.connection().unwrap().session().sequential_round_trips() - before)
+}
+
+/// Returns the sum of two rows, between whose reads a transfer commits.
+fn sum_beside_transfer(bug: Bug, child_leader: NodeIndex) -> Vec<i64> {
+    simulate_with_joiners(bug, 1, move |fixture| async move {
+        let mut client = set_up(&fixture, child_leader).await;
+        run_between_requests(&fixture, TRANSFER);
+        run(&mut client, SUM).await
+    })
+}
+
+#[test]
+fn reads_at_leaders_form_a_snapshot() {
+    for child_leader in [LEADER, OTHER_LEADER] {
+        assert_eq!(sum_beside_transfer(Bug::None, child_leader), [100]);
+    }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn trusting_reads_at_leaders_shows_half_a_transfer() {
+    assert_ne!(sum_beside_transfer(Bug::Kv(Planted::TrustLeaderReads), LEADER), [100]);
+}
+
+#[test]
+fn a_row_that_changes_before_its_lock_loses_no_update() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        run_between_requests(&fixture, TRANSFER);
+        assert_eq!(run(&mut client, "UPDATE parent SET v = v + 1 WHERE code = 1 RETURNING v").await, [41]);
+
+        run_between_requests(&fixture, "UPDATE parent SET code = -2 WHERE id = 2");
+        assert_eq!(run(&mut client, "SELECT id FROM parent WHERE code = 2 FOR UPDATE").await, [0; 0]);
+
+        run_between_requests(&fixture, "INSERT INTO child VALUES (2, 3, 0)");
+        assert_eq!(sqlstate(&mut client, "DELETE FROM parent WHERE code = 3").await, "23503");
+    });
+}
+
+#[test]
+fn a_statement_takes_a_round_trip_for_each_read_and_one_for_its_locks() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        // The first statement may have to fetch the transaction's start timestamp.
+        run(&mut client, SUM).await;
+        assert_eq!(run_counted(&mut client, SUM).await, (vec![100], 2));
+        assert_eq!(run_counted(&mut client, "SELECT v FROM parent WHERE code = 1 FOR UPDATE").await, (vec![50], 2));
+        assert_eq!(sqlstate(&mut fixture.client(PD), "SELECT v FROM parent FOR SHARE NOWAIT").await, "55P03");
+    });
+}
+
+#[test]
+fn an_upsert_learns_to_lock_and_read_in_one_request() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let upsert = "INSERT INTO child VALUES (1, NULL, 0) ON CONFLICT (id) DO UPDATE SET v = child.v + 1 RETURNING v";
+        let mut counts = Vec::new();
+        for value in 51..57 {
+            let (values, round_trips) = run_counted(&mut client, upsert).await;
+            assert_eq!(values, [value]);
+            counts.push(round_trips);
+            run(&mut client, "COMMIT; BEGIN; SELECT v FROM parent WHERE id = 1 FOR UPDATE").await;
+        }
+        assert_eq!(counts.last(), Some(&1), "{counts:?}");
+    });
+}
+
+/// Another worker holds the first row, so the speculation fails, and the statement runs in the ordinary way.
+#[test]
+fn rows_taken_with_skip_locked_are_not_fetched_again() {
+    const ROWS: u64 = 20;
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let mut worker = fixture.client(LEADER);
+        run(&mut worker, "BEGIN; SELECT id FROM parent WHERE id = 1 FOR UPDATE").await;
+
+        // A nested loop looks the locked rows up one by one.
+        run(&mut client, "SET enable_hashjoin = off").await;
+        let take = format!(
+            "UPDATE parent SET v = 0 WHERE id IN
+                (SELECT id FROM parent ORDER BY code LIMIT {ROWS} FOR UPDATE SKIP LOCKED) RETURNING id"
+        );
+        let (mut ids, round_trips) = run_counted(&mut client, &take).await;
+        ids.sort_unstable();
+        assert_eq!(ids, Vec::from_iter(2..ROWS as i64 + 2));
+        assert!(round_trips <= ROWS / 2, "{round_trips} round trips");
+    });
+}
