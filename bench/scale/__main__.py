@@ -39,6 +39,8 @@ APPLICATIONS = ("shop", "tracker")
 FEW_NODES, MANY_NODES = 3, 9
 # The least that a node accepts.
 SPLIT_SIZE_OF_ONE = "1MiB"
+# PD may be silent for 40 s between two moves: 20 s to learn the stores' CPU usage, and 20 s to divide a group.
+REST_SECONDS = 45
 # The limit and the aim of form `many`: the capacity of nine nodes ÷ of three.
 GROWTH = (2.2, 2.9)
 # For form `one`, by nodes: the limit and the aim of the capacity ÷ the baseline's, and the aim of that ÷ PostgreSQL's.
@@ -251,7 +253,7 @@ def arguments():
     parser.add_argument("--seconds", type=positive, default=15, help="of a round [15]")
     parser.add_argument("--rounds", type=positive, default=3, help="measurements of which the median counts [3]")
     parser.add_argument(
-        "--rest", type=positive, default=30, help="the seconds without a move after which PD is at rest [30]"
+        "--rest", type=positive, default=REST_SECONDS, help="the seconds without a move that count as PD's rest [45]"
     )
     parser.add_argument("--deadline", type=positive, default=300, help="the seconds to wait for that rest [300]")
     parser.add_argument("--generic-plans", action="store_true", help="forces them, which shortens the warm-up sixfold")

@@ -15,9 +15,8 @@ pub struct CpuMeter {
 }
 
 impl CpuMeter {
-    /// Returns the usage in the last complete window, in percent. It exceeds 100 if the process takes more cores than it
-    /// counts as its own. `used` is the current reading of a
-    /// [`crate::CpuProbe`].
+    /// Returns the usage in the last complete window, in percent. It exceeds 100 if the process takes more cores than
+    /// it counts as its own. `used` is the current reading of a [`crate::CpuProbe`].
     pub fn percent(&mut self, now: Instant, used: Duration) -> u32 {
         let (since, before) = *self.window_start.get_or_insert((now, used));
         if now.since(since) >= WINDOW {

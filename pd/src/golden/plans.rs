@@ -519,6 +519,9 @@ impl Runner for PlanScript {
                 if let Some(name) = args.take_key("disable") {
                     self.rules.disabled.insert(name.into());
                 }
+                if let Some(name) = args.take_key("enable") {
+                    self.rules.disabled.remove(name);
+                }
                 String::new()
             }
             "store" => self.store(&mut args)?,

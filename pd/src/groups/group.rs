@@ -136,6 +136,16 @@ impl Group {
         !self.is_new(now_ms) && !self.is_paused(now_ms)
     }
 
+    pub(super) fn is_divided(&self) -> bool {
+        self.division.is_some()
+    }
+
+    /// Returns the group as a new one that keeps its division, after a time in which PD has not observed it.
+    pub(super) fn resume(self, now_ms: u64) -> Group {
+        let division = self.division.map(|division| Division { needed_ms: now_ms, ..division });
+        Group { since_ms: now_ms, division, ..Group::default() }
+    }
+
     pub(super) fn move_to(&mut self, store: Option<StoreId>, now_ms: u64) {
         if self.home != store {
             self.home = store;

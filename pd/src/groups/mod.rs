@@ -54,6 +54,8 @@ const MOVE_MAX_MS: u64 = 120_000;
 pub struct PlacementGroups {
     reports: LoadReports,
     groups: BTreeMap<GroupKey, Group>,
+    /// The groups that were divided when `colocate-leader` was disabled. Enabling it must not gather them on one store.
+    suspended_groups: BTreeMap<GroupKey, Group>,
     /// The load of each store after the last update, in accesses a second.
     store_loads: BTreeMap<StoreId, f64>,
     /// When the last update ran, in ms on PD's monotonic clock, like the other times.
@@ -100,8 +102,12 @@ impl PlacementGroups {
         let now_ms = view.now.monotonic_ms;
         let mut tables = self.reports.tables(view.cluster, now_ms);
         if view.rules.disabled.contains(colocate_leader::RULE) {
-            self.groups.clear();
+            let groups = std::mem::take(&mut self.groups);
+            self.suspended_groups.extend(groups.into_iter().filter(|(_, group)| group.is_divided()));
             return Homes::default();
+        }
+        for (key, group) in std::mem::take(&mut self.suspended_groups) {
+            self.groups.insert(key, group.resume(now_ms));
         }
 
         let gateway_tables = Vec::from_iter(tables.extract_if(.., |table| table.follows_gateways()));

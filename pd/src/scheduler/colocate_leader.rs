@@ -59,7 +59,8 @@ fn outweighs_group(scheduling_view: &SchedulingView<'_>, pd: &RegionView) -> boo
 fn transfer_home(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let home = scheduling_view.homes.of(view.id());
     let to = match home {
-        Some(home) if home.claim == Claim::Gather => home.store,
+        // A group has the policy of its tables' first keys, and this region may have another.
+        Some(home) if home.claim == Claim::Gather && scheduling_view.may_lead(view, home.store) => home.store,
         Some(_) => return None,
         None => view.gateway().filter(|_| scheduling_view.is_bound(view))?,
     };

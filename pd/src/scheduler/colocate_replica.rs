@@ -127,9 +127,15 @@ impl Copysets {
 /// Sorts `sites`, which are ordered by id, as candidates for the copyset of `leader`: by their position in their own
 /// zone, counted from the leader's position in its zone. Otherwise the first store of a zone would follow all others.
 fn ring_from<'s>(leader: &StoreStats, sites: &[&'s StoreStats]) -> Vec<&'s StoreStats> {
+    let zone_of = |site: &StoreStats| (site.labels[0], site.labels[1]);
+    let mut zones = BTreeMap::<_, Vec<StoreId>>::new();
+    for site in sites {
+        zones.entry(zone_of(site)).or_default().push(site.store);
+    }
+
     let position_in_zone = |site: &StoreStats| {
-        let zone = || sites.iter().filter(|other| other.labels[..2] == site.labels[..2]);
-        (zone().filter(|other| other.store < site.store).count(), zone().count())
+        let zone = zones.get(&zone_of(site)).map_or(&[][..], Vec::as_slice);
+        (zone.partition_point(|other| *other < site.store), zone.len())
     };
     let (start, _) = position_in_zone(leader);
 

@@ -50,11 +50,11 @@ impl Keepalive {
     }
 
     /// Starts to monitor any socket. `cancel` learns that the peer is gone, if the settings have a check interval.
-    pub fn new(socket: Arc<OwnedFd>, applied: ConnectionSettings, cancel: CancelToken, tasks: &Tasks) -> Keepalive {
-        set_options(&socket, applied);
-        let (sender, settings) = watch::channel(applied);
-        tasks.run("sql connection monitor", monitor(Arc::clone(&socket), settings, cancel));
-        Keepalive { socket, applied_settings: applied, monitor: sender }
+    pub fn new(socket: Arc<OwnedFd>, settings: ConnectionSettings, cancel: CancelToken, tasks: &Tasks) -> Keepalive {
+        set_options(&socket, settings);
+        let (sender, changes) = watch::channel(settings);
+        tasks.run("sql connection monitor", monitor(Arc::clone(&socket), changes, cancel));
+        Keepalive { socket, applied_settings: settings, monitor: sender }
     }
 
     /// Applies the session's current settings, if they have changed.

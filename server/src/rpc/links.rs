@@ -78,7 +78,7 @@ mod tests {
             assert_eq!(socket.read_u8().await.unwrap(), FRAMES_MARKER);
 
             let padded_pings = padded_pings.clone();
-            let serving = serve(Box::new(socket), move |frame| {
+            let connection = serve(Box::new(socket), move |frame| {
                 if frame.kind == FrameKind::Ping && frame.payload.len() > 1500 {
                     padded_pings.fetch_add(1, Ordering::Relaxed);
                 }
@@ -86,7 +86,7 @@ mod tests {
                 let answer = PingResponse { links, ..PingResponse::default() };
                 Ok(Some(std::future::ready(answer.encode_to_vec()).boxed()))
             });
-            Tasks::default().run("connection", serving.map(drop));
+            Tasks::default().run("connection", connection.map(drop));
         }
     }
 

@@ -102,7 +102,7 @@ impl SqlListener {
         login: Login,
     ) -> io::Result<()> {
         let (mut session, slot) = match self.open_hosted_session(&login).boxed().await {
-            Ok(opened) => opened,
+            Ok(session_and_slot) => session_and_slot,
             Err(refusal) => return messages::send(&mut socket, &Response { refusal: Some(refusal) }).await,
         };
 
@@ -119,8 +119,9 @@ impl SqlListener {
         startup::welcome(&mut session, &login.client_address, login.has_tls, login.protocol_minor, &mut wire);
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::new(descriptor), &session, &self.tasks);
-        let serving = Connection::new(&mut wire, session, keepalive, phase, self.counters()).run();
-        if let Err(panic) = AssertUnwindSafe(catalog::user_types::in_session(database, serving)).catch_unwind().await {
+        let connection = Connection::new(&mut wire, session, keepalive, phase, self.counters()).run();
+        if let Err(panic) = AssertUnwindSafe(catalog::user_types::in_session(database, connection)).catch_unwind().await
+        {
             report_panic(&mut wire, &*panic);
         }
 

@@ -44,7 +44,7 @@ pub struct SessionRelay {
     pub relayed_total: AtomicU64,
     /// The number of sessions that have stayed on this node because no host was found or accepted them in time.
     pub fallbacks_total: AtomicU64,
-    /// The number of this node's clients on each host, by the host's gRPC address. Includes those that wait for an answer.
+    /// The number of this node's clients on each host, by its gRPC address. Includes those that wait for an answer.
     clients_by_host: Mutex<BTreeMap<String, usize>>,
     /// The sessions that run here for the clients of other nodes, by process id.
     hosted_sessions: Mutex<BTreeMap<u32, HostedSession>>,

@@ -34,7 +34,7 @@ use crate::{constraint::DdlTransaction, scan_job::ScanJob};
 
 /// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
 const BATCH_ROWS: u64 = 500;
-/// A batch ends early once the values of its entries have this many bytes, as long INCLUDE columns may.
+/// A batch ends early once the values of its entries have this many bytes. INCLUDE columns can make them long.
 const BATCH_VALUE_BYTES: usize = 4 << 20;
 /// How long a backfill batch is retried while it conflicts with concurrent writers.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -173,8 +173,8 @@ pub async fn beside_writers(
     }
 }
 
-/// Writes the entries for up to `rows` first rows of a range. Returns the last row's key and the row count, or `None` if
-/// the range has no rows.
+/// Writes the entries for the first rows of a range, at most `rows`. Returns the last row's key and the row count, or
+/// `None` if the range has no rows.
 async fn fill_batch(
     gateway: &Gateway,
     Rebuild { target, index, evaluator }: Rebuild<'_>,

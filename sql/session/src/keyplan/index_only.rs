@@ -18,16 +18,16 @@ pub(super) fn find_covering_index(
     needed_columns: &[bool],
     needs_order: bool,
 ) -> Option<usize> {
-    let chosen = &target.indexes[selection.index?].descriptor;
+    let chosen_index = &target.indexes[selection.index?].descriptor;
     let is_range = matches!(selection.access, Access::Range { .. });
 
     target.indexes.iter().position(|index| {
         let other = &index.descriptor;
-        let has_same_keys = other.columns == chosen.columns && (is_range || other.is_strict());
-        let has_more_keys = is_range && !needs_order && other.columns.starts_with(&chosen.columns);
+        let has_same_keys = other.columns == chosen_index.columns && (is_range || other.is_strict());
+        let has_more_keys = is_range && !needs_order && other.columns.starts_with(&chosen_index.columns);
         other.public
             && index.has_included_columns()
-            && other.hash_shards == chosen.hash_shards
+            && other.hash_shards == chosen_index.hash_shards
             && (has_same_keys || has_more_keys)
             && index.covers(&target.table, needed_columns)
     })

@@ -206,8 +206,8 @@ impl IncludedDecoder {
 
     /// Decodes the wanted columns of an entry's value into their slots in `out`. Fails with XX001 if it is corrupt.
     pub fn decode(&self, value: &[u8], out: &mut [Value]) -> SqlResult<()> {
-        let (_, included) = split_value(value)?;
-        self.0.decode(&[], included, out)
+        let (_, field_bytes) = split_value(value)?;
+        self.0.decode(&[], field_bytes, out)
     }
 }
 

@@ -536,7 +536,7 @@ impl IndexCodec {
         self.included.positions().any(|position| position == at)
     }
 
-    /// Whether two versions of a row differ in a column that this index depends on, be it only an included one.
+    /// Whether two versions of a row differ in a column that this index depends on or includes.
     pub fn is_affected(&self, old: &[Datum], new: &[Datum]) -> bool {
         let differs = |at: usize| !is_identical(&old[at], &new[at]);
         if self.included.positions().any(differs) {

@@ -94,12 +94,12 @@ impl IncludedColumns {
     /// Decodes those columns of an entry's `value` that are marked in `wanted_columns` into `row`. Fails with XX001 if
     /// the value is corrupt.
     pub(super) fn decode_into(&self, value: &[u8], wanted_columns: &[bool], row: &mut [Datum]) -> SqlResult<()> {
-        let (_, included) = split_value(value)?;
-        let stored = StoredValue::Lent(included);
-        let mut fields = Fields::new(stored)?;
+        let (_, field_bytes) = split_value(value)?;
+        let stored_value = StoredValue::Lent(field_bytes);
+        let mut fields = Fields::new(stored_value)?;
         while let Some((id, payload)) = fields.next_field()? {
             if let Some(column) = self.0.iter().find(|column| column.id == id && wanted_columns[column.at]) {
-                row[column.at] = stored.datum(payload, column.column_type)?;
+                row[column.at] = stored_value.datum(payload, column.column_type)?;
             }
         }
         Ok(())
