@@ -403,7 +403,7 @@ impl SqlListener {
                 self.hand_over(database, Login::new(parameters, has_tls, protocol_minor)).boxed().await?
         {
             session.discard();
-            return Ok(Box::pin(host.serve(wire)).await?);
+            return Ok(Box::pin(host.serve(wire, self.config().startup_deadline)).await?);
         }
 
         startup::welcome(&mut session, &caller.permit.address.to_string(), has_tls, protocol_minor, wire);

@@ -16,7 +16,7 @@ use rustix::net::sockopt::set_socket_keepalive;
 use session::ConnectionSettings;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -38,7 +38,7 @@ const HOST_KEEPALIVE: ConnectionSettings = ConnectionSettings {
     keepalive_interval: Duration::from_secs(1),
     keepalive_count: 5,
     user_timeout_ms: 0,
-    check_interval: None,
+    check_interval: Some(Duration::from_secs(5)),
 };
 
 /// The other nodes of the cluster, as hosts of sessions.
@@ -77,6 +77,8 @@ impl Drop for ClientRegistration<'_> {
 /// The connection to a host that has accepted a session.
 pub(crate) struct HostConnection<'a> {
     socket: Box<dyn Socket>,
+    /// Terminated by the keepalive monitor once the host has closed the connection.
+    host_closure: CancelToken,
     _keepalive: Keepalive,
     _registration: ClientRegistration<'a>,
 }
@@ -125,8 +127,10 @@ impl SqlListener {
             return Ok(Handover::Refusal(refusal));
         }
 
-        let keepalive = Keepalive::new(Arc::new(descriptor), HOST_KEEPALIVE, CancelToken::default(), &self.tasks);
-        Ok(Handover::Acceptance(HostConnection { socket, _keepalive: keepalive, _registration: registration }))
+        let host_closure = CancelToken::default();
+        let keepalive = Keepalive::new(Arc::new(descriptor), HOST_KEEPALIVE, host_closure.clone(), &self.tasks);
+        let host = HostConnection { socket, host_closure, _keepalive: keepalive, _registration: registration };
+        Ok(Handover::Acceptance(host))
     }
 
     /// Tells the hosts of this node's clients that it has entered `phase`. A failure is only logged, because their
@@ -156,10 +160,11 @@ impl SqlListener {
 
 impl HostConnection<'_> {
     /// Copies bytes between the client and the host, until the host closes the connection or the client cannot be
-    /// written to.
+    /// written to. A client that has stopped reading is given up `close_deadline` after the host's close.
     pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         wire: &mut MessageStream<S>,
+        close_deadline: Duration,
     ) -> io::Result<()> {
         // The last message of the password exchange precedes the host's first one.
         wire.flush().await?;
@@ -174,8 +179,13 @@ impl HostConnection<'_> {
             let _ = to_host.shutdown().await;
             std::future::pending::<Infallible>().await
         };
+        let close_timeout = async {
+            self.host_closure.terminated().await;
+            sleep(close_deadline).await;
+        };
         tokio::select! {
             outcome = forward(&mut from_host, &mut to_client) => outcome,
+            () = close_timeout => Err(io::ErrorKind::TimedOut.into()),
             never = requests => match never {},
         }
     }

@@ -16,7 +16,7 @@ impl IndexCodec {
     /// Returns `None` for a table whose row keys have a hash, and for an index with vectors or included columns. If a
     /// column is a `numeric`, the rule covers only entries in the unique form.
     pub fn layout(&self) -> Option<IndexLayout> {
-        if self.row_shards.is_some() || self.vector.is_some() || !self.descriptor.included.is_empty() {
+        if self.row_shards.is_some() || self.vector.is_some() || self.has_included_columns() {
             return None;
         }
 
