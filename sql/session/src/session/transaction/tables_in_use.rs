@@ -1,7 +1,7 @@
 //! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger, or
 //! that is a temporary table of another session.
 
-use analyzer::ddl::{Ddl, Deferral};
+use analyzer::ddl::{AlterAction, ColumnAction, Constraint, Ddl, Deferral};
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
@@ -138,10 +138,10 @@ fn tables_that_must_be_unused(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec
         Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
         Ddl::AlterTable(alter) => match &alter.actions[..] {
             [Rename(_) | RenameColumn { .. } | RenameConstraint { .. } | SetSchema(_)] => return Vec::new(),
-            actions if alter.only || !actions.iter().any(|action| action.recurses()) => {
-                catalog.relation(&alter.name).map(|table| vec![table])
-            }
-            _ => catalog.relation(&alter.name).map(|table| catalog.descendants(table.id)),
+            actions => catalog.relation(&alter.name).map(|table| {
+                let recurses = !alter.only && actions.iter().any(|action| reaches_descendants(action, table));
+                if recurses { catalog.descendants(table.id) } else { vec![table] }
+            }),
         },
         _ => return Vec::new(),
     };
@@ -152,4 +152,35 @@ fn tables_that_must_be_unused(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec
         |key: &str| actions.iter().any(|action| matches!(action, DropConstraint { name, .. } if name == key));
     let dropped = tables.iter().flat_map(|table| &table.foreign_keys).filter(|key| is_dropped(&key.name));
     tables.iter().map(|table| table.id).chain(dropped.map(|key| key.parent)).collect()
+}
+
+/// Returns whether this subcommand of ALTER TABLE, without ONLY, may change the descendants of `table`. Unlike
+/// partitions, inheritance children share no keys, foreign keys, triggers or identity columns with their parent.
+fn reaches_descendants(action: &AlterAction, table: &Table) -> bool {
+    if table.family.partitioned_by.is_some() {
+        return action.recurses();
+    }
+
+    match action {
+        AlterAction::AddConstraint { constraint, .. } => match constraint {
+            Constraint::Check(check) => !check.no_inherit,
+            Constraint::NotNull(..) => true,
+            Constraint::ForeignKey(_) => false,
+            // A primary key makes its columns NOT NULL, which the children inherit.
+            Constraint::Key(key) => key.primary,
+            Constraint::Exclusion(_) => !constraint.primary_key_columns().is_empty(),
+        },
+        AlterAction::DropConstraint { name, .. }
+        | AlterAction::ValidateConstraint(name)
+        | AlterAction::AlterConstraint(name, _) => {
+            table.checks.iter().any(|check| check.name == *name && !check.no_inherit)
+                || table.not_nulls().any(|not_null| not_null.name == name)
+        }
+        AlterAction::AlterColumn(
+            _,
+            ColumnAction::AddIdentity(_) | ColumnAction::SetIdentity(_) | ColumnAction::DropIdentity { .. },
+        )
+        | AlterAction::SwitchTriggers(..) => false,
+        _ => action.recurses(),
+    }
 }
