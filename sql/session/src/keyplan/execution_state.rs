@@ -13,7 +13,7 @@ use scalar::Env;
 use table::{
     constraint::{ConstraintEnforcer, ConstraintState, EventQueue, RowChange},
     reader::Reader,
-    write::{ConflictCheck, InsertLocks, RowIds, RowLocking, Target, WriteOptions},
+    write::{ConflictCheck, InsertLocks, PendingKeys, RowIds, RowLocking, Target, WriteOptions},
 };
 
 /// The context in which a key plan (a statement compiled to direct key accesses) runs.
@@ -74,6 +74,20 @@ impl ExecutionState<'_> {
             }
             _ => InsertLocks::default(),
         }
+    }
+
+    /// Runs the duplicate check of these inserted rows now, if it was left to the commit. Fails with 23505 for a
+    /// duplicate key. Does nothing without [`Self::links`].
+    pub async fn verify_inserted_keys(&self, target: &Target, rows: &[Vec<Datum>]) -> SqlResult<()> {
+        let Some(state) = &self.links else { return Ok(()) };
+        let storage_id = target.table.storage_id;
+        let is_left_to_commit = matches!(self.options(storage_id).conflict_check, ConflictCheck::AtCommit);
+        if !is_left_to_commit || self.reader.is_unpublished(storage_id) {
+            return Ok(());
+        }
+
+        let mut keys = PendingKeys::of_inserted_rows(target, rows, self.settings)?;
+        keys.verify(target, self.reader.txn(storage_id), ConflictCheck::Locked(&state.locking)).await
     }
 
     /// Enforces foreign keys and deferrable constraints for `count` written rows. `change(i)` returns the i-th change.

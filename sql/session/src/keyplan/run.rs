@@ -402,7 +402,13 @@ async fn run_insert(plan: &InsertPlan, state: &ExecutionState<'_>) -> SqlResult<
     state.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
 
     // Constraints are checked after all rows are written, since the rows may refer to each other.
-    state.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
+    let result = state.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await;
+
+    // A duplicate key whose check was left to the commit takes precedence over a missing parent.
+    if result.as_ref().is_err_and(|error| error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION) {
+        Box::pin(state.verify_inserted_keys(&plan.target, &rows)).await?;
+    }
+    result?;
     eval_returning(plan.returning.as_ref(), &rows, state)
 }
 

@@ -2,7 +2,10 @@
 //! many rows.
 
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult};
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::{Datum, FormatSettings},
+};
 use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{
@@ -41,6 +44,24 @@ impl PendingKeys {
     /// [`ConflictCheck::Read`].
     pub fn new(is_read: bool) -> Self {
         PendingKeys { is_read, ..PendingKeys::default() }
+    }
+
+    /// Returns the unique keys of `rows`, which [`Target::insert`] has written with [`ConflictCheck::AtCommit`]. The
+    /// list is meant for [`ConflictCheck::Locked`]. Fails if a key cannot be computed.
+    pub fn of_inserted_rows(target: &Target, rows: &[Vec<Datum>], settings: &FormatSettings) -> SqlResult<Self> {
+        let mut new_keys = Vec::new();
+        for row in rows {
+            let row_key = target.codec.key(row)?;
+            if target.table.primary_key.is_some() {
+                new_keys.push((row_key.clone(), row_key.clone()));
+            }
+
+            for index in target.indexes.iter().filter(|index| !index.descriptor.only_pruned) {
+                let entries = index.entries(row, &row_key, settings)?.into_iter().filter(|entry| entry.unique);
+                new_keys.extend(entries.map(|entry| (entry.key, row_key.clone())));
+            }
+        }
+        Ok(PendingKeys { new_keys, ..PendingKeys::default() })
     }
 
     /// Whether no key is waiting to be verified.
