@@ -207,7 +207,7 @@ impl Backends {
         &self,
         store: u64,
         (startup, role, database): (&Startup, u32, Database),
-        sequences: Arc<Sequences>,
+        sequences: impl FnOnce(u32) -> Sequences,
         now_us: u64,
         advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,
     ) -> Arc<Backend> {
@@ -225,7 +225,7 @@ impl Backends {
             user: startup.user.clone(),
             role,
             database,
-            sequences,
+            sequences: Arc::new(sequences(pid)),
             advisory: advisory(pid),
             cancel: CancelToken::default(),
             client: ClientConnection {

@@ -375,8 +375,8 @@ impl Gateway {
     /// [`Self::unregister`] when the session ends.
     pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
-        let sequences = Arc::new(Sequences::new(Arc::clone(&self.sequence_pools), startup.2.id));
         let namespace = startup.2.id;
+        let sequences = |pid| Sequences::new(Arc::clone(&self.sequence_pools), namespace, self.temporary_schema(pid));
         let advisory = |pid| {
             SessionAdvisoryLocks::new(
                 self.config.clone(),

@@ -85,7 +85,8 @@ pub async fn alter(scope: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
     Ok(notice)
 }
 
-/// Checks the values of a column against the condition of a constraint, or for NULL if there is none.
+/// Checks the values of a column against the condition of a constraint, or for NULL if there is none. Fails with 0A000
+/// if the rows are those of another session's temporary table.
 async fn check_rows(
     scope: DdlScope<'_>,
     catalog: &CatalogSnapshot,
@@ -103,6 +104,9 @@ async fn check_rows(
         let message =
             format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if table.family.partitioned_by.is_none() {
+        catalog.check_not_other_temporary(table, "access")?;
     }
 
     let descriptor = CheckDescriptor::unnamed(condition);

@@ -159,6 +159,8 @@ pub struct Sequences {
     pools: Arc<Pools>,
     /// The oid of the session's database.
     database: u32,
+    /// The name of the session's temporary schema, which need not exist.
+    temporary_schema: String,
     session_values: Mutex<SessionValues>,
     /// Whether the running statement is in a read-only transaction.
     read_only: AtomicBool,
@@ -222,10 +224,11 @@ impl fmt::Debug for Sequences {
 
 impl Sequences {
     /// Creates the sequence state of a new session.
-    pub fn new(pools: Arc<Pools>, database: u32) -> Self {
+    pub fn new(pools: Arc<Pools>, database: u32, temporary_schema: String) -> Self {
         Sequences {
             pools,
             database,
+            temporary_schema,
             session_values: Mutex::default(),
             read_only: AtomicBool::default(),
             expected_calls: AtomicU64::default(),
@@ -244,9 +247,26 @@ impl Sequences {
         *self.lock_timeout.lock() = timeout;
     }
 
+    /// Returns whether `sequence` is a temporary one of another session.
+    pub fn is_other_temporary(&self, sequence: &Sequence) -> bool {
+        sequence.schema.starts_with(TEMPORARY) && sequence.schema != self.temporary_schema
+    }
+
+    /// Fails with 0A000 for a temporary sequence of another session. `action` is the message's verb, as in "alter".
+    pub fn check_not_other_temporary(&self, sequence: &Sequence, action: &str) -> SqlResult<()> {
+        if self.is_other_temporary(sequence) {
+            let message = format!("cannot {action} temporary tables of other sessions");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
     /// Locks a sequence in `mode`, one of the modes of queries and DML, and returns its current definition. Fails with
-    /// 40P01 on a deadlock, 55P03 at the lock timeout, and 42P01 if the sequence was dropped.
+    /// 40P01 on a deadlock, 55P03 at the lock timeout, 42P01 if the sequence was dropped, and 0A000 if it is a
+    /// temporary one of another session.
     async fn lock(&self, sequence: &Sequence, mode: Mode) -> SqlResult<Sequence> {
+        self.check_not_other_temporary(sequence, "access")?;
+
         loop {
             let LockOwner { txn, fence, tables } = {
                 let owner = self.lock_owner.lock();
@@ -434,6 +454,7 @@ impl Sequences {
     /// an AS OF SYSTEM TIME transaction reads the state at its snapshot.
     pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<kv::sequence::Value> {
         if txn.is_historical() {
+            self.check_not_other_temporary(sequence, "access")?;
             return store::stored_value(txn, sequence).await;
         }
         let sequence = &self.lock(sequence, Mode::AccessShare).await?;

@@ -225,9 +225,10 @@ async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) ->
     let snapshot = access.snapshot();
     let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
 
-    // If the user lacks the privilege, return NULL instead of an error, because `pg_sequences` calls this for every
-    // sequence.
-    if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
+    // If the user may not read the sequence, return NULL instead of an error, because `pg_sequences` calls this for
+    // every sequence.
+    let is_other_temporary = access.backend.sequences.is_other_temporary(sequence);
+    if is_other_temporary || snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
         return Ok(Datum::Null);
     }
 

@@ -21,11 +21,12 @@ use crate::session::{
     walsender::control_data::{pg_control_checkpoint, pg_control_system},
 };
 
-/// Returns `last_value` and `is_called` of a sequence. Both are NULL for another relation, or if the user may not read
-/// it.
+/// Returns `last_value` and `is_called` of a sequence. Both are NULL for another relation, for a temporary sequence of
+/// another session, or if the user may not read it.
 async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> SqlResult<Vec<Value>> {
     let snapshot = access.snapshot();
     let sequence = oid.and_then(|id| snapshot.sequence(id));
+    let sequence = sequence.filter(|sequence| !access.backend.sequences.is_other_temporary(sequence));
     let Some(sequence) =
         sequence.filter(|sequence| snapshot.check(&Securable::sequence(sequence), acl::SELECT).is_ok())
     else {

@@ -1,5 +1,5 @@
 //! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger, or
-//! that is a temporary table of another session.
+//! that is a temporary relation of another session.
 
 use analyzer::ddl::{AlterAction, ColumnAction, Constraint, Ddl, Deferral};
 use catalog::{
@@ -7,6 +7,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
 };
 use ddl::PendingDdl;
+use gateway::sequence::Sequences;
 use table::{
     constraint::{exclusion::ExclusionSearch, unique::has_duplicate},
     write::Target,
@@ -122,9 +123,24 @@ impl Session {
     }
 }
 
-/// Fails with 0A000 if this CREATE INDEX or ALTER TABLE reaches a temporary table of another session. As in PostgreSQL,
-/// a rename may.
-pub(crate) fn check_no_other_temporary_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> SqlResult<()> {
+/// Fails with 0A000 if this CREATE INDEX, ALTER TABLE or ALTER SEQUENCE reaches a temporary table or sequence of
+/// another session. As in PostgreSQL, a rename may.
+pub(crate) fn check_no_other_temporary_relations(
+    statement: &Ddl,
+    catalog: &CatalogSnapshot,
+    sequences: &Sequences,
+) -> SqlResult<()> {
+    let altered = match statement {
+        Ddl::AlterSequence(alter) => Some((&alter.name, "access")),
+        Ddl::AlterTable(alter) if !is_rename(&alter.actions) => Some((&alter.name, "alter")),
+        _ => None,
+    };
+    if let Some((name, action)) = altered
+        && let Ok(sequence) = catalog.resolve_sequence(name.schema.as_deref(), &name.name)
+    {
+        sequences.check_not_other_temporary(sequence, action)?;
+    }
+
     let action = if matches!(statement, Ddl::CreateIndex(_)) { "create indexes on" } else { "alter" };
     let mut tables = tables_that_must_be_unused(statement, catalog).into_iter().filter_map(|id| catalog.by_id(id));
     tables.try_for_each(|table| catalog.check_not_other_temporary(table, action))
@@ -133,16 +149,13 @@ pub(crate) fn check_no_other_temporary_tables(statement: &Ddl, catalog: &Catalog
 /// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or
 /// ALTER TABLE. The list is empty for a rename. Dropping a foreign key adds the referenced table.
 fn tables_that_must_be_unused(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
-    use analyzer::ddl::AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
+    use analyzer::ddl::AlterAction::DropConstraint;
     let tables = match statement {
         Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
-        Ddl::AlterTable(alter) => match &alter.actions[..] {
-            [Rename(_) | RenameColumn { .. } | RenameConstraint { .. } | SetSchema(_)] => return Vec::new(),
-            actions => catalog.relation(&alter.name).map(|table| {
-                let recurses = !alter.only && actions.iter().any(|action| reaches_descendants(action, table));
-                if recurses { catalog.descendants(table.id) } else { vec![table] }
-            }),
-        },
+        Ddl::AlterTable(alter) if !is_rename(&alter.actions) => catalog.relation(&alter.name).map(|table| {
+            let recurses = !alter.only && alter.actions.iter().any(|action| reaches_descendants(action, table));
+            if recurses { catalog.descendants(table.id) } else { vec![table] }
+        }),
         _ => return Vec::new(),
     };
 
@@ -154,6 +167,12 @@ fn tables_that_must_be_unused(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec
     tables.iter().map(|table| table.id).chain(dropped.map(|key| key.parent)).collect()
 }
 
+/// Returns whether these subcommands only change a name or the schema.
+fn is_rename(actions: &[AlterAction]) -> bool {
+    use analyzer::ddl::AlterAction::{Rename, RenameColumn, RenameConstraint, SetSchema};
+    matches!(actions, [Rename(_) | RenameColumn { .. } | RenameConstraint { .. } | SetSchema(_)])
+}
+
 /// Returns whether this subcommand of ALTER TABLE, without ONLY, may change the descendants of `table`. Unlike
 /// partitions, inheritance children share no keys, foreign keys, triggers or identity columns with their parent.
 fn reaches_descendants(action: &AlterAction, table: &Table) -> bool {
@@ -161,21 +180,28 @@ fn reaches_descendants(action: &AlterAction, table: &Table) -> bool {
         return action.recurses();
     }
 
+    let may_be_null = |name: &str| table.position(name).is_none_or(|at| table.columns[at].nullable);
+    let check_named = |name: &str| table.checks.iter().find(|check| check.name == name && !check.no_inherit);
+    let not_null_named = |name: &str| table.not_nulls().find(|not_null| not_null.name == name);
     match action {
         AlterAction::AddConstraint { constraint, .. } => match constraint {
             Constraint::Check(check) => !check.no_inherit,
-            Constraint::NotNull(..) => true,
+            Constraint::NotNull(_, not_null) => !not_null.no_inherit,
             Constraint::ForeignKey(_) => false,
             // A primary key makes its columns NOT NULL, which the children inherit.
-            Constraint::Key(key) => key.primary,
-            Constraint::Exclusion(_) => !constraint.primary_key_columns().is_empty(),
+            Constraint::Key(key) if key.using_index.is_some() => key.primary,
+            Constraint::Key(_) | Constraint::Exclusion(_) => {
+                constraint.primary_key_columns().into_iter().any(may_be_null)
+            }
         },
-        AlterAction::DropConstraint { name, .. }
-        | AlterAction::ValidateConstraint(name)
-        | AlterAction::AlterConstraint(name, _) => {
-            table.checks.iter().any(|check| check.name == *name && !check.no_inherit)
-                || table.not_nulls().any(|not_null| not_null.name == name)
+        AlterAction::DropConstraint { name, .. } => {
+            check_named(name).is_some() || not_null_named(name).is_some_and(|not_null| !not_null.no_inherit)
         }
+        AlterAction::ValidateConstraint(name) => {
+            check_named(name).is_some_and(|check| check.not_valid)
+                || not_null_named(name).is_some_and(|not_null| not_null.not_valid && !not_null.no_inherit)
+        }
+        AlterAction::AlterConstraint(name, _) => not_null_named(name).is_some(),
         AlterAction::AlterColumn(
             _,
             ColumnAction::AddIdentity(_) | ColumnAction::SetIdentity(_) | ColumnAction::DropIdentity { .. },

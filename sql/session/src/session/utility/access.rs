@@ -149,6 +149,13 @@ pub(crate) async fn apply_access_control_change(
                 objects => {
                     for object in objects? {
                         access.outbox.add_notices(owner::alter(pending, &object, oid(to)?)?);
+                        if let Some(table) = catalog.by_id(object.oid).filter(|_| object.class == Class::Table) {
+                            catalog.check_not_other_temporary(table, "alter")?;
+                        }
+                        if let Some(sequence) = catalog.sequence(object.oid).filter(|_| object.class == Class::Sequence)
+                        {
+                            access.backend.sequences.check_not_other_temporary(sequence, "alter")?;
+                        }
                     }
                 }
             }

@@ -37,7 +37,7 @@ use crate::session::{
     },
     host::evaluator::SessionEvaluator,
     protocol::portal::RunningStatement,
-    transaction::{retry::RetryCheckpoint, tables_in_use::check_no_other_temporary_tables},
+    transaction::{retry::RetryCheckpoint, tables_in_use::check_no_other_temporary_relations},
 };
 
 /// A statement that changes the schema.
@@ -237,7 +237,7 @@ impl Session {
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
         if let SchemaStatement::Ddl(ddl, _) = statement {
-            check_no_other_temporary_tables(ddl, &before)?;
+            check_no_other_temporary_relations(ddl, &before, &self.backend.sequences)?;
         }
 
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
