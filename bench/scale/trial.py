@@ -165,10 +165,14 @@ class Trial:
                     return last_move - began if is_at_rest else None
 
     def pause(self):
-        """Keeps the placement as it is while other systems are measured. PD would balance an idle cluster anew."""
+        """Keeps the placement as it is while other systems are measured. PD would balance an idle cluster anew.
+
+        `colocate-leader` stays on. Without it PD would forget the placement groups, and merge their regions.
+        """
         if self.is_flaredb:
             schedulers = self.system.ctl("scheduler", "list")
-            self.paused_schedulers = [scheduler["name"] for scheduler in schedulers if scheduler["enabled"]]
+            names = [scheduler["name"] for scheduler in schedulers if scheduler["enabled"]]
+            self.paused_schedulers = [name for name in names if name != "colocate-leader"]
             self.system.switch("disable", *self.paused_schedulers)
 
     def resume(self):
