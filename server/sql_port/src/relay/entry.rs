@@ -11,12 +11,13 @@ use std::{
 use catalog::error::{SqlError, SqlState};
 use futures::future::{BoxFuture, join_all};
 use gateway::cancel::CancelToken;
-use platform::socket::Socket;
+use kv::Clock;
+use platform::{clock::SystemClock, socket::Socket};
 use rustix::net::sockopt::set_socket_keepalive;
 use session::ConnectionSettings;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{
@@ -181,7 +182,7 @@ impl HostConnection<'_> {
         };
         let close_timeout = async {
             self.host_closure.terminated().await;
-            sleep(close_deadline).await;
+            SystemClock.sleep(close_deadline).await;
         };
         tokio::select! {
             outcome = forward(&mut from_host, &mut to_client) => outcome,
