@@ -155,6 +155,15 @@ impl CpuLevel {
     }
 }
 
+/// When this PD saw a region's key range change, in ms on its monotonic clock.
+#[derive(Clone, Copy, Debug)]
+struct RangeChanges {
+    /// The last split or merge.
+    latest_ms: u64,
+    /// The last split of the region, or of one that was merged into it.
+    split_ms: u64,
+}
+
 /// PD's in-memory view of all stores and regions.
 #[derive(Clone, Debug)]
 pub struct Cluster {
@@ -164,8 +173,7 @@ pub struct Cluster {
     down_after_ms: u64,
     stores: BTreeMap<StoreId, StoreView>,
     regions: BTreeMap<RegionId, RegionView>,
-    /// When this PD last saw each region's key range change.
-    reshaped_ms: BTreeMap<RegionId, u64>,
+    range_changes: BTreeMap<RegionId, RangeChanges>,
     pub(crate) size_borders: size_borders::SizeBorders,
     by_start: BTreeMap<Bytes, RegionId>,
     /// The regions that each store leads, so that a store's report is processed without scanning all regions.
@@ -183,7 +191,7 @@ impl Default for Cluster {
             stores: BTreeMap::new(),
 
             regions: BTreeMap::new(),
-            reshaped_ms: BTreeMap::new(),
+            range_changes: BTreeMap::new(),
             size_borders: Default::default(),
             by_start: BTreeMap::new(),
             by_leader: BTreeMap::new(),
@@ -297,12 +305,12 @@ impl Cluster {
         let known_version = old.map(|old| old.region.epoch.version);
         if known_version != Some(view.region.epoch.version) {
             self.size_borders.observe(&view.region);
-            self.reshaped_ms.insert(view.region.id, now.monotonic_ms);
+            self.record_range_change(now, &view.region);
         }
 
         for id in self.overlapping(&view.region.range) {
             if id != view.region.id {
-                self.reshaped_ms.remove(&id);
+                self.range_changes.remove(&id);
             }
             self.remove(id);
         }
@@ -552,7 +560,26 @@ impl Cluster {
 
     /// Returns for how many milliseconds this PD has seen the region's key range unchanged.
     pub fn shaped_for_ms(&self, now: ClockReading, region: RegionId) -> u64 {
-        now.monotonic_ms.saturating_sub(self.reshaped_ms.get(&region).copied().unwrap_or(self.since_ms))
+        now.monotonic_ms.saturating_sub(self.range_changes_of(region).latest_ms)
+    }
+
+    /// Returns for how many milliseconds this PD has seen no split of the region, or of one that was merged into it.
+    pub fn unsplit_for_ms(&self, now: ClockReading, region: RegionId) -> u64 {
+        now.monotonic_ms.saturating_sub(self.range_changes_of(region).split_ms)
+    }
+
+    fn range_changes_of(&self, region: RegionId) -> RangeChanges {
+        let at_election = RangeChanges { latest_ms: self.since_ms, split_ms: self.since_ms };
+        self.range_changes.get(&region).copied().unwrap_or(at_election)
+    }
+
+    /// Records the new range of `region`, before it replaces the known regions that it overlaps.
+    fn record_range_change(&mut self, now: ClockReading, region: &Region) {
+        let predecessors = self.overlapping(&region.range);
+        let is_merge = predecessors.len() > 1 && predecessors.contains(&region.id);
+        let last_split_ms = predecessors.iter().map(|id| self.range_changes_of(*id).split_ms).max();
+        let split_ms = last_split_ms.filter(|_| is_merge).unwrap_or(now.monotonic_ms);
+        self.range_changes.insert(region.id, RangeChanges { latest_ms: now.monotonic_ms, split_ms });
     }
 
     /// Returns whether this PD has heard from enough stores to start planning. That is so once all stores have

@@ -20,6 +20,8 @@ use crate::{
 const IDLE_PART: u64 = 100;
 /// The minimum time between a change of a region's range and a merge that undoes a split by size, in ms.
 const UNDO_SPLIT_AFTER_MS: u64 = 5_000;
+/// The time between two merges of a region, in ms. By then its leader has measured the new size.
+const MERGE_AGAIN_AFTER_MS: u64 = 60_000;
 
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.
 pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
@@ -48,7 +50,11 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
 
     let is_small = view.approximate_bytes + right.approximate_bytes < bytes_max;
     let is_idle = score <= rules.split_load / IDLE_PART;
-    let is_old = |v: &RegionView| scheduling_view.cluster.shaped_for_ms(scheduling_view.now, v.id()) >= after_ms;
+    let is_old = |v: &RegionView| {
+        let (cluster, now) = (scheduling_view.cluster, scheduling_view.now);
+        cluster.unsplit_for_ms(now, v.id()) >= after_ms
+            && cluster.shaped_for_ms(now, v.id()) >= after_ms.min(MERGE_AGAIN_AFTER_MS)
+    };
     let are_movable = || {
         scheduling_view.is_movable(view)
             && scheduling_view.is_movable(right)
