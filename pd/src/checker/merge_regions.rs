@@ -51,9 +51,9 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     let is_small = view.approximate_bytes + right.approximate_bytes < bytes_max;
     let is_idle = score <= rules.split_load / IDLE_PART;
     let is_old = |v: &RegionView| {
-        let (cluster, now) = (scheduling_view.cluster, scheduling_view.now);
-        cluster.unsplit_for_ms(now, v.id()) >= after_ms
-            && cluster.shaped_for_ms(now, v.id()) >= after_ms.min(MERGE_AGAIN_AFTER_MS)
+        let since_split_ms = scheduling_view.cluster.unsplit_for_ms(scheduling_view.now, v.id());
+        let since_change_ms = scheduling_view.cluster.shaped_for_ms(scheduling_view.now, v.id());
+        since_split_ms >= after_ms && since_change_ms >= after_ms.min(MERGE_AGAIN_AFTER_MS)
     };
     let are_movable = || {
         scheduling_view.is_movable(view)

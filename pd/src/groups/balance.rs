@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use proto::StoreId;
 
 use super::{
-    group::{CPU_GAP, Level, Round},
+    group::{CPU_GAP, Level, PlanningRound},
     tables::Table,
 };
 use crate::cluster::CpuLevel;
@@ -32,15 +32,15 @@ const CPU_COUNTS_FROM: u32 = 40;
 const LEADERS_CPU_SHARE: f64 = 1.0 / 3.0;
 
 /// The state of the balancing in one round.
-struct Balance<'r, 'a> {
-    round: &'r mut Round<'a>,
+struct GroupBalancer<'r, 'a> {
+    round: &'r mut PlanningRound<'a>,
     /// The load of each store that can take groups, in accesses a second.
     loads: BTreeMap<StoreId, f64>,
     mean_load: f64,
 }
 
 /// Balances the round's groups, and returns the stores' loads afterwards. `gateway_tables` have load but do not move.
-pub(super) fn balance(round: &mut Round<'_>, gateway_tables: &[Table<'_>]) -> BTreeMap<StoreId, f64> {
+pub(super) fn balance(round: &mut PlanningRound<'_>, gateway_tables: &[Table<'_>]) -> BTreeMap<StoreId, f64> {
     let mut loads = BTreeMap::<StoreId, f64>::from_iter(round.open_stores().map(|site| (site.store, 0.0)));
     let of_regions = gateway_tables.iter().flat_map(Table::region_loads);
     let of_regions = of_regions.filter_map(|(view, load)| Some((view.leader?.store, load)));
@@ -55,7 +55,7 @@ pub(super) fn balance(round: &mut Round<'_>, gateway_tables: &[Table<'_>]) -> BT
         return loads;
     }
 
-    let mut balance = Balance { round, mean_load: total_load / loads.len() as f64, loads };
+    let mut balance = GroupBalancer { round, mean_load: total_load / loads.len() as f64, loads };
     for store in balance.stores_by_load().into_iter().rev() {
         balance.shed_load(store);
     }
@@ -68,7 +68,7 @@ pub(super) fn balance(round: &mut Round<'_>, gateway_tables: &[Table<'_>]) -> BT
     balance.loads
 }
 
-impl Balance<'_, '_> {
+impl GroupBalancer<'_, '_> {
     fn load(&self, store: StoreId) -> f64 {
         self.loads.get(&store).copied().unwrap_or_default()
     }

@@ -106,12 +106,12 @@ pub(super) struct Group {
     pub is_anchored: bool,
     /// The other store that attracts the group, and since when.
     attraction: Option<(StoreId, u64)>,
-    division: Option<Division>,
+    division: Option<GroupDivision>,
 }
 
 /// Why a group is divided.
 #[derive(Clone, Copy, Debug)]
-struct Division {
+struct GroupDivision {
     /// The load at which the group has outgrown its store; `None` if only its size has.
     load: Option<f64>,
     /// When the group last did not fit a store.
@@ -142,7 +142,7 @@ impl Group {
 
     /// Returns the group as a new one that keeps its division, after a time in which PD has not observed it.
     pub(super) fn resume(self, now_ms: u64) -> Group {
-        let division = self.division.map(|division| Division { needed_ms: now_ms, ..division });
+        let division = self.division.map(|division| GroupDivision { needed_ms: now_ms, ..division });
         Group { since_ms: now_ms, division, ..Group::default() }
     }
 
@@ -155,7 +155,7 @@ impl Group {
 }
 
 /// The tables or the region of a group, as of this round.
-pub(super) struct Members<'a> {
+pub(super) struct GroupMembers<'a> {
     pub key: GroupKey,
     /// At least one table.
     tables: &'a [Table<'a>],
@@ -165,31 +165,33 @@ pub(super) struct Members<'a> {
     load: f64,
 }
 
-impl<'a> Members<'a> {
+impl<'a> GroupMembers<'a> {
     fn new(tables: &'a [Table<'a>], level: Level) -> Self {
         let key = GroupKey { name: GroupName { database: tables[0].database, level }, policy: tables[0].policy };
-        Members { key, tables, region: None, load: tables.iter().map(|table| table.load).sum() }
+        GroupMembers { key, tables, region: None, load: tables.iter().map(|table| table.load).sum() }
     }
 
     /// Returns the groups of the highest level. `tables` are sorted by database, policy and schema.
-    pub(super) fn databases(tables: &'a [Table<'a>]) -> impl Iterator<Item = Members<'a>> {
+    pub(super) fn databases(tables: &'a [Table<'a>]) -> impl Iterator<Item = GroupMembers<'a>> {
         let databases = tables.chunk_by(|a, b| a.database == b.database && a.policy == b.policy);
-        databases.map(|tables| Members::new(tables, Level::Database))
+        databases.map(|tables| GroupMembers::new(tables, Level::Database))
     }
 
     /// Returns the groups of the next level.
-    fn parts(&self) -> Vec<Members<'a>> {
+    fn parts(&self) -> Vec<GroupMembers<'a>> {
         let tables = self.tables;
         match self.key.name.level {
             Level::Database => {
                 let schemas = tables.chunk_by(|a, b| a.schema == b.schema);
-                schemas.map(|tables| Members::new(tables, Level::Schema(tables[0].schema))).collect()
+                schemas.map(|tables| GroupMembers::new(tables, Level::Schema(tables[0].schema))).collect()
             }
-            Level::Schema(_) => tables.chunks(1).map(|table| Members::new(table, Level::Table(table[0].id))).collect(),
+            Level::Schema(_) => {
+                tables.chunks(1).map(|table| GroupMembers::new(table, Level::Table(table[0].id))).collect()
+            }
             Level::Table(table) => {
                 let part = |(position, (view, load)): (usize, (&'a RegionView, f64))| {
                     let level = Level::Region(table, (position > 0).then_some(view.id()));
-                    Members { region: Some(view), load, ..Members::new(tables, level) }
+                    GroupMembers { region: Some(view), load, ..GroupMembers::new(tables, level) }
                 };
                 tables[0].region_loads().enumerate().map(part).collect()
             }
@@ -229,7 +231,7 @@ impl<'a> Members<'a> {
 }
 
 /// The inputs and the results of one update of the groups. Loads are in accesses a second.
-pub(super) struct Round<'a> {
+pub(super) struct PlanningRound<'a> {
     pub view: &'a SchedulingView<'a>,
     /// The time since the previous update.
     pub elapsed_ms: u64,
@@ -243,7 +245,7 @@ pub(super) struct Round<'a> {
     pub previous_store_loads: BTreeMap<StoreId, f64>,
     pub previous_groups: BTreeMap<GroupKey, Group>,
     pub divided_groups: BTreeMap<GroupKey, Group>,
-    pub whole_groups: Vec<(Members<'a>, Group)>,
+    pub whole_groups: Vec<(GroupMembers<'a>, Group)>,
     /// Whether a group has got another home in this round.
     pub has_moved: bool,
 }
@@ -253,7 +255,7 @@ pub(super) fn takes_groups(site: &StoreStats) -> bool {
     site.takes_leaders() && site.takes_replicas()
 }
 
-impl<'a> Round<'a> {
+impl<'a> PlanningRound<'a> {
     pub(super) fn now_ms(&self) -> u64 {
         self.view.now.monotonic_ms
     }
@@ -279,7 +281,7 @@ impl<'a> Round<'a> {
     }
 
     /// Adds a group to the round if it is busy or lately was. If it is divided, adds its parts too.
-    pub(super) fn visit(&mut self, members: Members<'a>) {
+    pub(super) fn visit(&mut self, members: GroupMembers<'a>) {
         let Some(mut group) = self.observe(&members) else { return };
 
         group.division = self.division(&members, &group);
@@ -296,7 +298,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the group's state with its new load, or `None` if it is no group.
-    fn observe(&mut self, members: &Members<'_>) -> Option<Group> {
+    fn observe(&mut self, members: &GroupMembers<'_>) -> Option<Group> {
         let now_ms = self.now_ms();
         let busy_load = match members.key.name.level {
             Level::Database | Level::Schema(_) => BUSY_LOAD,
@@ -322,7 +324,7 @@ impl<'a> Round<'a> {
     }
 
     /// Decides whether the group is divided.
-    fn division(&self, members: &Members<'_>, group: &Group) -> Option<Division> {
+    fn division(&self, members: &GroupMembers<'_>, group: &Group) -> Option<GroupDivision> {
         if members.region.is_some() {
             return None;
         }
@@ -333,12 +335,12 @@ impl<'a> Round<'a> {
         // Spreading lowers each store's CPU usage, so that alone is no sign that the group would fit again.
         let is_too_busy = load.is_some_and(|load| group.load * 3.0 >= load && !self.fits_one_store());
         if is_too_busy {
-            return Some(Division { load, needed_ms: now_ms });
+            return Some(GroupDivision { load, needed_ms: now_ms });
         }
 
         let regions = BTreeSet::from_iter(members.pieces().map(|(_, view)| view.id())).len();
         if regions > SMALL_GROUP_REGIONS && regions * self.open_stores().count() > self.view.cluster.region_count() {
-            return Some(Division { load: None, needed_ms: now_ms });
+            return Some(GroupDivision { load: None, needed_ms: now_ms });
         }
         group.division.filter(|division| now_ms < division.needed_ms + REJOIN_AFTER_MS)
     }
@@ -348,7 +350,7 @@ impl<'a> Round<'a> {
         CpuLevel::from_percent(self.total_cpu()) == CpuLevel::Spare
     }
 
-    fn outgrows_store(&self, members: &Members<'_>, group: &Group) -> bool {
+    fn outgrows_store(&self, members: &GroupMembers<'_>, group: &Group) -> bool {
         let is_database = members.key.name.level == Level::Database;
         let share = self.total_load / self.open_stores().count().max(1) as f64;
         if group.load <= if is_database { share * DIVIDE_SHARES } else { share } {
@@ -378,7 +380,7 @@ impl<'a> Round<'a> {
     }
 
     /// Gives the group a home if it lacks one, and moves it to a store that has attracted it for long enough.
-    fn choose_home(&mut self, members: &Members<'_>, group: &mut Group) {
+    fn choose_home(&mut self, members: &GroupMembers<'_>, group: &mut Group) {
         let now_ms = self.now_ms();
         // A group waits for a store that restarts, so that its copyset stays.
         let home = group.home.and_then(|home| self.view.site(home));
@@ -409,7 +411,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the store that leads most of the group, among those that may. Ties go to the lowest id.
-    fn main_leader(&self, members: &Members<'_>) -> Option<StoreId> {
+    fn main_leader(&self, members: &GroupMembers<'_>) -> Option<StoreId> {
         let shares = members.leader_shares();
         let share = |store: &StoreId| shares.get(store).copied().unwrap_or_default();
         let stores = self.open_stores().map(|site| site.store).filter(|store| self.permits(members.key, *store));
@@ -417,7 +419,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the store on which the group would save messages, if any, and whether it saves them on `home`.
-    fn attractor(&self, members: &Members<'_>, home: Option<StoreId>) -> (Option<StoreId>, bool) {
+    fn attractor(&self, members: &GroupMembers<'_>, home: Option<StoreId>) -> (Option<StoreId>, bool) {
         let shares = members.gateway_shares();
         let is_main =
             |share: f64| share >= GATEWAY_ATTRACTS && (share - 0.5) * (share - 0.5) * members.load >= SIGNIFICANT;

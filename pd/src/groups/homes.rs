@@ -10,7 +10,7 @@ use proto::{
 
 use super::{
     GroupName, Level,
-    group::{Round, SMALL_GROUP_REGIONS, takes_groups},
+    group::{PlanningRound, SMALL_GROUP_REGIONS, takes_groups},
     tables::Table,
 };
 use crate::cluster::CpuLevel;
@@ -54,7 +54,7 @@ pub struct Homes {
 type TableHomes = BTreeMap<RegionId, BTreeMap<u64, Home>>;
 
 impl Homes {
-    pub(super) fn new(round: &Round<'_>, gateway_tables: &[Table<'_>], is_pending: bool) -> Homes {
+    pub(super) fn new(round: &PlanningRound<'_>, gateway_tables: &[Table<'_>], is_pending: bool) -> Homes {
         let mut table_homes = TableHomes::new();
         add_groups(round, &mut table_homes);
         for table in gateway_tables {
@@ -96,7 +96,7 @@ impl Homes {
     }
 }
 
-fn add_groups(round: &Round<'_>, table_homes: &mut TableHomes) {
+fn add_groups(round: &PlanningRound<'_>, table_homes: &mut TableHomes) {
     for (members, group) in &round.whole_groups {
         let Some(site) = group.home.and_then(|home| round.view.site(home)) else { continue };
         let claim = if group.is_active(round.now_ms()) && takes_groups(site) { Claim::Gather } else { Claim::Stay };
@@ -113,7 +113,7 @@ fn add_groups(round: &Round<'_>, table_homes: &mut TableHomes) {
 
 /// Adds the regions of a table that follows its gateways. If it is small, a gateway's store also keeps the idle regions
 /// that it leads already. It attracts none, because the table may be partitioned by gateway.
-fn add_gateway_table(round: &Round<'_>, table: &Table<'_>, table_homes: &mut TableHomes) {
+fn add_gateway_table(round: &PlanningRound<'_>, table: &Table<'_>, table_homes: &mut TableHomes) {
     let gateways = table.region_gateways();
     let keeps_idle_regions = |store: &StoreId| {
         table.regions.len() <= SMALL_GROUP_REGIONS

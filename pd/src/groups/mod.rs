@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use proto::{PD_REGION, StoreId, wire::TableLoad};
 
 use self::{
-    group::{Group, GroupKey, Members, Round},
+    group::{Group, GroupKey, GroupMembers, PlanningRound},
     tables::LoadReports,
 };
 pub use self::{
@@ -118,7 +118,7 @@ impl PlacementGroups {
         }
 
         let grouped_load = tables.iter().map(|table| table.load).sum::<f64>();
-        let mut round = Round {
+        let mut round = PlanningRound {
             view,
             elapsed_ms: now_ms.saturating_sub(self.updated_ms),
             is_recovering: now_ms < self.recovery_ends_ms,
@@ -131,7 +131,7 @@ impl PlacementGroups {
             whole_groups: Vec::new(),
             has_moved: false,
         };
-        for database in Members::databases(&tables) {
+        for database in GroupMembers::databases(&tables) {
             round.visit(database);
         }
         self.store_loads = balance::balance(&mut round, &gateway_tables);
