@@ -331,12 +331,29 @@ impl Client {
 
     /// Returns whether one of the first few cached routes of `range` leads to another node's store.
     pub fn is_partly_remote(&self, range: &KeyRange) -> bool {
+        self.any_first_route(range, |route| Some(route.store) != self.inner.rpc.local_store())
+    }
+
+    /// Returns whether the region of `key` is cached, and has no replica on this node.
+    pub fn lacks_replica(&self, key: &[u8]) -> bool {
+        self.inner.region_map.read().locate(key).is_some_and(|route| self.lacks_replica_of(&route))
+    }
+
+    /// Returns whether one of the first few cached regions of `range` has no replica on this node.
+    pub fn lacks_replicas_in(&self, range: &KeyRange) -> bool {
+        self.any_first_route(range, |route| self.lacks_replica_of(route))
+    }
+
+    /// Returns whether this node has no replica of the region. A client without a store has none.
+    fn lacks_replica_of(&self, route: &Route) -> bool {
+        self.inner.rpc.local_store().is_none_or(|store| route.region.peer_on(store).is_none())
+    }
+
+    /// Returns whether `predicate` accepts one of the first few cached routes of `range`.
+    fn any_first_route(&self, range: &KeyRange, predicate: impl Fn(&Route) -> bool) -> bool {
         const MAX_ROUTES_TO_CHECK: usize = 16;
         let regions = self.inner.region_map.read();
-        regions
-            .routes_in(range)
-            .take(MAX_ROUTES_TO_CHECK)
-            .any(|route| Some(route.store) != self.inner.rpc.local_store())
+        regions.routes_in(range).take(MAX_ROUTES_TO_CHECK).any(|route| predicate(&route))
     }
 
     /// The oldest timestamp that a transaction of this client reads or writes at.

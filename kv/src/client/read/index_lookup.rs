@@ -74,15 +74,6 @@ impl Txn {
     }
 }
 
-impl Client {
-    /// Returns whether the region of `key` is cached, and has no replica on this node.
-    pub fn lacks_replica(&self, key: &[u8]) -> bool {
-        let local_store = self.inner.rpc.local_store();
-        let route = self.inner.region_map.read().locate(key);
-        route.is_some_and(|route| local_store.and_then(|store| route.region.peer_on(store)).is_none())
-    }
-}
-
 impl IndexLookup {
     /// If `request` reads entries of the index, makes it ask for their rows in the regions that `store` leads.
     pub(in crate::client) fn ask_for_rows(&self, request: &mut Body, client: &Client, store: StoreId) {

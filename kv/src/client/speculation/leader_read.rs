@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::{
-    KeyRange, RegionId, StoreId, Timestamp,
+    RegionId, StoreId, Timestamp,
     wire::{
         GetResponse, KeyValue, LeaderRead, LeaderReadResponse, RegionReads, SpeculationRequest, kv_request::Body,
         kv_response,
@@ -142,17 +142,6 @@ impl SpeculationLog {
 }
 
 impl Client {
-    /// Returns whether one of the first few cached regions of `range` has no replica on this node.
-    pub fn lacks_replicas_in(&self, range: &KeyRange) -> bool {
-        const MAX_ROUTES_TO_CHECK: usize = 16;
-        let regions = self.inner.region_map.read();
-        regions.routes_in(range).take(MAX_ROUTES_TO_CHECK).any(|route| self.lacks_replica_of(&route))
-    }
-
-    pub(super) fn lacks_replica_of(&self, route: &Route) -> bool {
-        self.inner.rpc.local_store().is_some_and(|store| route.region.peer_on(store).is_none())
-    }
-
     /// Returns the route of the rows that an index lookup at `store` has brought, if this node would read them there.
     fn route_of_looked_up_rows(&self, store: StoreId, reads: &RegionReads) -> Option<Route> {
         let replica = reads.replica?;
