@@ -174,8 +174,13 @@ async fn rows_beyond_the_size_of_a_response_are_left_out() {
 #[test]
 fn an_entry_that_does_not_fit_the_rule_has_no_row_key() {
     let field = KeyField { value_marker: 1, width: 1, terminator: ";".into(), terminator_count: 1 };
-    let rule =
-        RowKeyRule { row_prefix: "r".into(), value_header: "v".into(), key_header_len: 1, key_fields: vec![field] };
+    let rule = RowKeyRule {
+        row_prefix: "r".into(),
+        value_header: "v".into(),
+        key_header_len: 1,
+        key_fields: vec![field],
+        has_suffix_length: false,
+    };
     assert_eq!(row_key(&rule, (b"i\x01;text;7", b"v")), Some("r7".into()));
     assert_eq!(row_key(&rule, (b"i\x027", b"v")), Some("r7".into()));
     assert_eq!(row_key(&rule, (b"", b"v7")), Some("r7".into()));
@@ -183,6 +188,11 @@ fn an_entry_that_does_not_fit_the_rule_has_no_row_key() {
     assert_eq!(row_key(&rule, (b"i\x027", b"w")), None);
     let key = b"i\x01;text;";
     assert!((0..=key.len()).all(|len| row_key(&rule, (&key[..len], b"v")).is_none()));
+
+    let length_rule = RowKeyRule { has_suffix_length: true, ..rule.clone() };
+    let value = b"v\x00\x017rest";
+    assert_eq!(row_key(&length_rule, (b"", value)), Some("r7".into()));
+    assert!((0..4).all(|len| row_key(&length_rule, (b"i\x027", &value[..len])).is_none()));
 
     let long_rule = RowKeyRule { row_prefix: vec![0; 1 << 10].into(), ..rule };
     assert_eq!(row_key(&long_rule, (b"", b"v7")), None);

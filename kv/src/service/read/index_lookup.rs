@@ -136,6 +136,10 @@ fn pair_bytes(pair: &KeyValue) -> usize {
 /// Returns the key of the row that `rule` gives for an index entry, or `None` if the entry does not fit the rule.
 pub fn row_key(rule: &RowKeyRule, (key, value): (&[u8], &[u8])) -> Option<Bytes> {
     let mut suffix = value.strip_prefix(&rule.value_header[..])?;
+    if rule.has_suffix_length {
+        let (length, rest) = suffix.split_first_chunk::<2>()?;
+        suffix = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
+    }
     if suffix.is_empty() && !rule.key_fields.is_empty() {
         suffix = key.get(rule.key_header_len as usize..)?;
         for field in &rule.key_fields {

@@ -8,25 +8,27 @@ use proto::{
     wire::RowKeyRule,
 };
 
-use super::{IndexCodec, VERSION};
+use super::{IndexCodec, VERSION, included};
 
 impl IndexCodec {
     /// Returns the layout for [`kv::Txn::with_index_lookup`], whose rule gives the keys of [`IndexCodec::row_key`].
     ///
-    /// Returns `None` for a table whose row keys have a hash, and for an index with vectors or included columns. If a
-    /// column is a `numeric`, the rule covers only entries in the unique form.
+    /// Returns `None` for a table whose row keys have a hash, and for a vector index. If a column is a `numeric`, the
+    /// rule covers only entries in the unique form.
     pub fn layout(&self) -> Option<IndexLayout> {
-        if self.row_shards.is_some() || self.vector.is_some() || self.has_included_columns() {
+        if self.row_shards.is_some() || self.vector.is_some() {
             return None;
         }
 
         let rows = index_range(SQL_KEYSPACE, self.form.storage_id, PRIMARY_INDEX);
         let key_fields: Option<Vec<_>> = self.form.columns.iter().map(|(_, column)| column.key_field()).collect();
+        let value_header: &[u8] = if self.has_included_columns() { &[included::VERSION] } else { &[VERSION] };
         let rule = RowKeyRule {
             row_prefix: rows.start.clone(),
-            value_header: Bytes::from_static(&[VERSION]),
+            value_header: Bytes::from_static(value_header),
             key_header_len: PREFIX_LEN as u32 + u32::from(self.form.shards.is_sharded()),
             key_fields: key_fields.unwrap_or_default(),
+            has_suffix_length: self.has_included_columns(),
         };
         Some(IndexLayout { entries: self.form.range(), rows, rule })
     }
@@ -44,14 +46,15 @@ mod tests {
     use super::*;
     use crate::{codec::TableCodec, expression::DEFAULT_SETTINGS};
 
-    /// Returns a table with a text key, and an index that has a column of `pg_type` twice, once in each order.
-    fn table(pg_type: PgType, unique: bool, hash_shards: u8) -> TableDescriptor {
+    /// Returns a table with a text key, and an index that has a column of `pg_type` twice, once in each order. With
+    /// `stores_included`, its entries also hold the table's key as an included column.
+    fn table(pg_type: PgType, unique: bool, hash_shards: u8, stores_included: bool) -> TableDescriptor {
         let index = IndexDescriptor {
             id: 7,
             name: "i".into(),
             columns: [false, true].map(|descending| IndexColumn { at: 1, descending, nulls_first: descending }).into(),
-            included: Vec::new(),
-            stores_included: false,
+            included: vec![0],
+            stores_included,
             unique,
             nulls_distinct: true,
             constraint: false,
@@ -86,8 +89,10 @@ mod tests {
             (PgType::Char, Datum::Other(Bytes::from_static(b"x"))),
         ];
         for (pg_type, value) in values {
-            for (unique, hash_shards) in [(false, 0), (true, 0), (false, 4)] {
-                let table = table(pg_type, unique, hash_shards);
+            for (unique, hash_shards, stores_included) in
+                [(false, 0, false), (true, 0, false), (false, 4, false), (false, 0, true), (true, 0, true)]
+            {
+                let table = table(pg_type, unique, hash_shards, stores_included);
                 let index = IndexCodec::new(&table, &table.indexes[0]);
                 let row = [Datum::text("key"), value.clone()];
                 let key = TableCodec::new(&table).key(&row).unwrap();
