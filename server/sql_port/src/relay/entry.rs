@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{
     SessionRelay,
-    messages::{self, Login, Refusal, Request, RequestBody, Response},
+    messages::{self, HostRequest, HostRequestBody, HostResponse, Login, Refusal},
 };
 use crate::{Phase, SqlListener, keepalive::Keepalive, wire::MessageStream};
 
@@ -124,7 +124,7 @@ impl SqlListener {
         let (mut socket, descriptor) = peers.connect(&address).await?;
         set_socket_keepalive(&descriptor, true)?;
         let registration = ClientRegistration::new(&self.relay, address);
-        if let Some(refusal) = self.call_host(&mut socket, RequestBody::Open(login)).await?.refusal {
+        if let Some(refusal) = self.call_host(&mut socket, HostRequestBody::Open(login)).await?.refusal {
             return Ok(Handover::Refusal(refusal));
         }
 
@@ -142,7 +142,7 @@ impl SqlListener {
         let notices = addresses.into_iter().map(|address| async move {
             let notice = async {
                 let (mut socket, _) = peers.connect(&address).await?;
-                self.call_host(&mut socket, RequestBody::Shutdown(phase == Phase::Closing)).await
+                self.call_host(&mut socket, HostRequestBody::Shutdown(phase == Phase::Closing)).await
             };
             let outcome = timeout(SHUTDOWN_NOTICE_TIMEOUT, notice).await.unwrap_or_else(|error| Err(error.into()));
             if let Err(error) = outcome {
@@ -152,9 +152,9 @@ impl SqlListener {
         join_all(Vec::from_iter(notices)).await;
     }
 
-    async fn call_host(&self, socket: &mut Box<dyn Socket>, body: RequestBody) -> io::Result<Response> {
+    async fn call_host(&self, socket: &mut Box<dyn Socket>, body: HostRequestBody) -> io::Result<HostResponse> {
         let entry_gateway = self.gateway().map_or(0, |gateway| gateway.id());
-        messages::send(socket, &Request { entry_gateway, body: Some(body) }).await?;
+        messages::send(socket, &HostRequest { entry_gateway, body: Some(body) }).await?;
         messages::receive(socket).await
     }
 }
@@ -170,25 +170,36 @@ impl HostConnection<'_> {
         // The last message of the password exchange precedes the host's first one.
         wire.flush().await?;
         let (client, unread_input) = wire.take_over();
-        let (mut from_client, mut to_client) = split(client);
-        let (mut from_host, mut to_host) = split(&mut self.socket);
+        copy_bidirectional(client, &unread_input, &mut self.socket, &self.host_closure, close_deadline).await
+    }
+}
 
-        // Errors and the end of the client's input do not end the other direction. The host still runs the messages
-        // that it has got, and the client is to get its last error.
-        let requests = async {
-            let _ = forward(&mut (&unread_input[..]).chain(&mut from_client), &mut to_host).await;
-            let _ = to_host.shutdown().await;
-            std::future::pending::<Infallible>().await
-        };
-        let close_timeout = async {
-            self.host_closure.terminated().await;
-            SystemClock.sleep(close_deadline).await;
-        };
-        tokio::select! {
-            outcome = forward(&mut from_host, &mut to_client) => outcome,
-            () = close_timeout => Err(io::ErrorKind::TimedOut.into()),
-            never = requests => match never {},
-        }
+/// Does the copying of [`HostConnection::serve`]. The host gets `unread_input` before the client's further bytes.
+async fn copy_bidirectional(
+    client: impl AsyncRead + AsyncWrite,
+    unread_input: &[u8],
+    host: impl AsyncRead + AsyncWrite,
+    host_closure: &CancelToken,
+    close_deadline: Duration,
+) -> io::Result<()> {
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_host, mut to_host) = split(host);
+
+    // Errors and the end of the client's input do not end the other direction. The host still runs the messages
+    // that it has got, and the client is to get its last error.
+    let requests = async {
+        let _ = forward(&mut unread_input.chain(&mut from_client), &mut to_host).await;
+        let _ = to_host.shutdown().await;
+        std::future::pending::<Infallible>().await
+    };
+    let close_timeout = async {
+        host_closure.terminated().await;
+        SystemClock.sleep(close_deadline).await;
+    };
+    tokio::select! {
+        outcome = forward(&mut from_host, &mut to_client) => outcome,
+        () = close_timeout => Err(io::ErrorKind::TimedOut.into()),
+        never = requests => match never {},
     }
 }
 
@@ -201,4 +212,49 @@ async fn forward(input: &mut (impl AsyncRead + Unpin), output: &mut (impl AsyncW
         buffer.clear();
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::io::{DuplexStream, duplex};
+
+    use super::*;
+
+    const LAST_OUTPUT: [u8; 64] = [7; 64];
+    const PAUSE: Duration = Duration::from_millis(30);
+    const LONG_TIME: Duration = Duration::from_secs(30);
+
+    /// Returns the connection to a host that has sent [`LAST_OUTPUT`], and then closed it.
+    async fn closed_host() -> DuplexStream {
+        let (socket, mut host) = duplex(LAST_OUTPUT.len());
+        host.write_all(&LAST_OUTPUT).await.unwrap();
+        socket
+    }
+
+    #[tokio::test]
+    async fn a_client_that_has_stopped_reading_is_given_up_only_after_the_close_of_its_host() {
+        let (socket, _client) = duplex(LAST_OUTPUT.len() / 4);
+        let host_closure = CancelToken::default();
+        let mut relay = pin!(copy_bidirectional(socket, &[], closed_host().await, &host_closure, PAUSE / 10));
+        assert!(timeout(PAUSE, &mut relay).await.is_err());
+
+        host_closure.lose_client();
+        let outcome = timeout(LONG_TIME, relay).await.expect("the relay ends");
+        assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_reads_before_the_deadline_gets_all_output() {
+        let (socket, mut client) = duplex(LAST_OUTPUT.len() / 4);
+        let host_closure = CancelToken::default();
+        host_closure.lose_client();
+        let mut relay = pin!(copy_bidirectional(socket, &[], closed_host().await, &host_closure, LONG_TIME));
+        assert!(timeout(PAUSE, &mut relay).await.is_err());
+
+        let mut output = Vec::new();
+        tokio::try_join!(relay, client.read_to_end(&mut output)).unwrap();
+        assert_eq!(output, LAST_OUTPUT);
+    }
 }

@@ -15,7 +15,7 @@ use tokio::{
 
 use super::{
     SessionRelay,
-    messages::{self, Login, Refusal, Request, RequestBody, Response},
+    messages::{self, HostRequest, HostRequestBody, HostResponse, Login, Refusal},
 };
 use crate::{
     Phase, SqlListener, connection::Connection, keepalive::Keepalive, listener::report_panic, startup,
@@ -80,15 +80,15 @@ impl SqlListener {
 
     async fn serve_entry_node(&self, mut socket: Box<dyn Socket>, descriptor: OwnedFd) -> io::Result<()> {
         set_socket_keepalive(&descriptor, true)?;
-        let request: Request = timeout(self.config().startup_deadline, messages::receive(&mut socket)).await??;
+        let request: HostRequest = timeout(self.config().startup_deadline, messages::receive(&mut socket)).await??;
         match request.body {
-            Some(RequestBody::Open(login)) => {
+            Some(HostRequestBody::Open(login)) => {
                 self.host_session(socket, descriptor, request.entry_gateway, login).boxed().await
             }
-            Some(RequestBody::Shutdown(is_closing)) => {
+            Some(HostRequestBody::Shutdown(is_closing)) => {
                 let phase = if is_closing { Phase::Closing } else { Phase::Draining };
                 self.relay.shut_down_hosted_sessions(Some(request.entry_gateway), phase);
-                messages::send(&mut socket, &Response::default()).await
+                messages::send(&mut socket, &HostResponse::default()).await
             }
             None => Err(io::Error::other("an entry node has sent an unknown request")),
         }
@@ -103,7 +103,7 @@ impl SqlListener {
     ) -> io::Result<()> {
         let (mut session, slot) = match self.open_hosted_session(&login).boxed().await {
             Ok(session_and_slot) => session_and_slot,
-            Err(refusal) => return messages::send(&mut socket, &Response { refusal: Some(refusal) }).await,
+            Err(refusal) => return messages::send(&mut socket, &HostResponse { refusal: Some(refusal) }).await,
         };
 
         // A shutdown that begins after this check finds the session registered.
@@ -111,9 +111,9 @@ impl SqlListener {
         if self.phase() != Phase::Serving {
             session.discard();
             let refusal = Refusal::Unavailable("the host is about to stop".to_owned());
-            return messages::send(&mut socket, &Response { refusal: Some(refusal) }).await;
+            return messages::send(&mut socket, &HostResponse { refusal: Some(refusal) }).await;
         }
-        messages::send(&mut socket, &Response::default()).await?;
+        messages::send(&mut socket, &HostResponse::default()).await?;
 
         let mut wire = MessageStream::new(socket, self.large_message_memory.clone());
         startup::welcome(&mut session, &login.client_address, login.has_tls, login.protocol_minor, &mut wire);

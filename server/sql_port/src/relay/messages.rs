@@ -11,16 +11,16 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// What an entry node asks of a host.
 #[derive(Clone, PartialEq, Message)]
-pub struct Request {
+pub struct HostRequest {
     /// The id of the entry node's gateway, which is new after each start.
     #[prost(uint64, tag = "1")]
     pub entry_gateway: u64,
-    #[prost(oneof = "RequestBody", tags = "2, 3")]
-    pub body: Option<RequestBody>,
+    #[prost(oneof = "HostRequestBody", tags = "2, 3")]
+    pub body: Option<HostRequestBody>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum RequestBody {
+pub enum HostRequestBody {
     /// Opens a session. If the host accepts, the rest of the connection speaks the PostgreSQL protocol.
     #[prost(message, tag = "2")]
     Open(Login),
@@ -81,7 +81,7 @@ impl Login {
 
 /// A host's answer. It has no body if the request is granted.
 #[derive(Clone, PartialEq, Message)]
-pub struct Response {
+pub struct HostResponse {
     #[prost(oneof = "Refusal", tags = "1, 2")]
     pub refusal: Option<Refusal>,
 }

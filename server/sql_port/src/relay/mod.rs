@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   client ── TLS, login ──► entry node ── gRPC port, nodes' TLS: Login ──► host
-//!                                       ◄── Response ──────────────────────
+//!                                       ◄── HostResponse ──────────────────
 //!          ◄═══ the entry node copies bytes, and reads none of them ═══════► the session
 //! ```
 //!
