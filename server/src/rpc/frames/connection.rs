@@ -2,6 +2,7 @@
 //!
 //! Each side sends a keep-alive once a second, but only if it has received bytes since the last one. So both sides
 //! notice a link that has failed in one direction, and neither takes a long frame on a slow link for a failure.
+//! Bytes that were written a moment ago stand in for a keep-alive, so steady traffic such as pings needs none.
 
 use std::{
     io,
@@ -11,7 +12,8 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use platform::{MESSAGE_BYTES_MAX, socket::Socket};
+use platform::{MESSAGE_BYTES_MAX, clock::SystemClock, socket::Socket};
+use raftstore::{Instant, MonotonicClock};
 use tokio::{
     io::{AsyncReadExt, AsyncWrite},
     time::{Interval, MissedTickBehavior},
@@ -21,6 +23,8 @@ use super::{Frame, FrameKind, HEADER_BYTES, put_frame};
 
 /// The interval between keep-alives.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// A write that is younger than this postpones a keep-alive. It is above the intervals of pings and store heartbeats.
+const RECENT_WRITE_AGE: Duration = Duration::from_millis(250);
 /// A connection fails when this many intervals have ended since it last received bytes.
 const MAX_SILENT_TICKS: u32 = 5;
 /// The least room for a read, in bytes. If a read leaves room, tokio knows without another that the socket is empty.
@@ -39,6 +43,36 @@ pub(super) fn ticker(period: Duration) -> Interval {
     ticks
 }
 
+/// Decides when one end of a connection sends a keep-alive, and when its peer counts as dead.
+#[derive(Default)]
+struct Liveness {
+    silent_ticks: u32,
+    /// Whether a keep-alive has been sent since the peer's last sign of life.
+    has_answered: bool,
+    last_write_at: Option<Instant>,
+}
+
+impl Liveness {
+    fn on_sign_of_life(&mut self) {
+        self.silent_ticks = 0;
+        self.has_answered = false;
+    }
+
+    /// Ends an interval, and returns whether to send a keep-alive. Fails if the peer has been silent for too long.
+    fn tick(&mut self, now: Instant) -> io::Result<bool> {
+        self.silent_ticks += 1;
+        if self.silent_ticks >= MAX_SILENT_TICKS {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"));
+        }
+
+        // A postponed keep-alive stays due. Otherwise both ends would wait for each other when their traffic stops.
+        let has_just_written = self.last_write_at.is_some_and(|time| now.since(time) < RECENT_WRITE_AGE);
+        let sends_keep_alive = !self.has_answered && !has_just_written;
+        self.has_answered |= sends_keep_alive;
+        Ok(sends_keep_alive)
+    }
+}
+
 /// A socket that carries frames. Its methods never wait: they wake the context's waker when there is more to do.
 pub struct Connection {
     socket: Box<dyn Socket>,
@@ -46,14 +80,14 @@ pub struct Connection {
     /// The frames that [`Connection::flush`] has yet to write.
     pub output: BytesMut,
     ticks: Interval,
-    silent_ticks: u32,
+    liveness: Liveness,
 }
 
 impl Connection {
     /// Wraps a socket after its preface. Must be called on a tokio runtime.
     pub fn new(socket: Box<dyn Socket>) -> Connection {
         let ticks = ticker(KEEP_ALIVE_INTERVAL);
-        Connection { socket, input: BytesMut::new(), output: BytesMut::new(), ticks, silent_ticks: 0 }
+        Connection { socket, input: BytesMut::new(), output: BytesMut::new(), ticks, liveness: Liveness::default() }
     }
 
     /// Passes the frames that have arrived to `handle`. A flush must follow. Fails if `handle` does, or if the peer has
@@ -80,7 +114,7 @@ impl Connection {
                 Poll::Ready(length) => bytes += length,
             }
 
-            self.silent_ticks = 0;
+            self.liveness.on_sign_of_life();
             while let Some(frame) = take_frame(&mut self.input)? {
                 match frame.kind {
                     FrameKind::KeepAlive => {}
@@ -106,10 +140,11 @@ impl Connection {
             };
             if self.output.len() > MAX_BACKLOG_BYTES {
                 // Nothing is read meanwhile, so this is the peer's only sign of life. Reading may resume now.
-                self.silent_ticks = 0;
+                self.liveness.on_sign_of_life();
                 context.waker().wake_by_ref();
             }
             self.output.advance(length);
+            self.liveness.last_write_at = Some(SystemClock.now());
         }
 
         match Pin::new(&mut self.socket).poll_flush(context) {
@@ -122,13 +157,8 @@ impl Connection {
         if self.output.is_empty() && self.output.try_reclaim(LARGE_BUFFER_BYTES) {
             self.output = BytesMut::new();
         }
-        if self.silent_ticks == 0 {
+        if self.liveness.tick(SystemClock.now())? {
             put_frame(&mut self.output, FrameKind::KeepAlive, 0, &[]);
-        }
-
-        self.silent_ticks += 1;
-        if self.silent_ticks >= MAX_SILENT_TICKS {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"));
         }
         Ok(())
     }
@@ -161,4 +191,36 @@ pub(super) fn take_frame(input: &mut BytesMut) -> io::Result<Option<Frame>> {
         std::mem::replace(input, rest).freeze().slice(HEADER_BYTES..end)
     };
     Ok(Some(Frame { kind, id, payload }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Instant {
+        Instant(Duration::from_millis(ms))
+    }
+
+    #[test]
+    fn steady_traffic_needs_no_keep_alive_and_its_end_gets_one() {
+        let mut liveness = Liveness::default();
+        assert!(liveness.tick(at(0)).unwrap());
+
+        for ms in [1_000, 2_000, 3_000] {
+            liveness.on_sign_of_life();
+            liveness.last_write_at = Some(at(ms - 200));
+            assert!(!liveness.tick(at(ms)).unwrap());
+        }
+
+        assert!(liveness.tick(at(4_000)).unwrap(), "the postponed keep-alive is sent");
+        assert!(!liveness.tick(at(5_000)).unwrap(), "a silent peer gets no second one");
+        assert!(!liveness.tick(at(6_000)).unwrap());
+        assert_eq!(liveness.tick(at(7_000)).unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[test]
+    fn an_older_write_postpones_no_keep_alive() {
+        let mut liveness = Liveness { last_write_at: Some(at(700)), ..Liveness::default() };
+        assert!(liveness.tick(at(1_000)).unwrap());
+    }
 }
