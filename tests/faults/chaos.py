@@ -1,18 +1,22 @@
 """Workloads with history checks under kill -9, pauses, partitions, disk faults, wrong clocks and twins.
 
-    ./dev faults chaos [--seconds 300]
-        [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill,unreadable,
-                  clock,all_clocks,twin]
-        [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--round-trip MS] [--seed N]
-        [--dir DIR]
+    ./dev faults chaos [--nodes 3] [--seconds 300]
+        [--faults kill,pause,isolate,minority,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill,
+                  unreadable,clock,all_clocks,twin]
+        [--only bank,register,append,glance,write-skew,unique,sequence,handoff] [--isolation LEVEL] [--round-trip MS]
+        [--seed N] [--dir DIR]
 
-All workloads run at once against all three nodes, while faults are injected one at a time. Some outlast every timeout,
+All workloads run at once against all nodes, while faults are injected one at a time. Some outlast every timeout,
 and the throughput must then keep a floor from their 10th second on. Each check prints PASS or MISSED, and a missed
 check fails the command. Invalid histories are kept, and their paths are printed.
+
+A region has three replicas, so two of five nodes reach it only as gateways. `minority` can take a region's quorum away,
+and therefore has no floor.
 """
 
 import argparse
 import contextlib
+import itertools
 import pathlib
 import random
 import signal
@@ -24,14 +28,15 @@ import time
 
 import psycopg
 
+from tests.faults import handoff
 from tests.faults.disks import FaultyDiskCluster, WriteProbe
 from tests.faults.invariants import check_cluster, check_history
 from tests.faults.throughput import RECOVERY_SECONDS, Throughput
 from tests.harness.checks import Checks
 from tests.harness.servers import free_ports
 
-WORKLOADS = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence"]
-SESSIONS = 6
+WORKLOADS = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence", "handoff"]
+SESSIONS_PER_NODE = 2
 # Seconds between faults, and the duration of a fault. Both ranges span the election timeout and a lock's time to live.
 QUIET = (2, 8)
 LASTS = (0.5, 9)
@@ -56,10 +61,11 @@ def arguments():
     parser = argparse.ArgumentParser(
         prog="./dev faults chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
+    parser.add_argument("--nodes", type=int, default=3, choices=[3, 5])
     parser.add_argument("--seconds", type=int, default=300, help="how long each workload runs")
     parser.add_argument("--only", help="workloads, separated by commas", default=",".join(WORKLOADS))
     parser.add_argument(
-        "--isolation", help="the isolation level of all workloads; without it each runs at its usual level"
+        "--isolation", help="the isolation level of all workloads but handoff; without it each has its usual one"
     )
     parser.add_argument("--rate", type=int, default=0, help="transactions a second of each workload; 0: no limit")
     parser.add_argument("--long", type=float, default=0.25, help="the part of the faults that outlast every timeout")
@@ -86,19 +92,23 @@ def main():
         folder = pathlib.Path(
             stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-faults-", dir=options.dir))
         )
-        cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False))
+        cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False, count=options.nodes))
         cluster.add_latency(options.round_trip)
-        stores = [cluster.store(n) for n in range(3)]
-        runs = {name: start(cluster, folder, name, options) for name in options.only}
-        throughput = Throughput([folder / f"{name}.history" for name in runs], SESSIONS, 3)
+        stores = [cluster.store(n) for n in range(cluster.count)]
+        handoff_run = handoff.start(cluster, options.seconds, options.seed) if "handoff" in options.only else None
+        runs = {name: start(cluster, folder, name, options) for name in options.only if name != "handoff"}
+        histories = [folder / f"{name}.history" for name in runs]
+        throughput = Throughput(histories, SESSIONS_PER_NODE * options.nodes, options.nodes) if runs else None
         happened = faults(cluster, throughput, options, checks)
         print("faults: " + ", ".join(f"{count} × {kind}" for kind, count in sorted(happened.items())), flush=True)
         for name, run in runs.items():
             check_history(folder, checks, name, run)
+        if handoff_run:
+            handoff.check(handoff_run, cluster, checks)
         check_cluster(cluster, checks)
         quarantines = [str(path.relative_to(cluster.folder)) for path in cluster.folder.glob("node*/damaged/*")]
         checks.holds("no store was set aside", not quarantines, ", ".join(quarantines))
-        checks.holds("no store was replaced", [cluster.store(n) for n in range(3)] == stores)
+        checks.holds("no store was replaced", [cluster.store(n) for n in range(cluster.count)] == stores)
         if checks.missed:
             for log in sorted(cluster.folder.glob("*.log")):
                 print(f"  {log.name}: {log.read_text()[-1000:]}", file=sys.stderr)
@@ -115,7 +125,7 @@ def start(cluster, folder, name, options):
         "--dsn",
         dsns,
         "--sessions",
-        SESSIONS,
+        SESSIONS_PER_NODE * options.nodes,
         "--duration",
         f"{options.seconds}s",
     ]
@@ -143,7 +153,8 @@ def faults(cluster, throughput, options, checks):
         kind = chance.choices(kinds, [FAULTS[kind][1] for kind in kinds])[0]
         happened[kind] = happened.get(kind, 0) + 1
         if (
-            kind in FLOORS
+            throughput
+            and kind in FLOORS
             and chance.random() < options.long
             and time.monotonic() + BASELINE_SECONDS + LONG_SECONDS < end
         ):
@@ -176,57 +187,66 @@ def long_fault(cluster, chance, kind, throughput, checks):
 
 
 def kill(cluster, chance, seconds):
-    n = chance.randrange(3)
+    n = chance.randrange(cluster.count)
     cluster.kill(n)
     time.sleep(seconds)
     cluster.restart(n)
 
 
 def kill_all(cluster, chance, seconds):
-    cluster.kill(0, 1, 2)
-    cluster.restart(0, 1, 2)
+    cluster.kill(*range(cluster.count))
+    cluster.restart(*range(cluster.count))
     time.sleep(seconds)
 
 
 def pause(cluster, chance, seconds):
-    process = cluster.processes[chance.randrange(3)]
+    process = cluster.processes[chance.randrange(cluster.count)]
     process.send_signal(signal.SIGSTOP)
     time.sleep(seconds)
     process.send_signal(signal.SIGCONT)
 
 
 def isolate(cluster, chance, seconds):
-    """Cuts one node off from both others."""
-    n = chance.randrange(3)
-    others = [m for m in range(3) if m != n]
+    """Cuts one node off from all others."""
+    n = chance.randrange(cluster.count)
+    others = [m for m in range(cluster.count) if m != n]
     cut_for(cluster, seconds, [(n, m) for m in others] + [(m, n) for m in others])
+
+
+def minority(cluster, chance, seconds):
+    """Cuts the largest minority off from the other nodes. Half of the time it includes PD's leader."""
+    first = chance.choice([cluster.pd_leader(), chance.randrange(cluster.count)])
+    others = [n for n in range(cluster.count) if n != first]
+    few = [first, *chance.sample(others, cluster.count // 2 - 1)]
+    links = itertools.permutations(range(cluster.count), 2)
+    cut_for(cluster, seconds, [(a, b) for a, b in links if (a in few) != (b in few)])
 
 
 def mute(cluster, chance, seconds):
     """Blocks one node's outgoing traffic; it still receives."""
-    n = chance.randrange(3)
-    cut_for(cluster, seconds, [(n, m) for m in range(3) if m != n])
+    n = chance.randrange(cluster.count)
+    cut_for(cluster, seconds, [(n, m) for m in range(cluster.count) if m != n])
 
 
 def part(cluster, chance, seconds):
-    """Cuts the link between two nodes; both still reach the third."""
-    a, b = chance.sample(range(3), 2)
+    """Cuts the link between two nodes; both still reach the others."""
+    a, b = chance.sample(range(cluster.count), 2)
     cut_for(cluster, seconds, [(a, b), (b, a)])
 
 
 def one_way(cluster, chance, seconds):
     """Cuts one direction of one link."""
-    cut_for(cluster, seconds, [tuple(chance.sample(range(3), 2))])
+    cut_for(cluster, seconds, [tuple(chance.sample(range(cluster.count), 2))])
 
 
 def slow_link(cluster, chance, seconds):
-    a, b = chance.sample(range(3), 2)
+    a, b = chance.sample(range(cluster.count), 2)
     cluster.slow_down((a, b), (b, a))
     heal_after(cluster, seconds)
 
 
 def lossy_link(cluster, chance, seconds):
-    a, b = chance.sample(range(3), 2)
+    a, b = chance.sample(range(cluster.count), 2)
     cluster.lose_packets((a, b), (b, a))
     heal_after(cluster, seconds)
 
@@ -255,7 +275,7 @@ def fill(cluster, chance, seconds):
 
 def unreadable(cluster, chance, seconds):
     """Restarts one node, or all, while they cannot read their state or their Raft log."""
-    nodes = chance.choice([[chance.randrange(3)], [0, 1, 2]])
+    nodes = chance.choice([[chance.randrange(cluster.count)], range(cluster.count)])
     folder = chance.choice(["state", "log"])
     cluster.kill(*nodes)
     for n in nodes:
@@ -269,11 +289,11 @@ def unreadable(cluster, chance, seconds):
 
 def clock(cluster, chance, seconds):
     """Gives PD's leader or a random node a wrong wall clock."""
-    shift_clocks(cluster, chance, seconds, [chance.choice([cluster.pd_leader(), chance.randrange(3)])])
+    shift_clocks(cluster, chance, seconds, [chance.choice([cluster.pd_leader(), chance.randrange(cluster.count)])])
 
 
 def all_clocks(cluster, chance, seconds):
-    shift_clocks(cluster, chance, seconds, range(3))
+    shift_clocks(cluster, chance, seconds, range(cluster.count))
 
 
 def shift_clocks(cluster, chance, seconds, nodes):
@@ -287,7 +307,7 @@ def shift_clocks(cluster, chance, seconds, nodes):
 
 def twin(cluster, chance, seconds):
     """Copies the directory of a paused node, as a volume snapshot does, and starts the copy on other ports."""
-    n = chance.randrange(3)
+    n = chance.randrange(cluster.count)
     with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
         cluster.processes[n].send_signal(signal.SIGSTOP)
         try:
@@ -313,8 +333,8 @@ def on_a_disk(kind, cluster, chance, harm):
     """Applies `harm` to the disk of PD's leader or of a random node, and records the longest write pause seen through
     another node.
     """
-    n = chance.choice([cluster.pd_leader(), chance.randrange(3)])
-    with WriteProbe(cluster, (n + 1) % 3) as pulse:
+    n = chance.choice([cluster.pd_leader(), chance.randrange(cluster.count)])
+    with WriteProbe(cluster, (n + 1) % cluster.count) as pulse:
         harm(n)
     cluster.pauses.setdefault(kind, []).append(pulse.longest)
 
@@ -326,6 +346,7 @@ FAULTS = {
         (kill, 2),
         (pause, 2),
         (isolate, 2),
+        (minority, 1),
         (mute, 1),
         (part, 1),
         (one_way, 1),

@@ -1,14 +1,18 @@
 """The bank workload while one link between two nodes fails, for each link in turn.
 
-    ./dev faults links [--nodes 3] [--seconds 60] [--links 1-2,2-3] [--faults one-way,both-ways,slow,lossy] [--dir DIR]
+    ./dev faults links [--nodes 3] [--seconds 60] [--links 1-2,2-3] [--faults one-way,both-ways,slow,lossy]
+        [--sample N] [--seed N] [--dir DIR]
 
 From the 10th second of a fault, the cluster must keep half of its throughput, and commit through every node. /readyz
 must name a cut link until it has healed, and the history must be valid. `one-way` cuts each direction in turn.
+
+All 30 cuts of five nodes take 45 minutes. `--nodes 5 --sample 4 --seconds 20 --calm 8` takes about three.
 """
 
 import argparse
 import itertools
 import pathlib
+import random
 import subprocess
 import tempfile
 import time
@@ -18,6 +22,7 @@ import urllib.request
 from tests.faults.invariants import check_cluster, check_history
 from tests.faults.network import ProxiedCluster
 from tests.faults.throughput import RECOVERY_SECONDS, Throughput
+from tests.harness.arguments import positive
 from tests.harness.checks import Checks, wait_for
 
 SESSIONS_PER_NODE = 2
@@ -46,6 +51,10 @@ def arguments():
     parser.add_argument("--floor", type=float, default=0.5, help="the part of that throughput that must be left")
     parser.add_argument("--links", help="pairs of nodes, which are numbered from 1, such as 1-2,2-3; without it all")
     parser.add_argument("--faults", default="one-way,both-ways", help=f"some of {','.join(FAULTS)}")
+    parser.add_argument(
+        "--sample", type=positive, metavar="N", help="only N random faults, of which every other one hits PD's node"
+    )
+    parser.add_argument("--seed", type=int, default=1, help="of the sample")
     parser.add_argument("--dir", help="where data goes")
     options = parser.parse_args()
     links = {f"{a + 1}-{b + 1}": (a, b) for a, b in itertools.combinations(range(options.nodes), 2)}
@@ -121,13 +130,28 @@ def try_fault(cluster, fault, options, checks):
     check_history(folder, checks, "bank", run)
 
 
+def chosen_faults(cluster, options):
+    """Yields all faults, or a sample. PD may move, so each fault of a sample is drawn when its turn has come."""
+    faults = [fault for link in options.links for kind in options.faults for fault in FAULTS[kind](*link)]
+    if not options.sample:
+        yield from faults
+        return
+
+    chance = random.Random(options.seed)
+    for turn in range(min(options.sample, len(faults))):
+        pd, hits_pd = cluster.pd_leader(), turn % 2 == 0
+        fitting = [(name, method, links) for name, method, links in faults if (pd in links[0]) == hits_pd]
+        fault = chance.choice(fitting or faults)
+        faults.remove(fault)
+        yield fault
+
+
 def main():
     options, checks = arguments(), Checks()
     with tempfile.TemporaryDirectory(prefix="flaredb-links-", dir=options.dir) as folder:
         with ProxiedCluster(pathlib.Path(folder) / "flaredb", pinned=False, count=options.nodes) as cluster:
-            for link, kind in itertools.product(options.links, options.faults):
-                for fault in FAULTS[kind](*link):
-                    try_fault(cluster, fault, options, checks)
+            for fault in chosen_faults(cluster, options):
+                try_fault(cluster, fault, options, checks)
             check_cluster(cluster, checks)
     checks.end()
 
