@@ -238,3 +238,16 @@ impl TransactionModes {
         Some(modes)
     }
 }
+
+/// Parses the value of a Boolean setting, of which a unique prefix is enough. `None` if it is no Boolean.
+pub fn parse_bool(value: &str) -> Option<bool> {
+    let lower = value.to_lowercase();
+    let begins = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
+    match lower.as_str() {
+        "1" | "on" => Some(true),
+        "0" => Some(false),
+        _ if begins("true", 1) || begins("yes", 1) => Some(true),
+        _ if begins("false", 1) || begins("no", 1) || begins("off", 2) => Some(false),
+        _ => None,
+    }
+}

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use catalog::error::{Severity, SqlError, SqlResult, SqlState};
 use gateway::config::{ClientAccess, Startup};
-use pg::settings::SetStatement;
+use pg::settings::{SetStatement, parse_bool};
 
 use super::{
     SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
-    descriptions::guc_flags_of, identity::resolve_text_search_config, ignored_setting_default,
-    ignored_settings::parse_bool, start_options, values::parse_seed,
+    descriptions::guc_flags_of, identity::resolve_text_search_config, ignored_setting_default, start_options,
+    values::parse_seed,
 };
 use crate::session::{SettingsEditor, functions::is_transaction_mode_setting, transaction};
 

@@ -6,6 +6,8 @@
 
 use std::sync::LazyLock;
 
+use pg::settings::parse_bool;
+
 /// Boolean settings, as `name=default`.
 const BOOL_SETTINGS: &str = "\
     debug_pretty_print=on debug_print_parse=off debug_print_plan=off debug_print_rewritten=off \
@@ -146,19 +148,6 @@ impl IgnoredSetting {
                 is_valid.then(|| value.to_owned())
             }
         }
-    }
-}
-
-/// Parses a boolean like PostgreSQL's `parse_bool`, which accepts unique prefixes.
-pub(crate) fn parse_bool(value: &str) -> Option<bool> {
-    let lower = value.to_lowercase();
-    let begins = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
-    match lower.as_str() {
-        "1" | "on" => Some(true),
-        "0" => Some(false),
-        _ if begins("true", 1) || begins("yes", 1) => Some(true),
-        _ if begins("false", 1) || begins("no", 1) || begins("off", 2) => Some(false),
-        _ => None,
     }
 }
 

@@ -31,6 +31,7 @@ use catalog::{
     types::FormatSettings,
 };
 use executor::plan_cache::PlanCacheMode;
+use pg::settings::parse_bool;
 use planner::{
     advice::{Advice, PlanMethod, Steering},
     plan::ColumnarMode,
@@ -1058,9 +1059,7 @@ impl Settings {
             SettingKind::Free => value.to_owned(),
             SettingKind::Advice => Advice::parse(value).map(|_| value.to_owned())?,
             SettingKind::Seed => parse_seed(value).map(|_| row.default.to_owned())?,
-            SettingKind::DefaultOnly
-                if row.name == WITH_OIDS_SETTING && ignored_settings::parse_bool(value) == Some(true) =>
-            {
+            SettingKind::DefaultOnly if row.name == WITH_OIDS_SETTING && parse_bool(value) == Some(true) => {
                 return Err(SqlError::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
                     "tables declared WITH OIDS are not supported",
@@ -1068,9 +1067,8 @@ impl Settings {
             }
             SettingKind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
             SettingKind::DefaultOnly | SettingKind::CLocale => {
-                let is_same = |on| ignored_settings::parse_bool(row.default) == Some(on);
-                if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::parse_bool(value).is_some_and(is_same)
-                {
+                let is_same = |on| parse_bool(row.default) == Some(on);
+                if !value.eq_ignore_ascii_case(row.default) && !parse_bool(value).is_some_and(is_same) {
                     return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
                 }
                 row.default.to_owned()
@@ -1079,7 +1077,7 @@ impl Settings {
             SettingKind::AnyOf(_) => return Err(invalid()),
             SettingKind::OneOf(words) => {
                 let lower = value.to_lowercase();
-                let word = match (ignored_settings::parse_bool(value), lower.as_str()) {
+                let word = match (parse_bool(value), lower.as_str()) {
                     (Some(on), _) => ["off", "on"][usize::from(on)],
                     (_, "debug") => "debug2",
                     (_, other) => other,

@@ -2,8 +2,7 @@
 //! switches: `-c name=value -csearch_path="a",public --jit=off`. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-
-use super::ignored_settings::parse_bool;
+use pg::settings::parse_bool;
 
 /// Parses the startup parameter `replication`, and returns whether it asks for logical replication. Fails with
 /// 0A000 if it asks for physical replication, and with 22023 for an invalid value.
