@@ -5,8 +5,11 @@
 //! silent ID                               the store stops sending heartbeats
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
 //!        [gateway=STORE]                  the region's affinity; 0 if several gateways share it
+//!        [writes=N]                       its writes a second; `load` is its reads
 //!        [append=KEY]                     a bulk load appends to the region, and has reached this key
-//! use TABLE db=N load=N via=1,2,3 [schema=N] [relay=yes]   these gateways report the accesses a second in equal parts
+//! use TABLE db=N load=N via=1,2,3 [schema=N] [component=N] [relay=yes] [reads=N]
+//!                                         these gateways report the accesses a second in equal parts
+//!                                         `reads` of them are reads, and the others writes
 //! idle                                    the gateways report no more loads
 //! groups                                  prints the home of each placement group
 //! failover                                PD forgets its groups and operators
@@ -19,6 +22,7 @@
 //! do                                      executes and prints every step that is due
 //! settle                                  repeats `round` and `do` until nothing is planned; prints the plans' rules
 //! run SECONDS                             the same, once a second for this long
+//! peers                                   prints the stores of each region's voters and learners
 //! spread                                  prints the replica and leader counts of each store
 //! operators | finished | cancel ID | steps STORE
 //! by-hand move|transfer|merge|split …     an administrator's request; only its admission is tested here
@@ -226,14 +230,16 @@ impl PlanScript {
     }
 
     fn use_table(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Output {
-        let table = args.next_pos().ok_or("a table")?.parse()?;
+        let table: u64 = args.next_pos().ok_or("a table")?.parse()?;
         let gateways = numbers(args.take_key("via"))?;
         let load: u32 = number(args, "load")?.ok_or("load=")?;
         let entry = wire::TableLoad {
             table,
             database: number(args, "db")?.ok_or("db=")?,
             schema: number(args, "schema")?.unwrap_or(0),
+            component: number(args, "component")?.unwrap_or(table as u32),
             load: (load * 60).checked_div(gateways.len() as u32).ok_or("via=")?,
+            reads: (number::<u32>(args, "reads")?.unwrap_or(0) * 60).checked_div(gateways.len() as u32).unwrap_or(0),
             relays_sessions: args.take_key("relay").is_some(),
         };
 
@@ -249,6 +255,15 @@ impl PlanScript {
             format!("{}: {} replicas, {} leaders, load {}\n", s.store, s.replicas, s.leaders, s.load)
         };
         scheduling_view.sites().map(line).collect()
+    }
+
+    fn peers(&self) -> String {
+        let line = |view: &RegionView| {
+            let voters = Vec::from_iter(view.voter_stores().map(|store| store.to_string()));
+            let learners = String::from_iter(view.learners().map(|peer| format!(" ({})", peer.store)));
+            format!("{}: {}{learners}\n", view.id(), voters.join(" "))
+        };
+        self.cluster.views().map(line).collect()
     }
 
     fn listing(&self, finished: bool) -> String {
@@ -331,7 +346,11 @@ impl PlanScript {
             approximate_bytes: number(args, "bytes")?.unwrap_or(0),
             append_key: args.take_key("append").map(|key| key.to_owned().into()),
             progress: progress.collect(),
-            load: Load { reads: number(args, "load")?.unwrap_or(0), ..Load::default() },
+            load: Load {
+                reads: number(args, "load")?.unwrap_or(0),
+                writes: number(args, "writes")?.unwrap_or(0),
+                ..Load::default()
+            },
             ..RegionView::founded(Region { id: RegionId(id), range, epoch, peers })
         };
 
@@ -515,6 +534,7 @@ impl Runner for PlanScript {
             }
             "rules" => {
                 self.rules.down_after_ms = number(&mut args, "down-after")?.unwrap_or(self.rules.down_after_ms);
+                self.rules.split_bytes = number(&mut args, "split-size")?.unwrap_or(self.rules.split_bytes);
                 self.cluster = std::mem::take(&mut self.cluster).with_patience(self.rules.down_after_ms);
                 if let Some(name) = args.take_key("disable") {
                     self.rules.disabled.insert(name.into());
@@ -550,6 +570,7 @@ impl Runner for PlanScript {
             "do" => self.carry_out(),
             "settle" => self.settle(),
             "spread" => self.spread(),
+            "peers" => self.peers(),
             "operators" => self.listing(false),
             "finished" => self.listing(true),
             "steps" => {

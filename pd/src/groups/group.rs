@@ -1,14 +1,11 @@
-//! Forms the groups of one planning round: which are busy, which are divided, and which store attracts each.
+//! Forms the groups of one planning round: which are busy, and which store attracts each.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeMap, fmt};
 
 use proto::{PD_REGION, RegionId, StoreId};
 
 use super::{
-    CPU_IS_KNOWN_AFTER_MS,
+    cpu::CpuUsage,
     tables::{Table, load_weight},
 };
 use crate::{
@@ -19,24 +16,21 @@ use crate::{
 
 /// The accesses a second from which a database or a schema becomes a group. It stays busy down to a quarter of that.
 pub(super) const BUSY_LOAD: f64 = 20.0;
-/// The same for a table or a region of a divided group.
-const BUSY_PART_LOAD: f64 = 1.0;
+/// The same for a region of a divided table.
+const BUSY_REGION_LOAD: f64 = 1.0;
 /// How long a new group is only observed, in ms. By then each gateway has reported it.
 const OBSERVE_MS: u64 = 4_000;
+/// The age in ms from which a group's average load is reliable, and shows in the stores' CPU usage.
+const LOAD_IS_KNOWN_AFTER_MS: u64 = 10_000;
 /// After this many ms without load, a group moves no more regions.
 const PAUSE_AFTER_MS: u64 = 30_000;
-/// After this many ms without load, a group is forgotten.
+/// Without load, a group is remembered for this multiple of the time that it was busy, and at most for this many ms.
+const KEPT_FACTOR: u64 = 10;
 pub(super) const KEPT_MS: u64 = 600_000;
+/// How long a division outlasts the load, in ms: a week.
+const DIVISION_KEPT_MS: u64 = 7 * 24 * 3_600_000;
 /// The time over which a group's load is averaged, in ms.
-const AVERAGE_MS: u64 = 16_000;
-/// A group with more regions is divided, if that is also more than a store's share of all regions.
-pub(super) const SMALL_GROUP_REGIONS: usize = 32;
-/// A database is divided only if it has this many times a store's share of the load. For its parts one share is enough.
-const DIVIDE_SHARES: f64 = 1.25;
-/// Load leaves an overloaded store only if another store's CPU usage is lower by this many percentage points.
-pub(super) const CPU_GAP: u32 = 20;
-/// A divided group becomes one again after this many ms in which it would have fitted a store.
-const REJOIN_AFTER_MS: u64 = 300_000;
+const AVERAGE_MS: u64 = 30_000;
 /// How long a store must attract a group before the group moves there, in ms. The reports of one interval arrive at
 /// different times, so a change of the load first looks like a main gateway.
 const ATTRACT_MS: u64 = 3_000;
@@ -56,10 +50,19 @@ pub enum Level {
     Database,
     /// The schema with this id.
     Schema(u64),
+    /// A connected component: the tables that foreign keys or inheritance connect, by the ids of the schema and of it.
+    Component(u64, u32),
     /// The table with this storage id, with its indexes.
     Table(u64),
     /// A table's keys in one region. The table's first region has no id, because a split before the table changes it.
     Region(u64, Option<RegionId>),
+}
+
+impl Level {
+    /// Returns whether the parts of such a group share few transactions.
+    pub(super) fn has_independent_parts(self) -> bool {
+        matches!(self, Level::Database | Level::Schema(_))
+    }
 }
 
 /// A group's name, as administrators see it in the reasons of operators.
@@ -76,6 +79,7 @@ impl fmt::Display for GroupName {
         match self.level {
             Level::Database => {}
             Level::Schema(_) => write!(f, "a schema of ")?,
+            Level::Component(_, component) => write!(f, "component {component} of ")?,
             Level::Table(table) => write!(f, "table {table} of ")?,
             Level::Region(table, _) => write!(f, "a part of table {table} of ")?,
         }
@@ -99,35 +103,54 @@ pub(super) struct Group {
     since_ms: u64,
     /// When the group was last busy.
     busy_ms: u64,
+    /// How long the group has been busy in total.
+    busy_for_ms: u64,
     /// The store that should lead the group. `None` if the group is divided, or if no store may lead it.
     pub home: Option<StoreId>,
     pub home_since_ms: u64,
     /// Whether the home is the store of the group's main gateway, or PD's store for a group with most of the load.
     pub is_anchored: bool,
+    /// Whether balancing has considered the group, under this PD or an earlier one.
+    pub is_placed: bool,
     /// The other store that attracts the group, and since when.
     attraction: Option<(StoreId, u64)>,
-    division: Option<GroupDivision>,
+    pub division: Option<GroupDivision>,
 }
 
 /// Why a group is divided.
 #[derive(Clone, Copy, Debug)]
-struct GroupDivision {
+pub(super) struct GroupDivision {
     /// The load at which the group has outgrown its store; `None` if only its size has.
-    load: Option<f64>,
+    pub load: Option<f64>,
+    /// When the group was divided.
+    pub since_ms: u64,
     /// When the group last did not fit a store.
-    needed_ms: u64,
+    pub needed_ms: u64,
 }
 
 impl Group {
-    pub(super) fn age_ms(&self, now_ms: u64) -> u64 {
+    fn age_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.since_ms)
     }
 
-    fn is_new(&self, now_ms: u64) -> bool {
+    pub(super) fn is_new(&self, now_ms: u64) -> bool {
         self.age_ms(now_ms) < OBSERVE_MS
     }
 
-    fn is_paused(&self, now_ms: u64) -> bool {
+    pub(super) fn has_known_load(&self, now_ms: u64) -> bool {
+        self.age_ms(now_ms) >= LOAD_IS_KNOWN_AFTER_MS
+    }
+
+    fn is_remembered(&self, now_ms: u64) -> bool {
+        !self.is_new(now_ms) && now_ms < self.busy_ms + (self.busy_for_ms * KEPT_FACTOR).min(KEPT_MS)
+    }
+
+    /// Returns the group with the times at which `parent` was busy.
+    fn with_history_of(self, parent: &Group) -> Group {
+        Group { since_ms: parent.since_ms, busy_ms: parent.busy_ms, busy_for_ms: parent.busy_for_ms, ..self }
+    }
+
+    pub(super) fn is_paused(&self, now_ms: u64) -> bool {
         now_ms >= self.busy_ms + PAUSE_AFTER_MS
     }
 
@@ -136,12 +159,20 @@ impl Group {
         !self.is_new(now_ms) && !self.is_paused(now_ms)
     }
 
+    fn is_newly_divided(&self, now_ms: u64) -> bool {
+        self.division.is_some_and(|division| division.since_ms == now_ms)
+    }
+
     pub(super) fn is_divided(&self) -> bool {
         self.division.is_some()
     }
 
+    pub(super) fn keeps_division(&self, now_ms: u64) -> bool {
+        now_ms < self.busy_ms + DIVISION_KEPT_MS
+    }
+
     /// Returns the group as a new one that keeps its division, after a time in which PD has not observed it.
-    pub(super) fn resume(self, now_ms: u64) -> Group {
+    fn resume(&self, now_ms: u64) -> Group {
         let division = self.division.map(|division| GroupDivision { needed_ms: now_ms, ..division });
         Group { since_ms: now_ms, division, ..Group::default() }
     }
@@ -157,6 +188,8 @@ impl Group {
 /// The tables or the region of a group, as of this round.
 pub(super) struct GroupMembers<'a> {
     pub key: GroupKey,
+    /// The divided group of which this is a part.
+    pub parent: Option<GroupName>,
     /// At least one table.
     tables: &'a [Table<'a>],
     /// The one region of a group of [`Level::Region`].
@@ -168,24 +201,30 @@ pub(super) struct GroupMembers<'a> {
 impl<'a> GroupMembers<'a> {
     fn new(tables: &'a [Table<'a>], level: Level) -> Self {
         let key = GroupKey { name: GroupName { database: tables[0].database, level }, policy: tables[0].policy };
-        GroupMembers { key, tables, region: None, load: tables.iter().map(|table| table.load).sum() }
+        GroupMembers { key, parent: None, tables, region: None, load: tables.iter().map(|table| table.load).sum() }
     }
 
-    /// Returns the groups of the highest level. `tables` are sorted by database, policy and schema.
+    /// Returns the groups of the highest level. `tables` are sorted by database, policy, schema and component.
     pub(super) fn databases(tables: &'a [Table<'a>]) -> impl Iterator<Item = GroupMembers<'a>> {
         let databases = tables.chunk_by(|a, b| a.database == b.database && a.policy == b.policy);
         databases.map(|tables| GroupMembers::new(tables, Level::Database))
     }
 
     /// Returns the groups of the next level.
-    fn parts(&self) -> Vec<GroupMembers<'a>> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = GroupMembers<'a>> {
         let tables = self.tables;
-        match self.key.name.level {
+        let parts: Vec<_> = match self.key.name.level {
             Level::Database => {
                 let schemas = tables.chunk_by(|a, b| a.schema == b.schema);
                 schemas.map(|tables| GroupMembers::new(tables, Level::Schema(tables[0].schema))).collect()
             }
-            Level::Schema(_) => {
+            Level::Schema(schema) => {
+                let components = tables.chunk_by(|a, b| a.component == b.component);
+                components
+                    .map(|tables| GroupMembers::new(tables, Level::Component(schema, tables[0].component)))
+                    .collect()
+            }
+            Level::Component(..) => {
                 tables.chunks(1).map(|table| GroupMembers::new(table, Level::Table(table[0].id))).collect()
             }
             Level::Table(table) => {
@@ -196,7 +235,18 @@ impl<'a> GroupMembers<'a> {
                 tables[0].region_loads().enumerate().map(part).collect()
             }
             Level::Region(..) => Vec::new(),
-        }
+        };
+        parts.into_iter().map(|part| GroupMembers { parent: Some(self.key.name), ..part })
+    }
+
+    /// Returns whether the group's sessions follow it.
+    pub(super) fn relays_sessions(&self) -> bool {
+        self.tables[0].relays_sessions
+    }
+
+    /// Returns the group's regions, each once.
+    pub(super) fn regions(&self) -> impl Iterator<Item = &RegionView> {
+        BTreeMap::from_iter(self.pieces().map(|(_, view)| (view.id(), view))).into_values()
     }
 
     /// Returns each table with each of its regions in the group. A region with several tables occurs several times.
@@ -208,7 +258,7 @@ impl<'a> GroupMembers<'a> {
     }
 
     /// Returns the share of the group that each store leads, by load.
-    fn leader_shares(&self) -> BTreeMap<StoreId, f64> {
+    pub(super) fn leader_shares(&self) -> BTreeMap<StoreId, f64> {
         let total_weight = self.pieces().map(|(_, view)| load_weight(view)).sum::<f64>();
         let mut shares = BTreeMap::<StoreId, f64>::new();
         for (_, view) in self.pieces() {
@@ -237,22 +287,19 @@ pub(super) struct PlanningRound<'a> {
     pub elapsed_ms: u64,
     /// Whether this PD is new, and may meet groups that its predecessor has divided.
     pub is_recovering: bool,
-    /// Whether the stores' CPU usage shows the effect of all moves.
-    pub is_cpu_known: bool,
+    pub cpu: CpuUsage,
+    /// The most that one replica of each of a group's regions may weigh together, in bytes.
+    pub group_weight_max: u64,
     /// The load of the tables that do not follow gateways.
     pub grouped_load: f64,
     pub total_load: f64,
     pub previous_store_loads: BTreeMap<StoreId, f64>,
     pub previous_groups: BTreeMap<GroupKey, Group>,
+    pub suspended_groups: BTreeMap<GroupKey, Group>,
     pub divided_groups: BTreeMap<GroupKey, Group>,
     pub whole_groups: Vec<(GroupMembers<'a>, Group)>,
     /// Whether a group has got another home in this round.
     pub has_moved: bool,
-}
-
-/// Returns whether a store can take a group now.
-pub(super) fn takes_groups(site: &StoreStats) -> bool {
-    site.takes_leaders() && site.takes_replicas()
 }
 
 impl<'a> PlanningRound<'a> {
@@ -260,18 +307,19 @@ impl<'a> PlanningRound<'a> {
         self.view.now.monotonic_ms
     }
 
-    pub(super) fn cpu(&self, store: StoreId) -> u32 {
-        self.view.cluster.cpu_percent(store)
+    /// Returns whether the store's latest measurement shows it short of CPU.
+    pub(super) fn is_overloaded(&self, store: StoreId) -> bool {
+        self.view.site(store).is_some_and(|site| site.cpu == CpuLevel::Overloaded)
+    }
+
+    /// Returns the store on which PD runs.
+    pub(super) fn pd_store(&self) -> Option<StoreId> {
+        Some(self.view.region(PD_REGION)?.leader?.store)
     }
 
     /// Returns the stores that can take a group now, by id.
     pub(super) fn open_stores(&self) -> impl Iterator<Item = &StoreStats> {
-        self.view.sites().filter(|site| takes_groups(site))
-    }
-
-    /// Returns the sum of those stores' CPU usage, in percent.
-    pub(super) fn total_cpu(&self) -> u32 {
-        self.open_stores().map(|site| self.cpu(site.store)).fold(0, u32::saturating_add)
+        self.view.sites().filter(|site| site.takes_groups())
     }
 
     /// Returns whether the group's placement policy lets `store` lead it.
@@ -280,41 +328,26 @@ impl<'a> PlanningRound<'a> {
         eligibility.allows(store) && eligibility.prefers(store)
     }
 
-    /// Adds a group to the round if it is busy or lately was. If it is divided, adds its parts too.
-    pub(super) fn visit(&mut self, members: GroupMembers<'a>) {
-        let Some(mut group) = self.observe(&members) else { return };
-
-        group.division = self.division(&members, &group);
-        if group.division.is_some() {
-            group.home = None;
-            self.divided_groups.insert(members.key, group);
-            for part in members.parts() {
-                self.visit(part);
-            }
-        } else {
-            self.choose_home(&members, &mut group);
-            self.whole_groups.push((members, group));
-        }
-    }
-
-    /// Returns the group's state with its new load, or `None` if it is no group.
-    fn observe(&mut self, members: &GroupMembers<'_>) -> Option<Group> {
+    /// Returns the group's state with its new load, or `None` if it is not busy and lately was not either.
+    pub(super) fn observe(&mut self, members: &GroupMembers<'_>, parent: Option<&Group>) -> Option<Group> {
         let now_ms = self.now_ms();
-        let busy_load = match members.key.name.level {
-            Level::Database | Level::Schema(_) => BUSY_LOAD,
-            Level::Table(_) | Level::Region(..) => BUSY_PART_LOAD,
+        let suspended = self.suspended_groups.get(&members.key).map(|group| group.resume(now_ms));
+        let previous = self.previous_groups.get(&members.key).cloned().or(suspended);
+        // The parts of a group that returns divided have had their places before.
+        let has_returned = |parent: &Group| parent.is_new(now_ms) && !parent.is_newly_divided(now_ms);
+        let is_placed = self.is_recovering || parent.is_some_and(has_returned);
+        let first = Group { load: members.load, since_ms: now_ms, is_placed, ..Group::default() };
+        let mut group = match (members.key.name.level, parent) {
+            // A rarely used table has a home as long as its schema does, and does not come and go with its load.
+            (Level::Component(..) | Level::Table(_), Some(parent)) => previous.unwrap_or(first).with_history_of(parent),
+            (_, Some(parent)) if parent.is_newly_divided(now_ms) => {
+                self.observe_activity(members, previous, first.with_history_of(parent))?
+            }
+            _ => self.observe_activity(members, previous, first)?,
         };
-        let is_busy = members.load >= busy_load;
 
-        let mut group = match self.previous_groups.remove(&members.key) {
-            Some(group) if is_busy && group.is_paused(now_ms) => Group { since_ms: now_ms, ..group },
-            Some(group) if is_busy || (!group.is_new(now_ms) && now_ms < group.busy_ms + KEPT_MS) => group,
-            None if is_busy => Group { since_ms: now_ms, ..Group::default() },
-            _ => return None,
-        };
-        if is_busy || (members.load * 4.0 >= busy_load && !group.is_paused(now_ms)) {
-            group.busy_ms = now_ms;
-        }
+        self.previous_groups.remove(&members.key);
+        self.suspended_groups.remove(&members.key);
 
         // The average begins after the first reports, which may lack some gateways.
         let history_ms = group.age_ms(now_ms).saturating_sub(OBSERVE_MS).min(AVERAGE_MS);
@@ -323,64 +356,27 @@ impl<'a> PlanningRound<'a> {
         Some(group)
     }
 
-    /// Decides whether the group is divided.
-    fn division(&self, members: &GroupMembers<'_>, group: &Group) -> Option<GroupDivision> {
-        if members.region.is_some() {
-            return None;
-        }
-
+    /// Notes whether a group is busy by its own load. One that becomes busy without a `previous` state begins as `first`.
+    fn observe_activity(&self, members: &GroupMembers<'_>, previous: Option<Group>, first: Group) -> Option<Group> {
         let now_ms = self.now_ms();
-        let earlier_load = group.division.and_then(|division| division.load);
-        let load = self.outgrows_store(members, group).then_some(group.load).or(earlier_load);
-        // Spreading lowers each store's CPU usage, so that alone is no sign that the group would fit again.
-        let is_too_busy = load.is_some_and(|load| group.load * 3.0 >= load && !self.fits_one_store());
-        if is_too_busy {
-            return Some(GroupDivision { load, needed_ms: now_ms });
-        }
+        let busy_load = if members.region.is_some() { BUSY_REGION_LOAD } else { BUSY_LOAD };
+        let is_busy = members.load >= busy_load;
 
-        let regions = BTreeSet::from_iter(members.pieces().map(|(_, view)| view.id())).len();
-        if regions > SMALL_GROUP_REGIONS && regions * self.open_stores().count() > self.view.cluster.region_count() {
-            return Some(GroupDivision { load: None, needed_ms: now_ms });
-        }
-        group.division.filter(|division| now_ms < division.needed_ms + REJOIN_AFTER_MS)
-    }
-
-    /// Returns whether one store could do the work of all.
-    fn fits_one_store(&self) -> bool {
-        CpuLevel::from_percent(self.total_cpu()) == CpuLevel::Spare
-    }
-
-    fn outgrows_store(&self, members: &GroupMembers<'_>, group: &Group) -> bool {
-        let is_database = members.key.name.level == Level::Database;
-        let share = self.total_load / self.open_stores().count().max(1) as f64;
-        if group.load <= if is_database { share * DIVIDE_SHARES } else { share } {
-            return false;
-        }
-
-        if group.is_new(self.now_ms()) {
-            // The elections after the loss of its home leave a whole group on two stores. A divided one is on more.
-            let shares = members.leader_shares();
-            return self.is_recovering && shares.len() > 2 && shares.values().all(|share| *share < 0.75);
-        }
-        if !is_database {
-            return self.open_stores().any(|site| site.cpu == CpuLevel::Overloaded);
-        }
-
-        let Some(home) = group.home.and_then(|home| self.view.site(home)) else { return false };
-        let home_load = self.previous_store_loads.get(&home.store).copied().unwrap_or_default();
-        let has_room = |site: &StoreStats| {
-            self.permits(members.key, site.store)
-                && self.cpu(site.store).saturating_add(CPU_GAP) <= self.cpu(home.store)
+        let mut group = match previous {
+            Some(group) if is_busy && group.is_paused(now_ms) => Group { since_ms: now_ms, ..group },
+            Some(group) if is_busy || group.is_remembered(now_ms) => group,
+            None if is_busy => first,
+            _ => return None,
         };
-        self.is_cpu_known
-            && group.age_ms(self.now_ms()) >= CPU_IS_KNOWN_AFTER_MS
-            && home.cpu == CpuLevel::Overloaded
-            && group.load * 1.5 >= home_load
-            && self.open_stores().any(has_room)
+        if is_busy || (members.load * 4.0 >= busy_load && !group.is_paused(now_ms)) {
+            group.busy_ms = now_ms;
+            group.busy_for_ms += self.elapsed_ms.min(group.age_ms(now_ms));
+        }
+        Some(group)
     }
 
     /// Gives the group a home if it lacks one, and moves it to a store that has attracted it for long enough.
-    fn choose_home(&mut self, members: &GroupMembers<'_>, group: &mut Group) {
+    pub(super) fn choose_home(&mut self, members: &GroupMembers<'_>, group: &mut Group) {
         let now_ms = self.now_ms();
         // A group waits for a store that restarts, so that its copyset stays.
         let home = group.home.and_then(|home| self.view.site(home));
@@ -392,7 +388,7 @@ impl<'a> PlanningRound<'a> {
         let (attractor, is_anchored) = self.attractor(members, group.home);
         group.is_anchored = is_anchored;
         let may_attract = |store: &StoreId| {
-            self.view.site(*store).is_some_and(|site| takes_groups(site) && site.cpu == CpuLevel::Spare)
+            self.view.site(*store).is_some_and(|site| site.takes_groups() && site.cpu == CpuLevel::Spare)
                 && self.permits(members.key, *store)
                 && !self.view.cluster.was_overloaded(*store)
         };
@@ -411,7 +407,7 @@ impl<'a> PlanningRound<'a> {
     }
 
     /// Returns the store that leads most of the group, among those that may. Ties go to the lowest id.
-    fn main_leader(&self, members: &GroupMembers<'_>) -> Option<StoreId> {
+    pub(super) fn main_leader(&self, members: &GroupMembers<'_>) -> Option<StoreId> {
         let shares = members.leader_shares();
         let share = |store: &StoreId| shares.get(store).copied().unwrap_or_default();
         let stores = self.open_stores().map(|site| site.store).filter(|store| self.permits(members.key, *store));
@@ -434,8 +430,13 @@ impl<'a> PlanningRound<'a> {
             return (None, false);
         }
 
+        // A part of a database that has outgrown a store needs CPU more than it needs PD.
+        if members.parent.is_some() {
+            return (None, false);
+        }
+
         // On PD's store, commits need no message for their timestamps.
-        let pd = self.view.region(PD_REGION).and_then(|view| view.leader).map(|leader| leader.store);
+        let pd = self.pd_store();
         let is_dominant = members.load >= BUSY_LOAD && members.load >= self.grouped_load * PD_ATTRACTS;
         (pd.filter(|_| is_dominant), home == pd && members.load > self.grouped_load * PD_KEEPS)
     }

@@ -1,15 +1,16 @@
 //! Placement groups: tables that are used together get one leading store, their *home*, and one copyset.
 //!
-//! Gateways report how much they use their busiest tables, with an opaque id of each table's database and schema. Those
-//! loads do not depend on where the data lies, so no move changes what PD plans by. An idle tenant is in no report, and
-//! costs nothing here.
+//! Gateways report how much they use their busiest tables, with an opaque id of each table's database, schema and
+//! connected component. Those loads do not depend on where the data lies, so no move changes what PD plans by. An idle
+//! tenant is in no report, and costs nothing here.
 //!
 //! ```text
 //!   reports ──▶ tables ──▶ groups ──▶ balance ──▶ homes ──▶ split-region       cuts where two homes meet in a region
 //!                          database                         colocate-leader    moves leaders home
 //!                           └ schema                        colocate-replica   moves replicas to the home's copyset
-//!                              └ table with its indexes     merge-regions      keeps two groups apart
-//!                                 └ region
+//!                              └ component                  merge-regions      keeps two groups apart
+//!                                 └ table with its indexes
+//!                                    └ region
 //! ```
 //!
 //! A busy database is one group. A group that outgrows a store, in CPU or in size, is divided into the groups of the
@@ -20,8 +21,11 @@
 //! A table whose regions have main gateways of their own is in no group. Each such region follows its gateway.
 
 mod balance;
+mod cpu;
+mod division;
 mod group;
 mod homes;
+pub mod read_replicas;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -29,12 +33,14 @@ use std::collections::BTreeMap;
 use proto::{PD_REGION, StoreId, wire::TableLoad};
 
 use self::{
+    cpu::{CPU_SHOWS_MOVE_AFTER_MS, CpuUsage},
     group::{Group, GroupKey, GroupMembers, PlanningRound},
+    read_replicas::{Demands, ReadReplicas},
     tables::LoadReports,
 };
 pub use self::{
     group::{GroupName, Level},
-    homes::{Claim, Home, Homes},
+    homes::{BYTES_A_REQUEST, GROUP_ALLOWANCE_BYTES, Home, Homes, PlacementAction, STEADY_MS},
 };
 use crate::{
     ClockReading, SchedulingView,
@@ -44,8 +50,6 @@ use crate::{
 /// How long a new PD needs to find the groups again, in ms: one report of each gateway, and the observation of a new
 /// group.
 const RECOVERY_MS: u64 = 8_000;
-/// How long after a move the stores' CPU usage shows its effect, in ms. That is two of their measuring windows.
-const CPU_IS_KNOWN_AFTER_MS: u64 = 20_000;
 /// How long operators count as the way of a group to its new home, in ms. A large cluster is never without any.
 const MOVE_MAX_MS: u64 = 120_000;
 
@@ -53,14 +57,17 @@ const MOVE_MAX_MS: u64 = 120_000;
 #[derive(Debug, Default)]
 pub struct PlacementGroups {
     reports: LoadReports,
+    read_demands: Demands,
     groups: BTreeMap<GroupKey, Group>,
-    /// The groups that were divided when `colocate-leader` was disabled. Enabling it must not gather them on one store.
+    /// The divided groups that are out of use, or all of them while `colocate-leader` is disabled. When they return,
+    /// they must not gather on one store.
     suspended_groups: BTreeMap<GroupKey, Group>,
     /// The load of each store after the last update, in accesses a second.
     store_loads: BTreeMap<StoreId, f64>,
+    cpu: CpuUsage,
     /// When the last update ran, in ms on PD's monotonic clock, like the other times.
     updated_ms: u64,
-    /// When a group last got another home.
+    /// When a group last got another home, or no group was active.
     rehomed_ms: u64,
     /// When a group was last on its way to another home.
     moved_ms: u64,
@@ -72,7 +79,12 @@ impl PlacementGroups {
     /// Creates the state of a PD that takes office at `now`.
     pub fn new(now: ClockReading) -> Self {
         let now_ms = now.monotonic_ms;
-        PlacementGroups { moved_ms: now_ms, recovery_ends_ms: now_ms + RECOVERY_MS, ..PlacementGroups::default() }
+        PlacementGroups {
+            read_demands: Demands::new(now_ms),
+            moved_ms: now_ms,
+            recovery_ends_ms: now_ms + RECOVERY_MS,
+            ..PlacementGroups::default()
+        }
     }
 
     /// Replaces the report of the gateway on the node of `store`.
@@ -97,6 +109,11 @@ impl PlacementGroups {
         self.groups.iter().filter_map(|(key, group)| Some((key.name, group.home?)))
     }
 
+    /// Returns where the latest reports ask for read replicas. Call it after [`Self::update`], which drops old reports.
+    pub fn update_read_replicas(&mut self, view: &SchedulingView<'_>) -> ReadReplicas {
+        self.read_demands.update(view, &self.reports)
+    }
+
     /// Forms the groups from the latest reports, chooses their homes, and returns where that puts each region.
     pub fn update(&mut self, view: &SchedulingView<'_>) -> Homes {
         let now_ms = view.now.monotonic_ms;
@@ -106,9 +123,7 @@ impl PlacementGroups {
             self.suspended_groups.extend(groups.into_iter().filter(|(_, group)| group.is_divided()));
             return Homes::default();
         }
-        for (key, group) in std::mem::take(&mut self.suspended_groups) {
-            self.groups.insert(key, group.resume(now_ms));
-        }
+        self.suspended_groups.retain(|_, group| group.keeps_division(now_ms));
 
         let gateway_tables = Vec::from_iter(tables.extract_if(.., |table| table.follows_gateways()));
         let mut rules = view.operators.running().map(|operator| operator.plan.rule);
@@ -117,22 +132,27 @@ impl PlacementGroups {
             self.moved_ms = now_ms;
         }
 
+        let elapsed_ms = now_ms.saturating_sub(self.updated_ms);
+        self.cpu.observe(view, elapsed_ms, now_ms >= self.moved_ms + CPU_SHOWS_MOVE_AFTER_MS);
+
         let grouped_load = tables.iter().map(|table| table.load).sum::<f64>();
         let mut round = PlanningRound {
             view,
-            elapsed_ms: now_ms.saturating_sub(self.updated_ms),
+            elapsed_ms,
             is_recovering: now_ms < self.recovery_ends_ms,
-            is_cpu_known: now_ms >= self.moved_ms + CPU_IS_KNOWN_AFTER_MS,
+            cpu: std::mem::take(&mut self.cpu),
+            group_weight_max: colocate_replica::group_weight_max(view),
             grouped_load,
             total_load: grouped_load + gateway_tables.iter().map(|table| table.load).sum::<f64>(),
             previous_store_loads: std::mem::take(&mut self.store_loads),
             previous_groups: std::mem::take(&mut self.groups),
+            suspended_groups: std::mem::take(&mut self.suspended_groups),
             divided_groups: BTreeMap::new(),
             whole_groups: Vec::new(),
             has_moved: false,
         };
         for database in GroupMembers::databases(&tables) {
-            round.visit(database);
+            division::add_group(&mut round, database, None);
         }
         self.store_loads = balance::balance(&mut round, &gateway_tables);
 
@@ -142,10 +162,15 @@ impl PlacementGroups {
         let homes = Homes::new(&round, &gateway_tables, is_pending);
 
         self.updated_ms = now_ms;
-        if round.has_moved {
+        // The CPU usage before a load says nothing about it.
+        if round.has_moved || !round.whole_groups.iter().any(|(_, group)| group.is_active(now_ms)) {
             self.rehomed_ms = now_ms;
             self.moved_ms = now_ms;
         }
+        self.cpu = round.cpu;
+        round.previous_groups.retain(|_, group| group.is_divided() && group.is_paused(now_ms));
+        self.suspended_groups = round.suspended_groups;
+        self.suspended_groups.extend(round.previous_groups);
         self.groups = round.divided_groups;
         self.groups.extend(round.whole_groups.into_iter().map(|(members, group)| (members.key, group)));
         homes

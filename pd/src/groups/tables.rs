@@ -36,6 +36,8 @@ pub(super) struct Table<'a> {
     /// The index of the table's placement policy.
     pub policy: usize,
     pub schema: u64,
+    /// The id of the table's connected component in its schema.
+    pub component: u32,
     /// Whether the sessions follow the table, so that it must not follow them.
     pub relays_sessions: bool,
     /// The accesses a second through all gateways.
@@ -61,11 +63,16 @@ impl LoadReports {
         self.by_gateway.insert(gateway, (now_ms, tables));
     }
 
+    /// Returns the entries of all reports, each with the store of its gateway.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (StoreId, &TableLoad)> {
+        self.by_gateway.iter().flat_map(|(store, (_, report))| report.iter().map(move |entry| (*store, entry)))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.by_gateway.is_empty() && self.recent_tables.is_empty()
     }
 
-    /// Forgets what has expired, and returns the tables in use, sorted by database, policy, schema and id.
+    /// Forgets what has expired, and returns the tables in use, sorted by database, policy, schema, component and id.
     pub(super) fn tables<'a>(&mut self, cluster: &'a Cluster, now_ms: u64) -> Vec<Table<'a>> {
         self.by_gateway.retain(|_, (at_ms, _)| now_ms < *at_ms + REPORT_LASTS_MS);
         self.recent_tables.retain(|_, (at_ms, _)| now_ms < *at_ms + KEPT_MS);
@@ -93,7 +100,7 @@ impl LoadReports {
 
         let table = |entry: TableLoad| Table::new(cluster, &entry, loads.remove(&entry.table).unwrap_or_default());
         let mut tables = Vec::from_iter(entries.into_values().filter_map(table));
-        tables.sort_by_key(|table| (table.database, table.policy, table.schema, table.id));
+        tables.sort_by_key(|table| (table.database, table.policy, table.schema, table.component, table.id));
         tables
     }
 }
@@ -111,6 +118,7 @@ impl<'a> Table<'a> {
             database: entry.database,
             policy: cluster.placement_rules().policy_at(&range.start),
             schema: entry.schema,
+            component: entry.component,
             relays_sessions: entry.relays_sessions,
             load: gateway_loads.iter().map(|(_, load)| load).sum(),
             gateway_loads: if entry.relays_sessions { Vec::new() } else { gateway_loads },

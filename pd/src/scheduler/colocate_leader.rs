@@ -8,7 +8,7 @@ use proto::PD_REGION;
 
 use crate::{
     cluster::RegionView,
-    groups::Claim,
+    groups::PlacementAction,
     operator::{Kind, Plan, Step},
     placement::plan as make,
     scheduling_view::SchedulingView,
@@ -60,11 +60,13 @@ fn transfer_home(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Opt
     let home = scheduling_view.homes.of(view.id());
     let to = match home {
         // A group has the policy of its tables' first keys, and this region may have another.
-        Some(home) if home.claim == Claim::Gather && scheduling_view.may_lead(view, home.store) => home.store,
+        Some(home) if home.action == PlacementAction::Gather && scheduling_view.may_lead(view, home.store) => {
+            home.store
+        }
         Some(_) => return None,
         None => view.gateway().filter(|_| scheduling_view.is_bound(view))?,
     };
-    if view.is_led_by(to) || !view.is_on(to) || scheduling_view.cluster.clock_bars_leader(view.id(), to) {
+    if view.is_led_by(to) || !view.has_voter_on(to) || scheduling_view.cluster.clock_bars_leader(view.id(), to) {
         return None;
     }
 

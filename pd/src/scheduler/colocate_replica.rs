@@ -14,7 +14,7 @@ use proto::StoreId;
 
 use crate::{
     cluster::{CpuLevel, RegionView},
-    groups::Claim,
+    groups::{BYTES_A_REQUEST, GROUP_ALLOWANCE_BYTES, Home, PlacementAction, STEADY_MS},
     operator::{Kind, Plan, Step},
     placement::{self, may_move, plan as make},
     scheduling_view::{SchedulingView, StoreStats, weight},
@@ -22,20 +22,12 @@ use crate::{
 
 /// The scheduler's name.
 pub const RULE: &str = "colocate-replica";
-/// How long a region must have had the same home or main SQL gateway before PD moves its replicas there, in ms. Brief
-/// use does not justify the snapshots that a move needs.
-const STEADY_MS: u64 = 10_000;
-/// A region is moved near its SQL gateway only if it is busy for its size. With this value, it needs at least one
-/// request per second for each MiB.
-const BYTES_A_REQUEST: u64 = 1 << 20;
 /// A replica is moved near its SQL gateway only if the target store stays below this percentage of the average store
 /// size. Twice the size of the moved region is allowed on top.
 const ARRIVE_PERCENT: u64 = 125;
 /// A replica stays near its SQL gateway as long as its store is below this percentage of the average store size. The
 /// value is above `ARRIVE_PERCENT`, so that replicas do not move back and forth.
 const STAY_PERCENT: u64 = 150;
-/// The bytes by which a placement group may exceed those limits, so that it fits one copyset of a nearly empty cluster.
-const GROUP_ALLOWANCE_BYTES: u64 = 1 << 30;
 
 /// The copysets of one planning round. A copyset is the set of stores that should hold the regions of one leading store.
 pub(super) struct Copysets {
@@ -44,18 +36,27 @@ pub(super) struct Copysets {
     mean_weight: u64,
 }
 
+fn mean_weight(scheduling_view: &SchedulingView<'_>) -> u64 {
+    let weights = Vec::from_iter(scheduling_view.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
+    weights.iter().sum::<u64>() / weights.len().max(1) as u64
+}
+
+/// Returns the weight of the largest placement group that a store may hold, in bytes. No group exceeds it where each
+/// store holds all regions.
+pub fn group_weight_max(scheduling_view: &SchedulingView<'_>) -> u64 {
+    mean_weight(scheduling_view) / 100 * ARRIVE_PERCENT + GROUP_ALLOWANCE_BYTES
+}
+
 impl Copysets {
     pub(super) fn new(scheduling_view: &SchedulingView<'_>) -> Self {
-        let weights =
-            Vec::from_iter(scheduling_view.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
-        Copysets { cache: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
+        Copysets { cache: BTreeMap::new(), mean_weight: mean_weight(scheduling_view) }
     }
 
     /// Returns the stores that should hold the region's replicas. The first is the home of its group, or else the store
     /// whose SQL gateway uses the region most. The list is empty if there is neither, or if that store is unfit to lead.
     fn copyset_for(&mut self, scheduling_view: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
         let leader = match scheduling_view.homes.of(view.id()) {
-            Some(home) => scheduling_view.site(home.store).filter(|_| home.claim == Claim::Gather),
+            Some(home) => scheduling_view.site(home.store).filter(|_| home.action == PlacementAction::Gather),
             None => {
                 let gateway = view.gateway().and_then(|store| scheduling_view.site(store));
                 gateway.filter(|site| site.cpu != CpuLevel::Overloaded)
@@ -73,16 +74,22 @@ impl Copysets {
         })
     }
 
-    /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, to keep it in its
-    /// copyset.
+    /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, because it is in
+    /// its copyset or about to move there, or because its group is new.
     pub(super) fn pins_replica(
         &mut self,
         scheduling_view: &SchedulingView<'_>,
         view: &RegionView,
         site: &StoreStats,
     ) -> bool {
-        site.weight <= self.weight_limit(scheduling_view, STAY_PERCENT, view)
-            && self.copyset_for(scheduling_view, view).contains(&site.store)
+        if site.weight > self.weight_limit(scheduling_view, STAY_PERCENT, view) {
+            return false;
+        }
+
+        let copyset = self.copyset_for(scheduling_view, view);
+        let soon_ms = scheduling_view.now.monotonic_ms + STEADY_MS;
+        let may_move_soon = |home: &Home| home.is_new || (home.replica_moves_from_ms <= soon_ms && !copyset.is_empty());
+        copyset.contains(&site.store) || (scheduling_view.homes.of(view.id()).is_some_and(may_move_soon) && !site.full)
     }
 
     fn weight_limit(&self, scheduling_view: &SchedulingView<'_>, percent: u64, view: &RegionView) -> u64 {
@@ -97,12 +104,12 @@ impl Copysets {
         let home = scheduling_view.homes.of(view.id());
         let leader =
             scheduling_view.site(*copyset.first()?).filter(|site| home.is_some() || site.cpu == CpuLevel::Spare)?.store;
-        let to = *copyset.iter().find(|store| !view.is_on(**store))?;
+        let to = *copyset.iter().find(|store| !view.has_voter_on(**store))?;
         scheduling_view
             .site(to)
             .filter(|site| scheduling_view.may_arrive(site) && site.weight + weight(view) <= limit)?;
 
-        let strays = view.region.peers.iter().map(|peer| peer.store).filter(|store| !copyset.contains(store));
+        let strays = view.voter_stores().filter(|store| !copyset.contains(store));
         let from = strays
             .filter(|from| may_move(scheduling_view, view, *from, to))
             .min_by_key(|from| view.is_led_by(*from))?;
@@ -115,7 +122,7 @@ impl Copysets {
         };
         // If the replica to move is the leader, plan only a leader transfer for now. A transfer on its own waits until
         // the region's row locks are released, whereas one within a move would abort the transactions that hold them.
-        let steps = if view.is_led_by(from) && view.region.peers.len() > 1 {
+        let steps = if view.is_led_by(from) && view.voters().count() > 1 {
             vec![Step::TransferLeader { to: placement::best_leader(scheduling_view, view, &[from])? }]
         } else {
             placement::replace(scheduling_view, view, &[to], &[from])?
@@ -156,7 +163,7 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let now = scheduling_view.now;
     let homes = Arc::clone(&scheduling_view.homes);
     let is_worth_it = |view: &&RegionView| match homes.of(view.id()) {
-        Some(home) => now.monotonic_ms >= home.since_ms + STEADY_MS,
+        Some(home) => now.monotonic_ms >= home.replica_moves_from_ms,
         None => {
             view.affinity.is_some()
                 && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS

@@ -3,9 +3,15 @@
 //!
 //! The work and the reports grow with the tables in use, not with those that exist. An idle gateway sends nothing.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use catalog::{CatalogSnapshot, LeasedCatalog};
+use catalog::{CatalogSnapshot, LeasedCatalog, descriptor::TableDescriptor};
+use pg::settings::parse_bool;
 use proto::{placement::REPORTED_TABLES_MAX, wire::TableLoad};
 use table::counters::NodeCounters;
 
@@ -27,14 +33,17 @@ impl TableLoads {
     fn age(&mut self) {
         self.0.retain(|_, entry| {
             entry.load /= 2;
+            entry.reads /= 2;
             entry.load > 0
         });
     }
 
     /// Adds accesses to a table. The load of `entry` is their rate in this interval.
     fn add(&mut self, entry: TableLoad) {
-        let earlier = self.0.get(&entry.table).map_or(0, |earlier| earlier.load);
-        self.0.insert(entry.table, TableLoad { load: earlier.saturating_add(entry.load / 2), ..entry });
+        let earlier = self.0.get(&entry.table).copied().unwrap_or_default();
+        let load = earlier.load.saturating_add(entry.load / 2);
+        let reads = earlier.reads.saturating_add(entry.reads / 2);
+        self.0.insert(entry.table, TableLoad { load, reads, ..entry });
     }
 
     /// Returns the tables of the schemas in steady use, the busiest schema first, as far as they fit into a report.
@@ -53,9 +62,54 @@ impl TableLoads {
     }
 }
 
+/// The connected components of a database's tables in use. Foreign keys, partitioning and inheritance connect two
+/// tables of one schema. A component's id is its lowest oid, so all gateways find the same.
+#[derive(Default)]
+struct Components {
+    /// The version of the catalog from which `ids` are.
+    catalog_version: u64,
+    /// The component of each table that was visited, by the table's oid.
+    ids: BTreeMap<u32, u32>,
+}
+
+impl Components {
+    /// Returns the id of the table's component. Each component is traversed once for each version of the catalog.
+    fn id_of(&mut self, catalog: &CatalogSnapshot, table: &TableDescriptor) -> u32 {
+        if self.catalog_version != catalog.version {
+            *self = Components { catalog_version: catalog.version, ids: BTreeMap::new() };
+        }
+        if let Some(id) = self.ids.get(&table.id) {
+            return *id;
+        }
+
+        let members = connected_tables(catalog, table);
+        let id = members.first().copied().unwrap_or(table.id);
+        self.ids.extend(members.into_iter().map(|member| (member, id)));
+        id
+    }
+}
+
+/// Returns the oids of the tables in the component of `start`.
+fn connected_tables(catalog: &CatalogSnapshot, start: &TableDescriptor) -> BTreeSet<u32> {
+    let mut members = BTreeSet::from([start.id]);
+    let mut unvisited = vec![start];
+    while let Some(table) = unvisited.pop() {
+        let family = &table.family;
+        let referenced = table.foreign_keys.iter().map(|key| &key.parent);
+        let neighbours = referenced.chain(&family.referrers).chain(&family.parents).chain(&family.children);
+        for neighbour in neighbours.filter_map(|oid| catalog.by_id(*oid)) {
+            if neighbour.schema == start.schema && members.insert(neighbour.id) {
+                unvisited.push(neighbour.as_ref());
+            }
+        }
+    }
+    members
+}
+
 /// Reports the gateway's loads to PD until the node stops.
 pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCatalog>, counters: Arc<NodeCounters>) {
     let mut loads = TableLoads::default();
+    let mut components = BTreeMap::<u32, Components>::new();
     let mut counted_at = config.clock.now();
     loop {
         config.clock.sleep(REPORT_EVERY).await;
@@ -64,8 +118,16 @@ pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCat
         counted_at = now;
 
         loads.age();
+        components.retain(|database, _| catalog.is_loaded(*database));
         for database in catalog.loaded_databases() {
-            add_database(&mut loads, &database, counters.of(database.database_id()).take_accesses(), minutes);
+            let components = components.entry(database.database_id()).or_default();
+            add_database(
+                &mut loads,
+                components,
+                &database,
+                counters.of(database.database_id()).take_accesses(),
+                minutes,
+            );
         }
 
         let tables = loads.report();
@@ -78,20 +140,28 @@ pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCat
 }
 
 /// Adds the `accesses` that a database's tables and indexes, by their oids, have had within `minutes`.
-fn add_database(loads: &mut TableLoads, catalog: &CatalogSnapshot, accesses: Vec<(u32, u64)>, minutes: f64) {
+fn add_database(
+    loads: &mut TableLoads,
+    components: &mut Components,
+    catalog: &CatalogSnapshot,
+    accesses: Vec<(u32, u64, u64)>,
+    minutes: f64,
+) {
     if accesses.is_empty() {
         return;
     }
 
     let relays_sessions = relays_sessions(catalog);
-    for (oid, count) in accesses {
+    for (oid, count, reads) in accesses {
         // Temporary and system tables are not in the catalog, and neither is one that was dropped since.
         let Some(table) = catalog.table_with(oid) else { continue };
         loads.add(TableLoad {
             table: table.storage_id,
             database: catalog.database_id(),
             schema: schema_id(&table.schema),
+            component: components.id_of(catalog, table),
             load: (count as f64 / minutes) as u32,
+            reads: (reads as f64 / minutes) as u32,
             relays_sessions,
         });
     }
@@ -102,10 +172,7 @@ fn relays_sessions(catalog: &CatalogSnapshot) -> bool {
     let roles = catalog.roles();
     let mut defaults = roles.defaults(None, None).iter().chain(roles.defaults(None, Some(catalog.database_id())));
     let default = defaults.rfind(|default| default.name == RELAY_SETTING).map(|default| &default.value);
-    let Some(value) = default.or_else(|| roles.system_settings.get(RELAY_SETTING)) else { return false };
-
-    let value = value.to_ascii_lowercase();
-    value == "on" || (!value.is_empty() && ["true", "yes", "1"].iter().any(|word| word.starts_with(&value)))
+    default.or_else(|| roles.system_settings.get(RELAY_SETTING)).is_some_and(|value| parse_bool(value) == Some(true))
 }
 
 /// Returns the FNV-1a hash of a schema's name, which is the same on all nodes. Schemas that collide are placed together.
@@ -118,7 +185,7 @@ mod tests {
     use super::*;
 
     fn entry(table: u64, schema: u64, load: u32) -> TableLoad {
-        TableLoad { table, database: 5, schema, load, relays_sessions: false }
+        TableLoad { table, database: 5, schema, load, reads: load / 2, ..TableLoad::default() }
     }
 
     #[test]
@@ -138,6 +205,33 @@ mod tests {
             loads.age();
         }
         assert!(loads.0.is_empty());
+    }
+
+    #[test]
+    fn a_component_has_the_connected_tables_of_one_schema_and_follows_the_catalog() {
+        let table = |id: u32, schema: &str, parents: &[u32], children: &[u32]| {
+            let mut table = TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new());
+            table.schema = schema.into();
+            table.family.parents = parents.to_vec();
+            table.family.children = children.to_vec();
+            Arc::new(table)
+        };
+        let tables = [
+            table(20_001, "common", &[], &[20_003]),
+            table(20_002, "tenant", &[20_003], &[]),
+            table(20_003, "tenant", &[20_001], &[20_002, 20_004]),
+            table(20_004, "tenant", &[20_003], &[]),
+            table(20_005, "tenant", &[], &[]),
+        ];
+        let mut components = Components::default();
+
+        let catalog = CatalogSnapshot::new(1, tables.clone());
+        let ids = Vec::from_iter(tables.iter().rev().map(|table| components.id_of(&catalog, table)));
+        assert_eq!(ids, [20_005, 20_002, 20_002, 20_002, 20_001]);
+
+        let detached = table(20_004, "tenant", &[], &[]);
+        let catalog = CatalogSnapshot::new(2, [Arc::clone(&detached)]);
+        assert_eq!(components.id_of(&catalog, &detached), 20_004);
     }
 
     #[test]

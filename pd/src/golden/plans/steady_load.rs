@@ -4,28 +4,63 @@ use proto::keyspace::table_range;
 
 use super::*;
 
-/// A model cluster under load.
+const SEEDS: std::ops::Range<u64> = 0..2;
+/// How long PD must stay at rest, in seconds.
+const REST_SECONDS: u64 = 600;
+/// The time over which a store measures its CPU usage, in seconds.
+const CPU_WINDOW_SECONDS: u64 = 10;
+
+/// A table of the model.
+#[derive(Clone, Copy)]
+struct ModelTable {
+    id: u64,
+    database: u32,
+    component: u32,
+    /// The mean accesses a second.
+    load: f64,
+    regions: u8,
+}
+
+/// A model cluster under load. Its stores use 95 % of their cores on average.
 struct Model {
     script: PlanScript,
     stores: u64,
-    /// The storage id, the database and the mean accesses a second of each table.
-    tables: Vec<(u64, u32, u64)>,
+    tables: Vec<ModelTable>,
+    relays_sessions: bool,
+    /// The share of all CPU time that the leaders use. The rest is the same on all stores, but for PD's timestamps.
+    leaders_cpu_share: f64,
+    /// Each store's CPU usage in its current window so far, and that of the last one.
+    cpu: Vec<(f64, f64)>,
+    /// Each database's load as a multiple of its mean. It changes with each report of the gateways.
+    load_factors: BTreeMap<u32, f64>,
+    seed: u64,
     random_state: u64,
 }
 
 impl Model {
-    /// Creates a cluster with PD's region, and one region from each of `starts` on. They lie on the stores in turn.
-    fn new(stores: u64, tables: Vec<(u64, u32, u64)>, starts: &[Bytes]) -> Model {
-        let mut script = PlanScript::default();
+    /// Creates a cluster with PD's region, and one region from each of `starts` on. They lie on random stores.
+    fn new(stores: u64, tables: Vec<ModelTable>, starts: &[Bytes], seed: u64) -> Model {
+        let mut model = Model {
+            script: PlanScript::default(),
+            stores,
+            tables,
+            relays_sessions: false,
+            leaders_cpu_share: 0.25,
+            cpu: vec![(0.0, 0.0); stores as usize],
+            load_factors: BTreeMap::new(),
+            seed,
+            random_state: seed,
+        };
         for id in 1..=stores {
-            script.cluster.put_store(wire::Store { id, ..wire::Store::default() });
+            model.script.cluster.put_store(wire::Store { id, ..wire::Store::default() });
         }
 
         let borders = [&[Bytes::new()][..], starts, &[Bytes::new()]].concat();
         for (id, range) in (1..).zip(borders.windows(2)) {
+            let first = if id == 1 { 0 } else { model.random() % stores };
             let peer = |place: u64| Peer {
                 id: PeerId(id * 3 + place),
-                store: StoreId((id - 1 + place) % stores + 1),
+                store: StoreId((first + place) % stores + 1),
                 role: PeerRole::Voter,
             };
             let peers = Vec::from_iter((0..3).map(peer));
@@ -39,102 +74,239 @@ impl Model {
                 affinity: (id > 1).then_some(wire::Affinity { gateway_store: 0 }),
                 ..RegionView::founded(Region { id: RegionId(id), range, epoch, peers })
             };
-            script.cluster.observe_region(script.now, (&view).into());
+            model.script.cluster.observe_region(model.script.now, (&view).into());
         }
+        model
+    }
 
-        Model { script, stores, tables, random_state: 1 }
+    /// Creates a cluster in which each table has regions of its own.
+    fn with_regions(stores: u64, tables: Vec<ModelTable>, seed: u64) -> Model {
+        let start = |table: &ModelTable, part: u8| match part {
+            0 => key(&format!("t{}", table.id)),
+            _ => key(&format!("t{}/{part:03}", table.id)),
+        };
+        let starts = Vec::from_iter(tables.iter().flat_map(|table| (0..table.regions).map(|part| start(table, part))));
+        Model::new(stores, tables, &starts, seed)
+    }
+
+    fn random(&mut self) -> u64 {
+        self.random_state =
+            self.random_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.random_state >> 33
+    }
+
+    /// Returns a random number from `-bound` to `bound`.
+    fn noise(&mut self, bound: f64) -> f64 {
+        ((self.random() % 2_001) as f64 / 1_000.0 - 1.0) * bound
     }
 
     fn regions_of(&self, table: u64) -> Vec<&RegionView> {
         self.script.cluster.regions(&table_range(SQL_KEYSPACE, table), 0)
     }
 
-    /// Returns the load of the regions for which `has_region` holds, as a multiple of a store's share.
-    fn shares(&self, has_region: impl Fn(&RegionView) -> bool) -> f64 {
-        let total_load = self.tables.iter().map(|(.., load)| *load as f64).sum::<f64>();
-        let table_load = |&(table, _, load): &(u64, u32, u64)| {
-            let regions = self.regions_of(table);
-            load as f64 * regions.iter().filter(|view| has_region(view)).count() as f64 / regions.len() as f64
-        };
-        self.tables.iter().map(table_load).sum::<f64>() / total_load * self.stores as f64
+    /// Returns the share of all load that each store leads.
+    fn leader_shares(&self) -> Vec<f64> {
+        let total_load = self.tables.iter().map(|table| table.load).sum::<f64>();
+        let mut shares = vec![0.0; self.stores as usize];
+        for table in &self.tables {
+            let regions = self.regions_of(table.id);
+            for leader in regions.iter().filter_map(|view| view.leader) {
+                shares[leader.store.0 as usize - 1] += table.load / regions.len() as f64 / total_load;
+            }
+        }
+        shares
     }
 
-    /// Returns the different combinations of a leader and a copyset that the regions of `tables` have.
-    fn places(&self, tables: std::ops::Range<u64>) -> BTreeSet<(Option<StoreId>, BTreeSet<StoreId>)> {
+    /// Returns the load of the busiest store, as a multiple of the mean.
+    fn imbalance(&self) -> f64 {
+        self.leader_shares().into_iter().fold(0.0, f64::max) * self.stores as f64
+    }
+
+    /// Returns the different combinations of a leader and a copyset that the regions of some tables have.
+    fn places(&self, has_table: impl Fn(&&ModelTable) -> bool) -> BTreeSet<(Option<StoreId>, BTreeSet<StoreId>)> {
         let place = |view: &RegionView| {
             (view.leader.map(|leader| leader.store), BTreeSet::from_iter(view.voters().map(|peer| peer.store)))
         };
-        tables.flat_map(|table| self.regions_of(table)).map(place).collect()
+        self.tables.iter().filter(has_table).flat_map(|table| self.regions_of(table.id)).map(place).collect()
     }
 
-    /// Lets all gateways use all tables for this long, each with up to 20 % of noise. Returns what PD has planned.
-    fn run(&mut self, seconds: u64) -> PlanCounts {
-        let mut counts = PlanCounts::new();
-        for _ in 0..seconds {
-            self.script.disks.clear();
-            self.script.table_loads.clear();
-            for store in 1..=self.stores {
-                let cpu = 55.0 + 30.0 * self.shares(|view| view.is_led_by(StoreId(store)));
-                self.script.disks.push((store, [90, cpu.round() as u64], [false; 3]));
+    /// Measures a second of CPU usage. Each store reports its last whole window, with up to 20 points of noise.
+    fn measure_cpu(&mut self, second: u64) {
+        self.script.disks.clear();
+        for (index, leader_share) in self.leader_shares().into_iter().enumerate() {
+            let timestamps_share = if index == 0 { 0.025 } else { 0.0 };
+            let even_share = (0.975 - self.leaders_cpu_share) / self.stores as f64;
+            let share = even_share + timestamps_share + self.leaders_cpu_share * leader_share;
+            self.cpu[index].0 += 95.0 * self.stores as f64 * share / CPU_WINDOW_SECONDS as f64;
+            if (second + index as u64).is_multiple_of(CPU_WINDOW_SECONDS) {
+                self.cpu[index] = (0.0, self.cpu[index].0 + self.noise(20.0));
+            }
+            self.script.disks.push((index as u64 + 1, [90, self.cpu[index].1 as u64], [false; 3]));
+        }
+    }
 
-                for &(table, database, load) in &self.tables {
-                    self.random_state = self.random_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    let percent = 80 + (self.random_state >> 33) % 41;
-                    let load = (load * 60 * percent / 100 / self.stores) as u32;
-                    self.script
-                        .table_loads
-                        .push((store, wire::TableLoad { table, database, load, ..Default::default() }));
-                }
+    /// Makes the gateways' reports. A database's load has up to 15 % of noise, and each entry as much again.
+    fn measure_loads(&mut self) {
+        self.script.table_loads.clear();
+        self.load_factors.clear();
+        for table in self.tables.clone() {
+            let factor = 1.0 + self.noise(0.15);
+            let load = table.load * 60.0 * *self.load_factors.entry(table.database).or_insert(factor);
+            for store in 1..=self.stores {
+                let entry = wire::TableLoad {
+                    table: table.id,
+                    database: table.database,
+                    component: table.component,
+                    load: (load * (1.0 + self.noise(0.15)) / self.stores as f64) as u32,
+                    relays_sessions: self.relays_sessions,
+                    ..Default::default()
+                };
+                self.script.table_loads.push((store, entry));
+            }
+        }
+    }
+
+    /// Runs the load for this long. Returns the seconds until PD's last plan, and what it has planned.
+    fn run(&mut self, seconds: u64) -> (u64, PlanCounts) {
+        let mut counts = PlanCounts::new();
+        let mut last_plan = 0;
+        for second in 1..=seconds {
+            self.measure_cpu(self.script.now.monotonic_ms / 1_000);
+            if second % 2 == 1 {
+                self.measure_loads();
             }
 
             self.script.report();
             let plans = self.script.plans();
+            if !plans.is_empty() {
+                last_plan = second;
+            }
             self.script.tick(plans, &mut counts);
         }
-        counts
+        (last_plan, counts)
     }
 
-    fn assert_rests(&mut self) {
-        assert_eq!(self.run(100), PlanCounts::new(), "under a steady load");
-        self.script.fail_over();
-        assert_eq!(self.run(60), PlanCounts::new(), "after a failover of PD");
+    /// Lets this much time pass without load.
+    fn pause(&mut self, seconds: u64) {
+        self.script.table_loads.clear();
+        self.cpu.fill((0.0, 0.0));
+        for (_, [_, cpu], _) in &mut self.script.disks {
+            *cpu = 0;
+        }
+        self.script.report();
+        // The replicas of a paused group may be balanced by size.
+        self.script.rules.disabled.insert("balance-region".into());
+        self.script.run_for(seconds);
+        self.script.rules.disabled.clear();
     }
+
+    /// Checks that PD's last plan comes within `seconds`. Nothing must move after a pause, or under a new PD.
+    fn assert_rests_after(&mut self, seconds: u64) {
+        let case = format!("{} stores, seed {}", self.stores, self.seed);
+        let (last_plan, counts) = self.run(seconds + REST_SECONDS);
+        assert!(last_plan <= seconds, "{case}: a plan after {last_plan} s, of {counts:?}");
+
+        for seconds in [20, 60] {
+            self.pause(seconds);
+            assert_eq!(self.run(45).1, PlanCounts::new(), "{case}: after a pause of {seconds} s");
+        }
+
+        self.script.fail_over();
+        assert_eq!(self.run(90).1, PlanCounts::new(), "{case}: after a failover of PD");
+    }
+}
+
+/// Returns 18 databases of two kinds, with two tables each.
+fn eighteen_databases() -> Vec<ModelTable> {
+    let table = |index: u32| ModelTable {
+        id: u64::from(100 + index),
+        database: index / 2,
+        component: 0,
+        load: if index % 4 < 2 { 40.0 } else { 65.0 },
+        regions: 1,
+    };
+    (0..36).map(table).collect()
+}
+
+fn assert_whole_and_even(model: &Model) {
+    for database in 0..18 {
+        assert_eq!(model.places(|table| table.database == database).len(), 1, "database {database}");
+    }
+    assert!(model.imbalance() < 1.2, "seed {}: {:?}", model.seed, model.leader_shares());
 }
 
 #[test]
 fn eighteen_databases_end_whole_and_even() {
-    for stores in [3, 9] {
-        let tables = Vec::from_iter((0..54).map(|table| (100 + table, table as u32 / 3, 60)));
-        let mut model = Model::new(stores, tables, &[key("t100")]);
-        model.run(100);
-
-        for first_table in (100..154).step_by(3) {
-            assert_eq!(model.places(first_table..first_table + 3).len(), 1, "the database of table {first_table}");
-        }
-        for store in (1..=stores).map(StoreId) {
-            let led = model.shares(|view| view.is_led_by(store));
-            let held = model.shares(|view| view.is_on(store));
-            assert!((led - 1.0).abs() < 0.01 && (held - 3.0).abs() < 0.01, "{store} of {stores}: {led} and {held}");
-        }
-        model.assert_rests();
+    for (stores, seed) in [3, 9].into_iter().flat_map(|stores| SEEDS.map(move |seed| (stores, seed))) {
+        let mut model = match seed % 2 {
+            0 => Model::new(stores, eighteen_databases(), &[key("t100")], seed),
+            _ => Model::with_regions(stores, eighteen_databases(), seed),
+        };
+        model.assert_rests_after(60);
+        assert_whole_and_even(&model);
     }
 }
 
 #[test]
-fn a_large_database_spreads_by_tables_and_only_its_busiest_table_by_regions() {
-    let tables = Vec::from_iter((100..112).map(|table| (table, 5, if table == 100 { 2_200 } else { 300 })));
-    let starts = (100..112).flat_map(|table| "/123456789".chars().map(move |part| format!("t{table}/{part}")));
-    let starts = Vec::from_iter(starts.map(|start| key(start.trim_end_matches('/'))));
-    let mut model = Model::new(9, tables, &starts);
-    model.run(200);
+fn eighteen_databases_whose_sessions_follow_them_end_whole_and_even() {
+    for (stores, seed) in [3, 9].into_iter().flat_map(|stores| SEEDS.map(move |seed| (stores, seed))) {
+        let mut model = Model::with_regions(stores, eighteen_databases(), seed);
+        model.relays_sessions = true;
+        model.leaders_cpu_share = 0.8;
+        model.assert_rests_after(60);
+        assert_whole_and_even(&model);
+    }
+}
 
-    assert!(model.places(100..101).len() > 3);
-    for table in 101..112 {
-        assert_eq!(model.places(table..table + 1).len(), 1, "table {table}");
+/// Returns a database in 104 regions. It has two components of four tables, and four tables without foreign keys.
+fn two_applications() -> Vec<ModelTable> {
+    let table = |index: u32| {
+        let (component, load, regions) = match index {
+            0..4 => (1, 240.0, 12),
+            4..8 => (2, 200.0, 12),
+            8 => (index, 0.5, 2),
+            _ => (index, 60.0, 2),
+        };
+        ModelTable { id: u64::from(100 + index), database: 5, component, load, regions }
+    };
+    (0..12).map(table).collect()
+}
+
+#[test]
+fn the_components_of_a_busy_database_stay_whole_on_stores_other_than_that_of_pd() {
+    // On nine stores most of the time goes into moving some 200 replicas.
+    for (stores, leaders_cpu_share, seconds) in [(3, 0.25, 30), (9, 0.125, 75)] {
+        for seed in SEEDS {
+            let mut model = Model::with_regions(stores, two_applications(), seed);
+            model.leaders_cpu_share = leaders_cpu_share;
+            model.assert_rests_after(seconds);
+
+            let places = [1, 2].map(|component| Vec::from_iter(model.places(|table| table.component == component)));
+            let [[(first, _)], [(second, _)]] = [&places[0][..], &places[1][..]] else { panic!("{places:?}") };
+            assert!(first != second && ![*first, *second].contains(&Some(StoreId(1))), "seed {seed}: {places:?}");
+        }
     }
-    for store in (1..=9).map(StoreId) {
-        let led = model.shares(|view| view.is_led_by(store));
-        assert!(led < 1.3, "{store} leads {led} shares");
+}
+
+#[test]
+fn a_component_far_above_the_mean_spreads_by_tables_and_only_its_busiest_table_by_regions() {
+    let table = |id: u64| ModelTable {
+        id,
+        database: 5,
+        component: 0,
+        load: if id == 100 { 3_000.0 } else { 300.0 },
+        regions: 8,
+    };
+    for seed in SEEDS {
+        let mut model = Model::with_regions(9, (100..110).map(table).collect(), seed);
+        model.leaders_cpu_share = 0.35;
+        model.assert_rests_after(300);
+
+        assert!(model.places(|table| table.id == 100).len() > 3);
+        for id in 101..110 {
+            assert_eq!(model.places(|table| table.id == id).len(), 1, "table {id}");
+        }
+        // Eight stores besides that of PD share 17 parts, so one has three.
+        assert!(model.imbalance() < 1.5, "seed {seed}: {:?}", model.leader_shares());
     }
-    model.assert_rests();
 }
