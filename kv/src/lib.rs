@@ -102,10 +102,10 @@ pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
-    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, IndexLayout,
-    LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, PreparedState, PreparedTxn,
-    PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus, Savepoint, Scan,
-    ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
+    COMMIT_MEMORY, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows,
+    IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, PrefetchPlan,
+    PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus,
+    Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
 };
 pub use driver::{
     CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,

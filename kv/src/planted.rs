@@ -105,6 +105,8 @@ pub enum Planted {
     ValidateBeforeLocks,
     /// Injected client bug: a speculative statement without locks does not validate what it has read at leaders.
     TrustLeaderReads,
+    /// Injected client bug: a speculative statement keeps the early locks of rows that it leaves alone.
+    KeepUnwantedLocks,
     /// Injected store bug: the validation of a speculative statement does not raise `max_ts` to its snapshot.
     SpeculateWithoutMaxTs,
     /// Injected client bug: a speculative statement is valid although a row that it locks is newer than its snapshot.

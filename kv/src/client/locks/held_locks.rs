@@ -160,6 +160,11 @@ impl HeldRowLocks {
         self.unleasable_rows_bloom_filter |= bloom_filter_bit(key);
     }
 
+    /// Records that a lock request about unknown keys may still reach its store at any time.
+    pub(crate) fn mark_all_rows_unleasable(&mut self) {
+        self.unleasable_rows_bloom_filter = u128::MAX;
+    }
+
     /// Forgets a row whose lock was requested but not granted.
     pub(crate) fn cancel_request(&mut self, key: &Bytes) {
         if self.locks_by_key.get(key).is_some_and(|row| row.row_commit_ts_when_locked.is_none()) {

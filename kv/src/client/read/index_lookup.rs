@@ -45,6 +45,27 @@ pub struct IndexLayout {
     pub rule: RowKeyRule,
 }
 
+impl IndexLayout {
+    /// Returns the lookup for a read of entries at `store`, or `None` if that store leads none of the rows.
+    pub(in crate::client) fn lookup_at(&self, client: &Client, store: StoreId) -> Option<wire::IndexLookup> {
+        let row_regions = client.regions_led_by(store, &self.rows);
+        (!row_regions.is_empty()).then(|| wire::IndexLookup { rule: Some(self.rule.clone()), row_regions })
+    }
+}
+
+impl Client {
+    /// Returns the first cached regions of `range` that `store` leads, as many as one request may name.
+    pub(in crate::client) fn regions_led_by(&self, store: StoreId, range: &KeyRange) -> Vec<RowRegion> {
+        let region_map = self.inner.region_map.read();
+        let routes = region_map.routes_in(range).take(MAX_SEARCHED_REGIONS);
+        routes
+            .filter(|route| route.store == store)
+            .take(MAX_ROW_REGIONS)
+            .map(|route| RowRegion { region_id: route.region.id.0, epoch: Some(route.region.epoch.into()) })
+            .collect()
+    }
+}
+
 /// The rows that the reads of one index have brought.
 pub(crate) struct IndexLookup {
     layout: IndexLayout,
@@ -82,19 +103,8 @@ impl IndexLookup {
             Body::ScanSpans(scan) => (scan.spans.first().map(|span| &span.start_key), &mut scan.lookup),
             _ => return,
         };
-        if !first_key.is_some_and(|key| self.layout.entries.contains(key)) {
-            return;
-        }
-
-        let region_map = client.inner.region_map.read();
-        let routes = region_map.routes_in(&self.layout.rows).take(MAX_SEARCHED_REGIONS);
-        let row_regions: Vec<RowRegion> = routes
-            .filter(|route| route.store == store)
-            .take(MAX_ROW_REGIONS)
-            .map(|route| RowRegion { region_id: route.region.id.0, epoch: Some(route.region.epoch.into()) })
-            .collect();
-        if !row_regions.is_empty() {
-            *lookup = Some(Box::new(wire::IndexLookup { rule: Some(self.layout.rule.clone()), row_regions }));
+        if first_key.is_some_and(|key| self.layout.entries.contains(key)) {
+            *lookup = self.layout.lookup_at(client, store).map(Box::new);
         }
     }
 

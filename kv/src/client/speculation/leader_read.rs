@@ -8,8 +8,8 @@
 //! The validation is the same. So a statement takes a round trip for each level of reads that depend on each other, and
 //! one for all its locks and checks. It needs no timestamp, and fetches no row twice.
 //!
-//! While a statement has no lock, and one store has served all its reads, that store validates them after each read.
-//! If the statement then ends without a lock, the last such validation is its own.
+//! While a statement has deferred no lock, and one store has served all its reads, that store validates them after each
+//! read. If the statement then needs no further lock (`prefetch.rs`), the last such validation is its own.
 //!
 //! A statement that only locks the rows of its one read gains nothing, because an ordinary lock request returns the
 //! rows. Its run counts as a failure in the node's history, so that it seldom speculates.
@@ -20,10 +20,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::{
-    RegionId, StoreId, Timestamp,
+    KeyRange, RegionId, StoreId, Timestamp,
     wire::{
-        GetResponse, KeyValue, LeaderRead, LeaderReadResponse, RegionReads, SpeculationRequest, kv_request::Body,
-        kv_response,
+        FetchedRows, GetResponse, KeyValue, LeaderRead, LeaderReadResponse, RegionReads, ScanSpansRequest,
+        ScanSpansResponse, SpanExtent, SpeculationRequest, kv_request::Body, kv_response,
     },
 };
 
@@ -35,7 +35,7 @@ use crate::{
         backoff::FIRST_ATTEMPT_TIMEOUT,
         route::{AttemptOutcome, Deadline},
     },
-    packed::iter_packed_rows,
+    packed::{append_row, iter_packed_rows},
     planted::Planted,
 };
 
@@ -44,7 +44,11 @@ use crate::{
 pub(super) struct LeaderReads {
     /// The values by the timestamp of their read and their key; `None` for a key without a row.
     rows: BTreeMap<(Timestamp, Bytes), Option<Bytes>>,
+    /// The ranges whose newest rows were prefetched, and are all in `rows`.
+    prefetched_ranges: Vec<KeyRange>,
     request_count: usize,
+    /// The number of those requests that have no answer yet.
+    pub(super) unanswered_count: usize,
     /// The number of requests that the run's first lock has made for its rows, if none came before them.
     first_lock_request_count: Option<usize>,
     /// The number of the run's first spans that one leader has found current together.
@@ -61,6 +65,52 @@ impl LeaderReads {
             }
         }
         Some(pairs)
+    }
+
+    /// Returns the response to `request`, if its spans were prefetched and fit into one page each.
+    fn prefetched_scan(&self, request: &ScanSpansRequest) -> Option<ScanSpansResponse> {
+        if request.read_ts != NEWEST_TS.0 || request.reverse {
+            return None;
+        }
+
+        let mut rows = Vec::new();
+        let mut pages = Vec::new();
+        for span in request.spans.iter().cloned().map(KeyRange::from) {
+            self.prefetched_ranges.iter().find(|range| range.covers(&span))?;
+            let later_rows = self.rows.range((NEWEST_TS, span.start.clone())..);
+            let span_rows = later_rows.take_while(|((_, key), _)| span.contains(key));
+            let pairs = Vec::from_iter(span_rows.filter_map(|((_, key), value)| Some((key, value.as_ref()?))));
+            if request.limit > 0 && pairs.len() as u64 > request.limit {
+                return None;
+            }
+
+            let start = rows.len();
+            for (key, value) in pairs {
+                append_row(&mut rows, key, value);
+            }
+            pages.push(SpanExtent { bytes: (rows.len() - start) as u64, ..SpanExtent::default() });
+        }
+        Some(ScanSpansResponse { rows: rows.into(), pages, error: None })
+    }
+
+    /// Returns the response to a read at `ts`, if the run has fetched all that it asks for.
+    fn early_answer(&self, ts: Timestamp, request: &Body) -> Option<kv_response::Body> {
+        match request {
+            Body::Get(get) if !get.keys.is_empty() => {
+                let pairs = self.fetched_rows(ts, &get.keys)?;
+                Some(kv_response::Body::Get(GetResponse { pairs, ..GetResponse::default() }))
+            }
+            Body::ScanSpans(scan) => self.prefetched_scan(scan).map(kv_response::Body::ScanSpans),
+            _ => None,
+        }
+    }
+
+    /// Notes that the newest rows of `range` are all kept. Ranges that touch are merged, as a statement may read them.
+    fn add_prefetched_range(&mut self, range: KeyRange) {
+        match self.prefetched_ranges.last_mut().filter(|last| !last.end.is_empty() && last.end == range.start) {
+            Some(last) => last.end = range.end,
+            None => self.prefetched_ranges.push(range),
+        }
     }
 
     /// Keeps rows that were read at `ts`, and returns the bytes of their values.
@@ -90,15 +140,17 @@ impl LeaderReads {
 }
 
 impl SpeculationLog {
-    /// Returns whether the run takes no lock, and a leader has found all its reads current together.
+    /// Returns whether the run has all its locks, and a leader has then found all its reads current together.
     pub(super) fn is_validated_by_last_read(&self) -> bool {
-        self.deferred_locks.is_empty() && self.leader_reads.validated_span_count == self.span_count()
+        self.leader_reads.validated_span_count == self.span_count() && self.has_all_locks_early()
     }
 
     /// Returns whether an ordinary lock request would have done all the run's work, and saved a round trip.
     pub(super) fn is_slower_than_locking(&self) -> bool {
-        let LeaderReads { rows, request_count, first_lock_request_count, .. } = &self.leader_reads;
+        let LeaderReads { rows, prefetched_ranges, request_count, first_lock_request_count, .. } = &self.leader_reads;
         *first_lock_request_count == Some(*request_count)
+            && prefetched_ranges.is_empty()
+            && !self.is_validated_by_last_read()
             && self.deferred_locks.iter().all(|lock| rows.contains_key(&(NEWEST_TS, lock.key.clone())))
     }
 
@@ -112,6 +164,7 @@ impl SpeculationLog {
 
         Some(SpeculationRequest {
             reads: self.reads_by_region.values().map(SpeculativeRegionReads::to_wire).collect(),
+            reads_follow_locks: self.may_lock_early(),
             max_commit_ts: self.max_commit_ts.max(own_max_commit_ts.0),
             ..SpeculationRequest::default()
         })
@@ -139,10 +192,22 @@ impl SpeculationLog {
         reads.spans.extend(spans);
         Some(span_count)
     }
+
+    /// Keeps what the leader of `route` has prefetched. Returns as [`Self::record_leader_read`] does.
+    fn record_prefetched_rows(&mut self, route: &Route, rows: FetchedRows) -> Option<usize> {
+        let reads = rows.reads?;
+        if rows.is_scan {
+            for span in &reads.spans {
+                self.leader_reads.add_prefetched_range(span.clone().into());
+            }
+        }
+        self.read_bytes += self.leader_reads.keep_rows(NEWEST_TS, &rows.pairs);
+        self.record_leader_read(route, reads)
+    }
 }
 
 impl Client {
-    /// Returns the route of the rows that an index lookup at `store` has brought, if this node would read them there.
+    /// Returns the route of the further rows that a read at `store` has brought, if this node would read them there.
     fn route_of_looked_up_rows(&self, store: StoreId, reads: &RegionReads) -> Option<Route> {
         let replica = reads.replica?;
         let route = self.inner.region_map.read().locate(&reads.spans.first()?.start_key)?;
@@ -187,13 +252,13 @@ impl Txn {
             Body::Get(request) => request.keys.clone(),
             _ => Vec::new(),
         };
-        let fetched_rows = self.update_speculation_log(|log| {
+        let early_answer = self.update_speculation_log(|log| {
             log.has_read_after_lock |= log.wants_new_snapshot_after_lock && read_ts == NEWEST_TS;
-            Some(log.leader_reads.fetched_rows(read_ts, &keys))
+            Some(log.leader_reads.early_answer(read_ts, &body))
         })?;
-        if let Some(pairs) = fetched_rows.filter(|_| !keys.is_empty()) {
+        if early_answer.is_some() {
             let mut reply = Reply::default();
-            reply.response.body = Some(kv_response::Body::Get(GetResponse { pairs, ..GetResponse::default() }));
+            reply.response.body = early_answer;
             return Ok(reply);
         }
 
@@ -204,25 +269,31 @@ impl Txn {
         };
         let (validation, earlier_span_count) = self.update_speculation_log(|log| {
             log.leader_reads.request_count += 1;
+            log.leader_reads.unanswered_count += 1;
             Some((log.validation_with_next_read(route.store, own_max_commit_ts), log.span_count()))
         })?;
 
-        let leader_read = Some(Box::new(LeaderRead { committed_txns, validation }));
+        let mut leader_read = Box::new(LeaderRead { committed_txns, validation, ..LeaderRead::default() });
+        self.ask_for_prefetch(&mut leader_read, route.store)?;
         match &mut body {
-            Body::Get(request) => request.leader_read = leader_read,
-            Body::ScanSpans(request) => request.leader_read = leader_read,
+            Body::Get(request) => request.leader_read = Some(leader_read),
+            Body::ScanSpans(request) => request.leader_read = Some(leader_read),
             _ => return Err(speculation_failed_error()),
         }
         if let Some(lookup) = &self.index_lookup {
             lookup.ask_for_rows(&mut body, &client, route.store);
         }
 
+        let sent_at = client.inner.clock.now();
         // After any trouble, the ordinary run routes the read again.
         let attempt = client.send_once(route, body, FIRST_ATTEMPT_TIMEOUT, deadline).await;
         let AttemptOutcome::Answer(mut reply) = attempt else {
             self.forbid_speculation()?;
             return Err(speculation_failed_error());
         };
+        if let Some(response) = &mut reply.response.leader_read {
+            self.note_early_locks(std::mem::take(&mut response.early_locks), route.store, sent_at);
+        }
         self.record_leader_reply(route, read_ts, keys, earlier_span_count, &mut reply)?;
         Ok(reply)
     }
@@ -238,13 +309,19 @@ impl Txn {
         reply: &mut Reply,
     ) -> Result<(), Error> {
         let client = self.client();
-        let LeaderReadResponse { reads, max_commit_ts, are_reads_current } =
+        let LeaderReadResponse { reads, max_commit_ts, are_reads_current, prefetched, .. } =
             *reply.response.leader_read.take().unwrap_or_default();
         let row_routes =
             Vec::from_iter(reads.iter().skip(1).map(|reads| client.route_of_looked_up_rows(route.store, reads)));
+        let prefetched = Vec::from_iter(
+            prefetched
+                .into_iter()
+                .filter_map(|rows| Some((client.route_of_looked_up_rows(route.store, rows.reads.as_ref()?)?, rows))),
+        );
         let looked_up_rows = std::mem::take(&mut reply.response.looked_up_rows);
 
         self.update_speculation_log(|log| {
+            log.leader_reads.unanswered_count -= 1;
             let mut reads = reads.into_iter();
             let mut span_count = earlier_span_count + log.record_leader_read(route, reads.next()?)?;
             let bytes = log.leader_reads.keep_result(read_ts, keys, reply.response.body.as_ref()?)?;
@@ -256,6 +333,9 @@ impl Txn {
                 span_count += log.record_leader_read(&row_route, reads)?;
                 let bytes = log.leader_reads.keep_rows(read_ts, &rows.pairs);
                 log.read_bytes += bytes;
+            }
+            for (rows_route, rows) in prefetched {
+                span_count += log.record_prefetched_rows(&rows_route, rows)?;
             }
 
             log.max_commit_ts = log.max_commit_ts.max(max_commit_ts);

@@ -19,17 +19,19 @@
 //!
 //! That is READ COMMITTED. `fixed_snapshot.rs` has what REPEATABLE READ and SERIALIZABLE add.
 //!
-//! A region without a replica on this node is read at its leader, which costs a round trip (`leader_read.rs`).
+//! A region without a replica on this node is read at its leader, which costs a round trip (`leader_read.rs`). The
+//! same request may read and lock what the statement needs next (`prefetch.rs`).
 //!
 //! A transaction that changes one row by its key needs no validation of its own; its commit does that (`single_row.rs`).
 
 mod fixed_snapshot;
 mod history;
 mod leader_read;
+mod prefetch;
 pub(super) mod single_row;
 mod validate;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use proto::{
@@ -40,8 +42,9 @@ use proto::{
 use raftstore::Target;
 
 pub(super) use self::history::SpeculationHistory;
-use self::leader_read::LeaderReads;
-use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
+pub use self::prefetch::{ChildScan, PrefetchPlan};
+use self::{leader_read::LeaderReads, prefetch::EarlyLockGroup};
+use super::{LockPlace, LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
 use crate::{Error, Reply, codec};
 
 /// The fresh snapshot of a speculating handle: the newest version of each key.
@@ -87,6 +90,9 @@ pub(crate) struct SpeculationLog {
     reads_by_region: BTreeMap<RegionId, SpeculativeRegionReads>,
     read_bytes: usize,
     leader_reads: LeaderReads,
+    prefetch_plan: Option<Arc<PrefetchPlan>>,
+    /// The locks that leaders have taken by that plan.
+    early_locks: Vec<EarlyLockGroup>,
     /// At least the commit timestamp of each version read: at leaders, and after the run also in this node's replicas.
     max_commit_ts: u64,
     /// The locks, in the order of their requests.
@@ -139,6 +145,8 @@ pub struct Speculation {
     txn: Txn,
     statement_hash: u64,
     savepoint: Savepoint,
+    /// The row locks of that savepoint.
+    lock_place: LockPlace,
 }
 
 impl Speculation {
@@ -147,7 +155,7 @@ impl Speculation {
 
     /// Undoes the statement's writes and locks. An error ends the transaction.
     pub async fn undo(self) -> Result<(), Error> {
-        self.txn.inner.state.lock().speculative_statement_log = None;
+        self.txn.inner.state.lock().take_speculation_log();
         let is_valid = false;
         self.txn.client().speculation_history().record_outcome(self.statement_hash, is_valid);
         self.txn.roll_back_to(&self.savepoint).await?;
@@ -161,7 +169,7 @@ impl Speculation {
 
 impl Drop for Speculation {
     fn drop(&mut self) {
-        self.txn.inner.state.lock().speculative_statement_log = None;
+        self.txn.inner.state.lock().take_speculation_log();
     }
 }
 
@@ -183,6 +191,7 @@ impl Txn {
     /// Begins a statement's speculation. `snapshot` is the transaction's, if it keeps one.
     fn begin_speculation(&self, statement: u64, snapshot: Option<Timestamp>) -> Option<Speculation> {
         let savepoint = self.savepoint();
+        let lock_place = self.lock_place();
         let mut state = self.state().ok()?;
         if self.is_historical()
             || state.spill_state.is_some()
@@ -193,7 +202,7 @@ impl Txn {
         }
         state.speculative_statement_log = Some(Box::new(SpeculationLog { snapshot, ..SpeculationLog::default() }));
         let txn = Txn { is_speculating: true, ..self.clone() };
-        Some(Speculation { txn, statement_hash: statement, savepoint })
+        Some(Speculation { txn, statement_hash: statement, savepoint, lock_place })
     }
 
     /// Fails if a statement of the transaction is speculating, and ends that run. For an action that cannot be undone.

@@ -56,11 +56,12 @@ impl Speculation {
         Box::pin(async move {
             let inner = &self.txn.inner;
             let client = self.txn.client();
-            let Some(mut log) = inner.state.lock().speculative_statement_log.take().filter(|log| !log.has_failed)
-            else {
+            let Some(mut log) = inner.state.lock().take_speculation_log().filter(|log| !log.has_failed) else {
                 return false;
             };
-            if self.note_replicas_after_run(&mut log).is_none() {
+            if self.note_replicas_after_run(&mut log).is_none()
+                || self.keep_or_release_early_locks(&mut log).await.is_none()
+            {
                 return false;
             }
 
@@ -99,7 +100,7 @@ impl Speculation {
     /// if either fails.
     async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {
         if log.is_validated_by_last_read() {
-            return Some(());
+            return self.are_locked_rows_as_assumed(log).then_some(());
         }
 
         let client = self.txn.client();
@@ -119,11 +120,7 @@ impl Speculation {
         }
         let store_count = self.validate_reads_on_leaders(log, &groups).await?;
 
-        // The statement may have assumed that a key has a row, or has none, without reading it. The grants tell.
-        let is_as_assumed = |lock: &DeferredLock| {
-            lock.assumed_row_exists.is_none() || lock.assumed_row_exists == self.txn.locked_key_has_row(&lock.key)
-        };
-        if !log.deferred_locks.iter().all(is_as_assumed) {
+        if !self.are_locked_rows_as_assumed(log) {
             return None;
         }
 
@@ -132,6 +129,14 @@ impl Speculation {
             self.validate_reads_on_leaders(log, &[]).await?;
         }
         Some(())
+    }
+
+    /// Returns whether the grants confirm that the locked keys have a row, or none, where the statement has assumed that
+    /// without reading them.
+    fn are_locked_rows_as_assumed(&self, log: &SpeculationLog) -> bool {
+        log.deferred_locks.iter().all(|lock| {
+            lock.assumed_row_exists.is_none() || lock.assumed_row_exists == self.txn.locked_key_has_row(&lock.key)
+        })
     }
 
     /// Sends `groups` and all reads to their leaders at once. Returns the number of stores, if all have agreed.
@@ -182,7 +187,7 @@ impl Speculation {
             if !grant.rows.iter().all(|row| self.accepts_locked_version(log, Timestamp(row.commit_ts))) {
                 return None;
             }
-            self.record_granted_locks(group, grant, sent_at)?;
+            self.record_granted_locks(&group.keys, &group.lock_options, grant, sent_at)?;
         }
         Some(())
     }
@@ -221,14 +226,20 @@ impl Speculation {
         Some(request)
     }
 
-    /// Records the granted locks of `group` in the transaction. Returns `None` if one is missing, or an earlier one was
+    /// Records the granted locks of `keys` in the transaction. Returns `None` if one is missing, or an earlier one was
     /// lost.
-    fn record_granted_locks(&self, group: &RegionLockGroup, grant: LockRowsResponse, sent_at: Instant) -> Option<()> {
-        if grant.rows.len() != group.keys.len() || grant.rows.iter().any(|row| row.skipped) {
+    pub(super) fn record_granted_locks(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        grant: LockRowsResponse,
+        sent_at: Instant,
+    ) -> Option<()> {
+        if grant.rows.len() != keys.len() || grant.rows.iter().any(|row| row.skipped) {
             return None;
         }
         let scope = LockScope { region: RegionId(grant.region_id), term: Term(grant.term) };
-        let lease_start = mode_needs_lock_lease(group.lock_options.mode).then_some(sent_at);
-        self.txn.on_locks_granted(&group.keys, scope, &group.lock_options, lease_start, grant.rows).ok().map(drop)
+        let lease_start = mode_needs_lock_lease(lock.mode).then_some(sent_at);
+        self.txn.on_locks_granted(keys, scope, lock, lease_start, grant.rows).ok().map(drop)
     }
 }

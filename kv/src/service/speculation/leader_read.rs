@@ -1,7 +1,7 @@
 //! Serves the reads of a speculative statement whose gateway has no replica (`client/speculation/leader_read.rs`).
 //!
 //! ```text
-//!   the leader? ─► note the applied index ─► read, as the gateway's own replica would ─► validate, if asked to
+//!   the leader? ─► note the applied index ─► read, as a replica would ─► prefetch ─► lock and validate
 //! ```
 //!
 //! The index is taken before the read, so a validation finds every write that the read may have missed.
@@ -11,11 +11,12 @@ use std::sync::atomic::Ordering;
 use proto::{
     LogIndex, StoreId,
     wire::{
-        FollowerProgress, IndexLookup, LeaderReadResponse, RegionError, RegionReads, SpeculationRequest,
-        kv_request::Body,
+        EarlyLocks, FollowerProgress, IndexLookup, LeaderRead, LeaderReadResponse, LockRowsRequest, RegionError,
+        RegionReads, SpeculationRequest, kv_request::Body,
     },
 };
 
+use super::{fetched_rows, prefetch::locks_by_rules};
 use crate::{
     Reply,
     client::{span_of_key, spans_read},
@@ -25,6 +26,10 @@ use crate::{
 /// A read index that every replica has applied.
 const FIRST_INDEX: LogIndex = LogIndex(1);
 
+fn refusal() -> RegionError {
+    RegionError::server_busy("a speculative read", 0)
+}
+
 impl RequestContext<'_> {
     /// Serves a get or a scan of spans that has a `leader_read`. Fails if this store does not lead the region, or if
     /// the read begins at a lock.
@@ -33,30 +38,75 @@ impl RequestContext<'_> {
         caller: StoreId,
         mut body: Body,
     ) -> Result<Reply, RegionError> {
-        let refusal = || RegionError::server_busy("a speculative read", 0);
-        let (options, lookup) = match &mut body {
-            Body::Get(request) => (request.leader_read.take(), request.lookup.as_deref()),
-            Body::ScanSpans(request) => (request.leader_read.take(), request.lookup.as_deref()),
-            _ => return Err(refusal()),
+        let options = match &mut body {
+            Body::Get(request) => request.leader_read.take(),
+            Body::ScanSpans(request) => request.leader_read.take(),
+            _ => None,
         };
-        let options = *options.ok_or_else(refusal)?;
+        let LeaderRead { committed_txns, validation, child_scans, lock_rules } = *options.ok_or_else(refusal)?;
 
         // This redirects a caller whose route is outdated, and wakes the region for the validation.
         if self.inner.store.leased(&self.addressed_region).is_none() {
             self.snapshot().await?;
         }
-        let replica = self.replica_progress().ok_or_else(refusal)?;
-        let row_replicas = lookup.map(|lookup| self.row_replica_progress(lookup)).unwrap_or_default();
-
         let replica_read = RequestContext {
             allows_follower_read: true,
             read_index: Some(FIRST_INDEX),
-            committed_txns: &options.committed_txns,
+            committed_txns: &committed_txns,
             ..*self
         };
-        let mut reply = match body.clone() {
-            Body::Get(request) => replica_read.get_with_rows(request).await?,
-            Body::ScanSpans(request) => replica_read.scan_spans_with_rows(request).await?,
+        let (mut reply, reads) = replica_read.read_as_replica(body).await?;
+
+        let has_plan = !child_scans.is_empty() || !lock_rules.is_empty();
+        let requested = if has_plan { fetched_rows(&reply, &reads) } else { Vec::new() };
+        let prefetched = replica_read.prefetch_children(&child_scans, &requested).await;
+
+        // This is taken after the reads, so that it is at least the commit timestamp of each version read.
+        let max_commit_ts = self.inner.caches.max_written_commit_ts.load(Ordering::SeqCst);
+        let mut response = LeaderReadResponse { reads, max_commit_ts, prefetched, ..LeaderReadResponse::default() };
+        if let Some(validation) = validation {
+            let locks = locks_by_rules(&lock_rules, requested.iter().chain(&response.prefetched));
+            self.validate_with_read(caller, SpeculationRequest { locks, ..validation }, &mut response).await;
+        }
+
+        reply.response.of_the_past = false;
+        reply.response.leader_read = Some(Box::new(response));
+        Ok(reply)
+    }
+
+    /// Takes the locks of `request`, and validates its reads and those of `response`, to which it adds the outcome.
+    async fn validate_with_read(
+        &self,
+        caller: StoreId,
+        mut request: SpeculationRequest,
+        response: &mut LeaderReadResponse,
+    ) {
+        request.reads.extend(response.reads.iter().cloned());
+        request.reads.extend(response.prefetched.iter().filter_map(|rows| rows.reads.clone()));
+        request.max_commit_ts = request.max_commit_ts.max(response.max_commit_ts);
+        let lock_requests = Vec::from_iter(request.locks.iter().filter_map(|locks| locks.request.clone()));
+
+        let Some(outcome) = self.lock_and_validate(caller, request).await else { return };
+        response.are_reads_current = outcome.are_reads_current;
+        for (LockRowsRequest { keys, mode, .. }, grant) in lock_requests.into_iter().zip(outcome.locks) {
+            response.early_locks.push(EarlyLocks { keys, mode, grant: Some(grant) });
+        }
+    }
+
+    /// Serves a get or a scan of spans in the context of a replica's read. Returns the reply, and what it depends on:
+    /// first in the addressed region, and then in each region of its looked-up rows.
+    pub(super) async fn read_as_replica(&self, body: Body) -> Result<(Reply, Vec<RegionReads>), RegionError> {
+        let lookup = match &body {
+            Body::Get(request) => request.lookup.as_deref(),
+            Body::ScanSpans(request) => request.lookup.as_deref(),
+            _ => None,
+        };
+        let replica = self.replica_progress().ok_or_else(refusal)?;
+        let row_replicas = lookup.map(|lookup| self.row_replica_progress(lookup)).unwrap_or_default();
+
+        let reply = match body.clone() {
+            Body::Get(request) => self.get_with_rows(request).await?,
+            Body::ScanSpans(request) => self.scan_spans_with_rows(request).await?,
             _ => return Err(refusal()),
         };
 
@@ -69,21 +119,7 @@ impl RequestContext<'_> {
             let spans = rows.pairs.iter().map(|pair| span_of_key(&pair.key)).collect();
             reads.push(RegionReads { replica: Some(*replica), spans });
         }
-
-        // This is taken after the read, so that it is at least the commit timestamp of each version read.
-        let max_commit_ts = self.inner.caches.max_written_commit_ts.load(Ordering::SeqCst);
-        let mut are_reads_current = false;
-        if let Some(mut validation) = options.validation {
-            validation.reads.extend(reads.iter().cloned());
-            let max_commit_ts = validation.max_commit_ts.max(max_commit_ts);
-            let request = SpeculationRequest { locks: Vec::new(), max_commit_ts, ..validation };
-            let response = self.lock_and_validate(caller, request).await;
-            are_reads_current = response.is_some_and(|response| response.are_reads_current);
-        }
-
-        reply.response.of_the_past = false;
-        reply.response.leader_read = Some(Box::new(LeaderReadResponse { reads, max_commit_ts, are_reads_current }));
-        Ok(reply)
+        Ok((reply, reads))
     }
 
     /// Returns the term and the applied index of the addressed replica, if it is readable.

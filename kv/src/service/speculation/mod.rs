@@ -9,6 +9,7 @@
 //! leaves the first. The first step only spares the caller the release of locks.
 
 mod leader_read;
+mod prefetch;
 mod recent_writes;
 
 use std::{sync::Arc, time::Duration};
@@ -18,8 +19,8 @@ use futures::future::{join, join_all};
 use proto::{
     KeyRange, LogIndex, PD_REGION, RegionId, StoreId, Timestamp,
     wire::{
-        FollowerProgress, LockRowsResponse, RegionEpoch, RegionError, RegionLocks, RegionReads, SpeculationRequest,
-        SpeculationResponse, kv_response::Body,
+        FetchedRows, FollowerProgress, KeyValue, LockRowsResponse, RegionEpoch, RegionError, RegionLocks, RegionReads,
+        SpeculationRequest, SpeculationResponse, kv_response::Body,
     },
 };
 use raftstore::{RegionSnapshot, Target};
@@ -27,7 +28,7 @@ use raftstore::{RegionSnapshot, Target};
 pub(super) use self::recent_writes::RecentWrites;
 use self::recent_writes::WriteKeys;
 use super::{MAX_BARRIER_REGIONS, RequestContext, caches::Caches, read::reply_with_body};
-use crate::{Instant, RegionStore, Reply, planted::Planted, row_locks::LockScope};
+use crate::{Instant, RegionStore, Reply, packed::iter_packed_rows, planted::Planted, row_locks::LockScope};
 
 /// After a prewrite that took this long, the leader sends its commit index to the caller's replica at once. On a faster
 /// network that message costs more than the speculations that it would save.
@@ -167,6 +168,24 @@ impl<'a> RequestContext<'a> {
         }
         Some(response)
     }
+}
+
+/// Returns the keys and values in the reply to a read, with its `reads`: those of its own region, and then those of each
+/// region in which it has looked up rows.
+fn fetched_rows(reply: &Reply, reads: &[RegionReads]) -> Vec<FetchedRows> {
+    let first = match &reply.response.body {
+        Some(Body::Get(get)) => (get.pairs.clone(), false),
+        Some(Body::ScanSpans(scan)) => {
+            let pairs = iter_packed_rows(&scan.rows)
+                .map(|(key, value)| KeyValue { key: scan.rows.slice_ref(key), value: scan.rows.slice_ref(value) });
+            (pairs.collect(), true)
+        }
+        _ => return Vec::new(),
+    };
+
+    let looked_up = reply.response.looked_up_rows.iter().map(|rows| (rows.pairs.clone(), false));
+    let parts = std::iter::once(first).chain(looked_up).zip(reads);
+    parts.map(|((pairs, is_scan), reads)| FetchedRows { reads: Some(reads.clone()), pairs, is_scan }).collect()
 }
 
 impl RegionReadSet<'_> {

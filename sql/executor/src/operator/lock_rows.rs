@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
-use pg::tree::{LockStrength, WaitPolicy};
+use pg::tree::WaitPolicy;
 use planner::plan::{LockReadAhead, LockRows, LockedTable};
 use table::{
     dead_rows::is_dead,
@@ -171,7 +171,7 @@ impl LockRowsState {
         let result_count = self.input_buffer.len().min(count) * node.tables.len();
         for (result_index, table) in (0..result_count).zip(node.tables.iter().cycle()) {
             if let Some(key) = self.key_for_batched_lock(node, table, result_index / node.tables.len(), session) {
-                requests.push((key, lock_mode(table)));
+                requests.push((key, table.lock_mode()));
                 result_indexes.push(result_index);
             }
         }
@@ -310,20 +310,11 @@ async fn lock_row(
     }
 }
 
-fn lock_mode(table: &LockedTable) -> RowLockMode {
-    match table.strength {
-        LockStrength::KeyShare => RowLockMode::KeyShare,
-        LockStrength::Share => RowLockMode::Share,
-        LockStrength::NoKeyUpdate => RowLockMode::NoKeyUpdate,
-        LockStrength::Update => RowLockMode::Update,
-    }
-}
-
 fn lock_request(table: &LockedTable, session: &StatementWriteContext) -> RowLock {
     let on_locked = match table.wait {
         WaitPolicy::Block => OnLocked::Wait,
         WaitPolicy::Skip => OnLocked::Skip,
         WaitPolicy::Error => OnLocked::Refuse,
     };
-    session.constraints.locking.request(lock_mode(table), on_locked)
+    session.constraints.locking.request(table.lock_mode(), on_locked)
 }

@@ -5,6 +5,7 @@ mod result_relation;
 use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::Table;
+use kv::RowLockMode;
 use pg::{
     RowCheck, WriteKind,
     eval::{ColumnId, Scalar},
@@ -69,6 +70,18 @@ pub struct LockedTable {
     pub strength: LockStrength,
     /// Whether to wait for a locked row, fail (NOWAIT) or skip it (SKIP LOCKED).
     pub wait: WaitPolicy,
+}
+
+impl LockedTable {
+    /// Returns the mode in which the rows are locked.
+    pub fn lock_mode(&self) -> RowLockMode {
+        match self.strength {
+            LockStrength::KeyShare => RowLockMode::KeyShare,
+            LockStrength::Share => RowLockMode::Share,
+            LockStrength::NoKeyUpdate => RowLockMode::NoKeyUpdate,
+            LockStrength::Update => RowLockMode::Update,
+        }
+    }
 }
 
 impl LockRows {

@@ -172,6 +172,30 @@ impl KeyPlan {
         speculation::admit(client, table, (shape, takes_locks, self.scanned()))
     }
 
+    /// Returns what leaders may read and lock ahead of a speculative run. Its label is empty.
+    pub fn prefetch_plan(&self, catalog: &catalog::CatalogSnapshot) -> kv::PrefetchPlan {
+        let table = &self.target().table;
+        let locks_all = self.compiled_where_clause().is_some_and(|selection| selection.filter.is_none());
+        let mut prefetch = kv::PrefetchPlan::default();
+        match self {
+            KeyPlan::Read(ReadPlan { lock: Some(lock), limit: None, .. }) if locks_all => {
+                prefetch.locks.push(speculation::lock_rule(table, None, lock.mode));
+            }
+            KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => {
+                if locks_all {
+                    prefetch.locks = speculation::delete_lock_rules(table, self.index());
+                }
+                table::constraint::foreign::prefetch_children(&mut prefetch, catalog, table, locks_all);
+            }
+            // The lock of an update that assigns a key depends on the new value.
+            KeyPlan::Modify(plan) if locks_all && !run::assigns_key_column(plan) => {
+                prefetch.locks.push(speculation::lock_rule(table, None, kv::RowLockMode::NoKeyWrite));
+            }
+            _ => {}
+        }
+        prefetch
+    }
+
     /// Returns whether the plan locks rows that their primary keys alone do not select.
     fn searches_rows_to_lock(&self) -> bool {
         let selection = match self {

@@ -1,12 +1,22 @@
 //! Decides whether a statement runs speculatively ([`kv::Speculation`]), as far as that depends on its tables.
+//! Also describes their keys for a [`kv::PrefetchPlan`].
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
     sync::Arc,
 };
 
-use catalog::{CatalogSnapshot, TableDescriptor, descriptor::PRIMARY_INDEX, foreign_key::Deferral, store::rows_of};
-use kv::Client;
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor, descriptor::PRIMARY_INDEX, foreign_key::Deferral, store::rows_of,
+};
+use kv::{ChildScan, Client, RowLockMode};
+use proto::wire::RowKeyRule;
+
+use crate::codec::{IndexCodec, KeyForm, key::KeyColumn};
+
+/// A table, and the secondary index through which it is read, if any.
+pub type AccessPath<'a> = (&'a Table, Option<&'a IndexCodec>);
 
 /// Returns whether speculation can save a statement on these tables a round trip. A plain read gains only if both its
 /// snapshot and its rows are on other nodes.
@@ -38,4 +48,46 @@ pub fn insert_needs_rounds(table: &TableDescriptor, single: bool, catalog: &Cata
         || foreign_keys.any(|key| {
             key.index != PRIMARY_INDEX || is_partitioned(key.parent) || (single && key.deferral == Deferral::Deferred)
         })
+}
+
+fn key_form((table, index): AccessPath<'_>) -> KeyForm {
+    index.map_or_else(|| KeyForm::primary(table), |index| index.form().clone())
+}
+
+/// Returns the scan of the keys of `child` that begin with the primary key of `parent`. Returns `None` unless that key
+/// has one column, which both encode alike.
+pub fn child_scan(parent: AccessPath<'_>, child: AccessPath<'_>) -> Option<ChildScan> {
+    let parent_form = KeyForm::primary(parent.0);
+    let child_form = key_form(child);
+    let ([(_, key)], [(_, column), ..]) = (parent_form.columns(), child_form.columns()) else { return None };
+    let plain_column = KeyColumn { nullable: false, nulls_first: false, ..*column };
+    if plain_column != *key || parent_form.shards().is_sharded() || child_form.shards().is_sharded() {
+        return None;
+    }
+
+    let parent_rule = match parent.1 {
+        Some(index) => Some(RowKeyRule { row_prefix: Bytes::new(), ..index.layout()?.rule }),
+        None => None,
+    };
+    let index_prefix = child_form.range().start;
+    Some(ChildScan {
+        parent_prefix: key_form(parent).range().start,
+        parent_rule,
+        child_prefix: if column.nullable { column.values_behind(&index_prefix) } else { index_prefix },
+        child_index: child.1.and_then(IndexCodec::layout),
+    })
+}
+
+/// Returns the element of [`kv::PrefetchPlan::locks`] for the entries of `index`, or without one for the table's rows.
+pub fn lock_rule(table: &Table, index: Option<&IndexCodec>, mode: RowLockMode) -> (Bytes, RowLockMode) {
+    (key_form((table, index)).range().start, mode)
+}
+
+/// Returns the lock rules of a DELETE of all rows that it finds through `index`. It locks unique entries too.
+pub fn delete_lock_rules(table: &Table, index: Option<&IndexCodec>) -> Vec<(Bytes, RowLockMode)> {
+    let mut rules = vec![lock_rule(table, None, RowLockMode::KeyWrite)];
+    if index.is_some_and(|index| index.descriptor.unique && !index.descriptor.is_deferrable()) {
+        rules.push(lock_rule(table, index, RowLockMode::KeyWrite));
+    }
+    rules
 }

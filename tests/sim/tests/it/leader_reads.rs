@@ -30,11 +30,18 @@ const LAG: Duration = Duration::from_millis(200);
 const SCHEMA: &str = "CREATE TABLE parent (id bigint PRIMARY KEY, code bigint UNIQUE, v bigint);
     CREATE TABLE child (id bigint PRIMARY KEY, parent bigint REFERENCES parent, v bigint);
     INSERT INTO parent SELECT g, g, 50 FROM generate_series(1, 1000) g;
-    INSERT INTO child VALUES (1, 1, 50); ANALYZE parent, child";
+    INSERT INTO child VALUES (1, 1, 50);
+    CREATE TABLE contract (id bigint PRIMARY KEY, code bigint UNIQUE, parent bigint, v bigint);
+    CREATE TABLE seat
+        (contract bigint REFERENCES contract ON DELETE CASCADE, n bigint, v bigint, PRIMARY KEY (contract, n));
+    INSERT INTO contract SELECT g, g + 100, NULL, 0 FROM generate_series(1, 1000) g;
+    INSERT INTO seat SELECT 1 + g / 2, g % 2, 25 FROM generate_series(0, 1999) g;
+    ANALYZE parent, child, contract, seat";
 const SUM: &str = "SELECT (SELECT v FROM parent WHERE id = 1) + (SELECT v FROM child WHERE id = 1)";
 const TRANSFER: &str = "BEGIN; UPDATE parent SET v = v - 10 WHERE id = 1; UPDATE child SET v = v + 10; COMMIT";
 
-/// Loads [`SCHEMA`] with a region for each table. Returns a client of [`GATEWAY`], in a transaction block.
+/// Loads [`SCHEMA`] with one region for `parent`, and one for the other tables. Returns a client of [`GATEWAY`],
+/// in a transaction block.
 async fn set_up(fixture: &Fixture, child_leader: NodeIndex) -> SqlClient {
     run(&mut fixture.client(LEADER), SCHEMA).await;
     for (table, leader) in [("child", child_leader), ("parent", LEADER)] {
@@ -97,18 +104,19 @@ fn trusting_reads_at_leaders_shows_half_a_transfer() {
     assert_ne!(sum_beside_transfer(Bug::Kv(Planted::TrustLeaderReads), LEADER), [100]);
 }
 
+/// The filters keep the first request from locking the rows.
 #[test]
 fn a_row_that_changes_before_its_lock_loses_no_update() {
     simulate_with_joiners(Bug::None, 1, |fixture| async move {
         let mut client = set_up(&fixture, LEADER).await;
         run_between_requests(&fixture, TRANSFER);
-        assert_eq!(run(&mut client, "UPDATE parent SET v = v + 1 WHERE code = 1 RETURNING v").await, [41]);
+        assert_eq!(run(&mut client, "UPDATE parent SET v = v + 1 WHERE code = 1 AND v > 0 RETURNING v").await, [41]);
 
         run_between_requests(&fixture, "UPDATE parent SET code = -2 WHERE id = 2");
-        assert_eq!(run(&mut client, "SELECT id FROM parent WHERE code = 2 FOR UPDATE").await, [0; 0]);
+        assert_eq!(run(&mut client, "SELECT id FROM parent WHERE code = 2 AND v > 0 FOR UPDATE").await, [0; 0]);
 
         run_between_requests(&fixture, "INSERT INTO child VALUES (2, 3, 0)");
-        assert_eq!(sqlstate(&mut client, "DELETE FROM parent WHERE code = 3").await, "23503");
+        assert_eq!(sqlstate(&mut client, "DELETE FROM parent WHERE code = 3 AND v > 0").await, "23503");
     });
 }
 
@@ -119,8 +127,108 @@ fn a_statement_takes_a_round_trip_for_each_read_and_one_for_its_locks() {
         // The first statement may have to fetch the transaction's start timestamp.
         run(&mut client, SUM).await;
         assert_eq!(run_counted(&mut client, SUM).await, (vec![100], 2));
-        assert_eq!(run_counted(&mut client, "SELECT v FROM parent WHERE code = 1 FOR UPDATE").await, (vec![50], 2));
+        let lock = "SELECT v FROM parent WHERE code = 1 AND v > 0 FOR UPDATE";
+        assert_eq!(run_counted(&mut client, lock).await, (vec![50], 2));
         assert_eq!(sqlstate(&mut fixture.client(PD), "SELECT v FROM parent FOR SHARE NOWAIT").await, "55P03");
+    });
+}
+
+#[test]
+fn a_read_brings_the_children_and_the_locks_of_its_statement() {
+    let statements: [(&str, &[i64]); 5] = [
+        ("SELECT v FROM contract WHERE code = 10# FOR UPDATE", &[0]),
+        ("UPDATE contract SET v = v + 1 WHERE code = 11# RETURNING v", &[1]),
+        ("SELECT s.v FROM contract c JOIN seat s ON s.contract = c.id WHERE c.code = 12#", &[25, 25]),
+        ("UPDATE seat s SET v = 7 FROM contract c WHERE c.code = 13# AND s.contract = c.id RETURNING s.v", &[7, 7]),
+        ("DELETE FROM contract WHERE code = 14# RETURNING v", &[0]),
+    ];
+    simulate_with_joiners(Bug::None, 1, move |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        for (statement, values) in statements {
+            // The first run may have to fetch a timestamp or a table.
+            run(&mut client, &statement.replace('#', "1")).await;
+            let result = run_counted(&mut client, &statement.replace('#', "2")).await;
+            assert_eq!(result, (values.to_vec(), 1), "{statement}");
+        }
+
+        let mut other = fixture.client(PD);
+        for row in ["contract WHERE id = 2", "contract WHERE id = 12", "seat WHERE contract = 32"] {
+            assert_eq!(sqlstate(&mut other, &format!("SELECT v FROM {row} FOR SHARE NOWAIT")).await, "55P03", "{row}");
+        }
+        run(&mut client, "COMMIT").await;
+        assert_eq!(run(&mut other, "SELECT v FROM seat WHERE contract IN (32, 42) FOR UPDATE NOWAIT").await, [7, 7]);
+    });
+}
+
+#[test]
+fn prefetched_children_are_validated_with_later_reads() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let sum = "SELECT (SELECT sum(s.v)::bigint FROM contract c JOIN seat s ON s.contract = c.id WHERE c.code = 101)
+            + (SELECT v FROM child WHERE id = 1)";
+        run(&mut client, sum).await;
+        run_between_requests(
+            &fixture,
+            "BEGIN; INSERT INTO seat VALUES (1, 2, 10); UPDATE child SET v = v - 10; COMMIT",
+        );
+        assert_eq!(run(&mut client, sum).await, [100]);
+    });
+}
+
+#[test]
+fn a_cascade_waits_for_a_child_that_its_first_read_cannot_see() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let mut other = fixture.client(LEADER);
+        run(&mut other, "BEGIN; INSERT INTO seat VALUES (1, 2, 0)").await;
+        let pause = fixture.world.sleep(Owner::Harness, LAG + LAG / 5);
+        fixture.world.spawn(Owner::Harness, async move {
+            pause.await;
+            run(&mut other, "COMMIT").await;
+        });
+
+        run(&mut client, "DELETE FROM contract WHERE code = 101; COMMIT").await;
+        assert_eq!(run(&mut client, "SELECT count(*) FROM seat WHERE contract = 1").await, [0]);
+    });
+}
+
+/// Returns whether a row stays locked that an UPDATE has read, but whose join has found no partner.
+fn is_unmatched_row_locked(bug: Bug) -> bool {
+    simulate_with_joiners(bug, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let update = "UPDATE contract c SET v = p.v FROM parent p WHERE c.code = 101 AND p.id = c.parent RETURNING c.v";
+        assert_eq!(run(&mut client, update).await, [0; 0]);
+
+        let mut other = fixture.client(PD);
+        run(&mut other, "SELECT id FROM contract WHERE id = 1 FOR UPDATE SKIP LOCKED").await.is_empty()
+    })
+}
+
+#[test]
+fn an_early_lock_is_released_if_its_row_is_left_alone() {
+    assert!(!is_unmatched_row_locked(Bug::None));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn keeping_unwanted_locks_blocks_a_row_that_is_left_alone() {
+    assert!(is_unmatched_row_locked(Bug::Kv(Planted::KeepUnwantedLocks)));
+}
+
+#[test]
+fn a_failed_statement_releases_its_early_locks() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        run(&mut client, "SELECT v FROM contract WHERE code = 101 FOR KEY SHARE; SAVEPOINT s").await;
+        for code in [101, 102] {
+            let update = format!("UPDATE contract SET v = 1 / v WHERE code = {code}");
+            assert_eq!(sqlstate(&mut client, &update).await, "22012");
+            run(&mut client, "ROLLBACK TO s").await;
+        }
+
+        let mut other = fixture.client(PD);
+        assert_eq!(run(&mut other, "SELECT id FROM contract WHERE id <= 2 FOR SHARE NOWAIT").await, [1, 2]);
+        assert_eq!(sqlstate(&mut other, "SELECT id FROM contract WHERE id = 1 FOR UPDATE NOWAIT").await, "55P03");
     });
 }
 

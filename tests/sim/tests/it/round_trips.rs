@@ -23,9 +23,6 @@ const PAUSE: Duration = Duration::from_millis(450);
 const RUNS: usize = 4;
 /// The titles of the placements of leaders.
 const PLACEMENTS: [&str; 2] = ["node 3 leads tables and indexes", "the nodes lead tables and indexes in turn"];
-/// The block that misses its limit on a node without replicas, and the levels of dependent reads in its statements.
-/// Stores run no statements, so each level takes a round trip there.
-const DEEP_BLOCK: (&str, u128) = ("block of four writes that read first", 6);
 
 /// A cluster, and the way in which it is used.
 #[derive(Clone, Copy)]
@@ -49,8 +46,8 @@ const THREE_NODES: Layout = Layout {
     placement_count: PLACEMENTS.len(),
 };
 
-/// Returns the most link delays that a section may take through `node`, of which a round trip has two.
-fn delay_limit(section: &str, node: NodeIndex) -> Option<u128> {
+/// Returns the most link delays that a section may take, of which a round trip has two.
+fn delay_limit(section: &str) -> Option<u128> {
     if section.contains("SKIP LOCKED") {
         return Some(2 * 6);
     }
@@ -60,9 +57,7 @@ fn delay_limit(section: &str, node: NodeIndex) -> Option<u128> {
 
     // A block of n statements may take 1.5 n + 3 round trips.
     let statement_count = statements(section).filter(|statement| !matches!(*statement, "BEGIN" | "COMMIT")).count();
-    let (deep_block, read_levels) = DEEP_BLOCK;
-    let extra_round_trips = if node >= NODES && section.starts_with(deep_block) { read_levels } else { 0 };
-    Some(3 * statement_count as u128 + 2 * (3 + extra_round_trips))
+    Some(3 * statement_count as u128 + 2 * 3)
 }
 
 fn statements(script: &str) -> impl Iterator<Item = &str> {
@@ -80,6 +75,14 @@ fn with_parameters(statement: &str, run: i64, key: i64) -> (&'static str, Vec<i6
         }
     }
     (text.leak(), values)
+}
+
+/// What one run of a section has taken. Runs are ordered by their time.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    link_delays: u128,
+    /// The round trips that the session has counted for each statement.
+    round_trips: Vec<u64>,
 }
 
 struct Zones {
@@ -108,31 +111,32 @@ impl Zones {
         borders
     }
 
-    /// Runs a section once. Returns the link delays that it has taken, and the round trips that its session has counted.
-    async fn run_section(&mut self, section: &str, node: NodeIndex, run: i64) -> (u128, u64) {
+    /// Runs a section once.
+    async fn run_section(&mut self, section: &str, node: NodeIndex, run: i64) -> Cost {
         self.fixture.sleep(PAUSE).await;
         self.last_key += 1;
         let connection = self.clients[node].connection().unwrap();
-        let mut delays = 0;
-        let before = connection.session().sequential_round_trips();
+        let mut cost = Cost::default();
         for statement in Vec::from_iter(statements(section)) {
             let (text, values) = with_parameters(statement, run, self.last_key);
+            let before = connection.session().sequential_round_trips();
             let began = self.fixture.world.now();
             let rows = connection.run(text, &values).await.expect(statement).changed();
             assert!(rows > 0 || matches!(statement, "BEGIN" | "COMMIT"), "run {run} finds no row: {statement}");
-            delays += (self.fixture.world.now() - began).as_micros() / DELAY.as_micros();
+            cost.link_delays += (self.fixture.world.now() - began).as_micros() / DELAY.as_micros();
+            cost.round_trips.push(connection.session().sequential_round_trips() - before);
         }
-        (delays, connection.session().sequential_round_trips() - before)
+        cost
     }
 
     /// Returns the result of the fastest run of a section through each of `gateways`. `step` counts the placements.
-    async fn measure_section(&mut self, section: &str, gateways: &[NodeIndex], step: usize) -> Vec<(u128, u64)> {
+    async fn measure_section(&mut self, section: &str, gateways: &[NodeIndex], step: usize) -> Vec<Cost> {
         let run_count = RUNS * gateways.len();
-        let mut fastest = vec![(u128::MAX, 0); gateways.len()];
+        let mut fastest = vec![Cost { link_delays: u128::MAX, ..Cost::default() }; gateways.len()];
         for run in step * run_count..(step + 1) * run_count {
             let position = run % gateways.len();
             let result = self.run_section(section, gateways[position], run as i64 + 1).await;
-            fastest[position] = fastest[position].min(result);
+            fastest[position] = result.min(fastest[position].clone());
         }
         fastest
     }
@@ -162,10 +166,11 @@ impl Zones {
                 let name = section.lines().next().unwrap();
                 let fastest = self.measure_section(section, layout.gateways, step).await;
                 report += &format!("\n  {name:<48}");
-                for (node, (delays, count)) in layout.gateways.iter().zip(fastest) {
+                for (node, Cost { link_delays: delays, round_trips }) in layout.gateways.iter().zip(fastest) {
+                    let count: u64 = round_trips.iter().sum();
                     report += &format!("{:>12}", format!("{} ({count})", delays as f64 / 2.0));
-                    if step == 0 && delay_limit(section, *node).is_some_and(|limit| delays > limit) {
-                        misses.push(format!("{name}, through node {}", node + 1));
+                    if step == 0 && delay_limit(section).is_some_and(|limit| delays > limit) {
+                        misses.push(format!("{name}, through node {}, by statement: {round_trips:?}", node + 1));
                     }
                 }
             }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use catalog::error::SqlResult;
+use catalog::{Table, error::SqlResult, store::rows_of};
 use futures::future::{BoxFuture, join};
-use table::write::recorder::ChangeRecorder;
+use kv::PrefetchPlan;
+use table::write::{locking, recorder::ChangeRecorder};
 
 use super::query_portal::BoundPlan;
 use crate::{
@@ -46,6 +47,19 @@ impl Session {
         }
     }
 
+    /// Returns what leaders may read and lock ahead of the statement, or `None` if this node reads its own replicas.
+    fn prefetch_plan(&self, portal: &Portal, bound: &BoundPlan) -> Option<PrefetchPlan> {
+        let lacks_replicas = |table: &Table| self.gateway.client().lacks_replicas_in(&rows_of(table.storage_id));
+        let plan = match (&portal.plan.kind, &bound.plan) {
+            (PlanKind::Key(plan), _) if lacks_replicas(&plan.target().table) => plan.prefetch_plan(&self.snapshot()),
+            (PlanKind::Query(_), Some(plan)) if plan.scanned.iter().any(lacks_replicas) => {
+                plan.prefetch_plan(&self.snapshot())
+            }
+            _ => return None,
+        };
+        Some(PrefetchPlan { label: locking::label(&portal.prepared.sql), ..plan })
+    }
+
     /// Runs a statement to its end. If the speculation fails, starts it again in the ordinary way.
     pub(super) fn run_with_speculative_reads<'a>(
         &'a mut self,
@@ -59,6 +73,10 @@ impl Session {
             let (txn, Some(speculation)) = self.transaction().speculate(hash, is_whole_txn).await? else {
                 return self.start_plan(portal, bound, single, false).await;
             };
+
+            if let Some(plan) = self.prefetch_plan(portal, &bound) {
+                speculation.prefetch(plan);
+            }
 
             // Note all that a failed speculation must restore.
             let checkpoint = self.take_retry_checkpoint();

@@ -40,7 +40,7 @@ const FIRST_ROWS: usize = 64;
 /// key, of those in `searchable`. Only indexes that are fully built according to `readable` qualify.
 ///
 /// Returns the index's position in [`Target::indexes`] (`None` for the primary key), and those leading columns.
-fn best_index(
+pub(super) fn best_index(
     target: &Target,
     readable: &TableDescriptor,
     key: &ForeignKeyDescriptor,

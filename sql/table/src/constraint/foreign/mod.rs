@@ -23,6 +23,7 @@ mod join;
 mod order;
 mod parents;
 mod period;
+mod prefetch;
 
 pub use actions::Statement;
 pub use anti_join::AntiJoin;
@@ -37,6 +38,7 @@ pub use checks::{orphan, referenced};
 pub use comparison::are_comparable;
 pub(super) use join::ParentJoin;
 pub use parents::{ParentLookup, orphans};
+pub use prefetch::prefetch_children;
 
 use self::comparison::KeyComparison;
 use super::{ConstraintEnforcer, Event, EventKind, RowChange};

@@ -1,0 +1,192 @@
+//! What a speculative read at a leader does ahead of its statement: it scans the children of the rows that it finds,
+//! and locks those that the statement will change.
+//!
+//! ```text
+//!   read + plan ──► leader: entries ─► rows ─► children ─► locks ─► validation ──► the run
+//! ```
+//!
+//! So `DELETE … WHERE code = 7` takes one round trip, with its cascade. The plan is only a prediction, which the run
+//! never sees. Prefetched rows are early answers, which are validated like all reads. The run defers its locks as
+//! always, and afterwards they are compared with the *early locks* that the leaders have taken:
+//!
+//! - If the run wants all of them and no others, and the last read has validated all reads, no request is left.
+//! - If it wants further locks, the ordinary validation takes those.
+//! - If it does not want one of them, or a row was busy, all are released before that validation.
+//!
+//! Nothing waits while it holds an early lock. If the answer is lost, the transaction does not learn of the locks. The
+//! ordinary run takes the same rows, and any other expires after the transaction's end. Only for READ COMMITTED.
+//!
+//! `service/speculation/prefetch.rs` has the leader's half.
+
+use bytes::Bytes;
+use proto::{
+    StoreId,
+    wire::{self, EarlyLocks, LockRule, RowKeyRule, RowLockMode},
+};
+
+use super::{Speculation, SpeculationLog};
+use crate::{
+    Error, Instant,
+    client::{Client, IndexLayout, OnLocked, RowLock, Txn, prefix_range, txn::MutableTxnState},
+    planted::Planted,
+};
+
+/// A transaction with more row locks takes no early ones, because a request lists those that it holds.
+const MAX_HELD_LOCKS: usize = 256;
+
+/// What a statement is expected to read and lock, given the keys that it has read before. A wrong plan costs time, but
+/// changes no result.
+#[derive(Clone, Debug, Default)]
+pub struct PrefetchPlan {
+    /// The scans that follow from earlier reads. Each may continue from those before it.
+    pub child_scans: Vec<ChildScan>,
+    /// Key prefixes, each with the mode in which the statement locks every key that it finds there.
+    pub locks: Vec<(Bytes, RowLockMode)>,
+    /// The statement's text, as in [`RowLock::label`].
+    pub label: Bytes,
+}
+
+/// For each parent that a statement finds, a scan of the keys that begin with `child_prefix` and its primary key.
+#[derive(Clone, Debug)]
+pub struct ChildScan {
+    /// The prefix of the rows or index entries in which the statement finds the parents.
+    pub parent_prefix: Bytes,
+    /// If those are index entries: the rule, without a row prefix, that gives their primary keys.
+    pub parent_rule: Option<RowKeyRule>,
+    /// The bytes before the parent's primary key in a child's key.
+    pub child_prefix: Bytes,
+    /// Set if the children's keys are index entries, and the statement reads their rows too.
+    pub child_index: Option<IndexLayout>,
+}
+
+/// The locks of one mode that a leader was asked to take in one region, together with a read.
+pub(super) struct EarlyLockGroup {
+    pub(super) locks: EarlyLocks,
+    pub(super) store: StoreId,
+    pub(super) sent_at: Instant,
+}
+
+impl EarlyLockGroup {
+    fn is_granted(&self) -> bool {
+        let is_locked = |row: &wire::LockedRow| row.exists && !row.skipped;
+        let rows = self.locks.grant.as_ref().map_or(&[][..], |grant| &grant.rows[..]);
+        rows.len() == self.locks.keys.len() && rows.iter().all(is_locked)
+    }
+}
+
+impl SpeculationLog {
+    pub(super) fn may_lock_early(&self) -> bool {
+        self.prefetch_plan.as_ref().is_some_and(|plan| !plan.locks.is_empty())
+    }
+
+    /// Returns whether each deferred lock is also an early one, or a weaker form of it.
+    pub(super) fn has_all_locks_early(&self) -> bool {
+        self.deferred_locks.iter().all(|lock| {
+            // A probe waits for all writers of the row, and KEY SHARE does not.
+            let serves = |mode: RowLockMode| mode >= lock.mode && lock.mode != RowLockMode::Probe;
+            self.early_locks.iter().any(|group| serves(group.locks.mode()) && group.locks.keys.contains(&lock.key))
+        })
+    }
+}
+
+impl MutableTxnState {
+    /// Ends a statement's speculation, and returns its log. From now on its early locks count as requested, so that a
+    /// rollback releases them. During the run they would shift the places of the deferred locks.
+    pub(super) fn take_speculation_log(&mut self) -> Option<Box<SpeculationLog>> {
+        let log = self.speculative_statement_log.take()?;
+        for EarlyLockGroup { locks, store, .. } in &log.early_locks {
+            self.locks.record_request(&locks.keys, locks.mode(), *store);
+        }
+
+        // A request that arrives late may release the locks that it does not list as held.
+        if log.leader_reads.unanswered_count > 0 && log.may_lock_early() {
+            self.locks.mark_all_rows_unleasable();
+        }
+        Some(log)
+    }
+}
+
+impl Client {
+    /// Returns `scan` for a request to `store`, or `None` if this node would not read the children there.
+    fn child_scan_at(&self, scan: &ChildScan, store: StoreId) -> Option<wire::ChildScan> {
+        let children = prefix_range(&scan.child_prefix);
+        let regions = self.regions_led_by(store, &children);
+        (!regions.is_empty() && self.lacks_replicas_in(&children)).then(|| wire::ChildScan {
+            parent_prefix: scan.parent_prefix.clone(),
+            parent_rule: scan.parent_rule.clone(),
+            child_prefix: scan.child_prefix.clone(),
+            regions,
+            lookup: scan.child_index.as_ref().and_then(|layout| layout.lookup_at(self, store)),
+        })
+    }
+}
+
+impl Txn {
+    /// Adds the statement's plan to a read at `store`. Only a read that also validates takes locks, and only once.
+    pub(super) fn ask_for_prefetch(&self, request: &mut wire::LeaderRead, store: StoreId) -> Result<(), Error> {
+        let (plan, has_early_locks) =
+            self.update_speculation_log(|log| Some((log.prefetch_plan.clone(), !log.early_locks.is_empty())))?;
+        let Some(plan) = plan else { return Ok(()) };
+
+        request.child_scans.extend(plan.child_scans.iter().filter_map(|scan| self.client().child_scan_at(scan, store)));
+        if request.validation.is_none() || has_early_locks || self.state()?.locks.len() > MAX_HELD_LOCKS {
+            return Ok(());
+        }
+
+        for (prefix, mode) in &plan.locks {
+            let held_keys =
+                Vec::from_iter(self.state()?.locks.locked_keys().filter(|key| key.starts_with(prefix)).cloned());
+            let lock = RowLock { mode: *mode, on_locked: OnLocked::Skip, absent: false, label: plan.label.clone() };
+            let template = wire::LockRowsRequest { keys: Vec::new(), ..self.build_lock_request(&held_keys, &lock, 0)? };
+            request.lock_rules.push(LockRule { prefix: prefix.clone(), request: Some(template) });
+        }
+        Ok(())
+    }
+
+    /// Notes the locks that `store` may have taken with a read. This must also happen if the run has failed.
+    pub(super) fn note_early_locks(&self, locks: Vec<EarlyLocks>, store: StoreId, sent_at: Instant) {
+        if locks.is_empty() {
+            return;
+        }
+
+        self.start_lock_heartbeat();
+        if let Some(log) = &mut self.inner.state.lock().speculative_statement_log {
+            log.early_locks.extend(locks.into_iter().map(|locks| EarlyLockGroup { locks, store, sent_at }));
+        }
+    }
+}
+
+impl Speculation {
+    /// Sets what the statement's reads at leaders do ahead of it. Call it before the run. It has no effect at
+    /// REPEATABLE READ and SERIALIZABLE.
+    pub fn prefetch(&self, plan: PrefetchPlan) {
+        let mut state = self.txn.inner.state.lock();
+        if let Some(log) = state.speculative_statement_log.as_mut().filter(|log| log.snapshot.is_none()) {
+            log.prefetch_plan = Some(plan.into());
+        }
+    }
+
+    /// Makes the early locks the transaction's own, or else releases them and drops them from `log`. Returns `None` if
+    /// a grant shows that an earlier lock was lost.
+    pub(super) async fn keep_or_release_early_locks(&self, log: &mut SpeculationLog) -> Option<()> {
+        let is_wanted = |key: &Bytes, mode: RowLockMode| {
+            self.txn.locked_version(key, mode).is_some()
+                || log.deferred_locks.iter().any(|lock| lock.key == *key && lock.mode >= mode)
+                || self.txn.client().has_planted_bug(Planted::KeepUnwantedLocks)
+        };
+        let is_kept = |group: &EarlyLockGroup| {
+            group.is_granted() && group.locks.keys.iter().all(|key| is_wanted(key, group.locks.mode()))
+        };
+        if !log.early_locks.iter().all(is_kept) {
+            log.early_locks.clear();
+            self.txn.restore_locks(self.lock_place).await;
+            return Some(());
+        }
+
+        for EarlyLockGroup { locks, sent_at, .. } in &log.early_locks {
+            let lock = RowLock { mode: locks.mode(), on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
+            self.record_granted_locks(&locks.keys, &lock, locks.grant.clone()?, *sent_at)?;
+        }
+        Some(())
+    }
+}

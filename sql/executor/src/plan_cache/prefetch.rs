@@ -1,0 +1,161 @@
+//! Predicts what a plan will read and lock, given the keys that it has read before ([`PrefetchPlan`]). Pure logic,
+//! without I/O.
+//!
+//! ```text
+//!   Update on invoice ◄── locks each invoice that is read
+//!     Nested Loop
+//!       Scan account (number = $1)
+//!       Scan invoice (account_id = account.id) ◄── a child scan
+//! ```
+
+use catalog::CatalogSnapshot;
+use kv::{ChildScan, PrefetchPlan, RowLockMode};
+use pg::{WriteKind, eval::as_column};
+use planner::plan::{
+    Access, ColumnId, IndexScan, JoinType, KeyValues, ModifyTable, NestedLoop, Node, NodeKind, Plan, Scan, ScanColumn,
+};
+use table::{
+    constraint::foreign::prefetch_children,
+    write::speculation::{child_scan, delete_lock_rules, lock_rule},
+};
+
+use super::CachedPlan;
+
+impl CachedPlan {
+    /// Returns what leaders may read and lock ahead of a speculative run. Its label is empty.
+    pub fn prefetch_plan(&self, catalog: &CatalogSnapshot) -> PrefetchPlan {
+        let mut prefetch = PrefetchPlan::default();
+        let nodes = self.plan.nodes();
+        // Under a LIMIT, most children would be read in vain.
+        if nodes.iter().any(|node| matches!(*node.kind, NodeKind::Limit(_))) {
+            return prefetch;
+        }
+
+        // The deepest join runs first.
+        for node in nodes.iter().rev() {
+            if let NodeKind::NestedLoop(join) = &*node.kind {
+                prefetch.child_scans.extend(inner_side_as_child_scan(join));
+            }
+        }
+        predict_locks(&mut prefetch, &self.plan, catalog);
+        prefetch
+    }
+}
+
+/// Adds the locks of a statement that locks every row that it reads of a table, and the children of a DELETE.
+fn predict_locks(prefetch: &mut PrefetchPlan, plan: &Plan, catalog: &CatalogSnapshot) {
+    if !plan.subplans.is_empty() || !plan.ctes.is_empty() {
+        return;
+    }
+
+    match &*below_projections(&plan.root).kind {
+        NodeKind::ModifyTable(write) => predict_write_locks(prefetch, write, catalog),
+        NodeKind::LockRows(lock) => {
+            for locked in &lock.tables {
+                if unfiltered_scan_of(locked.row.table.id, &lock.input).is_some() {
+                    prefetch.locks.push(lock_rule(&locked.row.table, None, locked.lock_mode()));
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn predict_write_locks(prefetch: &mut PrefetchPlan, write: &ModifyTable, catalog: &CatalogSnapshot) {
+    let Some(table) = write.relation.table.as_ref().filter(|_| !write.effects.calls_users) else { return };
+    let scan = unfiltered_scan_of(table.id, &write.input);
+    match write.kind {
+        // The lock of an update that assigns a key depends on the new value.
+        WriteKind::Update
+            if scan.is_some() && write.relation.member(table.id).is_ok_and(|member| !member.assigns_key) =>
+        {
+            prefetch.locks.push(lock_rule(table, None, RowLockMode::NoKeyWrite));
+        }
+        WriteKind::Delete => {
+            if let Some(scan) = scan {
+                prefetch.locks.extend(delete_lock_rules(table, scan.bounds.index.as_deref()));
+            }
+            let deletes_all = scan.is_some() && scans_below(&write.input).len() == 1;
+            prefetch_children(prefetch, catalog, table, deletes_all);
+        }
+        _ => {}
+    }
+}
+
+/// Returns the only scan of the table with `id` below `input`, if all its rows are expected to come out of `input`.
+fn unfiltered_scan_of(id: u32, input: &Node) -> Option<&IndexScan> {
+    let mut scans = scans_below(input);
+    scans.retain(|scan| scan.table.id == id);
+    let [scan] = scans[..] else { return None };
+    let Access::Index(index_scan) = &scan.access else { return None };
+    keeps_rows_of(id, input).then_some(index_scan)
+}
+
+/// Returns whether `node` has no filter, and joins the rows of the table with `id` only to those that they reference.
+fn keeps_rows_of(id: u32, node: &Node) -> bool {
+    let node = below_projections(node);
+    match &*node.kind {
+        NodeKind::Scan(scan @ Scan { access: Access::Index(index_scan), .. }) => {
+            scan.filter.is_empty() && !index_scan.is_unbounded()
+        }
+        NodeKind::Sort(sort) => keeps_rows_of(id, &sort.input),
+        NodeKind::NestedLoop(join) => {
+            let is_on_outer_side = scans_below(&join.outer).iter().any(|scan| scan.table.id == id);
+            let looks_up_parent = lookup_by_outer_column(join)
+                .is_some_and(|(_, scan, _)| scan.bounds.index.is_none() && scan.bounds.is_whole_key);
+            matches!(join.join_type, JoinType::Inner | JoinType::Left)
+                && join.conditions.is_empty()
+                && (looks_up_parent || !is_on_outer_side)
+                && keeps_rows_of(id, &join.outer)
+                && keeps_rows_of(id, &join.inner)
+        }
+        _ => false,
+    }
+}
+
+/// Returns the scan of a join's inner side if it looks up the primary key of a table on the outer side.
+fn inner_side_as_child_scan(join: &NestedLoop) -> Option<ChildScan> {
+    let (child, child_access, column) = lookup_by_outer_column(join)?;
+    let is_key_of = |parent: &&Scan| match parent.table.key[..] {
+        [at] => parent.columns.contains(&(column, ScanColumn::Column(at))),
+        _ => false,
+    };
+    let parent = scans_below(&join.outer).into_iter().find(is_key_of)?;
+    let Access::Index(parent_access) = &parent.access else { return None };
+
+    let mut scan = child_scan(
+        (&parent.table, parent_access.bounds.index.as_deref()),
+        (&child.table, child_access.bounds.index.as_deref()),
+    )?;
+    if child_access.is_index_only {
+        scan.child_index = None;
+    }
+    Some(scan)
+}
+
+/// If the inner side of `join` is a scan whose only bound is an equality with a column, returns it and that column.
+fn lookup_by_outer_column(join: &NestedLoop) -> Option<(&Scan, &IndexScan, ColumnId)> {
+    let NodeKind::Scan(scan) = &*below_projections(&join.inner).kind else { return None };
+    let Access::Index(index_scan) = &scan.access else { return None };
+    let [KeyValues::List(values)] = &index_scan.bounds.equal[..] else { return None };
+    let [value] = &values[..] else { return None };
+
+    let has_other_bounds = !index_scan.bounds.range.is_empty() || !index_scan.later_bounds.is_empty();
+    as_column(value.expr()).filter(|_| !has_other_bounds).map(|column| (scan, index_scan, column))
+}
+
+/// Skips the nodes that pass on their input's rows one for one.
+fn below_projections(node: &Node) -> &Node {
+    match &*node.kind {
+        NodeKind::Project(project) => below_projections(&project.input),
+        NodeKind::Memoize(memoize) => below_projections(&memoize.input),
+        _ => node,
+    }
+}
+
+fn scans_below(node: &Node) -> Vec<&Scan> {
+    match &*node.kind {
+        NodeKind::Scan(scan) => vec![scan],
+        _ => node.inputs().into_iter().flat_map(scans_below).collect(),
+    }
+}
