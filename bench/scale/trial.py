@@ -168,11 +168,12 @@ class Trial:
         """Keeps the placement as it is while other systems are measured. PD would balance an idle cluster anew.
 
         `colocate-leader` stays on. Without it PD would forget the placement groups, and merge their regions.
+        So does `read-replica`, without which PD would remove the read replicas.
         """
         if self.is_flaredb:
             schedulers = self.system.ctl("scheduler", "list")
             names = [scheduler["name"] for scheduler in schedulers if scheduler["enabled"]]
-            self.paused_schedulers = [name for name in names if name != "colocate-leader"]
+            self.paused_schedulers = [name for name in names if name not in ("colocate-leader", "read-replica")]
             self.system.switch("disable", *self.paused_schedulers)
 
     def resume(self):

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use kv::Clock;
-use proto::{RegionId, StoreId};
+use proto::{PeerRole, RegionId, StoreId};
 use raftstore::{Instant, ReplicaView, Role, StoreHandle, Target};
 
 use crate::operator_steps::transfer_leadership;
@@ -27,9 +27,9 @@ pub async fn hand_over(
     let mut transfers = FuturesUnordered::new();
     loop {
         let replicas = store.statuses();
-        // Skip regions with a single peer, which have no other replica to take over as leader.
+        // Skip regions with a single voter, which have no other replica to take over as leader.
         let led_regions =
-            replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
+            replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && !other_voters(v).is_empty());
         let mut left = 0;
         for view in led_regions {
             left += 1;
@@ -49,7 +49,7 @@ pub async fn hand_over(
     }
 }
 
-/// Returns the next transfer target, rotating through the other peers. Returns `None` while the last attempt may still
+/// Returns the next transfer target, rotating through the other voters. Returns `None` while the last attempt may still
 /// succeed.
 fn next_to_try(
     attempts: &mut BTreeMap<RegionId, (Instant, usize)>,
@@ -63,6 +63,11 @@ fn next_to_try(
     };
     attempts.insert(view.region.id, (now, attempt));
 
-    let others: Vec<_> = view.region.peers.iter().map(|p| p.store).filter(|s| *s != view.peer.store).collect();
+    let others = other_voters(view);
     others.get(attempt % others.len().max(1)).copied()
+}
+
+fn other_voters(view: &ReplicaView) -> Vec<StoreId> {
+    let voters = view.region.peers.iter().filter(|peer| peer.role != PeerRole::Learner);
+    voters.map(|peer| peer.store).filter(|store| *store != view.peer.store).collect()
 }

@@ -52,7 +52,8 @@ pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore
 /// and `taken_stores` those that must not be picked.
 ///
 /// If no store in `kept_stores` matches the leader preference, stores that match it come first. Next comes the store
-/// that shares the fewest failure domains with `kept_stores`, and then the one with the least data.
+/// that shares the fewest failure domains with `kept_stores`, then one that has a learner, and then the one with
+/// the least data.
 pub fn best_store(
     scheduling_view: &SchedulingView<'_>,
     view: &RegionView,
@@ -64,11 +65,17 @@ pub fn best_store(
     let kept_sites = Vec::from_iter(kept_stores.iter().filter_map(|store| scheduling_view.site(*store)));
 
     let fits = |s: &&StoreStats| {
-        scheduling_view.may_arrive(s) && eligibility.allows(s.store) && !taken_stores.contains(&s.store)
+        let is_able = match view.learners().find(|peer| peer.store == s.store) {
+            Some(learner) => scheduling_view.may_promote(view, learner),
+            None => scheduling_view.may_arrive(s) && eligibility.allows(s.store),
+        };
+        is_able && !taken_stores.contains(&s.store)
     };
     let cost = |s: &&StoreStats| {
         let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
-        (lacks_preferred, shared_label_counts(&kept_sites, s), s.weight, s.replicas, s.store)
+        let learner = view.region.peer_on(s.store);
+        let catch_up_cost = (learner.is_none(), learner.is_some_and(|peer| !view.is_caught_up(&peer)));
+        (lacks_preferred, shared_label_counts(&kept_sites, s), catch_up_cost, s.weight, s.replicas, s.store)
     };
     scheduling_view.sites().filter(fits).min_by_key(cost).map(|s| s.store)
 }
@@ -95,13 +102,15 @@ pub fn best_leader(scheduling_view: &SchedulingView<'_>, view: &RegionView, leav
 
 /// Returns the steps that replace the peers on `leaving` by peers on `arriving`: add learners, move the leader off a
 /// leaving store, swap the voters in one joint change, remove the old peers. `None` if no peer can take over as leader.
+/// A learner that is on one of `arriving` already is promoted.
 pub fn replace(
     scheduling_view: &SchedulingView<'_>,
     view: &RegionView,
     arriving: &[StoreId],
     leaving: &[StoreId],
 ) -> Option<Vec<Step>> {
-    let mut steps: Vec<_> = arriving.iter().map(|&store| Step::AddLearner { store, peer: proto::PeerId(0) }).collect();
+    let new_stores = arriving.iter().copied().filter(|store| !view.is_on(*store));
+    let mut steps = Vec::from_iter(new_stores.map(|store| Step::AddLearner { store, peer: proto::PeerId(0) }));
     if view.leader.is_some_and(|l| leaving.contains(&l.store)) {
         let eligibility = scheduling_view.eligibility(view);
         let preferred = arriving.iter().copied().find(|store| eligibility.prefers(*store));
@@ -136,10 +145,10 @@ pub fn plan(view: &RegionView, kind: Kind, rule: &'static str, steps: Vec<Step>,
 /// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not put more replicas
 /// into one failure domain.
 pub(crate) fn may_move(scheduling_view: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
-    if view.is_on(to) {
+    if view.has_voter_on(to) {
         return false;
     }
-    let stores = SchedulingView::stores_of(&view.region);
+    let stores = Vec::from_iter(view.voter_stores());
     let after = stores.iter().map(|store| if *store == from { to } else { *store });
     scheduling_view.eligibility(view).permits_move(&stores, from, to)
         && crowding(scheduling_view, after) <= crowding(scheduling_view, stores.iter().copied())

@@ -8,12 +8,12 @@ mod eligibility;
 use std::{collections::BTreeMap, sync::Arc};
 
 pub use eligibility::Eligibility;
-use proto::{Region, RegionId, StoreId, placement::PlacementPolicy, wire::StoreState};
+use proto::{Peer, RegionId, StoreId, placement::PlacementPolicy, wire::StoreState};
 
 use crate::{
     ClockReading, Cluster,
     cluster::{CpuLevel, RegionView},
-    groups::{Homes, PlacementGroups},
+    groups::{Homes, PlacementGroups, read_replicas::ReadReplicas},
     operator::{Operators, Plan},
     placement,
     rules::{LABEL_LEVELS, Rules},
@@ -46,9 +46,9 @@ pub struct StoreStats {
     pub cpu: CpuLevel,
     /// The store's values of the `Rules::spread_over` labels, interned as numbers; `None` for a missing label.
     pub labels: [Option<u32>; LABEL_LEVELS],
-    /// The number of replicas on the store.
+    /// The number of voters on the store. Read replicas do not count, so that they cause no balancing.
     pub replicas: u64,
-    /// The total size of the store's replicas in bytes, plus `EMPTY_REGION_BYTES` for each replica.
+    /// The total size of the store's voters in bytes, plus `EMPTY_REGION_BYTES` for each.
     pub weight: u64,
     /// The number of regions that the store leads.
     pub leaders: u64,
@@ -70,6 +70,10 @@ impl StoreStats {
     /// Returns whether the store may receive leaders.
     pub fn takes_leaders(&self) -> bool {
         self.state == StoreState::Up && self.live && !self.slow && !self.stopping
+    }
+    /// Returns whether the store may become the home of a placement group.
+    pub fn takes_groups(&self) -> bool {
+        self.takes_leaders() && self.takes_replicas()
     }
     /// Returns whether the store has room, and either takes leaders or may soon do so again.
     pub fn may_recover(&self) -> bool {
@@ -93,6 +97,8 @@ pub struct SchedulingView<'a> {
     eligibilities: Arc<[Eligibility]>,
     /// Where the placement groups put their regions. Empty unless the view is [`Self::with_groups`].
     pub homes: Arc<Homes>,
+    /// Where read replicas are wanted. Empty unless the view is [`Self::with_groups`].
+    pub read_replicas: Arc<ReadReplicas>,
     /// The number of splits and merges in progress.
     pub borders: usize,
 }
@@ -140,8 +146,8 @@ impl<'a> SchedulingView<'a> {
             .collect();
 
         for view in cluster.views() {
-            for peer in &view.region.peers {
-                if let Some(site) = sites.get_mut(&peer.store) {
+            for store in view.voter_stores() {
+                if let Some(site) = sites.get_mut(&store) {
                     site.replicas += 1;
                     site.weight += weight(view);
                 }
@@ -159,19 +165,28 @@ impl<'a> SchedulingView<'a> {
             eligibility
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
-        let homes = Arc::default();
 
-        let mut view =
-            SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, homes, borders: 0 };
+        let mut view = SchedulingView {
+            cluster,
+            operators,
+            rules,
+            now,
+            store_stats: sites,
+            eligibilities,
+            homes: Arc::default(),
+            read_replicas: Arc::default(),
+            borders: 0,
+        };
         for operator in operators.running() {
             view.count(&operator.plan);
         }
         view
     }
 
-    /// Updates the placement groups, and returns the view with their homes. Call it once for each planning round.
+    /// Returns the view with the updated placement groups and read replicas. Call it once for each planning round.
     pub fn with_groups(mut self, groups: &mut PlacementGroups) -> Self {
         self.homes = Arc::new(groups.update(&self));
+        self.read_replicas = Arc::new(groups.update_read_replicas(&self));
         self
     }
 
@@ -184,16 +199,18 @@ impl<'a> SchedulingView<'a> {
         for store in plan.arrivals() {
             let Some(site) = self.store_stats.get_mut(&store) else { continue };
             site.arriving += 1;
-            if !view.is_on(store) {
-                site.replicas += 1;
-                site.weight += weight;
-            }
+        }
+
+        for store in plan.promotions().filter(|store| !view.has_voter_on(*store)) {
+            let Some(site) = self.store_stats.get_mut(&store) else { continue };
+            site.replicas += 1;
+            site.weight += weight;
         }
 
         for store in plan.departures() {
             let Some(site) = self.store_stats.get_mut(&store) else { continue };
             site.leaving += 1;
-            if view.is_on(store) {
+            if view.has_voter_on(store) {
                 site.replicas = site.replicas.saturating_sub(1);
                 site.weight = site.weight.saturating_sub(weight);
             }
@@ -253,6 +270,20 @@ impl<'a> SchedulingView<'a> {
         let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(StoreStats::takes_leaders);
         eligibility.prefers(store) || !view.voters().any(|peer| can_lead(peer.store))
     }
+    /// Returns whether the store takes replicas, and the region's placement policy allows it.
+    pub fn may_hold(&self, view: &RegionView, store: StoreId) -> bool {
+        self.site(store).is_some_and(StoreStats::takes_replicas) && self.eligibility(view).allows(store)
+    }
+    /// Returns whether one of the region's learners may become a voter, once it has caught up.
+    pub fn may_promote(&self, view: &RegionView, learner: &Peer) -> bool {
+        self.may_hold(view, learner.store) && view.progress_of(learner.id).is_none_or(|progress| progress.active)
+    }
+    /// Returns the region's learners that may become voters, first those that have caught up.
+    pub fn promotable_learners(&self, view: &RegionView) -> Vec<Peer> {
+        let mut learners = Vec::from_iter(view.learners().copied().filter(|peer| self.may_promote(view, peer)));
+        learners.sort_by_key(|peer| !view.is_caught_up(peer));
+        learners
+    }
     /// Returns whether the store may receive one more replica now.
     pub fn may_arrive(&self, site: &StoreStats) -> bool {
         site.takes_replicas() && site.arriving < self.rules.limits.arriving_per_store
@@ -288,7 +319,7 @@ impl<'a> SchedulingView<'a> {
         let holds = if view.is_led_by(gateway.store) {
             gateway.cpu != CpuLevel::Overloaded
         } else {
-            gateway.cpu == CpuLevel::Spare && gateway.takes_leaders() && view.is_on(gateway.store)
+            gateway.cpu == CpuLevel::Spare && gateway.takes_leaders() && view.has_voter_on(gateway.store)
         };
         holds && self.may_lead(view, gateway.store) && !self.rules.disabled.contains(colocate_leader::RULE)
     }
@@ -307,9 +338,5 @@ impl<'a> SchedulingView<'a> {
     /// A region by its id.
     pub fn region(&self, id: RegionId) -> Option<&'a RegionView> {
         self.cluster.region(id)
-    }
-    /// The stores of a region's peers.
-    pub fn stores_of(region: &Region) -> Vec<StoreId> {
-        region.peers.iter().map(|p| p.store).collect()
     }
 }

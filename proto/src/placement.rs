@@ -15,6 +15,8 @@ pub const RULES_FORMAT: u32 = 1;
 pub const RULES_BYTES_MAX: usize = 1 << 20;
 /// The most tables in a gateway's report of its loads, about 50 kB. A gateway that uses more reports the busiest.
 pub const REPORTED_TABLES_MAX: usize = 2_048;
+/// A written row counts as this many accesses in a table's load, because each replica logs and applies it.
+pub const WRITE_ACCESSES: u64 = 4;
 
 /// A condition on the labels of a store, written `zone=a,zone=b,rack=7`.
 ///

@@ -17,7 +17,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         return None;
     }
 
-    let stores = SchedulingView::stores_of(&view.region);
+    let stores = Vec::from_iter(view.voter_stores());
     let allowed_stores = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
     let to = placement::best_store(scheduling_view, view, &allowed_stores, &stores)?;
     let steps = placement::replace(scheduling_view, view, &[to], &[from])?;

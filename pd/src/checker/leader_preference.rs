@@ -20,7 +20,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         return None;
     }
 
-    let stores = SchedulingView::stores_of(&view.region);
+    let stores = Vec::from_iter(view.voter_stores());
     let preference = &scheduling_view.policy(view).leader_preference;
     if eligibility.prefers_any(&stores) {
         let to = placement::best_leader(scheduling_view, view, &[]).filter(|to| eligibility.prefers(*to))?;

@@ -1,6 +1,6 @@
 //! Merges two adjacent regions that are small and idle, and have the same placement policy. Borders between tables
 //! are no exception, so the regions of dropped tables go. A border between two placement groups stays while PD
-//! remembers both.
+//! remembers both, and so do those of a region with read replicas.
 //!
 //! The parts of a split by size merge sooner and up to a larger size, so that they average over a third of the split
 //! size. They shrink when a load's locks become versions, when it is rolled back, and after a large delete.
@@ -33,6 +33,13 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
 
     let right = scheduling_view.cluster.right_of(view)?;
     if !may_merge(view, right) || scheduling_view.homes.keep_apart(view.id(), right.id()) {
+        return None;
+    }
+
+    // Only voters take part in a merge.
+    let is_read_widely =
+        |v: &RegionView| v.learners().next().is_some() || scheduling_view.read_replicas.is_in_demand(v.id());
+    if is_read_widely(view) || is_read_widely(right) {
         return None;
     }
 
@@ -86,8 +93,8 @@ fn keyspace_of(start: &[u8]) -> Option<u16> {
 
 /// Returns the steps of a merge. The source's replicas first move to the target's stores.
 pub fn steps(scheduling_view: &SchedulingView<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
-    let from = SchedulingView::stores_of(&source.region);
-    let to = SchedulingView::stores_of(&target.region);
+    let from = Vec::from_iter(source.voter_stores());
+    let to = Vec::from_iter(target.voter_stores());
     let not_in = |list: &[StoreId], other: &[StoreId]| -> Vec<StoreId> {
         list.iter().copied().filter(|s| !other.contains(s)).collect()
     };

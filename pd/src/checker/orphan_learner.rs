@@ -1,6 +1,9 @@
-//! Handles a learner left behind by an unfinished replica move: promotes it if a voter is missing, else removes it.
+//! Handles the learners that no operator waits for: promotes them if voters are missing, keeps the read replicas that
+//! are in demand, and removes the others. Those are former read replicas, or left behind by an unfinished move.
 
-use super::{replica_count::wanted, store_down::is_lost};
+use proto::Peer;
+
+use super::replica_count::wanted;
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
@@ -8,14 +11,17 @@ use crate::{
     scheduling_view::SchedulingView,
 };
 
-/// Plans the promotion or removal of the region's leftover learners.
+/// Plans the promotion or removal of the region's learners.
 pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let learners: Vec<_> = view.learners().filter(|p| !is_lost(scheduling_view, p.store)).collect();
     let voters = view.voters().count();
     let missing = wanted(scheduling_view, view).saturating_sub(voters);
-    let (useful, spare) = learners.split_at(missing.min(learners.len()));
+    let mut useful = scheduling_view.promotable_learners(view);
+    useful.truncate(missing);
 
-    if let Some(peer) = spare.first() {
+    let is_spare = |peer: &&Peer| {
+        !useful.contains(peer) && !scheduling_view.read_replicas.keeps(scheduling_view, view, peer.store)
+    };
+    if let Some(peer) = view.learners().find(is_spare) {
         let reason = format!("a learner on {} that nobody waits for: {voters} vote", peer.store);
         return Some(plan(view, Kind::Repair, "orphan-learner", vec![Step::Remove { store: peer.store }], reason));
     }

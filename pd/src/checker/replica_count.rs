@@ -18,7 +18,7 @@ pub fn wanted(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> usize 
     let eligibility = scheduling_view.eligibility(view);
     let can_hold_voter = |s: &crate::scheduling_view::StoreStats| {
         (s.takes_replicas() && eligibility.allows(s.store))
-            || (view.is_on(s.store) && !is_lost(scheduling_view, s.store) && s.state != StoreState::Draining)
+            || (view.has_voter_on(s.store) && !is_lost(scheduling_view, s.store) && s.state != StoreState::Draining)
     };
     let sites = view.region.peers.iter().filter_map(|peer| scheduling_view.site(peer.store));
     let others = scheduling_view.sites().filter(|s| !view.is_on(s.store));
@@ -40,8 +40,8 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
 }
 
 fn plan_add_voters(scheduling_view: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
-    let learners: Vec<_> = view.learners().map(|p| p.store).collect();
-    let mut remaining = SchedulingView::stores_of(&view.region);
+    let learners: Vec<_> = scheduling_view.promotable_learners(view).iter().map(|p| p.store).collect();
+    let mut remaining = Vec::from_iter(view.voter_stores().chain(learners.iter().copied()));
     let mut arriving = Vec::new();
     for _ in learners.len()..missing {
         let to = placement::best_store(scheduling_view, view, &remaining, &remaining)?;

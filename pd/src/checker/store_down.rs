@@ -4,7 +4,7 @@ use proto::{StoreId, wire::StoreState};
 
 use crate::{
     cluster::RegionView,
-    operator::{Kind, Plan, Step},
+    operator::{Kind, Plan},
     placement::{self, plan},
     scheduling_view::SchedulingView,
 };
@@ -24,7 +24,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     }
 
     let lost = view.region.peers.iter().find(|p| is_lost(scheduling_view, p.store))?;
-    let stores = SchedulingView::stores_of(&view.region);
+    let stores = Vec::from_iter(view.voter_stores());
     let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !is_lost(scheduling_view, *s)).collect();
     let repair = |steps, reason| Some(plan(view, Kind::Repair, "store-down", steps, reason));
 
@@ -33,16 +33,12 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         return repair(steps, format!("a learner on {}, which is down", lost.store));
     }
 
-    // If the region already has a learner, that learner replaces the lost voter.
-    if let Some(learner) = view.learners().find(|p| kept_stores.contains(&p.store)) {
-        let promote = vec![learner.store];
-        let demote = vec![lost.store];
-        let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];
-        return repair(steps, format!("{} is down; the learner on {} takes its place", lost.store, learner.store));
-    }
-
     let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
     let steps = placement::replace(scheduling_view, view, &[to], &[lost.store])?;
+    if view.is_on(to) {
+        return repair(steps, format!("{} is down; the learner on {to} takes its place", lost.store));
+    }
+
     let left = kept_stores.len();
     let all = stores.len();
     repair(steps, format!("{} is down; {left} of {all} replicas are left, {to} is to have one", lost.store))

@@ -10,14 +10,14 @@ use crate::{
     scheduling_view::SchedulingView,
 };
 
-/// Plans the move of one of the region's replicas off a draining or removed store.
+/// Plans the move of one of the region's voters off a draining or removed store.
 pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let leaves = |store| {
         scheduling_view.site(store).is_some_and(|s| matches!(s.state, StoreState::Draining | StoreState::Removed))
     };
-    let from = view.region.peers.iter().find(|p| leaves(p.store))?.store;
+    let from = view.voter_stores().find(|store| leaves(*store))?;
 
-    let stores = SchedulingView::stores_of(&view.region);
+    let stores = Vec::from_iter(view.voter_stores());
     let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !leaves(*s)).collect();
     let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
     let steps = placement::replace(scheduling_view, view, &[to], &[from])?;

@@ -14,7 +14,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         return None;
     }
 
-    let stores = SchedulingView::stores_of(&view.region);
+    let stores = Vec::from_iter(view.voter_stores());
     let current = crowding(scheduling_view, stores.iter().copied());
     let eligibility = scheduling_view.eligibility(view);
     // Skip the search for a move if the replicas are already spread as well as possible. With fewer zones than

@@ -183,6 +183,14 @@ impl RegionView {
     pub fn is_on(&self, store: StoreId) -> bool {
         self.region.peer_on(store).is_some()
     }
+    /// Returns the stores of the peers that vote, also those that a joint state is promoting or demoting.
+    pub fn voter_stores(&self) -> impl Iterator<Item = StoreId> {
+        self.region.peers.iter().filter(|p| p.role != PeerRole::Learner).map(|p| p.store)
+    }
+    /// Returns whether the region has a peer on `store` that is no learner.
+    pub fn has_voter_on(&self, store: StoreId) -> bool {
+        self.voter_stores().any(|other| other == store)
+    }
     /// Whether a membership change has begun and not ended.
     pub fn is_joint(&self) -> bool {
         self.region.peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter))
@@ -191,7 +199,7 @@ impl RegionView {
     pub fn voters(&self) -> impl Iterator<Item = &Peer> {
         self.region.peers.iter().filter(|p| p.role == PeerRole::Voter)
     }
-    /// Peers that only receive the log.
+    /// Peers that only receive the log: read replicas, and the new or old replicas of a move.
     pub fn learners(&self) -> impl Iterator<Item = &Peer> {
         self.region.peers.iter().filter(|p| p.role == PeerRole::Learner)
     }
@@ -206,9 +214,9 @@ impl RegionView {
                 p.active && !p.needs_snapshot && p.matched.0.saturating_add(CAUGHT_UP_ENTRIES) >= self.committed_index
             })
     }
-    /// Returns whether the region has a leader and all its peers are voters that have caught up.
+    /// Returns whether the region has a leader, is in no joint state, and all its voters have caught up.
     pub fn is_settled(&self) -> bool {
-        self.leader.is_some() && self.region.peers.iter().all(|p| p.role == PeerRole::Voter && self.is_caught_up(p))
+        self.leader.is_some() && !self.is_joint() && self.voters().all(|p| self.is_caught_up(p))
     }
 }
 

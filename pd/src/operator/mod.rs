@@ -181,6 +181,13 @@ impl Plan {
             _ => None,
         })
     }
+    /// Stores whose learner becomes a voter.
+    pub fn promotions(&self) -> impl Iterator<Item = StoreId> {
+        self.steps.iter().flat_map(|step| match step {
+            Step::Joint { promote, .. } => promote.clone(),
+            _ => Vec::new(),
+        })
+    }
     /// Stores that lose a replica.
     pub fn departures(&self) -> impl Iterator<Item = StoreId> {
         self.steps.iter().filter_map(|step| match step {

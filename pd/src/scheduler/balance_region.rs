@@ -79,7 +79,7 @@ fn movable_regions<'a>(
 
     let mut copysets = Copysets::new(scheduling_view);
     for view in scheduling_view.cluster.views().filter(|view| scheduling_view.is_movable(view)) {
-        for peer in &view.region.peers {
+        for peer in view.voters() {
             if !is_pinned(scheduling_view, &mut copysets, view, peer.store) {
                 replicas.entry(peer.store).and_modify(|views| views.push(view));
             }

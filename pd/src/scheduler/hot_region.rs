@@ -49,7 +49,7 @@ fn next_plan(scheduling_view: &SchedulingView<'_>, taken_regions: &[proto::Regio
     for to in sites.iter().take_while(|to| to.load < from.load) {
         let fits = |v: &&&RegionView| {
             let load = v.load_at(scheduling_view.now).score();
-            let follows = v.region.peer_on(to.store).is_some_and(|p| v.is_caught_up(&p));
+            let follows = v.voters().any(|p| p.store == to.store && v.is_caught_up(p));
             follows && improves_balance(load, from.load, to.load) && scheduling_view.may_lead(v, to.store)
         };
         let Some(view) = views.iter().filter(fits).max_by_key(|v| (v.load_at(scheduling_view.now).score(), v.id()))

@@ -6,6 +6,7 @@ pub mod colocate_leader;
 pub mod colocate_replica;
 pub mod evict_leader;
 pub mod hot_region;
+pub mod read_replica;
 pub mod scatter_region;
 
 use crate::{operator::Plan, scheduling_view::SchedulingView};
@@ -53,6 +54,12 @@ pub const SCHEDULERS: &[Scheduler] = &[
         does: "moves the replicas of a busy database or schema, or of one gateway's regions, to the same stores",
         balances: false,
         plan: colocate_replica::plan,
+    },
+    Scheduler {
+        name: read_replica::RULE,
+        does: "gives small tables that are mostly read a non-voting replica on each store whose gateway reads them",
+        balances: false,
+        plan: read_replica::plan,
     },
     Scheduler {
         name: "hot-region",

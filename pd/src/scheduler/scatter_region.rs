@@ -85,7 +85,7 @@ fn replacements(
     view: &RegionView,
     mut sources: Vec<&StoreStats>,
 ) -> (Vec<StoreId>, Vec<StoreId>) {
-    let mut stores = SchedulingView::stores_of(&view.region);
+    let mut stores = Vec::from_iter(view.voter_stores());
     let mut arriving = Vec::new();
     let mut leaving = Vec::new();
     sources.sort_by_key(|source| (Reverse(source.weight), source.store));

@@ -205,13 +205,13 @@ fn updated_store_record(
 fn check_drain_capacity(state: &State, now: ClockReading, id: StoreId) -> Result<(), String> {
     let scheduling_view = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
     let mut store_counts = BTreeMap::new();
-    for view in state.cluster.views().filter(|v| v.is_on(id)) {
+    for view in state.cluster.views().filter(|v| v.has_voter_on(id)) {
         let eligibility = scheduling_view.eligibility(view);
         let takes = |s: &&StoreStats| s.store != id && s.takes_replicas() && eligibility.allows(s.store);
         let other_stores = *store_counts
             .entry(scheduling_view.policy(view))
             .or_insert_with(|| scheduling_view.sites().filter(takes).count());
-        let replicas = view.region.peers.len().min(eligibility.replicas);
+        let replicas = view.voter_stores().count().min(eligibility.replicas);
         if other_stores < replicas {
             let constraints = &scheduling_view.policy(view).constraints;
             let matching = if constraints.is_empty() { String::new() } else { format!(", and match {constraints}") };
@@ -299,8 +299,14 @@ fn plan_merge(scheduling_view: &SchedulingView<'_>, request: &MergeRegionRequest
         return Err("the two have different placement policies".into());
     }
     for view in [source, target] {
-        if view.is_joint() || view.learners().next().is_some() {
+        if view.is_joint() {
             return Err(format!("region {} is in the middle of a membership change", view.id().0));
+        }
+        if view.learners().next().is_some() {
+            return Err(format!(
+                "region {} has read replicas, or is in the middle of a membership change",
+                view.id().0
+            ));
         }
     }
 
@@ -318,7 +324,10 @@ fn plan_move_peer(scheduling_view: &SchedulingView<'_>, request: &MovePeerReques
 
     let site = scheduling_view.site(to).ok_or_else(|| format!("no store {}", to.0))?;
     scheduling_view.site(from).ok_or_else(|| format!("no store {}", from.0))?;
-    match (view.is_on(from), view.is_on(to)) {
+    if view.is_on(from) && !view.has_voter_on(from) && !view.has_voter_on(to) {
+        return Err(format!("the replica of region {} on store {} does not vote", view.id().0, from.0));
+    }
+    match (view.has_voter_on(from), view.has_voter_on(to)) {
         (true, false) => {}
         (false, true) => return Ok(vec![]),
         (true, true) => return Err(format!("region {} has a replica on store {} already", view.id().0, to.0)),

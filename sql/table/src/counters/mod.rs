@@ -94,15 +94,15 @@ pub enum Counter {
     Vacuums = 28,
     /// The scans and weighted writes of a table or an index since [`Counters::take_accesses`]. They place its regions.
     Accesses = 29,
+    /// The part of [`Counter::Accesses`] that is scans.
+    ReadAccesses = 30,
 }
 
 /// The counter with the highest number.
-const LAST_COUNTER: Counter = Counter::Accesses;
+const LAST_COUNTER: Counter = Counter::ReadAccesses;
 /// The most scans or rows of one object that a transaction adds to [`Counter::Accesses`], so that a bulk load or a
 /// large join does not pass for many short statements.
 const ACCESSES_MAX: u64 = 16;
-/// A written row counts as this many accesses, because each replica logs and applies it.
-const WRITE_ACCESSES: u64 = 4;
 
 const FUNCTION_COUNTERS: [Counter; 3] = [Counter::Calls, Counter::CallMicros, Counter::OwnCallMicros];
 
@@ -193,6 +193,7 @@ impl Counters {
         let id = id.into();
         self.fetch_add(counter, id, count);
         if counter == Counter::Scans {
+            self.fetch_add(Counter::ReadAccesses, id, count.min(ACCESSES_MAX));
             self.add_accesses(id, count, 1);
         }
     }
@@ -212,14 +213,17 @@ impl Counters {
         previous.unwrap_or_else(|| self.values.entry(key).or_default().fetch_add(count, Ordering::Relaxed))
     }
 
-    /// Returns the oids that were scanned or written since the last call, each with its [`Counter::Accesses`].
-    pub fn take_accesses(&self) -> Vec<(u32, u64)> {
+    /// Returns the oids that were scanned or written since the last call, each with its [`Counter::Accesses`] and
+    /// its [`Counter::ReadAccesses`].
+    pub fn take_accesses(&self) -> Vec<(u32, u64, u64)> {
         let ids = std::mem::take(&mut *self.accessed_ids.lock());
-        let take = |id: u64| {
-            let count = self.values.get(&(Counter::Accesses as u32, id))?.swap(0, Ordering::Relaxed);
-            Some((u32::try_from(id).ok()?, count))
+        let take = |counter: Counter, id: u64| Some(self.values.get(&(counter as u32, id))?.swap(0, Ordering::Relaxed));
+        let take_both = |id: u64| {
+            let accesses = take(Counter::Accesses, id)?;
+            let reads = take(Counter::ReadAccesses, id).unwrap_or(0);
+            Some((u32::try_from(id).ok()?, accesses, reads))
         };
-        ids.into_iter().filter_map(take).collect()
+        ids.into_iter().filter_map(take_both).collect()
     }
 
     /// Takes one count back, unless the counter has been reset since.

@@ -10,9 +10,9 @@ use std::{
 
 use catalog::{CatalogSnapshot, TableDescriptor};
 use parking_lot::Mutex;
-use proto::wire::CounterStatus;
+use proto::{placement::WRITE_ACCESSES, wire::CounterStatus};
 
-use super::{Counter, Counters, NodeCounters, SessionCatalog, WRITE_ACCESSES};
+use super::{Counter, Counters, NodeCounters, SessionCatalog};
 
 /// The counters of written rows.
 const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Deleted];
@@ -340,7 +340,7 @@ mod tests {
             session.wrote(Counter::Inserted, &table, 1_000_000);
             session.add(Counter::Scans, 101, 3);
             session.end_transaction(true);
-            assert_eq!(all.of(5).take_accesses(), [(100, 64), (101, 3)]);
+            assert_eq!(all.of(5).take_accesses(), [(100, 64, 0), (101, 3, 3)]);
             assert!(all.of(5).take_accesses().is_empty());
         }
     }

@@ -42,8 +42,19 @@ pub fn simulate_with_joiners<T: Send + 'static, F: Future<Output = T> + Send + '
     joiner_count: usize,
     scenario: impl FnOnce(Fixture) -> F + Send + 'static,
 ) -> T {
+    simulate_with_schedulers(bug, joiner_count, &[], scenario)
+}
+
+/// Like [`simulate_with_joiners`], but PD runs the schedulers with the names in `enabled`.
+pub fn simulate_with_schedulers<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    bug: Bug,
+    joiner_count: usize,
+    enabled: &[&str],
+    scenario: impl FnOnce(Fixture) -> F + Send + 'static,
+) -> T {
     let world = World::new(1, NODES + joiner_count);
-    let disabled = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name.to_owned()).collect();
+    let names = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name);
+    let disabled = names.filter(|name| !enabled.contains(name)).map(str::to_owned).collect();
     let rules = node::Rules { disabled, ..node::Rules::default() };
     let cluster =
         Nodes::cluster_with_joiners(world.clone(), NODES, joiner_count, Settings { bug }, Gateways::Production, rules);

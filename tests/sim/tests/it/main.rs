@@ -9,6 +9,8 @@ mod leader_reads;
 mod planted;
 #[cfg(feature = "sql")]
 mod prepared;
+#[cfg(feature = "sql")]
+mod read_replicas;
 #[cfg(feature = "planted-bugs")]
 mod recorded_seeds;
 #[cfg(feature = "sql")]
