@@ -278,12 +278,6 @@ impl<'a> SchedulingView<'a> {
     pub fn may_promote(&self, view: &RegionView, learner: &Peer) -> bool {
         self.may_hold(view, learner.store) && view.progress_of(learner.id).is_none_or(|progress| progress.active)
     }
-    /// Returns the region's learners that may become voters, first those that have caught up.
-    pub fn promotable_learners(&self, view: &RegionView) -> Vec<Peer> {
-        let mut learners = Vec::from_iter(view.learners().copied().filter(|peer| self.may_promote(view, peer)));
-        learners.sort_by_key(|peer| !view.is_caught_up(peer));
-        learners
-    }
     /// Returns whether the store may receive one more replica now.
     pub fn may_arrive(&self, site: &StoreStats) -> bool {
         site.takes_replicas() && site.arriving < self.rules.limits.arriving_per_store

@@ -36,10 +36,10 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         return None;
     }
 
-    // Only voters take part in a merge.
-    let is_read_widely =
+    // A merge cannot include learners, and would undo the split that makes room for read replicas.
+    let is_for_read_replicas =
         |v: &RegionView| v.learners().next().is_some() || scheduling_view.read_replicas.is_in_demand(v.id());
-    if is_read_widely(view) || is_read_widely(right) {
+    if is_for_read_replicas(view) || is_for_read_replicas(right) {
         return None;
     }
 

@@ -1,5 +1,5 @@
-//! Handles the learners that no operator waits for: promotes them if voters are missing, keeps the read replicas that
-//! are in demand, and removes the others. Those are former read replicas, or left behind by an unfinished move.
+//! Removes the learners that nothing needs: former read replicas, and those that an unfinished move has left behind.
+//! While a region lacks voters, its learners stay, because [`super::replica_count`] may promote them.
 
 use proto::Peer;
 
@@ -11,27 +11,15 @@ use crate::{
     scheduling_view::SchedulingView,
 };
 
-/// Plans the promotion or removal of the region's learners.
+/// Plans the removal of one of the region's learners.
 pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let voters = view.voters().count();
-    let missing = wanted(scheduling_view, view).saturating_sub(voters);
-    let mut useful = scheduling_view.promotable_learners(view);
-    useful.truncate(missing);
-
-    let is_spare = |peer: &&Peer| {
-        !useful.contains(peer) && !scheduling_view.read_replicas.keeps(scheduling_view, view, peer.store)
+    let is_needed = |learner: &Peer| {
+        scheduling_view.read_replicas.keeps(scheduling_view, view, learner.store)
+            || (voters < wanted(scheduling_view, view) && scheduling_view.may_promote(view, learner))
     };
-    if let Some(peer) = view.learners().find(is_spare) {
-        let reason = format!("a learner on {} that nobody waits for: {voters} vote", peer.store);
-        return Some(plan(view, Kind::Repair, "orphan-learner", vec![Step::Remove { store: peer.store }], reason));
-    }
+    let store = view.learners().find(|learner| !is_needed(learner))?.store;
 
-    // Wait until all needed learners have caught up and promote them together, to avoid an even number of voters.
-    if useful.is_empty() || useful.len() < missing || !useful.iter().all(|p| view.is_caught_up(p)) {
-        return None;
-    }
-
-    let promote = useful.iter().map(|p| p.store).collect();
-    let reason = format!("{missing} voters are missing, and learners have caught up");
-    Some(plan(view, Kind::Repair, "orphan-learner", vec![Step::Joint { promote, demote: vec![] }], reason))
+    let reason = format!("a learner on {store} that nobody waits for: {voters} vote");
+    Some(plan(view, Kind::Repair, "orphan-learner", vec![Step::Remove { store }], reason))
 }

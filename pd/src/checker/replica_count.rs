@@ -39,23 +39,22 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     }
 }
 
+/// Plans to add all `missing` voters in one change, so that their number is never even.
 fn plan_add_voters(scheduling_view: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
-    let learners: Vec<_> = scheduling_view.promotable_learners(view).iter().map(|p| p.store).collect();
-    let mut remaining = Vec::from_iter(view.voter_stores().chain(learners.iter().copied()));
+    let mut stores = Vec::from_iter(view.voter_stores());
     let mut arriving = Vec::new();
-    for _ in learners.len()..missing {
-        let to = placement::best_store(scheduling_view, view, &remaining, &remaining)?;
-        remaining.push(to);
+    for _ in 0..missing {
+        let to = placement::best_store(scheduling_view, view, &stores, &stores)?;
+        stores.push(to);
         arriving.push(to);
     }
-    if arriving.is_empty() {
+
+    let awaits_learner = view.learners().any(|peer| arriving.contains(&peer.store) && !view.is_caught_up(peer));
+    if awaits_learner {
         return None;
     }
 
-    let mut steps = placement::replace(scheduling_view, view, &arriving, &[])?;
-    if let Some(crate::operator::Step::Joint { promote, .. }) = steps.last_mut() {
-        promote.extend(learners);
-    }
+    let steps = placement::replace(scheduling_view, view, &arriving, &[])?;
     let reason = format!("{} of {} voters", view.voters().count(), view.voters().count() + missing);
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }

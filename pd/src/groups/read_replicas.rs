@@ -69,8 +69,8 @@ impl Demand {
 pub struct ReadMostlyTable {
     /// The stores of those gateways.
     pub readers: Vec<StoreId>,
-    /// Those of `readers` whose reads also outweigh the writes of the other tables in its regions.
-    pub paying_readers: Vec<StoreId>,
+    /// Those of `readers` that need no split first: their reads also outweigh the other writes in its regions.
+    pub ready_readers: Vec<StoreId>,
     /// The reads a second of all `readers`.
     pub reads: f64,
 }
@@ -202,7 +202,7 @@ impl Demands {
             let table = replicas.tables.entry(table).or_default();
             table.reads += reads;
             table.readers.push(store);
-            table.paying_readers.extend(TO_ADD.are_met(reads, writes).then_some(store));
+            table.ready_readers.extend(TO_ADD.are_met(reads, writes).then_some(store));
         }
     }
 }

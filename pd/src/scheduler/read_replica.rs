@@ -40,7 +40,7 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
             continue;
         }
 
-        let receivers = if are_small(regions.iter()) { &table.paying_readers[..] } else { &[] };
+        let receivers = if are_small(regions.iter()) { &table.ready_readers[..] } else { &[] };
         for view in regions.iter().filter(|view| scheduling_view.is_movable(view)) {
             let is_left_out = |store: &StoreId| !receivers.contains(store) && !view.has_voter_on(*store);
             let split = table.readers.iter().any(is_left_out).then(|| plan_split(&planned_view, view, *id, table));
