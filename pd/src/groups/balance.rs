@@ -249,9 +249,10 @@ impl<'r, 'a> Draft<'r, 'a> {
 
     /// Moves a group off a store, or else exchanges it for a lighter one. Returns whether it has found either.
     fn shed_group(&mut self, from: StoreId) -> bool {
-        let groups = Vec::from_iter(self.groups_on(from).filter(|index| self.load(from) > self.load_limit(*index)));
+        let load = self.load(from);
+        let groups = Vec::from_iter(self.groups_on(from).filter(|index| load > self.load_limit(*index)));
         let mut targets = self.stores_by_load();
-        targets.retain(|to| self.load(*to) < self.load(from) && self.round.cpu.has_room(from, *to));
+        targets.retain(|to| self.load(*to) < load && self.round.cpu.has_room(from, *to));
 
         if let Some((index, to)) = targets.iter().find_map(|to| Some((self.best_move(&groups, from, *to)?, *to))) {
             let to = self.store_of_siblings(index, &targets).unwrap_or(to);
@@ -268,7 +269,8 @@ impl<'r, 'a> Draft<'r, 'a> {
 
     /// Returns the one of `groups` whose move evens the two stores out best.
     fn best_move(&self, groups: &[usize], from: StoreId, to: StoreId) -> Option<usize> {
-        let gain = |index: &usize| gain(self.load(from) - self.load(to), self.group(*index).load);
+        let gap = self.load(from) - self.load(to);
+        let gain = |index: &usize| gain(gap, self.group(*index).load);
         let pays = |index: &usize| gain(index) > self.group(*index).load * MOVE_GAIN && self.permits(*index, to);
         groups.iter().copied().filter(pays).min_by(|a, b| gain(b).total_cmp(&gain(a)))
     }

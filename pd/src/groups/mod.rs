@@ -99,7 +99,8 @@ impl PlacementGroups {
 
     /// Returns the home of a database, or of its busiest part. `None` if it has too little load to have one.
     pub fn home_of_database(&self, database: u32) -> Option<StoreId> {
-        let parts = self.groups.iter().filter(|(key, _)| key.name.database == database);
+        let first = GroupKey { name: GroupName { database, level: Level::Database }, policy: 0 };
+        let parts = self.groups.range(first..).take_while(|(key, _)| key.name.database == database);
         let homes = parts.filter_map(|(_, group)| Some((group.home?, group.load)));
         homes.max_by(|a, b| a.1.total_cmp(&b.1)).map(|(home, _)| home)
     }

@@ -58,8 +58,10 @@ pub(super) fn load_weight(view: &RegionView) -> f64 {
 }
 
 impl LoadReports {
+    /// Replaces a gateway's report. Of `tables`, only the first entry of each user table counts.
     pub(super) fn replace(&mut self, now_ms: u64, gateway: StoreId, mut tables: Vec<TableLoad>) {
-        tables.retain(|entry| (FIRST_USER_TABLE..=LAST_TABLE).contains(&entry.table));
+        let mut seen = BTreeSet::new();
+        tables.retain(|entry| (FIRST_USER_TABLE..=LAST_TABLE).contains(&entry.table) && seen.insert(entry.table));
         self.by_gateway.insert(gateway, (now_ms, tables));
     }
 
