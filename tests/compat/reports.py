@@ -22,7 +22,7 @@ import psycopg
 from tests.harness import systems, tables
 from tests.harness.checks import Checks
 from tests.harness.duckdb_process import DuckDB, copy_file, with_primary_key
-from tests.harness.servers import SCHEDULERS, Postgres
+from tests.harness.servers import Postgres
 
 NODES = 3
 MODES = {"default": "", "forced": "-c flaredb.columnar=force -c flaredb.distribute=force"}
@@ -212,7 +212,7 @@ def load(system, folder, definitions):
 
 def spread(cluster, reference, definitions):
     """Cuts each large table into equal parts, one for each node."""
-    cluster.switch("disable", *SCHEDULERS)
+    cluster.freeze_placement()
     fractions = [part / NODES for part in range(1, NODES)]
     with connect(cluster) as session:
         for name, (_, key) in definitions.items():

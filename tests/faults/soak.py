@@ -179,7 +179,7 @@ class RegionChanges:
                 "--at-half",
             ]
         region = self.chance.choice(regions)
-        stores = {int(peer.split("@s")[1].split()[0]) for peer in region["peers"]}
+        stores = {int(peer.split("@s")[1].split()[0]) for peer in region["peers"] if not peer.endswith(" learner")}
         if verb == "move" and stores < self.stores:
             return [
                 verb,

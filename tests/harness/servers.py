@@ -73,9 +73,6 @@ def cpu_seconds(root_pids: Collection[int]) -> float:
     return sum(seconds for pid, seconds in times.items() if belongs(pid))
 
 
-SCHEDULERS = ("balance-leader", "balance-region", "colocate-leader", "colocate-replica", "hot-region", "scatter-region")
-
-
 class FlareDB:
     """A cluster of `count` founding nodes; `join` adds more. Nodes are numbered from 0.
 
@@ -114,8 +111,7 @@ class FlareDB:
         if self.pinned:
             # The clients' node leads all regions, like PostgreSQL's single primary.
             leader = self.store(0)
-            # Without schedulers the leaders stay on that node.
-            self.switch("disable", *SCHEDULERS)
+            self.freeze_placement()
             for region in self.ctl("region", "list"):
                 self.lead(region["id"], leader)
         return self
@@ -139,6 +135,14 @@ class FlareDB:
     def switch(self, verb: str, *schedulers: str) -> None:
         for scheduler in schedulers:
             self.ctl("scheduler", verb, scheduler)
+
+    def freeze_placement(self) -> None:
+        """Disables the schedulers that this build has, so that leaders and replicas stay where they are put.
+
+        `evict-leader` stays on, because it acts only on a store that drains or is unwell.
+        """
+        names = [scheduler["name"] for scheduler in self.ctl("scheduler", "list")]
+        self.switch("disable", *(name for name in names if name != "evict-leader"))
 
     def join(self) -> int:
         """Starts one more node and returns its number."""

@@ -42,9 +42,7 @@ export function eventList(count) {
 
 function replicaTable(region, stores) {
   const { id, leader, voters, learners } = region;
-  const free = stores.filter(
-    (store) => store.state === "up" && !isLost(store) && ![...voters, ...learners].includes(store.id),
-  );
+  const free = stores.filter((store) => store.state === "up" && !isLost(store) && !voters.includes(store.id));
   const lead = (to) =>
     act("action", { action: "transfer_leader", region: id, to }, `PD moves the leader of region ${id} to store ${to}.`);
   const move = (from, to) =>
