@@ -108,7 +108,7 @@ impl PairedTxnId {
 
 /// A savepoint for row locks only: the locks taken after it can be released. The default is the transaction's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LockPlace(usize);
+pub struct LockPlace(pub(super) usize);
 
 /// A transaction. Shared by the parts of a query: cheap to clone, and all methods take `&self`.
 ///

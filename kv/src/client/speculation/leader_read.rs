@@ -47,8 +47,6 @@ pub(super) struct LeaderReads {
     /// The ranges whose newest rows were prefetched, and are all in `rows`.
     prefetched_ranges: Vec<KeyRange>,
     request_count: usize,
-    /// The number of those requests that have no answer yet.
-    pub(super) unanswered_count: usize,
     /// The number of requests that the run's first lock has made for its rows, if none came before them.
     first_lock_request_count: Option<usize>,
     /// The number of the run's first spans that one leader has found current together.
@@ -269,12 +267,12 @@ impl Txn {
         };
         let (validation, earlier_span_count) = self.update_speculation_log(|log| {
             log.leader_reads.request_count += 1;
-            log.leader_reads.unanswered_count += 1;
             Some((log.validation_with_next_read(route.store, own_max_commit_ts), log.span_count()))
         })?;
 
         let mut leader_read = Box::new(LeaderRead { committed_txns, validation, ..LeaderRead::default() });
         self.ask_for_prefetch(&mut leader_read, route.store)?;
+        let takes_locks = !leader_read.lock_rules.is_empty();
         match &mut body {
             Body::Get(request) => request.leader_read = Some(leader_read),
             Body::ScanSpans(request) => request.leader_read = Some(leader_read),
@@ -284,16 +282,16 @@ impl Txn {
             lookup.ask_for_rows(&mut body, &client, route.store);
         }
 
-        let sent_at = client.inner.clock.now();
+        let attempt = if takes_locks {
+            self.send_locking_read(route.clone(), body, deadline).await?
+        } else {
+            client.send_once(route, body, FIRST_ATTEMPT_TIMEOUT, deadline).await
+        };
         // After any trouble, the ordinary run routes the read again.
-        let attempt = client.send_once(route, body, FIRST_ATTEMPT_TIMEOUT, deadline).await;
         let AttemptOutcome::Answer(mut reply) = attempt else {
             self.forbid_speculation()?;
             return Err(speculation_failed_error());
         };
-        if let Some(response) = &mut reply.response.leader_read {
-            self.note_early_locks(std::mem::take(&mut response.early_locks), route.store, sent_at);
-        }
         self.record_leader_reply(route, read_ts, keys, earlier_span_count, &mut reply)?;
         Ok(reply)
     }
@@ -321,7 +319,6 @@ impl Txn {
         let looked_up_rows = std::mem::take(&mut reply.response.looked_up_rows);
 
         self.update_speculation_log(|log| {
-            log.leader_reads.unanswered_count -= 1;
             let mut reads = reads.into_iter();
             let mut span_count = earlier_span_count + log.record_leader_read(route, reads.next()?)?;
             let bytes = log.leader_reads.keep_result(read_ts, keys, reply.response.body.as_ref()?)?;

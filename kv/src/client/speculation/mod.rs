@@ -43,8 +43,11 @@ use raftstore::Target;
 
 pub(super) use self::history::SpeculationHistory;
 pub use self::prefetch::{ChildScan, PrefetchPlan};
-use self::{leader_read::LeaderReads, prefetch::EarlyLockGroup};
-use super::{LockPlace, LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
+use self::{
+    leader_read::LeaderReads,
+    prefetch::{EarlyLockGroup, LockingRead},
+};
+use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
 use crate::{Error, Reply, codec};
 
 /// The fresh snapshot of a speculating handle: the newest version of each key.
@@ -91,7 +94,9 @@ pub(crate) struct SpeculationLog {
     read_bytes: usize,
     leader_reads: LeaderReads,
     prefetch_plan: Option<Arc<PrefetchPlan>>,
-    /// The locks that leaders have taken by that plan.
+    /// The reads that were sent with that plan's locks.
+    locking_reads: Vec<LockingRead>,
+    /// The locks that leaders have taken with them.
     early_locks: Vec<EarlyLockGroup>,
     /// At least the commit timestamp of each version read: at leaders, and after the run also in this node's replicas.
     max_commit_ts: u64,
@@ -145,8 +150,6 @@ pub struct Speculation {
     txn: Txn,
     statement_hash: u64,
     savepoint: Savepoint,
-    /// The row locks of that savepoint.
-    lock_place: LockPlace,
 }
 
 impl Speculation {
@@ -155,6 +158,7 @@ impl Speculation {
 
     /// Undoes the statement's writes and locks. An error ends the transaction.
     pub async fn undo(self) -> Result<(), Error> {
+        self.finish_locking_reads().await;
         self.txn.inner.state.lock().take_speculation_log();
         let is_valid = false;
         self.txn.client().speculation_history().record_outcome(self.statement_hash, is_valid);
@@ -191,7 +195,6 @@ impl Txn {
     /// Begins a statement's speculation. `snapshot` is the transaction's, if it keeps one.
     fn begin_speculation(&self, statement: u64, snapshot: Option<Timestamp>) -> Option<Speculation> {
         let savepoint = self.savepoint();
-        let lock_place = self.lock_place();
         let mut state = self.state().ok()?;
         if self.is_historical()
             || state.spill_state.is_some()
@@ -202,7 +205,7 @@ impl Txn {
         }
         state.speculative_statement_log = Some(Box::new(SpeculationLog { snapshot, ..SpeculationLog::default() }));
         let txn = Txn { is_speculating: true, ..self.clone() };
-        Some(Speculation { txn, statement_hash: statement, savepoint, lock_place })
+        Some(Speculation { txn, statement_hash: statement, savepoint })
     }
 
     /// Fails if a statement of the transaction is speculating, and ends that run. For an action that cannot be undone.

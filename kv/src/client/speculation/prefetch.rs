@@ -13,21 +13,37 @@
 //! - If it wants further locks, the ordinary validation takes those.
 //! - If it does not want one of them, or a row was busy, all are released before that validation.
 //!
-//! Nothing waits while it holds an early lock. If the answer is lost, the transaction does not learn of the locks. The
-//! ordinary run takes the same rows, and any other expires after the transaction's end. Only for READ COMMITTED.
+//! NOWAIT and SKIP LOCKED in other sessions see an early lock until then. So a plan should name only the locks that are
+//! nearly certain. A run never waits for a row, so its early locks cause no deadlock.
+//!
+//! Only the answer tells which rows were locked. So a run that ends before it, as on a cancel, still awaits it.
+//! If it is lost, the ordinary run takes the same rows, and any other lock expires after the transaction's end.
+//!
+//! Only for READ COMMITTED.
 //!
 //! `service/speculation/prefetch.rs` has the leader's half.
 
 use bytes::Bytes;
+use futures::{
+    FutureExt,
+    channel::oneshot,
+    future::{BoxFuture, Shared, join_all},
+};
 use proto::{
     StoreId,
-    wire::{self, EarlyLocks, LockRule, RowKeyRule, RowLockMode},
+    wire::{self, EarlyLocks, LockRule, RowKeyRule, RowLockMode, kv_request::Body},
 };
 
-use super::{Speculation, SpeculationLog};
+use super::{Speculation, SpeculationLog, speculation_failed_error};
 use crate::{
     Error, Instant,
-    client::{Client, IndexLayout, OnLocked, RowLock, Txn, prefix_range, txn::MutableTxnState},
+    client::{
+        Client, IndexLayout, LockPlace, OnLocked, Route, RowLock, Txn,
+        backoff::FIRST_ATTEMPT_TIMEOUT,
+        prefix_range,
+        route::{AttemptOutcome, Deadline},
+        txn::MutableTxnState,
+    },
     planted::Planted,
 };
 
@@ -59,6 +75,9 @@ pub struct ChildScan {
     pub child_index: Option<IndexLayout>,
 }
 
+/// A read that may take early locks. Its output tells whether it was answered.
+pub(super) type LockingRead = Shared<BoxFuture<'static, bool>>;
+
 /// The locks of one mode that a leader was asked to take in one region, together with a read.
 pub(super) struct EarlyLockGroup {
     pub(super) locks: EarlyLocks,
@@ -77,6 +96,11 @@ impl EarlyLockGroup {
 impl SpeculationLog {
     pub(super) fn may_lock_early(&self) -> bool {
         self.prefetch_plan.as_ref().is_some_and(|plan| !plan.locks.is_empty())
+    }
+
+    /// Returns whether a read that may take locks has no answer.
+    pub(super) fn may_have_unknown_locks(&self) -> bool {
+        self.locking_reads.iter().any(|read| read.peek() != Some(&true))
     }
 
     /// Returns whether each deferred lock is also an early one, or a weaker form of it.
@@ -99,7 +123,7 @@ impl MutableTxnState {
         }
 
         // A request that arrives late may release the locks that it does not list as held.
-        if log.leader_reads.unanswered_count > 0 && log.may_lock_early() {
+        if log.may_have_unknown_locks() {
             self.locks.mark_all_rows_unleasable();
         }
         Some(log)
@@ -143,8 +167,42 @@ impl Txn {
         Ok(())
     }
 
+    /// Sends a read that has lock rules once, and notes its early locks. The log keeps the request, in case the caller
+    /// stops waiting for it.
+    pub(super) async fn send_locking_read(
+        &self,
+        route: Route,
+        body: Body,
+        deadline: Deadline,
+    ) -> Result<AttemptOutcome, Error> {
+        let txn = self.clone();
+        let client = self.round_trip_counting_client().into_owned();
+        let (sender, receiver) = oneshot::channel();
+        let read = async move {
+            let sent_at = client.inner.clock.now();
+            let mut attempt = client.send_once(&route, body, FIRST_ATTEMPT_TIMEOUT, deadline).await;
+            if let AttemptOutcome::Answer(reply) = &mut attempt
+                && let Some(response) = &mut reply.response.leader_read
+            {
+                txn.note_early_locks(std::mem::take(&mut response.early_locks), route.store, sent_at);
+            }
+
+            let is_answered = matches!(attempt, AttemptOutcome::Answer(_));
+            _ = sender.send(attempt);
+            is_answered
+        };
+
+        let read: LockingRead = read.boxed().shared();
+        self.update_speculation_log(|log| {
+            log.locking_reads.push(read.clone());
+            Some(())
+        })?;
+        read.await;
+        receiver.await.map_err(|_| speculation_failed_error())
+    }
+
     /// Notes the locks that `store` may have taken with a read. This must also happen if the run has failed.
-    pub(super) fn note_early_locks(&self, locks: Vec<EarlyLocks>, store: StoreId, sent_at: Instant) {
+    fn note_early_locks(&self, locks: Vec<EarlyLocks>, store: StoreId, sent_at: Instant) {
         if locks.is_empty() {
             return;
         }
@@ -166,9 +224,16 @@ impl Speculation {
         }
     }
 
-    /// Makes the early locks the transaction's own, or else releases them and drops them from `log`. Returns `None` if
-    /// a grant shows that an earlier lock was lost.
-    pub(super) async fn keep_or_release_early_locks(&self, log: &mut SpeculationLog) -> Option<()> {
+    /// Fails the run, and waits for the reads that it has abandoned, so that their locks can be released.
+    pub(super) async fn finish_locking_reads(&self) {
+        _ = self.txn.forbid_speculation();
+        let reads = self.txn.inner.state.lock().speculative_statement_log.as_ref().map(|log| log.locking_reads.clone());
+        join_all(reads.unwrap_or_default()).await;
+    }
+
+    /// Makes the early locks the transaction's own, or else releases them and drops them from `log`. They are those
+    /// since `place`. Returns `None` if a grant shows that an earlier lock was lost.
+    pub(super) async fn keep_or_release_early_locks(&self, log: &mut SpeculationLog, place: LockPlace) -> Option<()> {
         let is_wanted = |key: &Bytes, mode: RowLockMode| {
             self.txn.locked_version(key, mode).is_some()
                 || log.deferred_locks.iter().any(|lock| lock.key == *key && lock.mode >= mode)
@@ -179,7 +244,7 @@ impl Speculation {
         };
         if !log.early_locks.iter().all(is_kept) {
             log.early_locks.clear();
-            self.txn.restore_locks(self.lock_place).await;
+            self.txn.restore_locks(place).await;
             return Some(());
         }
 

@@ -13,7 +13,8 @@ use super::{DeferredLock, Speculation, SpeculationLog};
 use crate::{
     Instant,
     client::{
-        OnLocked, Route, RowLock, backoff::FIRST_ATTEMPT_TIMEOUT, read::snapshot::LazyReadTs, route::AttemptOutcome,
+        LockPlace, OnLocked, Route, RowLock, backoff::FIRST_ATTEMPT_TIMEOUT, read::snapshot::LazyReadTs,
+        route::AttemptOutcome,
     },
     planted::Planted,
     row_locks::{LockScope, mode_needs_lock_lease},
@@ -56,11 +57,9 @@ impl Speculation {
         Box::pin(async move {
             let inner = &self.txn.inner;
             let client = self.txn.client();
-            let Some(mut log) = inner.state.lock().take_speculation_log().filter(|log| !log.has_failed) else {
-                return false;
-            };
+            let Some((mut log, before_early_locks)) = self.take_log_to_validate() else { return false };
             if self.note_replicas_after_run(&mut log).is_none()
-                || self.keep_or_release_early_locks(&mut log).await.is_none()
+                || self.keep_or_release_early_locks(&mut log, before_early_locks).await.is_none()
             {
                 return false;
             }
@@ -81,6 +80,18 @@ impl Speculation {
             client.speculation_history().record_outcome(self.statement_hash, !log.is_slower_than_locking());
             true
         })
+    }
+
+    /// Ends the run, and returns its log and the place before its early locks. If the run cannot be valid, leaves the
+    /// log to [`Speculation::undo`].
+    fn take_log_to_validate(&self) -> Option<(Box<SpeculationLog>, LockPlace)> {
+        let mut state = self.txn.inner.state.lock();
+        if state.speculative_statement_log.as_ref().is_some_and(|log| log.has_failed || log.may_have_unknown_locks()) {
+            return None;
+        }
+
+        let place = LockPlace(state.locks.request_count());
+        Some((state.take_speculation_log()?, place))
     }
 
     /// Records the terms that this node's replicas have after the run, and the newest commit that they may have shown.

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
     wire::{
-        ChildScan, FetchedRows, KeyValue, LockRowsRequest, LockRule, RegionLocks, RowRegion, ScanSpansRequest,
-        kv_request::Body, kv_response,
+        ChildScan, FetchedRows, KeyValue, LockRowsRequest, LockRule, RegionLocks, RowLockPolicy, RowRegion,
+        ScanSpansRequest, kv_request::Body, kv_response,
     },
 };
 
@@ -103,7 +103,8 @@ fn is_within_limits(prefetched: &[FetchedRows]) -> bool {
         && pairs().map(|pair| pair.value.len()).sum::<usize>() <= MAX_PREFETCHED_BYTES
 }
 
-/// Returns the requests that lock the keys in `fetched`, each by the first of `rules` that has its prefix.
+/// Returns the requests that lock the keys in `fetched`, each by the first of `rules` that has its prefix. They never
+/// wait, whatever the rules say.
 pub(super) fn locks_by_rules<'r>(
     rules: &[LockRule],
     fetched: impl Iterator<Item = &'r FetchedRows>,
@@ -126,9 +127,16 @@ pub(super) fn locks_by_rules<'r>(
 
     let mut locks = Vec::new();
     for ((region_id, rule), (epoch, keys)) in groups {
-        let Some(mut template) = rules[rule].request.clone() else { continue };
-        template.held.retain(|key| keys.contains(key));
-        let request = LockRowsRequest { keys: Vec::from_iter(keys), ..template };
+        let Some(template) = &rules[rule].request else { continue };
+        let request = LockRowsRequest {
+            held: Vec::from_iter(keys.iter().filter(|key| template.held.binary_search(key).is_ok()).cloned()),
+            keys: Vec::from_iter(keys),
+            policy: RowLockPolicy::Skip as i32,
+            label: template.label.clone(),
+            limit: 0,
+            running_txns: Vec::new(),
+            ..*template
+        };
         locks.push(RegionLocks { region_id, epoch, request: Some(request) });
     }
     locks
@@ -166,8 +174,12 @@ mod tests {
         let rules = [LockRule { prefix: "p".into(), request: Some(template) }];
         let found = [fetched(2, &[("ia", "")]), fetched(3, &[("p2", ""), ("p1", "")]), fetched(3, &[("p2", "")])];
 
-        let request =
-            LockRowsRequest { keys: vec!["p1".into(), "p2".into()], held: vec!["p1".into()], ..Default::default() };
+        let request = LockRowsRequest {
+            keys: vec!["p1".into(), "p2".into()],
+            held: vec!["p1".into()],
+            policy: RowLockPolicy::Skip as i32,
+            ..Default::default()
+        };
         let expected = RegionLocks { region_id: 3, epoch: None, request: Some(request) };
         assert_eq!(locks_by_rules(&rules, found.iter()), [expected]);
     }

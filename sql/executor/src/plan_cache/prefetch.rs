@@ -19,11 +19,11 @@ use table::{
     write::speculation::{child_scan, delete_lock_rules, lock_rule},
 };
 
-use super::CachedPlan;
+use super::{CachedPlan, CachedQuery};
 
 impl CachedPlan {
-    /// Returns what leaders may read and lock ahead of a speculative run. Its label is empty.
-    pub fn prefetch_plan(&self, catalog: &CatalogSnapshot) -> PrefetchPlan {
+    /// Returns what leaders may read and lock ahead of a speculative run of this plan of `query`. Its label is empty.
+    pub fn prefetch_plan(&self, query: &CachedQuery, catalog: &CatalogSnapshot) -> PrefetchPlan {
         let mut prefetch = PrefetchPlan::default();
         let nodes = self.plan.nodes();
         // Under a LIMIT, most children would be read in vain.
@@ -37,7 +37,10 @@ impl CachedPlan {
                 prefetch.child_scans.extend(inner_side_as_child_scan(join));
             }
         }
-        predict_locks(&mut prefetch, &self.plan, catalog);
+        // A user's function may read other rows of the locked table.
+        if !query.statement().calls_users() {
+            predict_locks(&mut prefetch, &self.plan, catalog);
+        }
         prefetch
     }
 }
@@ -62,7 +65,7 @@ fn predict_locks(prefetch: &mut PrefetchPlan, plan: &Plan, catalog: &CatalogSnap
 }
 
 fn predict_write_locks(prefetch: &mut PrefetchPlan, write: &ModifyTable, catalog: &CatalogSnapshot) {
-    let Some(table) = write.relation.table.as_ref().filter(|_| !write.effects.calls_users) else { return };
+    let Some(table) = write.relation.table.as_ref() else { return };
     let scan = unfiltered_scan_of(table.id, &write.input);
     match write.kind {
         // The lock of an update that assigns a key depends on the new value.
@@ -91,7 +94,7 @@ fn unfiltered_scan_of(id: u32, input: &Node) -> Option<&IndexScan> {
     keeps_rows_of(id, input).then_some(index_scan)
 }
 
-/// Returns whether `node` has no filter, and joins the rows of the table with `id` only to those that they reference.
+/// Returns whether `node` has no filter, and no join that may drop a row of the table with `id`, or its parent.
 fn keeps_rows_of(id: u32, node: &Node) -> bool {
     let node = below_projections(node);
     match &*node.kind {
@@ -100,17 +103,32 @@ fn keeps_rows_of(id: u32, node: &Node) -> bool {
         }
         NodeKind::Sort(sort) => keeps_rows_of(id, &sort.input),
         NodeKind::NestedLoop(join) => {
-            let is_on_outer_side = scans_below(&join.outer).iter().any(|scan| scan.table.id == id);
-            let looks_up_parent = lookup_by_outer_column(join)
-                .is_some_and(|(_, scan, _)| scan.bounds.index.is_none() && scan.bounds.is_whole_key);
-            matches!(join.join_type, JoinType::Inner | JoinType::Left)
-                && join.conditions.is_empty()
-                && (looks_up_parent || !is_on_outer_side)
-                && keeps_rows_of(id, &join.outer)
-                && keeps_rows_of(id, &join.inner)
+            let is_on_inner_side = scans_below(&join.inner).iter().any(|scan| scan.table.id == id);
+            let keeps_rows = match join.join_type {
+                JoinType::Inner => is_on_inner_side || follows_foreign_key(join),
+                JoinType::Left => true,
+                _ => false,
+            };
+            keeps_rows && join.conditions.is_empty() && keeps_rows_of(id, &join.outer) && keeps_rows_of(id, &join.inner)
         }
         _ => false,
     }
+}
+
+/// Returns whether `join` looks up the row that a NOT NULL column references, so that each outer row has a partner.
+fn follows_foreign_key(join: &NestedLoop) -> bool {
+    let Some((parent, access, column)) = lookup_by_outer_column(join) else { return false };
+    let references_parent = |child: &Scan| {
+        child.table.foreign_keys.iter().any(|key| {
+            let [at] = key.columns[..] else { return false };
+            key.validated
+                && key.parent == parent.table.id
+                && key.referenced == parent.table.key
+                && child.table.columns.get(at).is_some_and(|descriptor| !descriptor.nullable)
+                && child.columns.contains(&(column, ScanColumn::Column(at)))
+        })
+    };
+    access.bounds.index.is_none() && scans_below(&join.outer).into_iter().any(references_parent)
 }
 
 /// Returns the scan of a join's inner side if it looks up the primary key of a table on the outer side.

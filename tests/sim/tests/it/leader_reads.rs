@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use futures::future::join;
 #[cfg(feature = "planted-bugs")]
 use kv::planted::Planted;
 use sim::{
@@ -31,12 +32,15 @@ const SCHEMA: &str = "CREATE TABLE parent (id bigint PRIMARY KEY, code bigint UN
     CREATE TABLE child (id bigint PRIMARY KEY, parent bigint REFERENCES parent, v bigint);
     INSERT INTO parent SELECT g, g, 50 FROM generate_series(1, 1000) g;
     INSERT INTO child VALUES (1, 1, 50);
-    CREATE TABLE contract (id bigint PRIMARY KEY, code bigint UNIQUE, parent bigint, v bigint);
+    CREATE TABLE product (id bigint PRIMARY KEY, v bigint);
+    CREATE TABLE contract (id bigint PRIMARY KEY, code bigint UNIQUE,
+        product bigint NOT NULL REFERENCES product DEFERRABLE INITIALLY DEFERRED, v bigint);
     CREATE TABLE seat
         (contract bigint REFERENCES contract ON DELETE CASCADE, n bigint, v bigint, PRIMARY KEY (contract, n));
-    INSERT INTO contract SELECT g, g + 100, NULL, 0 FROM generate_series(1, 1000) g;
+    INSERT INTO product SELECT g, 0 FROM generate_series(1, 1000) g;
+    INSERT INTO contract SELECT g, g + 100, g, 0 FROM generate_series(1, 1000) g;
     INSERT INTO seat SELECT 1 + g / 2, g % 2, 25 FROM generate_series(0, 1999) g;
-    ANALYZE parent, child, contract, seat";
+    ANALYZE parent, child, product, contract, seat";
 const SUM: &str = "SELECT (SELECT v FROM parent WHERE id = 1) + (SELECT v FROM child WHERE id = 1)";
 const TRANSFER: &str = "BEGIN; UPDATE parent SET v = v - 10 WHERE id = 1; UPDATE child SET v = v + 10; COMMIT";
 
@@ -192,11 +196,12 @@ fn a_cascade_waits_for_a_child_that_its_first_read_cannot_see() {
     });
 }
 
-/// Returns whether a row stays locked that an UPDATE has read, but whose join has found no partner.
+/// Returns whether a row stays locked that an UPDATE has read, but whose partner its transaction has deleted.
 fn is_unmatched_row_locked(bug: Bug) -> bool {
     simulate_with_joiners(bug, 1, |fixture| async move {
         let mut client = set_up(&fixture, LEADER).await;
-        let update = "UPDATE contract c SET v = p.v FROM parent p WHERE c.code = 101 AND p.id = c.parent RETURNING c.v";
+        run(&mut client, "DELETE FROM product WHERE id = 1").await;
+        let update = "UPDATE contract c SET v = p.v FROM product p WHERE code = 101 AND p.id = c.product RETURNING c.v";
         assert_eq!(run(&mut client, update).await, [0; 0]);
 
         let mut other = fixture.client(PD);
@@ -229,6 +234,35 @@ fn a_failed_statement_releases_its_early_locks() {
         let mut other = fixture.client(PD);
         assert_eq!(run(&mut other, "SELECT id FROM contract WHERE id <= 2 FOR SHARE NOWAIT").await, [1, 2]);
         assert_eq!(sqlstate(&mut other, "SELECT id FROM contract WHERE id = 1 FOR UPDATE NOWAIT").await, "55P03");
+    });
+}
+
+#[test]
+fn a_join_without_a_foreign_key_locks_no_row_early() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let update = "UPDATE contract c SET v = p.v FROM product p WHERE code = 101 AND p.id = c.v RETURNING c.v";
+        let lock_between_requests = async {
+            fixture.sleep(LAG + LAG / 2).await;
+            run(&mut fixture.client(LEADER), "SELECT id FROM contract WHERE id = 1 FOR UPDATE SKIP LOCKED").await
+        };
+        assert_eq!(join(run(&mut client, update), lock_between_requests).await, (vec![], vec![1]));
+    });
+}
+
+#[test]
+fn a_statement_that_times_out_before_its_answer_releases_its_early_locks() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        run(&mut client, "UPDATE contract SET v = 1 WHERE code = 101; SAVEPOINT s").await;
+        run(&mut client, &format!("SET LOCAL statement_timeout = {}", (LAG / 2).as_millis())).await;
+        assert_eq!(sqlstate(&mut client, "UPDATE contract SET v = 1 WHERE code = 102").await, "57014");
+        run(&mut client, "ROLLBACK TO s").await;
+
+        // By now the request has certainly arrived.
+        fixture.sleep(LAG).await;
+        let lock = "SELECT id FROM contract WHERE id <= 2 FOR UPDATE SKIP LOCKED";
+        assert_eq!(run(&mut fixture.client(PD), lock).await, [2]);
     });
 }
 

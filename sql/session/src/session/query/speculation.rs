@@ -53,7 +53,7 @@ impl Session {
         let plan = match (&portal.plan.kind, &bound.plan) {
             (PlanKind::Key(plan), _) if lacks_replicas(&plan.target().table) => plan.prefetch_plan(&self.snapshot()),
             (PlanKind::Query(_), Some(plan)) if plan.scanned.iter().any(lacks_replicas) => {
-                plan.prefetch_plan(&self.snapshot())
+                plan.prefetch_plan(portal.plan.queries().first()?, &self.snapshot())
             }
             _ => return None,
         };
