@@ -108,6 +108,8 @@ pub struct Selection {
     pub access: Access,
     /// The conditions of the WHERE clause that must be checked on each row that is read.
     pub filter: Option<Scalar>,
+    /// Whether `filter` has a condition that `access` does not ensure, so that it may reject a current row.
+    pub has_residual_condition: bool,
     /// Whether the secondary index was preferred to a bounded range of the primary key.
     pub replaces_key_range: bool,
 }
@@ -118,6 +120,16 @@ struct ColumnBounds {
     equal_values: Option<Vec<KeyValue>>,
     lower_bound: Option<Bound>,
     upper_bound: Option<Bound>,
+}
+
+impl ColumnBounds {
+    fn comparison_count(&self) -> usize {
+        usize::from(self.equal_values.is_some()) + self.bound_count()
+    }
+
+    fn bound_count(&self) -> usize {
+        usize::from(self.lower_bound.is_some()) + usize::from(self.upper_bound.is_some())
+    }
 }
 
 /// Splits a WHERE clause into a key access and a filter. Returns a `CompileError` if a part of it does not compile.
@@ -181,7 +193,8 @@ fn select_by_primary_key(
     }
 
     let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
-    Ok(Selection { index: None, access, filter, replaces_key_range: false })
+    let has_residual_condition = filter.is_some();
+    Ok(Selection { index: None, access, filter, has_residual_condition, replaces_key_range: false })
 }
 
 /// Returns whether the access is a range over all shards of a hash-sharded index. Only the general executor can read
@@ -210,18 +223,24 @@ fn choose_best_index(
         let key: Vec<usize> = index.columns.iter().map(|column| column.at).collect();
         let mut bounds: Vec<ColumnBounds> = key.iter().map(|_| ColumnBounds::default()).collect();
         let mut filters = Vec::with_capacity(conjuncts.len());
+        let mut has_only_key_conditions = true;
         for conjunct in conjuncts {
-            try_add_key_condition(compiler, table, &key, conjunct, &mut bounds)?;
+            has_only_key_conditions &= try_add_key_condition(compiler, table, &key, conjunct, &mut bounds)?;
             filters.push(compile_filter(compiler, conjunct)?);
         }
 
+        let comparison_count: usize = bounds.iter().map(ColumnBounds::comparison_count).sum();
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
+        let (_, equality_count, bound_count) = rank;
+        let has_residual_condition = !has_only_key_conditions || equality_count + bound_count < comparison_count;
+
         // A key plan reads a single key range, so it cannot use an index whose range spans all hash shards.
         if !scans_all_hash_shards(&access, index.hash_shards)
             && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank)
         {
             let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
-            best = Some((rank, Selection { index: Some(index_position), access, filter, replaces_key_range: false }));
+            let index = Some(index_position);
+            best = Some((rank, Selection { index, access, filter, has_residual_condition, replaces_key_range: false }));
         }
     }
     Ok(best.map(|(_, selection)| selection))
@@ -244,7 +263,7 @@ fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize
     }
 
     let next = bounds.next().unwrap_or_default();
-    let bound_count = usize::from(next.lower_bound.is_some()) + usize::from(next.upper_bound.is_some());
+    let bound_count = next.bound_count();
     if prefix_len == 0 && bound_count < 2 {
         return None;
     }

@@ -175,7 +175,7 @@ impl KeyPlan {
     /// Returns what leaders may read and lock ahead of a speculative run. Its label is empty.
     pub fn prefetch_plan(&self, catalog: &catalog::CatalogSnapshot) -> kv::PrefetchPlan {
         let table = &self.target().table;
-        let locks_all = self.compiled_where_clause().is_some_and(|selection| selection.filter.is_none());
+        let locks_all = self.compiled_where_clause().is_some_and(|selection| !selection.has_residual_condition);
         let mut prefetch = kv::PrefetchPlan::default();
         match self {
             KeyPlan::Read(ReadPlan { lock: Some(lock), limit: None, .. }) if locks_all => {
