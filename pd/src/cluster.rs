@@ -304,7 +304,7 @@ impl Cluster {
 
         let known_version = old.map(|old| old.region.epoch.version);
         if known_version != Some(view.region.epoch.version) {
-            self.size_borders.observe(&view.region);
+            self.size_borders.observe(now.monotonic_ms, &view.region);
             self.record_range_change(now, &view.region);
         }
 
