@@ -23,6 +23,7 @@ RESUME_SECONDS = 5
 IDLE_SECONDS = 2
 # The tables grow under the load, so splits are printed but do not count against PD's rest.
 SPLIT_RULE = "split-region"
+GROUP_SCHEDULERS = ("colocate-leader", "colocate-replica", "read-replica")
 LEADING_STORE = """SELECT leader_store FROM flaredb.regions WHERE table_names <> '' AND leader_store IS NOT NULL
 GROUP BY 1 ORDER BY sum(reads_per_s + writes_per_s) DESC NULLS LAST, count(*) DESC LIMIT 1"""
 
@@ -167,13 +168,12 @@ class Trial:
     def pause(self):
         """Keeps the placement as it is while other systems are measured. PD would balance an idle cluster anew.
 
-        `colocate-leader` stays on. Without it PD would forget the placement groups, and merge their regions.
-        So does `read-replica`, without which PD would remove the read replicas.
+        `GROUP_SCHEDULERS` stay on. Without them PD would forget the groups, and let go of their replicas.
         """
         if self.is_flaredb:
             schedulers = self.system.ctl("scheduler", "list")
             names = [scheduler["name"] for scheduler in schedulers if scheduler["enabled"]]
-            self.paused_schedulers = [name for name in names if name not in ("colocate-leader", "read-replica")]
+            self.paused_schedulers = [name for name in names if name not in GROUP_SCHEDULERS]
             self.system.switch("disable", *self.paused_schedulers)
 
     def resume(self):
