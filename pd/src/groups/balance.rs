@@ -43,7 +43,7 @@ const LEADERS_CPU_SHARE: f64 = 1.0 / 3.0;
 type StoreLoads = BTreeMap<StoreId, f64>;
 
 /// A placement of the round's groups that is not adopted yet. Groups are known by their indexes in the round.
-struct Draft<'r, 'a> {
+struct DraftPlacement<'r, 'a> {
     round: &'r PlanningRound<'a>,
     loads: StoreLoads,
     mean_load: f64,
@@ -64,7 +64,7 @@ pub(super) fn balance(round: &mut PlanningRound<'_>, gateway_tables: &[Table<'_>
         return loads;
     }
 
-    let mut draft = Draft::new(round, loads);
+    let mut draft = DraftPlacement::new(round, loads);
     let move_by_cpu = draft.next_move_by_cpu(total_load).filter(|_| round.cpu.is_stable() && !round.has_moved);
     let movable_groups = Vec::from_iter(draft.movable_groups.values().flatten().copied());
     let new_parts = draft.new_parts();
@@ -110,7 +110,7 @@ fn gain(gap: f64, load: f64) -> f64 {
     load.min(gap - load)
 }
 
-impl<'r, 'a> Draft<'r, 'a> {
+impl<'r, 'a> DraftPlacement<'r, 'a> {
     fn new(round: &'r PlanningRound<'a>, mut loads: StoreLoads) -> Self {
         let mut busiest_parts = BTreeMap::<u32, f64>::new();
         for (members, group) in round.whole_groups.iter().filter(|(members, _)| members.parent.is_some()) {
@@ -135,7 +135,7 @@ impl<'r, 'a> Draft<'r, 'a> {
                 movable_groups.entry(home).and_modify(|groups| groups.push(index));
             }
         }
-        Draft { round, loads, mean_load, movable_groups, busiest_parts, homes: BTreeMap::new() }
+        DraftPlacement { round, loads, mean_load, movable_groups, busiest_parts, homes: BTreeMap::new() }
     }
 
     fn load(&self, store: StoreId) -> f64 {

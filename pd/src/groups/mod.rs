@@ -35,7 +35,7 @@ use proto::{PD_REGION, StoreId, wire::TableLoad};
 use self::{
     cpu::{CPU_SHOWS_MOVE_AFTER_MS, CpuUsage},
     group::{Group, GroupKey, GroupMembers, PlanningRound},
-    read_replicas::{Demands, ReadReplicas},
+    read_replicas::{ReadDemands, ReadReplicas},
     tables::LoadReports,
 };
 pub use self::{
@@ -57,7 +57,7 @@ const MOVE_MAX_MS: u64 = 120_000;
 #[derive(Debug, Default)]
 pub struct PlacementGroups {
     reports: LoadReports,
-    read_demands: Demands,
+    read_demands: ReadDemands,
     groups: BTreeMap<GroupKey, Group>,
     /// The divided groups that are out of use, or all of them while `colocate-leader` is disabled. When they return,
     /// they must not gather on one store.
@@ -80,7 +80,7 @@ impl PlacementGroups {
     pub fn new(now: ClockReading) -> Self {
         let now_ms = now.monotonic_ms;
         PlacementGroups {
-            read_demands: Demands::new(now_ms),
+            read_demands: ReadDemands::new(now_ms),
             moved_ms: now_ms,
             recovery_ends_ms: now_ms + RECOVERY_MS,
             ..PlacementGroups::default()

@@ -20,15 +20,15 @@ use super::tables::LoadReports;
 use crate::{Cluster, SchedulingView, cluster::RegionView, scheduler::read_replica};
 
 /// What a read replica must achieve.
-struct Thresholds {
+struct ReadReplicaThresholds {
     /// The least reads a second through its gateway.
     reads: f64,
     /// The least number of those reads for each write.
     reads_per_write: f64,
 }
 
-const TO_ADD: Thresholds = Thresholds { reads: 20.0, reads_per_write: 10.0 };
-const TO_KEEP: Thresholds = Thresholds { reads: 5.0, reads_per_write: 3.0 };
+const TO_ADD: ReadReplicaThresholds = ReadReplicaThresholds { reads: 20.0, reads_per_write: 10.0 };
+const TO_KEEP: ReadReplicaThresholds = ReadReplicaThresholds { reads: 5.0, reads_per_write: 3.0 };
 /// How long a demand must last before it counts, in ms. That is three of a gateway's reports.
 const STEADY_MS: u64 = 4_000;
 /// How long a read replica stays after it has last paid off, in ms.
@@ -42,7 +42,7 @@ const TABLE_REGIONS_MAX: usize = 4;
 /// The most tables of which one store gets read replicas.
 const TABLES_PER_STORE_MAX: usize = 64;
 
-impl Thresholds {
+impl ReadReplicaThresholds {
     fn are_met(&self, reads: f64, writes: f64) -> bool {
         reads >= self.reads && reads >= self.reads_per_write * writes
     }
@@ -50,7 +50,7 @@ impl Thresholds {
 
 /// The history of one gateway's demand for one table. The times are in ms on PD's monotonic clock.
 #[derive(Clone, Copy, Debug)]
-struct Demand {
+struct ReadDemand {
     since_ms: u64,
     /// When the reads last outweighed the table's own writes.
     seen_ms: u64,
@@ -58,7 +58,7 @@ struct Demand {
     paid_off_ms: Option<u64>,
 }
 
-impl Demand {
+impl ReadDemand {
     fn is_steady(&self) -> bool {
         self.seen_ms >= self.since_ms + STEADY_MS
     }
@@ -115,16 +115,16 @@ pub fn regions_of_small_table(cluster: &Cluster, table: u64) -> Vec<&RegionView>
 
 /// The demands of all gateways. None of it is durable.
 #[derive(Debug, Default)]
-pub(super) struct Demands {
+pub(super) struct ReadDemands {
     /// The demands by the gateway's store and the table's storage id.
-    by_store: BTreeMap<StoreId, BTreeMap<u64, Demand>>,
+    by_store: BTreeMap<StoreId, BTreeMap<u64, ReadDemand>>,
     /// Until when this PD may not know the demands that its predecessor knew, in ms.
     recovery_ends_ms: u64,
 }
 
-impl Demands {
+impl ReadDemands {
     pub(super) fn new(now_ms: u64) -> Self {
-        Demands { by_store: BTreeMap::new(), recovery_ends_ms: now_ms + RECOVERY_MS }
+        ReadDemands { by_store: BTreeMap::new(), recovery_ends_ms: now_ms + RECOVERY_MS }
     }
 
     /// Updates the demands from the latest reports, and returns what follows from them.
@@ -192,7 +192,8 @@ impl Demands {
             shared_regions.map(|view| view.load_at(scheduling_view.now).writes as f64).fold(table_writes, f64::max);
 
         let now_ms = scheduling_view.now.monotonic_ms;
-        let demand = demands.entry(table).or_insert(Demand { since_ms: now_ms, seen_ms: now_ms, paid_off_ms: None });
+        let demand =
+            demands.entry(table).or_insert(ReadDemand { since_ms: now_ms, seen_ms: now_ms, paid_off_ms: None });
         demand.seen_ms = now_ms;
         if TO_KEEP.are_met(reads, writes) {
             demand.paid_off_ms = Some(now_ms);

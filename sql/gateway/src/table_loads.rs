@@ -65,18 +65,18 @@ impl TableLoads {
 /// The connected components of a database's tables in use. Foreign keys, partitioning and inheritance connect two
 /// tables of one schema. A component's id is its lowest oid, so all gateways find the same.
 #[derive(Default)]
-struct Components {
+struct ConnectedComponents {
     /// The version of the catalog from which `ids` are.
     catalog_version: u64,
     /// The component of each table that was visited, by the table's oid.
     ids: BTreeMap<u32, u32>,
 }
 
-impl Components {
+impl ConnectedComponents {
     /// Returns the id of the table's component. Each component is traversed once for each version of the catalog.
     fn id_of(&mut self, catalog: &CatalogSnapshot, table: &TableDescriptor) -> u32 {
         if self.catalog_version != catalog.version {
-            *self = Components { catalog_version: catalog.version, ids: BTreeMap::new() };
+            *self = ConnectedComponents { catalog_version: catalog.version, ids: BTreeMap::new() };
         }
         if let Some(id) = self.ids.get(&table.id) {
             return *id;
@@ -109,7 +109,7 @@ fn connected_tables(catalog: &CatalogSnapshot, start: &TableDescriptor) -> BTree
 /// Reports the gateway's loads to PD until the node stops.
 pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCatalog>, counters: Arc<NodeCounters>) {
     let mut loads = TableLoads::default();
-    let mut components = BTreeMap::<u32, Components>::new();
+    let mut components = BTreeMap::<u32, ConnectedComponents>::new();
     let mut counted_at = config.clock.now();
     loop {
         config.clock.sleep(REPORT_EVERY).await;
@@ -142,7 +142,7 @@ pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCat
 /// Adds the `accesses` that a database's tables and indexes, by their oids, have had within `minutes`.
 fn add_database(
     loads: &mut TableLoads,
-    components: &mut Components,
+    components: &mut ConnectedComponents,
     catalog: &CatalogSnapshot,
     accesses: Vec<(u32, u64, u64)>,
     minutes: f64,
@@ -223,7 +223,7 @@ mod tests {
             table(20_004, "tenant", &[20_003], &[]),
             table(20_005, "tenant", &[], &[]),
         ];
-        let mut components = Components::default();
+        let mut components = ConnectedComponents::default();
 
         let catalog = CatalogSnapshot::new(1, tables.clone());
         let ids = Vec::from_iter(tables.iter().rev().map(|table| components.id_of(&catalog, table)));

@@ -59,7 +59,9 @@ fn key_form((table, index): AccessPath<'_>) -> KeyForm {
 pub fn child_scan(parent: AccessPath<'_>, child: AccessPath<'_>) -> Option<ChildScan> {
     let parent_form = KeyForm::primary(parent.0);
     let child_form = key_form(child);
-    let ([(_, key)], [(_, column), ..]) = (parent_form.columns(), child_form.columns()) else { return None };
+    let [(_, key)] = parent_form.columns() else { return None };
+    let (_, column) = child_form.columns().first()?;
+
     let plain_column = KeyColumn { nullable: false, nulls_first: false, ..*column };
     if plain_column != *key || parent_form.shards().is_sharded() || child_form.shards().is_sharded() {
         return None;
