@@ -33,7 +33,7 @@ pub use self::table::LinkStatus;
 use self::table::LinkTable;
 use crate::{AddressBook, CallError, PdClient};
 
-/// The interval between pings to each peer.
+/// The length of a round of pings.
 const PING_INTERVAL: Duration = Duration::from_millis(200);
 /// A node reaches PD if it has had an answer within this time, in which it sends two heartbeats.
 const PD_SILENCE_MAX: Duration = Duration::from_secs(2);

@@ -6,6 +6,9 @@
 //!                              SWITCH_AFTER                       RETURN_AFTER
 //! ```
 //!
+//! In a large cluster, links that work are pinged less often than once a round, because the pings of all nodes grow with
+//! the square of their number. A link whose last ping was slow is pinged each round, and all are while one is silent.
+//!
 //! A link is judged only against its detours, never against a fixed limit. So a distant, overloaded or dead peer, which
 //! is equally slow for everybody, gets no relay. Lost packets show as slow round trips, because TCP sends them again.
 
@@ -19,7 +22,11 @@ use raftstore::Instant;
 
 /// A link is down once a ping has had no answer for this long.
 const DOWN_AFTER: Duration = Duration::from_secs(1);
-/// The number of round trips whose mean is a link's latency: those of eight seconds.
+/// The pings that a node sends in a round on average, while its links work.
+const PINGS_PER_ROUND: usize = 2;
+/// The most rounds from one ping of such a link to the next.
+const MAX_ROUNDS_PER_PING: usize = 4;
+/// The number of round trips whose mean is a link's latency.
 const WINDOW: usize = 40;
 /// The number of longest round trips that the mean leaves out, so that an outage or a hiccup is not taken for latency.
 const OUTLIERS: usize = 2;
@@ -69,6 +76,12 @@ impl Link {
         self.mean.filter(|_| self.unanswered_since.is_none_or(|since| now.since(since) < DOWN_AFTER))
     }
 
+    /// Returns whether the last round trip was much longer than the link's shortest one.
+    fn has_slowed_down(&self) -> bool {
+        let last_and_shortest = self.round_trips.back().zip(self.round_trips.iter().min());
+        last_and_shortest.is_some_and(|(last, shortest)| *last > 2 * *shortest + MARGIN)
+    }
+
     fn add_round_trip(&mut self, round_trip: Duration) {
         if self.round_trips.len() == WINDOW {
             self.round_trips.pop_front();
@@ -86,23 +99,36 @@ impl Link {
 #[derive(Default)]
 pub(super) struct LinkTable {
     links: BTreeMap<StoreId, Link>,
+    /// The number of calls of `begin_pings`.
+    round: usize,
     reaches_pd: bool,
     /// Since when a peer has reached PD while this node has not.
     without_pd_since: Option<Instant>,
 }
 
 impl LinkTable {
-    /// Sets the list of peers, and returns those to ping now. The caller passes each outcome to `end_ping`.
+    /// Begins a round: sets the list of peers, and returns those to ping now.
+    /// The caller passes each outcome to `end_ping`.
     pub(super) fn begin_pings(&mut self, now: Instant, peers: &[StoreId]) -> Vec<StoreId> {
         self.links.retain(|store, _| peers.contains(store));
 
+        self.round += 1;
+        let rounds_per_ping = peers.len().div_ceil(PINGS_PER_ROUND).clamp(1, MAX_ROUNDS_PER_PING);
+        // The choice of a relay needs the peers' latest reports.
+        let is_silent =
+            |(peer, link): (&StoreId, &Link)| link.unanswered_since.is_some() && !self.is_absent(now, *peer);
+        let pings_all = self.round.is_multiple_of(rounds_per_ping) || self.links.iter().any(is_silent);
+
         let mut due = Vec::new();
         for peer in peers {
-            let has_detour = self.best_detour(now, *peer).is_some();
+            let is_absent = self.is_absent(now, *peer);
             let link = self.links.entry(*peer).or_default();
-            let is_absent = !has_detour && link.unanswered_since.is_some_and(|since| now.since(since) > RETURN_AFTER);
-            let pauses = is_absent && link.last_ping.is_some_and(|last| now.since(last) < ABSENT_PING_INTERVAL);
-            if !link.is_pinging && !pauses {
+            let is_due = match link.last_ping {
+                Some(last) if is_absent => now.since(last) >= ABSENT_PING_INTERVAL,
+                Some(_) => pings_all || link.has_slowed_down() || link.relay.is_some(),
+                None => true,
+            };
+            if is_due && !link.is_pinging {
                 link.is_pinging = true;
                 link.last_ping = Some(now);
                 link.unanswered_since.get_or_insert(now);
@@ -110,6 +136,12 @@ impl LinkTable {
             }
         }
         due
+    }
+
+    /// Returns whether `peer` has long been silent, and no other peer reaches it either.
+    fn is_absent(&self, now: Instant, peer: StoreId) -> bool {
+        let unanswered_since = self.links.get(&peer).and_then(|link| link.unanswered_since);
+        unanswered_since.is_some_and(|since| now.since(since) > RETURN_AFTER) && self.best_detour(now, peer).is_none()
     }
 
     /// Records the answer to a ping, or that it has failed.
@@ -274,6 +306,30 @@ mod tests {
         assert_eq!(mesh.run(20_000, |_, _| Some(1)), 0);
         assert_eq!(mesh.run(1_200, |link, _| (link != (0, 1)).then_some(1)) + mesh.run(20_000, |_, _| Some(1)), 0);
         assert_eq!(mesh.run(60_000, |link, _| Some(if link.0 == 0 { 150 } else { 1 })), 0);
+    }
+
+    #[test]
+    fn a_large_cluster_pings_less_often_and_still_finds_each_fault() {
+        let mut mesh = Mesh::new(9);
+        let pings = std::cell::Cell::new(0);
+        mesh.run(8_000, |_, _| {
+            pings.set(pings.get() + 1);
+            Some(1)
+        });
+        assert_eq!(pings.get(), 9 * PINGS_PER_ROUND * 40);
+
+        type Latency = fn((u64, u64), u64) -> Option<u64>;
+        let cut: Latency = |link, _| (link != (1, 2)).then_some(1);
+        let slow: Latency = |link, _| Some(if link == (1, 2) { 50 } else { 1 });
+        let lossy: Latency = |link, round| Some(if link == (1, 2) && round.is_multiple_of(5) { 200 } else { 1 });
+        for (fault, ms) in [(cut, 3_200), (slow, 5_000), (lossy, 25_000)] {
+            let mut mesh = Mesh::new(9);
+            mesh.run(ms, fault);
+            assert_eq!(mesh.relays(), [(1, 2, 0), (2, 1, 0)]);
+            assert_eq!(mesh.run(60_000, fault), 0);
+        }
+
+        assert_eq!(mesh.run(60_000, |link, _| (link.0 != 0).then_some(1)), 0, "a dead node gets no relay");
     }
 
     #[test]
