@@ -34,6 +34,9 @@ const RECORDS: u64 = 64;
 /// A region whose estimated size is below this many bytes is measured by scanning it, and the scan stops at this size.
 /// The engine's estimate is unreliable for small regions, because it omits the memtable.
 const READ_BYTES: u64 = 512 << 10;
+/// The bytes of one region that are scanned in a round, on average. Otherwise each write to a small region would have
+/// all of it read again.
+const SCAN_BYTES_PER_ROUND: u64 = 32 << 10;
 /// How long a region is reported with the key of its last appending bulk write.
 const APPEND_LIFETIME: Duration = Duration::from_secs(2);
 /// Other indexes and tables above an append may take up to 1/8 of the split size.
@@ -55,6 +58,8 @@ pub struct RegionSize {
     files_version: u64,
     /// The number of the `RegionSizes::round` call that measured the region, so that the oldest can be measured first.
     round: u64,
+    /// The first round in which writes that are only in the memtable cause another scan.
+    next_scan_round: u64,
 }
 
 #[derive(Default)]
@@ -110,20 +115,14 @@ impl RegionSizes {
         due.sort_by_key(|(size, r)| (size.round, r.view.region.id));
         let (idle, active): (Vec<_>, Vec<_>) = due.into_iter().partition(|(size, r)| size.applied == r.applied);
 
+        let mut has_more = active.len() > AT_A_TIME || idle.len() > IDLE_AT_A_TIME;
         for (old, replica) in active.iter().take(AT_A_TIME).chain(idle.iter().take(IDLE_AT_A_TIME)) {
             let region = &replica.view.region;
-            let applied = replica.applied;
-            let size = engine.approximate_size(&region.range.start, &region.range.end).and_then(|file_bytes| {
-                let (bytes, keys) = if (old.applied, old.file_bytes) == (applied, file_bytes) {
-                    (old.bytes, old.keys)
-                } else {
-                    self.measure(engine, &region.range, file_bytes)?
-                };
-                Ok(RegionSize { bytes, keys, applied, version: region.epoch.version, file_bytes, files_version, round })
-            });
-
-            match size {
+            match self.refresh(engine, *old, (region, replica.applied), round) {
                 Ok(size) => {
+                    has_more |= size.applied != replica.applied;
+                    let size = RegionSize { version: region.epoch.version, files_version, round, ..size };
+
                     let mut cache = self.cache.lock();
                     cache.sizes.insert(region.id, size);
                     if size.bytes != old.bytes {
@@ -136,7 +135,7 @@ impl RegionSizes {
                 Err(error) => tracing::warn!(region = region.id.0, %error, "a region could not be measured"),
             }
         }
-        active.len() > AT_A_TIME || idle.len() > IDLE_AT_A_TIME
+        has_more
     }
 
     /// Returns a region's last measured size, or zero if it was not measured since its last split or merge.
@@ -203,8 +202,21 @@ impl RegionSizes {
         std::mem::take(&mut self.cache.lock().urgent_regions)
     }
 
-    /// Returns the bytes and the number of versions in `range`, for which the engine estimates `file_bytes`.
-    fn measure(&self, engine: &dyn Engine, range: &KeyRange, file_bytes: u64) -> Result<(u64, u64), EngineError> {
+    /// Returns a region's size at the index `applied`. Returns `old` if the files are as they were, and either nothing
+    /// was written or the last scan is too recent.
+    fn refresh(
+        &self,
+        engine: &dyn Engine,
+        old: RegionSize,
+        (region, applied): (&Region, LogIndex),
+        round: u64,
+    ) -> Result<RegionSize, EngineError> {
+        let range = &region.range;
+        let file_bytes = engine.approximate_size(&range.start, &range.end)?;
+        if file_bytes == old.file_bytes && (applied == old.applied || round < old.next_scan_round) {
+            return Ok(old);
+        }
+
         let bytes = if file_bytes > self.split_bytes {
             RecordExtent::of(engine, range)?.map_or(0, |extent| extent.bytes)
         } else {
@@ -224,7 +236,8 @@ impl RegionSizes {
 
         let keys =
             if is_complete { records } else { bytes.max(scanned_bytes).saturating_mul(records) / scanned_bytes.max(1) };
-        Ok((bytes.max(scanned_bytes), keys))
+        let next_scan_round = round + scanned_bytes.min(READ_BYTES) / SCAN_BYTES_PER_ROUND;
+        Ok(RegionSize { bytes: bytes.max(scanned_bytes), keys, applied, file_bytes, next_scan_round, ..old })
     }
 }
 
@@ -453,6 +466,28 @@ mod tests {
 
         put(101, 1, 2 << 10);
         assert_eq!(append_key_after(10, 7), None, "another table fills the region");
+    }
+
+    #[test]
+    fn writes_to_a_small_region_have_it_scanned_only_now_and_then() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
+        let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
+        let region = Region { id: RegionId(2), range, epoch: Default::default(), peers: Vec::new() };
+        let sizes = RegionSizes::new(96 << 20);
+
+        // Each round follows the write of one more row. The first has as many bytes as four rounds may scan.
+        let mut size = RegionSize::default();
+        let mut measured_keys = Vec::new();
+        for round in 1..=9 {
+            let value = vec![0; if round == 1 { 4 * SCAN_BYTES_PER_ROUND as usize } else { 1 }];
+            let row = kv::codec::versioned(&key(100, round as u32), Timestamp(7));
+            engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Data, row, value.into())] }).unwrap();
+
+            size = sizes.refresh(&engine, size, (&region, LogIndex(round)), round).unwrap();
+            measured_keys.push(size.keys);
+        }
+        assert_eq!(measured_keys, [1, 1, 1, 1, 5, 5, 5, 5, 9]);
     }
 
     #[test]
