@@ -13,7 +13,7 @@ use std::{
     io,
     pin::pin,
     sync::Arc,
-    task::{Context, Wake, Waker},
+    task::{Context, Poll, Wake, Waker, ready},
     time::Duration,
 };
 
@@ -26,7 +26,7 @@ use platform::{
 };
 use prost::Message;
 use raftstore::{Instant, MonotonicClock};
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::{runtime::Handle, sync::oneshot, time::Interval};
 
 use super::{
     Frame, FrameKind, MAX_CALLS,
@@ -40,8 +40,8 @@ use super::{
 const MAX_LANES: usize = 8;
 /// A lane refuses calls while this many bytes wait for its connection.
 const MAX_QUEUE_BYTES: usize = 32 << 20;
-/// How often a lane with calls checks their deadlines. This saves a timer for each call.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
+/// The least time between two checks of a lane's deadlines, each of which looks at all its calls.
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes short calls to other nodes.
 pub struct FrameCalls {
@@ -68,6 +68,8 @@ struct LaneState {
     /// No byte of a request with a higher id has left `queue`.
     last_sent_id: u64,
     unanswered: HashMap<u64, Waiter>,
+    /// When the deadlines are checked next. It stays when a call is answered, so that calls rarely touch the timer.
+    next_sweep: Option<Instant>,
     /// The number of calls that have not returned. Those that are not in `unanswered` are ready to run.
     callers: usize,
     is_closed: bool,
@@ -76,6 +78,26 @@ struct LaneState {
 struct Waiter {
     response: oneshot::Sender<Result<Bytes, CallError>>,
     deadline: Instant,
+}
+
+/// The one timer for the deadlines of a lane's calls.
+struct SweepTimer {
+    ticks: Interval,
+    /// The time that `ticks` is set to, until it has come.
+    due_at: Option<Instant>,
+}
+
+impl SweepTimer {
+    /// Is ready from `time` on.
+    fn poll_until(&mut self, context: &mut Context<'_>, time: Instant) -> Poll<()> {
+        if self.due_at.replace(time) != Some(time) {
+            self.ticks.reset_after(time.since(SystemClock.now()));
+        }
+
+        ready!(self.ticks.poll_tick(context));
+        self.due_at = None;
+        Poll::Ready(())
+    }
 }
 
 /// Cancels a call that is dropped before its response has arrived.
@@ -182,6 +204,7 @@ impl Lane {
         state.last_id += 1;
         state.callers += 1;
         let id = state.last_id;
+        state.next_sweep = Some(state.next_sweep.map_or(waiter.deadline, |time| time.min(waiter.deadline)));
         state.unanswered.insert(id, waiter);
         put_message(&mut state.queue, kind, id, request);
         Ok(CallGuard { lane: self, id })
@@ -220,7 +243,7 @@ impl Lane {
     /// Connects, and carries the calls until the connection fails.
     async fn run(self: &Arc<Self>, channels: &Channels) -> io::Error {
         let mut connecting = pin!(channels.connect_for_frames(&self.address));
-        let mut sweeps = ticker(SWEEP_INTERVAL);
+        let mut sweeps = ticker(MIN_SWEEP_INTERVAL);
         let mut connection = loop {
             tokio::select! {
                 socket = &mut connecting => match socket {
@@ -232,6 +255,7 @@ impl Lane {
         };
 
         let lane = self.clone();
+        let mut timer = SweepTimer { ticks: sweeps, due_at: None };
         let running = self.task.run(move |context, _| {
             // Read first, so that requests count as unsent if the peer is known to have closed the connection.
             connection.receive(context, |frame| lane.deliver(frame))?;
@@ -244,8 +268,8 @@ impl Lane {
             }
 
             // Check this only now: a caller whose request has just been taken does not ask for another step.
-            let has_calls = !lane.state.lock().unanswered.is_empty();
-            while has_calls && sweeps.poll_tick(context).is_ready() {
+            let next_sweep = lane.state.lock().next_sweep;
+            if next_sweep.is_some_and(|time| timer.poll_until(context, time).is_ready()) {
                 lane.cancel_overdue_calls();
                 context.waker().wake_by_ref();
             }
@@ -274,6 +298,9 @@ impl Lane {
         for (id, _) in &overdue {
             put_frame(&mut state.queue, FrameKind::Cancel, *id, &[]);
         }
+
+        let first_deadline = state.unanswered.values().map(|waiter| waiter.deadline).min();
+        state.next_sweep = first_deadline.map(|deadline| deadline.max(now + MIN_SWEEP_INTERVAL));
         // Unlock before the callers wake.
         drop(state);
     }

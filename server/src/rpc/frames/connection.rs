@@ -23,8 +23,8 @@ use super::{Frame, FrameKind, HEADER_BYTES, put_frame};
 
 /// The interval between keep-alives.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A write that is younger than this postpones a keep-alive. It is above the intervals of pings and store heartbeats.
-const RECENT_WRITE_AGE: Duration = Duration::from_millis(250);
+/// A write that is younger than this postpones a keep-alive. It is above the longest interval of pings.
+const RECENT_WRITE_AGE: Duration = Duration::from_millis(900);
 /// A connection fails when this many intervals have ended since it last received bytes.
 const MAX_SILENT_TICKS: u32 = 5;
 /// The least room for a read, in bytes. If a read leaves room, tokio knows without another that the socket is empty.
@@ -40,6 +40,17 @@ const MAX_BACKLOG_BYTES: usize = MESSAGE_BYTES_MAX;
 pub(super) fn ticker(period: Duration) -> Interval {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// Returns a connection's timer. All of them tick at the same moments, so that one wake-up of the process serves them.
+fn keep_alive_ticker() -> Interval {
+    let interval_ms = KEEP_ALIVE_INTERVAL.as_millis() as u64;
+    let since_last_tick = Duration::from_millis(SystemClock.now().0.as_millis() as u64 % interval_ms);
+
+    let mut ticks = tokio::time::interval(KEEP_ALIVE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks.reset_after(KEEP_ALIVE_INTERVAL - since_last_tick);
     ticks
 }
 
@@ -86,7 +97,7 @@ pub struct Connection {
 impl Connection {
     /// Wraps a socket after its preface. Must be called on a tokio runtime.
     pub fn new(socket: Box<dyn Socket>) -> Connection {
-        let ticks = ticker(KEEP_ALIVE_INTERVAL);
+        let ticks = keep_alive_ticker();
         Connection { socket, input: BytesMut::new(), output: BytesMut::new(), ticks, liveness: Liveness::default() }
     }
 
@@ -220,7 +231,7 @@ mod tests {
 
     #[test]
     fn an_older_write_postpones_no_keep_alive() {
-        let mut liveness = Liveness { last_write_at: Some(at(700)), ..Liveness::default() };
+        let mut liveness = Liveness { last_write_at: Some(at(50)), ..Liveness::default() };
         assert!(liveness.tick(at(1_000)).unwrap());
     }
 }
