@@ -1,9 +1,12 @@
 //! Gives groups other homes until the stores have similar loads, and relieves a store that is still short of CPU.
 //!
-//! The parts of a group that has just been divided are placed at once, the busiest first. The other moves come to rest
-//! under noisy measurements. Each round drafts the most even placement that it can reach, and adopts it only for a
-//! large gain. After that there is nothing to gain until the loads really change. A move by CPU needs a difference
-//! beyond the noise, and its source then takes no group by load.
+//! The parts of a group that has just been divided are placed at once, the busiest first. A component with more than a
+//! store's share of the load gets the least used copyset, because its tables may come to need all of those stores.
+//! Smaller parts keep out of it.
+//!
+//! The other moves come to rest under noisy measurements. Each round drafts the most even placement that it can reach,
+//! and adopts it only for a large gain. After that there is nothing to gain until the loads really change. A move by
+//! CPU needs a difference beyond the noise, and its source then takes no group by load.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +17,7 @@ use super::{
     group::{Group, GroupMembers, Level, PlanningRound},
     tables::Table,
 };
+use crate::scheduler::colocate_replica::copyset;
 
 /// Groups are balanced if the cluster has this many accesses a second, or if a store uses this percentage of its CPU.
 const BALANCE_FROM_LOAD: f64 = 1_000.0;
@@ -155,12 +159,17 @@ impl<'r, 'a> DraftPlacement<'r, 'a> {
     }
 
     fn permits(&self, index: usize, store: StoreId) -> bool {
-        self.round.permits(self.members(index).key, store)
+        self.round.permits(self.members(index), store)
     }
 
     /// Returns the load up to which a store keeps the group. A divided database is no faster than its busiest part, so
-    /// the others share stores while they stay well below that part.
+    /// the others share stores while they stay well below that part. Parts that share a copyset gain little from
+    /// sharing a leader too, so they always spread evenly.
     fn load_limit(&self, index: usize) -> f64 {
+        if self.members(index).copyset.is_some() {
+            return 0.0;
+        }
+
         let busiest_part = self.busiest_parts.get(&self.members(index).key.name.database);
         busiest_part.map_or(self.mean_load, |load| self.mean_load.max(load * SHARED_STORE_SHARE)) * SHED_FROM
     }
@@ -207,17 +216,57 @@ impl<'r, 'a> DraftPlacement<'r, 'a> {
 
     fn store_of_new_part(&self, index: usize, home: StoreId) -> StoreId {
         let load = self.group(index).load;
-        if self.load(home) + load <= self.load_limit(index) {
-            return home;
+        let mut targets = self.stores_by_load();
+        targets.retain(|to| *to == home || (self.permits(index, *to) && self.round.cpu.has_room(home, *to)));
+        if self.is_large_component(index) {
+            self.keep_least_used_copysets(index, &mut targets);
+        } else {
+            self.avoid_large_components(index, &mut targets);
         }
 
-        let mut targets = self.stores_by_load();
-        targets.retain(|to| {
-            self.load(*to) + load * NEW_PART_GAIN < self.load(home)
-                && self.permits(index, *to)
-                && self.round.cpu.has_room(home, *to)
-        });
+        if targets.contains(&home) {
+            if self.load(home) + load <= self.load_limit(index) {
+                return home;
+            }
+            targets.retain(|to| self.load(*to) + load * NEW_PART_GAIN < self.load(home));
+        }
         self.store_of_siblings(index, &targets).or(targets.first().copied()).unwrap_or(home)
+    }
+
+    fn is_large_component(&self, index: usize) -> bool {
+        matches!(self.members(index).key.name.level, Level::Component(..)) && self.group(index).load > self.mean_load
+    }
+
+    /// Drops the copysets of large components from `targets`, if another target has room for the group.
+    fn avoid_large_components(&self, index: usize, targets: &mut Vec<StoreId>) {
+        let mut other_targets = targets.clone();
+        for (home, groups) in &self.movable_groups {
+            for large in groups.iter().filter(|other| self.is_large_component(**other)) {
+                let stores = copyset(self.round.view, *home, self.members(*large).key.policy);
+                other_targets.retain(|to| !stores.contains(to));
+            }
+        }
+
+        if other_targets.iter().any(|to| self.load(*to) + self.group(index).load <= self.load_limit(index)) {
+            *targets = other_targets;
+        }
+    }
+
+    /// Keeps those of `targets` with which the group would share its copyset with the least other load.
+    fn keep_least_used_copysets(&self, index: usize, targets: &mut Vec<StoreId>) {
+        let copyset_of = |store: StoreId| copyset(self.round.view, store, self.members(index).key.policy);
+        // The timestamps on PD's store have no followers.
+        let stores_behind =
+            |store: StoreId| if self.movable_groups[&store].is_empty() { vec![store] } else { copyset_of(store) };
+        let users = Vec::from_iter(self.loads.iter().map(|(store, load)| (stores_behind(*store), *load)));
+        let other_load = |to: StoreId| {
+            let own_stores = copyset_of(to);
+            let sharers = users.iter().filter(|(stores, _)| stores.iter().any(|store| own_stores.contains(store)));
+            sharers.map(|(_, load)| load).sum::<f64>()
+        };
+
+        let least_load = targets.iter().map(|to| other_load(*to)).fold(f64::INFINITY, f64::min);
+        targets.retain(|to| other_load(*to) <= least_load);
     }
 
     /// Evens the loads out, and returns the new homes if they are worth the moves.

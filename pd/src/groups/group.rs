@@ -122,6 +122,8 @@ pub(super) struct Group {
 pub(super) struct GroupDivision {
     /// The load at which the group has outgrown its store; `None` if only its size has.
     pub load: Option<f64>,
+    /// The store in whose copyset the parts of a component stay. `None` if each part has the copyset of its own home.
+    pub copyset_of: Option<StoreId>,
     /// When the group was divided.
     pub since_ms: u64,
     /// When the group last did not fit a store.
@@ -190,6 +192,9 @@ pub(super) struct GroupMembers<'a> {
     pub key: GroupKey,
     /// The divided group of which this is a part.
     pub parent: Option<GroupName>,
+    /// The stores that the group shares with the other parts of its component, if it may not leave them. They are the
+    /// copyset of the first.
+    pub copyset: Option<Vec<StoreId>>,
     /// At least one table.
     tables: &'a [Table<'a>],
     /// The one region of a group of [`Level::Region`].
@@ -201,7 +206,8 @@ pub(super) struct GroupMembers<'a> {
 impl<'a> GroupMembers<'a> {
     fn new(tables: &'a [Table<'a>], level: Level) -> Self {
         let key = GroupKey { name: GroupName { database: tables[0].database, level }, policy: tables[0].policy };
-        GroupMembers { key, parent: None, tables, region: None, load: tables.iter().map(|table| table.load).sum() }
+        let load = tables.iter().map(|table| table.load).sum();
+        GroupMembers { key, parent: None, copyset: None, tables, region: None, load }
     }
 
     /// Returns the groups of the highest level. `tables` are sorted by database, policy, schema and component.
@@ -322,10 +328,11 @@ impl<'a> PlanningRound<'a> {
         self.view.sites().filter(|site| site.takes_groups())
     }
 
-    /// Returns whether the group's placement policy lets `store` lead it.
-    pub(super) fn permits(&self, key: GroupKey, store: StoreId) -> bool {
-        let eligibility = self.view.eligibility_of(key.policy);
-        eligibility.allows(store) && eligibility.prefers(store)
+    /// Returns whether `store` may lead the group, by its placement policy and by the copyset of its component.
+    pub(super) fn permits(&self, members: &GroupMembers<'_>, store: StoreId) -> bool {
+        let eligibility = self.view.eligibility_of(members.key.policy);
+        let is_in_copyset = members.copyset.as_ref().is_none_or(|stores| stores.contains(&store));
+        eligibility.allows(store) && eligibility.prefers(store) && is_in_copyset
     }
 
     /// Returns the group's state with its new load, or `None` if it is not busy and lately was not either.
@@ -380,7 +387,7 @@ impl<'a> PlanningRound<'a> {
         let now_ms = self.now_ms();
         // A group waits for a store that restarts, so that its copyset stays.
         let home = group.home.and_then(|home| self.view.site(home));
-        let keeps_home = home.is_some_and(|site| site.may_recover() && self.permits(members.key, site.store));
+        let keeps_home = home.is_some_and(|site| site.may_recover() && self.permits(members, site.store));
         if group.is_new(now_ms) || !keeps_home {
             group.move_to(self.main_leader(members), now_ms);
         }
@@ -389,7 +396,7 @@ impl<'a> PlanningRound<'a> {
         group.is_anchored = is_anchored;
         let may_attract = |store: &StoreId| {
             self.view.site(*store).is_some_and(|site| site.takes_groups() && site.cpu == CpuLevel::Spare)
-                && self.permits(members.key, *store)
+                && self.permits(members, *store)
                 && !self.view.cluster.was_overloaded(*store)
         };
         let Some(store) = attractor.filter(|store| group.home != Some(*store)).filter(may_attract) else {
@@ -410,7 +417,7 @@ impl<'a> PlanningRound<'a> {
     pub(super) fn main_leader(&self, members: &GroupMembers<'_>) -> Option<StoreId> {
         let shares = members.leader_shares();
         let share = |store: &StoreId| shares.get(store).copied().unwrap_or_default();
-        let stores = self.open_stores().map(|site| site.store).filter(|store| self.permits(members.key, *store));
+        let stores = self.open_stores().map(|site| site.store).filter(|store| self.permits(members, *store));
         stores.min_by(|a, b| share(b).total_cmp(&share(a)))
     }
 

@@ -45,7 +45,10 @@ pub struct Home {
     pub group: GroupName,
     /// The store that should lead the region.
     pub store: StoreId,
-    /// From when the region's replicas may move to that store's copyset, in ms on PD's monotonic clock.
+    /// The store whose copyset should hold the region. It is `store`, except in a component that is divided within its
+    /// copyset.
+    pub copyset_of: StoreId,
+    /// From when the region's replicas may move to that copyset, in ms on PD's monotonic clock.
     pub replica_moves_from_ms: u64,
     /// What follows from the home.
     pub action: PlacementAction,
@@ -117,11 +120,14 @@ fn add_groups(round: &PlanningRound<'_>, table_homes: &mut TableHomes) {
         };
         let replica_moves_from_ms = group.home_since_ms.saturating_add(replica_delay_ms(members, group));
         let is_new = group.is_new(round.now_ms());
-        let home = Home { group: members.key.name, store: site.store, replica_moves_from_ms, action, is_new };
+        let copyset_of = members.copyset.as_ref().and_then(|stores| stores.first().copied()).unwrap_or(site.store);
+        let home =
+            Home { group: members.key.name, store: site.store, copyset_of, replica_moves_from_ms, action, is_new };
 
         for (table, view) in members.pieces() {
             // A region's main gateway is known sooner than a new group, and outlasts a paused one.
-            if action == PlacementAction::Gather || view.gateway().is_none() || table.relays_sessions {
+            let has_main_gateway = table.main_gateway.is_some() && view.gateway() == table.main_gateway;
+            if action == PlacementAction::Gather || !has_main_gateway {
                 table_homes.entry(view.id()).or_default().insert(table.id, home);
             }
         }
@@ -153,7 +159,7 @@ fn add_gateway_table(round: &PlanningRound<'_>, table: &Table<'_>, table_homes: 
             _ => continue,
         };
         let replica_moves_from_ms = view.gateway_since_ms + STEADY_MS;
-        let home = Home { group, store, replica_moves_from_ms, action, is_new: false };
+        let home = Home { group, store, copyset_of: store, replica_moves_from_ms, action, is_new: false };
         table_homes.entry(view.id()).or_default().insert(table.id, home);
     }
 }

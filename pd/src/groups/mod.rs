@@ -14,9 +14,11 @@
 //! ```
 //!
 //! A busy database is one group. A group that outgrows a store, in CPU or in size, is divided into the groups of the
-//! next level. A new group's home is the store that leads most of it already, so a new PD finds the old homes again.
-//! From there, a group moves to a gateway that sends most of its load, to PD's store if it has nearly all the load, or
-//! to a store with less load.
+//! next level. The tables of a component first get homes within its copyset, so that only leaders move.
+//!
+//! A new group's home is the store that leads most of it already, so a new PD finds the old homes again. From there, a
+//! group moves to a gateway that sends most of its load, to PD's store if it has nearly all the load, or to a store
+//! with less load.
 //!
 //! A table whose regions have main gateways of their own is in no group. Each such region follows its gateway.
 

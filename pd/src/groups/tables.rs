@@ -13,6 +13,11 @@ use crate::{Cluster, cluster::RegionView};
 
 /// How long a gateway's report counts, in ms. A gateway with load sends one every two seconds.
 const REPORT_LASTS_MS: u64 = 6_000;
+/// For how many ms of use a gateway must send most of a table's load to become its main gateway. Reports arrive at
+/// different times, so one gateway seems to be the only user when a load ends, and again when it resumes.
+const MAIN_GATEWAY_AFTER_MS: u64 = 5_000;
+/// The most that the time between two planning rounds counts towards that, in ms. The rest is a pause.
+const ROUND_MAX_MS: u64 = 1_000;
 /// The most tables that are remembered after their last report. It bounds the work of a planning round.
 const RECENT_TABLES_MAX: usize = 8_192;
 /// A table with more regions is in no group. It has enough of them to be balanced by their number.
@@ -23,8 +28,18 @@ const TABLE_REGIONS_MAX: usize = 256;
 pub(super) struct LoadReports {
     /// Each report with the time of its arrival, in ms.
     by_gateway: BTreeMap<StoreId, (u64, Vec<TableLoad>)>,
-    /// The tables of busy databases by storage id, each with the time of its last use. They outlast a pause in the load.
-    recent_tables: BTreeMap<u64, (u64, TableLoad)>,
+    /// The tables of busy databases by storage id. They outlast a pause in the load.
+    recent_tables: BTreeMap<u64, TableUse>,
+}
+
+/// A table as of the last planning round in which it was reported.
+#[derive(Clone, Copy, Debug)]
+struct TableUse {
+    /// When that was, in ms.
+    used_ms: u64,
+    entry: TableLoad,
+    /// The gateway that sent most of the load, and for how many ms of use it has done so.
+    majority: Option<(StoreId, u64)>,
 }
 
 /// A table of a database that is busy, or lately was.
@@ -40,6 +55,8 @@ pub(super) struct Table<'a> {
     pub component: u32,
     /// Whether the sessions follow the table, so that it must not follow them.
     pub relays_sessions: bool,
+    /// The gateway that sends most of the load, or did before a pause. `None` with `relays_sessions`.
+    pub main_gateway: Option<StoreId>,
     /// The accesses a second through all gateways.
     pub load: f64,
     /// The accesses a second through each gateway. Empty with `relays_sessions`.
@@ -55,6 +72,27 @@ fn per_second(entry: &TableLoad) -> f64 {
 /// Returns a positive weight by which a table's load is shared out among its regions.
 pub(super) fn load_weight(view: &RegionView) -> f64 {
     view.load.score() as f64 + 1.0
+}
+
+impl TableUse {
+    /// Returns the use of a table that has these loads now. `previous` is `None` if it was not in use lately.
+    fn new(now_ms: u64, entry: TableLoad, gateway_loads: &[(StoreId, f64)], previous: Option<&TableUse>) -> TableUse {
+        let total_load = gateway_loads.iter().map(|(_, load)| load).sum::<f64>();
+        let gateway = gateway_loads.iter().find(|(_, load)| load * 2.0 > total_load).map(|(store, _)| *store);
+        let majority_ms = match previous {
+            None => MAIN_GATEWAY_AFTER_MS,
+            Some(TableUse { used_ms, majority: Some((store, ms)), .. }) if gateway == Some(*store) => {
+                ms + now_ms.saturating_sub(*used_ms).min(ROUND_MAX_MS)
+            }
+            Some(_) => 0,
+        };
+        TableUse { used_ms: now_ms, entry, majority: gateway.map(|store| (store, majority_ms)) }
+    }
+
+    fn main_gateway(&self) -> Option<StoreId> {
+        let (store, majority_ms) = self.majority?;
+        (majority_ms >= MAIN_GATEWAY_AFTER_MS && !self.entry.relays_sessions).then_some(store)
+    }
 }
 
 impl LoadReports {
@@ -77,38 +115,44 @@ impl LoadReports {
     /// Forgets what has expired, and returns the tables in use, sorted by database, policy, schema, component and id.
     pub(super) fn tables<'a>(&mut self, cluster: &'a Cluster, now_ms: u64) -> Vec<Table<'a>> {
         self.by_gateway.retain(|_, (at_ms, _)| now_ms < *at_ms + REPORT_LASTS_MS);
-        self.recent_tables.retain(|_, (at_ms, _)| now_ms < *at_ms + KEPT_MS);
+        self.recent_tables.retain(|_, table| now_ms < table.used_ms + KEPT_MS);
 
         let mut database_loads = BTreeMap::<u32, f64>::new();
         for entry in self.by_gateway.values().flat_map(|(_, entries)| entries) {
             *database_loads.entry(entry.database).or_default() += per_second(entry);
         }
 
-        let mut entries = BTreeMap::from_iter(self.recent_tables.iter().map(|(id, (_, entry))| (*id, *entry)));
+        let mut entries = BTreeMap::new();
         let mut loads = BTreeMap::<u64, Vec<(StoreId, f64)>>::new();
-        for (gateway, (_, report)) in &self.by_gateway {
-            for entry in report {
-                let is_busy = database_loads.get(&entry.database).is_some_and(|load| *load >= BUSY_LOAD);
-                let is_recent = self.recent_tables.contains_key(&entry.table);
-                if is_recent || (is_busy && self.recent_tables.len() < RECENT_TABLES_MAX) {
-                    self.recent_tables.insert(entry.table, (now_ms, *entry));
-                }
-                if is_recent || is_busy {
-                    entries.insert(entry.table, *entry);
-                    loads.entry(entry.table).or_default().push((*gateway, per_second(entry)));
-                }
+        for (gateway, entry) in self.entries() {
+            let is_busy = database_loads.get(&entry.database).is_some_and(|load| *load >= BUSY_LOAD);
+            if is_busy || self.recent_tables.contains_key(&entry.table) {
+                entries.insert(entry.table, *entry);
+                loads.entry(entry.table).or_default().push((gateway, per_second(entry)));
             }
         }
 
-        let table = |entry: TableLoad| Table::new(cluster, &entry, loads.remove(&entry.table).unwrap_or_default());
-        let mut tables = Vec::from_iter(entries.into_values().filter_map(table));
+        let mut uses = self.recent_tables.clone();
+        for (id, entry) in entries {
+            let previous = self.recent_tables.get(&id);
+            let table_use = TableUse::new(now_ms, entry, &loads[&id], previous);
+            if previous.is_some() || self.recent_tables.len() < RECENT_TABLES_MAX {
+                self.recent_tables.insert(id, table_use);
+            }
+            uses.insert(id, table_use);
+        }
+
+        let table =
+            |(id, table_use): (&u64, &TableUse)| Table::new(cluster, table_use, loads.remove(id).unwrap_or_default());
+        let mut tables = Vec::from_iter(uses.iter().filter_map(table));
         tables.sort_by_key(|table| (table.database, table.policy, table.schema, table.component, table.id));
         tables
     }
 }
 
 impl<'a> Table<'a> {
-    fn new(cluster: &'a Cluster, entry: &TableLoad, gateway_loads: Vec<(StoreId, f64)>) -> Option<Self> {
+    fn new(cluster: &'a Cluster, table_use: &TableUse, gateway_loads: Vec<(StoreId, f64)>) -> Option<Self> {
+        let entry = &table_use.entry;
         let range = table_range(SQL_KEYSPACE, entry.table);
         let regions = cluster.regions(&range, TABLE_REGIONS_MAX + 1);
         if !(1..=TABLE_REGIONS_MAX).contains(&regions.len()) {
@@ -122,6 +166,7 @@ impl<'a> Table<'a> {
             schema: entry.schema,
             component: entry.component,
             relays_sessions: entry.relays_sessions,
+            main_gateway: table_use.main_gateway(),
             load: gateway_loads.iter().map(|(_, load)| load).sum(),
             gateway_loads: if entry.relays_sessions { Vec::new() } else { gateway_loads },
             regions,
@@ -151,7 +196,6 @@ impl<'a> Table<'a> {
 
         // The reports must confirm a single gateway. It may only have loaded the table, or use a neighbouring one.
         let gateways = self.region_gateways();
-        let loads = self.gateway_loads.iter().filter(|(store, _)| gateways.contains(store));
-        gateways.len() > 1 || loads.map(|(_, load)| load).sum::<f64>() * 2.0 >= self.load
+        gateways.len() > 1 || self.main_gateway.is_some_and(|store| gateways.contains(&store))
     }
 }

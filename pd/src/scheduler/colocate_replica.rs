@@ -1,6 +1,7 @@
 //! Moves the replicas of a placement group, or of the regions that one SQL gateway uses, onto one *copyset* of stores
 //! (Cidon et al., USENIX ATC 2013). It consists of the group's home or the gateway's store, and the stores with the next
 //! higher ids. So each store follows as many copysets as any other, and even leaders make for even followers.
+//! The tables of a component that is divided within its copyset all keep it, whichever of its stores leads them.
 //!
 //! `colocate-leader` can then move the leaders there. Commits that span these regions also need the same followers, so
 //! they share network messages and log syncs, however large the cluster is.
@@ -47,31 +48,39 @@ pub fn group_weight_max(scheduling_view: &SchedulingView<'_>) -> u64 {
     mean_weight(scheduling_view) / 100 * ARRIVE_PERCENT + GROUP_ALLOWANCE_BYTES
 }
 
+/// Returns the copyset of `first` under the placement policy with this index, beginning with that store. It is empty if
+/// the store is gone or full, or if the policy does not let it lead. A store that restarts stays in its copysets.
+pub fn copyset(scheduling_view: &SchedulingView<'_>, first: StoreId, policy: usize) -> Vec<StoreId> {
+    let eligibility = scheduling_view.eligibility_of(policy);
+    let may_hold = |site: &&StoreStats| site.may_recover() && eligibility.allows(site.store);
+    let first = scheduling_view.site(first).filter(may_hold).filter(|site| eligibility.prefers(site.store));
+    let Some(first) = first else { return Vec::new() };
+
+    let ring = ring_from(first, &Vec::from_iter(scheduling_view.sites().filter(may_hold)));
+    placement::spread(ring, eligibility.replicas).iter().map(|site| site.store).collect()
+}
+
 impl Copysets {
     pub(super) fn new(scheduling_view: &SchedulingView<'_>) -> Self {
         Copysets { cache: BTreeMap::new(), mean_weight: mean_weight(scheduling_view) }
     }
 
-    /// Returns the stores that should hold the region's replicas. The first is the home of its group, or else the store
-    /// whose SQL gateway uses the region most. The list is empty if there is neither, or if that store is unfit to lead.
+    /// Returns the stores that should hold the region's replicas. They are the copyset that its group names, or else
+    /// that of the store whose SQL gateway uses the region most. The list is empty if there is neither, or if that
+    /// store is unfit to lead.
     fn copyset_for(&mut self, scheduling_view: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
         let leader = match scheduling_view.homes.of(view.id()) {
-            Some(home) => scheduling_view.site(home.store).filter(|_| home.action == PlacementAction::Gather),
+            Some(home) => scheduling_view.site(home.copyset_of).filter(|_| home.action == PlacementAction::Gather),
             None => {
                 let gateway = view.gateway().and_then(|store| scheduling_view.site(store));
                 gateway.filter(|site| site.cpu != CpuLevel::Overloaded)
             }
         };
-        let eligibility = scheduling_view.eligibility(view);
-        let may_hold = |site: &&StoreStats| site.takes_replicas() && eligibility.allows(site.store);
-        let leader = leader.filter(may_hold).filter(|site| eligibility.prefers(site.store));
+        let leader = leader.filter(|site| site.takes_replicas());
         let Some(leader) = leader.filter(|_| !scheduling_view.rules.disabled.contains(RULE)) else { return &[] };
 
         let policy = scheduling_view.cluster.placement_rules().policy_at(&view.region.range.start);
-        self.cache.entry((leader.store, policy)).or_insert_with(|| {
-            let ring = ring_from(leader, &Vec::from_iter(scheduling_view.sites().filter(may_hold)));
-            placement::spread(ring, eligibility.replicas).iter().map(|site| site.store).collect()
-        })
+        self.cache.entry((leader.store, policy)).or_insert_with(|| copyset(scheduling_view, leader.store, policy))
     }
 
     /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, because it is in
@@ -104,7 +113,9 @@ impl Copysets {
         let home = scheduling_view.homes.of(view.id());
         let leader =
             scheduling_view.site(*copyset.first()?).filter(|site| home.is_some() || site.cpu == CpuLevel::Spare)?.store;
-        let to = *copyset.iter().find(|store| !view.has_voter_on(**store))?;
+        // The home comes first, so that the leadership need not wait for the other replicas.
+        let missing_stores = copyset.iter().copied().filter(|store| !view.has_voter_on(*store));
+        let to = missing_stores.min_by_key(|store| home.is_none_or(|home| home.store != *store))?;
         scheduling_view
             .site(to)
             .filter(|site| scheduling_view.may_arrive(site) && site.weight + weight(view) <= limit)?;

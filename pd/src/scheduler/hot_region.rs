@@ -11,6 +11,9 @@ use crate::{
 const RULE: &str = "hot-region";
 /// The load score (roughly requests per second) from which a store counts as busy. Lower loads are not balanced.
 const BUSY_FROM: u64 = 1_000;
+/// Two stores' loads count as equal while they differ by less than this percentage of the higher one. A move for less
+/// would follow the noise, and `balance-leader` would undo it.
+const NOISE_PERCENT: u64 = 20;
 /// The maximum number of concurrent leader transfers off hot stores. It is low because load is averaged over seconds,
 /// so the effect of a transfer shows only after a delay.
 const MOVES: usize = 2;
@@ -32,11 +35,11 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
 }
 
 /// Returns whether moving a leader with this `load` helps to balance two stores, whose total loads are `from` and `to`.
-/// It does if the source is busy, and `load` is between an eighth and a half of `from - to`. A smaller move would be
-/// noise, and a larger one would reverse the imbalance.
+/// It does if the source is busy and clearly busier, and `load` is between an eighth and a half of `from - to`. A
+/// smaller move would be noise, and a larger one would reverse the imbalance.
 pub(super) fn improves_balance(load: u64, from: u64, to: u64) -> bool {
     let gap = from.saturating_sub(to);
-    from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
+    from >= BUSY_FROM && gap >= from / 100 * NOISE_PERCENT && load * 8 >= gap && load * 2 <= gap
 }
 
 fn next_plan(scheduling_view: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> Option<Plan> {

@@ -29,6 +29,8 @@ struct Model {
     relays_sessions: bool,
     /// The share of all CPU time that the leaders use. The rest is the same on all stores, but for PD's timestamps.
     leaders_cpu_share: f64,
+    /// Replaces that by the costs that `bench scale` measures; see [`Model::measured_cpu`].
+    has_measured_costs: bool,
     /// Each store's CPU usage in its current window so far, and that of the last one.
     cpu: Vec<(f64, f64)>,
     /// Each database's load as a multiple of its mean. It changes with each report of the gateways.
@@ -46,6 +48,7 @@ impl Model {
             tables,
             relays_sessions: false,
             leaders_cpu_share: 0.25,
+            has_measured_costs: false,
             cpu: vec![(0.0, 0.0); stores as usize],
             load_factors: BTreeMap::new(),
             seed,
@@ -130,16 +133,41 @@ impl Model {
         self.tables.iter().filter(has_table).flat_map(|table| self.regions_of(table.id)).map(place).collect()
     }
 
-    /// Measures a second of CPU usage. Each store reports its last whole window, with up to 20 points of noise.
+    /// Returns each store's CPU usage in percent, by `leaders_cpu_share`.
+    fn proportional_cpu(&self) -> Vec<f64> {
+        let even_share = (0.975 - self.leaders_cpu_share) / self.stores as f64;
+        let percent = |(index, leader_share): (usize, f64)| {
+            let timestamps_share = if index == 0 { 0.025 } else { 0.0 };
+            95.0 * self.stores as f64 * (even_share + timestamps_share + self.leaders_cpu_share * leader_share)
+        };
+        self.leader_shares().into_iter().enumerate().map(percent).collect()
+    }
+
+    /// Returns each store's CPU usage in percent, as on nine nodes of `bench scale`. There a transaction takes 550 µs
+    /// on a mere gateway, 650 to 720 on a follower, and 922 and 812 on the two homes. 922 µs are 90 %.
+    fn measured_cpu(&self) -> Vec<f64> {
+        let total_load = self.tables.iter().map(|table| table.load).sum::<f64>();
+        let mut micros = Vec::from_iter(self.leader_shares().into_iter().map(|share| 550.0 + 420.0 * share));
+        micros[0] += 80.0;
+        for table in &self.tables {
+            let regions = self.regions_of(table.id);
+            for store in regions.iter().flat_map(|view| view.voter_stores()) {
+                micros[store.0 as usize - 1] += 290.0 * table.load / regions.len() as f64 / total_load;
+            }
+        }
+        micros.into_iter().map(|micros| micros * 90.0 / 922.0).collect()
+    }
+
+    /// Measures a second of CPU usage. Each store reports its last whole window, with up to 20 points of noise, or 15 %
+    /// with the measured costs.
     fn measure_cpu(&mut self, second: u64) {
         self.script.disks.clear();
-        for (index, leader_share) in self.leader_shares().into_iter().enumerate() {
-            let timestamps_share = if index == 0 { 0.025 } else { 0.0 };
-            let even_share = (0.975 - self.leaders_cpu_share) / self.stores as f64;
-            let share = even_share + timestamps_share + self.leaders_cpu_share * leader_share;
-            self.cpu[index].0 += 95.0 * self.stores as f64 * share / CPU_WINDOW_SECONDS as f64;
+        let usage = if self.has_measured_costs { self.measured_cpu() } else { self.proportional_cpu() };
+        for (index, percent) in usage.into_iter().enumerate() {
+            self.cpu[index].0 += percent / CPU_WINDOW_SECONDS as f64;
             if (second + index as u64).is_multiple_of(CPU_WINDOW_SECONDS) {
-                self.cpu[index] = (0.0, self.cpu[index].0 + self.noise(20.0));
+                let noise = self.noise(if self.has_measured_costs { 0.15 * percent } else { 20.0 });
+                self.cpu[index] = (0.0, self.cpu[index].0 + noise);
             }
             self.script.disks.push((index as u64 + 1, [90, self.cpu[index].1 as u64], [false; 3]));
         }
@@ -184,6 +212,16 @@ impl Model {
             self.script.tick(plans, &mut counts);
         }
         (last_plan, counts)
+    }
+
+    /// Runs the load until PD has planned nothing for `seconds`. Returns how long that took in all.
+    fn run_until_silent_for(&mut self, seconds: u64) -> u64 {
+        let mut silent_seconds = 0;
+        let is_silent = |_: &u64| {
+            silent_seconds = if self.run(2).1.is_empty() { silent_seconds + 2 } else { 0 };
+            silent_seconds >= seconds
+        };
+        (2..REST_SECONDS).step_by(2).find(is_silent).expect("PD comes to rest")
     }
 
     /// Lets this much time pass without load.
@@ -273,17 +311,59 @@ fn two_applications() -> Vec<ModelTable> {
 }
 
 #[test]
-fn the_components_of_a_busy_database_stay_whole_on_stores_other_than_that_of_pd() {
-    // On nine stores most of the time goes into moving some 200 replicas.
-    for (stores, leaders_cpu_share, seconds) in [(3, 0.25, 30), (9, 0.125, 75)] {
-        for seed in SEEDS {
-            let mut model = Model::with_regions(stores, two_applications(), seed);
-            model.leaders_cpu_share = leaders_cpu_share;
-            model.assert_rests_after(seconds);
+fn on_three_busy_stores_two_components_stay_whole_on_stores_other_than_that_of_pd() {
+    for seed in SEEDS {
+        let mut model = Model::with_regions(3, two_applications(), seed);
+        model.assert_rests_after(30);
 
-            let places = [1, 2].map(|component| Vec::from_iter(model.places(|table| table.component == component)));
-            let [[(first, _)], [(second, _)]] = [&places[0][..], &places[1][..]] else { panic!("{places:?}") };
-            assert!(first != second && ![*first, *second].contains(&Some(StoreId(1))), "seed {seed}: {places:?}");
+        let places = [1, 2].map(|component| Vec::from_iter(model.places(|table| table.component == component)));
+        let [[(first, _)], [(second, _)]] = [&places[0][..], &places[1][..]] else { panic!("{places:?}") };
+        assert!(first != second && ![*first, *second].contains(&Some(StoreId(1))), "seed {seed}: {places:?}");
+    }
+}
+
+/// Returns a database like that of `bench scale`: two components of unequal loads, and three tables of their own.
+fn shop_and_tracker() -> Vec<ModelTable> {
+    let shop = [330.0, 290.0, 230.0, 190.0].map(|load| (1, load, 6));
+    let tracker = [280.0, 160.0, 120.0, 90.0, 50.0, 30.0].map(|load| (2, load, 4));
+    let others = [(3, 100.0, 2), (4, 50.0, 2), (5, 30.0, 2)];
+    let table = |(id, (component, load, regions))| ModelTable { id, database: 5, component, load, regions };
+    (100..).zip(shop.into_iter().chain(tracker).chain(others)).map(table).collect()
+}
+
+#[test]
+fn on_nine_stores_each_of_two_components_is_led_by_all_stores_of_its_own_copyset() {
+    // With seed 12 the components begin on stores whose copysets overlap. With 20 a small part begins in one.
+    for seed in [0, 12, 20] {
+        let mut model = Model::with_regions(9, shop_and_tracker(), seed);
+        model.has_measured_costs = true;
+        let seconds = model.run_until_silent_for(24);
+        assert!(seconds <= 90, "seed {seed}: {seconds} s");
+        model.assert_rests_after(0);
+
+        let [shop, tracker] = [1, 2].map(|component| {
+            let places = model.places(|table| table.component == component);
+            let copysets = BTreeSet::from_iter(places.iter().map(|(_, copyset)| copyset.clone()));
+            assert!(places.len() > 1 && copysets.len() == 1, "seed {seed}: {places:?}");
+            BTreeSet::from_iter(copysets.into_iter().flatten())
+        });
+        assert!(shop.is_disjoint(&tracker), "seed {seed}: {shop:?} and {tracker:?}");
+
+        let shares = model.leader_shares();
+        assert!(shares[0] < 0.125 && shares.iter().all(|share| *share < 0.3), "seed {seed}: {shares:?}");
+    }
+}
+
+#[test]
+fn the_borders_between_the_tables_of_a_divided_component_are_cut_once_and_stay() {
+    for seed in SEEDS {
+        let mut model = Model::new(9, shop_and_tracker(), &[key("t100")], seed);
+        model.has_measured_costs = true;
+        model.script.rules.merge_after_ms = 1_000;
+        model.assert_rests_after(90);
+
+        for component in [1, 2] {
+            assert!(model.places(|table| table.component == component).len() > 1, "seed {seed}");
         }
     }
 }
