@@ -219,6 +219,9 @@ pub trait Spawn: Send + Sync + 'static {
 /// The columnar result that a store computes from one batch of rows of a pushed-down scan. Opaque to `kv`.
 pub type ScanChunk = Arc<dyn Any + Send + Sync>;
 
+/// Tells whether a stored row passes a filter.
+pub type RowTest = Box<dyn Fn(&proto::wire::KeyValue) -> bool + Send + Sync>;
+
 /// The part of a pushed-down scan that runs in the store. The SQL layer implements it, and `server` wires it up.
 pub trait StoreScan: Send + Sync + 'static {
     /// Returns a builder that turns one batch of rows into a columnar result. `spec` describes the pushed-down scan, as
@@ -246,6 +249,10 @@ pub trait StoreScan: Send + Sync + 'static {
     fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String>;
     /// Decodes a chunk from the wire.
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
+    /// Returns the test that the `conditions` of a `RowFilter` describe, or `None` if they are not understood.
+    fn row_test(&self, _conditions: &Bytes) -> Option<RowTest> {
+        None
+    }
 }
 
 /// Receives one batch of a pushed-down scan's visible rows, in key order, and builds a `ScanChunk` from them.

@@ -108,8 +108,8 @@ pub use client::{
     Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
 };
 pub use driver::{
-    CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,
-    StoreScan,
+    CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, RowTest, Rpc, RpcError, ScanChunk, ScanSink,
+    Spawn, StoreScan,
 };
 pub use error::Error;
 pub use feed::{Change, ChangeScan, FeedLimits, FeedOptions};

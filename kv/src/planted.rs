@@ -107,6 +107,8 @@ pub enum Planted {
     TrustLeaderReads,
     /// Injected client bug: a speculative statement keeps the early locks of rows that it leaves alone.
     KeepUnwantedLocks,
+    /// Injected client bug: a speculative read asks for its early locks without the statement's filter.
+    IgnoreLockFilter,
     /// Injected store bug: the validation of a speculative statement does not raise `max_ts` to its snapshot.
     SpeculateWithoutMaxTs,
     /// Injected client bug: a speculative statement is valid although a row that it locks is newer than its snapshot.

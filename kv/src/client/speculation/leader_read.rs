@@ -272,7 +272,7 @@ impl Txn {
 
         let mut leader_read = Box::new(LeaderRead { committed_txns, validation, ..LeaderRead::default() });
         self.ask_for_prefetch(&mut leader_read, route.store)?;
-        let takes_locks = !leader_read.lock_rules.is_empty();
+        let takes_locks = !leader_read.lock_rules.is_empty() || !leader_read.filtered_lock_rules.is_empty();
         match &mut body {
             Body::Get(request) => request.leader_read = Some(leader_read),
             Body::ScanSpans(request) => request.leader_read = Some(leader_read),

@@ -5,7 +5,7 @@
 //!   read + plan ──► leader: entries ─► rows ─► children ─► locks ─► validation ──► the run
 //! ```
 //!
-//! So `DELETE … WHERE code = 7` takes one round trip, with its cascade. The plan is only a prediction, which the run
+//! So `DELETE … WHERE code = 7` takes one round trip, with its cascades. The plan is only a prediction, which the run
 //! never sees. Prefetched rows are early answers, which are validated like all reads. The run defers its locks as
 //! always, and afterwards they are compared with the *early locks* that the leaders have taken:
 //!
@@ -14,7 +14,8 @@
 //! - If it does not want one of them, or a row was busy, all are released before that validation.
 //!
 //! NOWAIT and SKIP LOCKED in other sessions see an early lock until then. So a plan should name only the locks that are
-//! nearly certain. A run never waits for a row, so its early locks cause no deadlock.
+//! nearly certain: a statement with a filter locks early only if the leader can test that filter on the rows. A run
+//! never waits for a row, so its early locks cause no deadlock.
 //!
 //! Only the answer tells which rows were locked. So a run that ends before it, as on a cancel, still awaits it.
 //! If it is lost, the ordinary run takes the same rows, and any other lock expires after the transaction's end.
@@ -38,7 +39,7 @@ use super::{Speculation, SpeculationLog, speculation_failed_error};
 use crate::{
     Error, Instant,
     client::{
-        Client, IndexLayout, LockPlace, OnLocked, Route, RowLock, Txn,
+        IndexLayout, LockPlace, OnLocked, Route, RowLock, Txn,
         backoff::FIRST_ATTEMPT_TIMEOUT,
         prefix_range,
         route::{AttemptOutcome, Deadline},
@@ -58,8 +59,15 @@ pub struct PrefetchPlan {
     pub child_scans: Vec<ChildScan>,
     /// Key prefixes, each with the mode in which the statement locks every key that it finds there.
     pub locks: Vec<(Bytes, RowLockMode)>,
+    /// If set, `locks` hold only for the rows that pass it, and for other keys only if all rows pass.
+    pub lock_filter: Option<wire::RowFilter>,
     /// The statement's text, as in [`RowLock::label`].
     pub label: Bytes,
+}
+
+impl PrefetchPlan {
+    /// Maximum number of child scans, and of the rules in one list of locks, that a leader follows. It ignores the rest.
+    pub const MAX_RULES: usize = 16;
 }
 
 /// For each parent that a statement finds, a scan of the keys that begin with `child_prefix` and its primary key.
@@ -73,6 +81,12 @@ pub struct ChildScan {
     pub child_prefix: Bytes,
     /// Set if the children's keys are index entries, and the statement reads their rows too.
     pub child_index: Option<IndexLayout>,
+    /// If the parent's primary key is an integer of another width than the children's: the bytes of theirs. Else 0.
+    pub integer_width: u32,
+    /// As [`PrefetchPlan::locks`], for the keys of this scan. Only children of early locked parents are locked.
+    pub locks: Vec<(Bytes, RowLockMode)>,
+    /// Further scans, whose parents are only the rows that this one finds.
+    pub child_scans: Vec<ChildScan>,
 }
 
 /// A read that may take early locks. Its output tells whether it was answered.
@@ -103,11 +117,11 @@ impl SpeculationLog {
         self.locking_reads.iter().any(|read| read.peek() != Some(&true))
     }
 
-    /// Returns whether each deferred lock is also an early one, or a weaker form of it.
+    /// Returns whether each deferred lock or probe is also an early one, or a weaker form of it.
     pub(super) fn has_all_locks_early(&self) -> bool {
         self.deferred_locks.iter().all(|lock| {
             // A probe waits for all writers of the row, and KEY SHARE does not.
-            let serves = |mode: RowLockMode| mode >= lock.mode && lock.mode != RowLockMode::Probe;
+            let serves = |mode: RowLockMode| mode == lock.mode || (mode > lock.mode && lock.mode != RowLockMode::Probe);
             self.early_locks.iter().any(|group| serves(group.locks.mode()) && group.locks.keys.contains(&lock.key))
         })
     }
@@ -130,21 +144,6 @@ impl MutableTxnState {
     }
 }
 
-impl Client {
-    /// Returns `scan` for a request to `store`, or `None` if this node would not read the children there.
-    fn child_scan_at(&self, scan: &ChildScan, store: StoreId) -> Option<wire::ChildScan> {
-        let children = prefix_range(&scan.child_prefix);
-        let regions = self.regions_led_by(store, &children);
-        (!regions.is_empty() && self.lacks_replicas_in(&children)).then(|| wire::ChildScan {
-            parent_prefix: scan.parent_prefix.clone(),
-            parent_rule: scan.parent_rule.clone(),
-            child_prefix: scan.child_prefix.clone(),
-            regions,
-            lookup: scan.child_index.as_ref().and_then(|layout| layout.lookup_at(self, store)),
-        })
-    }
-}
-
 impl Txn {
     /// Adds the statement's plan to a read at `store`. Only a read that also validates takes locks, and only once.
     pub(super) fn ask_for_prefetch(&self, request: &mut wire::LeaderRead, store: StoreId) -> Result<(), Error> {
@@ -152,19 +151,63 @@ impl Txn {
             self.update_speculation_log(|log| Some((log.prefetch_plan.clone(), !log.early_locks.is_empty())))?;
         let Some(plan) = plan else { return Ok(()) };
 
-        request.child_scans.extend(plan.child_scans.iter().filter_map(|scan| self.client().child_scan_at(scan, store)));
-        if request.validation.is_none() || has_early_locks || self.state()?.locks.len() > MAX_HELD_LOCKS {
-            return Ok(());
+        if request.validation.is_some() && !has_early_locks && self.state()?.locks.len() <= MAX_HELD_LOCKS {
+            request.lock_rules = self.build_lock_rules(&plan.locks, &plan.label)?;
         }
+        let lock_label = (!request.lock_rules.is_empty()).then_some(&plan.label);
+        request.child_scans = self.build_child_scans(&plan.child_scans, store, lock_label)?;
 
-        for (prefix, mode) in &plan.locks {
-            let held_keys =
-                Vec::from_iter(self.state()?.locks.locked_keys().filter(|key| key.starts_with(prefix)).cloned());
-            let lock = RowLock { mode: *mode, on_locked: OnLocked::Skip, absent: false, label: plan.label.clone() };
-            let template = wire::LockRowsRequest { keys: Vec::new(), ..self.build_lock_request(&held_keys, &lock, 0)? };
-            request.lock_rules.push(LockRule { prefix: prefix.clone(), request: Some(template) });
+        if plan.lock_filter.is_some()
+            && lock_label.is_some()
+            && !self.client().has_planted_bug(Planted::IgnoreLockFilter)
+        {
+            request.lock_filter.clone_from(&plan.lock_filter);
+            request.filtered_lock_rules = std::mem::take(&mut request.lock_rules);
         }
         Ok(())
+    }
+
+    fn build_lock_rules(&self, locks: &[(Bytes, RowLockMode)], label: &Bytes) -> Result<Vec<LockRule>, Error> {
+        let mut rules = Vec::new();
+        for (prefix, mode) in locks {
+            let held_keys =
+                Vec::from_iter(self.state()?.locks.locked_keys().filter(|key| key.starts_with(prefix)).cloned());
+            let lock = RowLock { mode: *mode, on_locked: OnLocked::Skip, absent: false, label: label.clone() };
+            let template = wire::LockRowsRequest { keys: Vec::new(), ..self.build_lock_request(&held_keys, &lock, 0)? };
+            rules.push(LockRule { prefix: prefix.clone(), request: Some(template) });
+        }
+        Ok(rules)
+    }
+
+    /// Returns those of `scans` whose children this node would read at `store`. Without `lock_label` they lock nothing.
+    fn build_child_scans(
+        &self,
+        scans: &[ChildScan],
+        store: StoreId,
+        lock_label: Option<&Bytes>,
+    ) -> Result<Vec<wire::ChildScan>, Error> {
+        let client = self.client();
+        let mut wire_scans = Vec::new();
+        for scan in scans {
+            let children = prefix_range(&scan.child_prefix);
+            let regions = client.regions_led_by(store, &children);
+            if regions.is_empty() || !client.lacks_replicas_in(&children) {
+                continue;
+            }
+
+            let lock_rules = lock_label.map(|label| self.build_lock_rules(&scan.locks, label)).transpose()?;
+            wire_scans.push(wire::ChildScan {
+                parent_prefix: scan.parent_prefix.clone(),
+                parent_rule: scan.parent_rule.clone(),
+                child_prefix: scan.child_prefix.clone(),
+                regions,
+                lookup: scan.child_index.as_ref().and_then(|layout| layout.lookup_at(client, store)),
+                integer_width: scan.integer_width,
+                lock_rules: lock_rules.unwrap_or_default(),
+                child_scans: self.build_child_scans(&scan.child_scans, store, lock_label)?,
+            });
+        }
+        Ok(wire_scans)
     }
 
     /// Sends a read that has lock rules once, and notes its early locks. The log keeps the request, in case the caller

@@ -16,7 +16,7 @@ use proto::{
     },
 };
 
-use super::{fetched_rows, prefetch::locks_by_rules};
+use super::{fetched_rows, prefetch::ReadLockRules};
 use crate::{
     Reply,
     client::{span_of_key, spans_read},
@@ -43,7 +43,12 @@ impl RequestContext<'_> {
             Body::ScanSpans(request) => request.leader_read.take(),
             _ => None,
         };
-        let LeaderRead { committed_txns, validation, child_scans, lock_rules } = *options.ok_or_else(refusal)?;
+        let LeaderRead { committed_txns, validation, child_scans, lock_rules, lock_filter, filtered_lock_rules } =
+            *options.ok_or_else(refusal)?;
+        let lock_rules = match lock_filter {
+            Some(filter) => self.decode_lock_filter(filter, filtered_lock_rules).unwrap_or_default(),
+            None => ReadLockRules { rules: lock_rules, filter: None },
+        };
 
         // This redirects a caller whose route is outdated, and wakes the region for the validation.
         if self.inner.store.leased(&self.addressed_region).is_none() {
@@ -57,15 +62,16 @@ impl RequestContext<'_> {
         };
         let (mut reply, reads) = replica_read.read_as_replica(body).await?;
 
-        let has_plan = !child_scans.is_empty() || !lock_rules.is_empty();
+        let has_plan = !child_scans.is_empty() || !lock_rules.rules.is_empty();
         let requested = if has_plan { fetched_rows(&reply, &reads) } else { Vec::new() };
-        let prefetched = replica_read.prefetch_children(&child_scans, &requested).await;
+        let (prefetched, child_locks) = replica_read.prefetch_children(&child_scans, &lock_rules, &requested).await;
 
         // This is taken after the reads, so that it is at least the commit timestamp of each version read.
         let max_commit_ts = self.inner.caches.max_written_commit_ts.load(Ordering::SeqCst);
         let mut response = LeaderReadResponse { reads, max_commit_ts, prefetched, ..LeaderReadResponse::default() };
         if let Some(validation) = validation {
-            let locks = locks_by_rules(&lock_rules, requested.iter().chain(&response.prefetched));
+            let mut locks = lock_rules.locks_in(requested.iter().chain(&response.prefetched));
+            locks.extend(child_locks);
             self.validate_with_read(caller, SpeculationRequest { locks, ..validation }, &mut response).await;
         }
 

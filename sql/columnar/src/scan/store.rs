@@ -15,7 +15,7 @@ use arrow::{
     ipc::{reader::StreamReader, writer::StreamWriter},
 };
 use bytes::Bytes;
-use kv::{ScanChunk, ScanSink, StoreScan};
+use kv::{RowTest, ScanChunk, ScanSink, StoreScan};
 use lru::LruCache;
 use parking_lot::Mutex;
 use prost::Message;
@@ -25,6 +25,7 @@ use table::{
     codec::row::StoredValue,
     read::{
         full_scan::ColumnPage,
+        row_filter::decode_filter,
         rows::{RowBuilder, RowShape},
         scan_spec::ScanSpec,
     },
@@ -83,6 +84,10 @@ impl ColumnPage for Page {
 impl StoreScan for RowScan {
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
         Ok(Box::new(BatchSink { builder: self.decode_spec(spec)?.1.builder() }))
+    }
+
+    fn row_test(&self, conditions: &Bytes) -> Option<RowTest> {
+        decode_filter(conditions)
     }
 
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {

@@ -10,6 +10,7 @@
 //! first gets five custom plans, and switches if its generic plan is as good (PostgreSQL manual, PREPARE).
 
 mod choice;
+mod lock_filter;
 mod prefetch;
 mod repeatable;
 mod speculation;

@@ -8,22 +8,31 @@
 //!       Scan invoice (account_id = account.id) ◄── a child scan
 //! ```
 
-use catalog::CatalogSnapshot;
+use bytes::Bytes;
+use catalog::{CatalogSnapshot, Table};
 use kv::{ChildScan, PrefetchPlan, RowLockMode};
-use pg::{WriteKind, eval::as_column};
+use pg::{SessionSnapshot, Value, WriteKind, eval::as_column};
 use planner::plan::{
-    Access, ColumnId, IndexScan, JoinType, KeyValues, ModifyTable, NestedLoop, Node, NodeKind, Plan, Scan, ScanColumn,
+    Access, ColumnId, IndexScan, JoinType, KeyValues, ModifyTable, NestedLoop, Node, NodeKind, OnConflict, Plan, Scan,
+    ScanColumn,
 };
+use proto::wire::RowFilter;
 use table::{
     constraint::foreign::prefetch_children,
     write::speculation::{child_scan, delete_lock_rules, lock_rule},
 };
 
-use super::{CachedPlan, CachedQuery};
+use super::{CachedPlan, CachedQuery, lock_filter::FilterInputs};
 
 impl CachedPlan {
     /// Returns what leaders may read and lock ahead of a speculative run of this plan of `query`. Its label is empty.
-    pub fn prefetch_plan(&self, query: &CachedQuery, catalog: &CatalogSnapshot) -> PrefetchPlan {
+    pub fn prefetch_plan(
+        &self,
+        query: &CachedQuery,
+        parameters: &[Value],
+        session: &SessionSnapshot,
+        catalog: &CatalogSnapshot,
+    ) -> PrefetchPlan {
         let mut prefetch = PrefetchPlan::default();
         let nodes = self.plan.nodes();
         // Under a LIMIT, most children would be read in vain.
@@ -39,23 +48,32 @@ impl CachedPlan {
         }
         // A user's function may read other rows of the locked table.
         if !query.statement().calls_users() {
-            predict_locks(&mut prefetch, &self.plan, catalog);
+            let inputs = FilterInputs { statement: query.statement(), parameters, session };
+            predict_locks(&mut prefetch, &self.plan, &inputs, catalog);
         }
         prefetch
     }
+
+    /// Returns the table of an INSERT with ON CONFLICT, which reads it without a scan.
+    pub fn upserted_table(&self) -> Option<&Table> {
+        let NodeKind::ModifyTable(write) = &*below_projections(&self.plan.root).kind else { return None };
+        write.relation.table.as_ref().filter(|_| write.on_conflict.is_some())
+    }
 }
 
-/// Adds the locks of a statement that locks every row that it reads of a table, and the children of a DELETE.
-fn predict_locks(prefetch: &mut PrefetchPlan, plan: &Plan, catalog: &CatalogSnapshot) {
+/// Adds the locks of a statement that locks every row that a scan returns, and the children of a DELETE.
+fn predict_locks(prefetch: &mut PrefetchPlan, plan: &Plan, inputs: &FilterInputs<'_>, catalog: &CatalogSnapshot) {
     if !plan.subplans.is_empty() || !plan.ctes.is_empty() {
         return;
     }
 
     match &*below_projections(&plan.root).kind {
-        NodeKind::ModifyTable(write) => predict_write_locks(prefetch, write, catalog),
+        NodeKind::ModifyTable(write) => predict_write_locks(prefetch, write, inputs, catalog),
         NodeKind::LockRows(lock) => {
             for locked in &lock.tables {
-                if unfiltered_scan_of(locked.row.table.id, &lock.input).is_some() {
+                // A filter on one table keeps all others from being locked early, so the plan has at most one.
+                if let Some((_, filter)) = locked_scan_of(locked.row.table.id, &lock.input, inputs) {
+                    prefetch.lock_filter = filter;
                     prefetch.locks.push(lock_rule(&locked.row.table, None, locked.lock_mode()));
                 }
             }
@@ -64,10 +82,21 @@ fn predict_locks(prefetch: &mut PrefetchPlan, plan: &Plan, catalog: &CatalogSnap
     }
 }
 
-fn predict_write_locks(prefetch: &mut PrefetchPlan, write: &ModifyTable, catalog: &CatalogSnapshot) {
+fn predict_write_locks(
+    prefetch: &mut PrefetchPlan,
+    write: &ModifyTable,
+    inputs: &FilterInputs<'_>,
+    catalog: &CatalogSnapshot,
+) {
     let Some(table) = write.relation.table.as_ref() else { return };
-    let scan = unfiltered_scan_of(table.id, &write.input);
+    let (scan, filter) =
+        locked_scan_of(table.id, &write.input, inputs).filter(|_| write.kind != WriteKind::Insert).unzip();
+    prefetch.lock_filter = filter.flatten();
     match write.kind {
+        // Each key that is read then belongs to a conflict.
+        WriteKind::Insert if scans_below(&write.input).is_empty() => {
+            prefetch.locks.extend(upsert_locks(write, table).into_iter().flatten());
+        }
         // The lock of an update that assigns a key depends on the new value.
         WriteKind::Update
             if scan.is_some() && write.relation.member(table.id).is_ok_and(|member| !member.assigns_key) =>
@@ -78,28 +107,52 @@ fn predict_write_locks(prefetch: &mut PrefetchPlan, write: &ModifyTable, catalog
             if let Some(scan) = scan {
                 prefetch.locks.extend(delete_lock_rules(table, scan.bounds.index.as_deref()));
             }
-            let deletes_all = scan.is_some() && scans_below(&write.input).len() == 1;
-            prefetch_children(prefetch, catalog, table, deletes_all);
+            prefetch_children(prefetch, catalog, table);
         }
         _ => {}
     }
 }
 
-/// Returns the only scan of the table with `id` below `input`, if all its rows are expected to come out of `input`.
-fn unfiltered_scan_of(id: u32, input: &Node) -> Option<&IndexScan> {
+/// Returns the locks of an upsert that finds its conflicts through a secondary index: it probes the entries, and locks
+/// their rows. An upsert by the primary key needs none, because its lock request returns the row.
+fn upsert_locks(write: &ModifyTable, table: &Table) -> Option<[(Bytes, RowLockMode); 2]> {
+    let clause = write.on_conflict.as_ref()?;
+    let member = write.relation.member(table.id).ok()?;
+    let index = member.arbiters.only_secondary_index(&member.target)?;
+    let row_mode = match clause {
+        OnConflict::Nothing => RowLockMode::Probe,
+        OnConflict::Update { .. } if member.assigns_key => RowLockMode::KeyWrite,
+        OnConflict::Update { .. } => RowLockMode::NoKeyWrite,
+    };
+    Some([lock_rule(table, Some(index), RowLockMode::Probe), lock_rule(table, None, row_mode)])
+}
+
+/// Returns the only scan of the table with `id` below `input`, and its filter if it has one. Returns `None` unless a
+/// leader can test that filter, and all rows that pass it are expected to come out of `input`.
+fn locked_scan_of<'p>(
+    id: u32,
+    input: &'p Node,
+    inputs: &FilterInputs<'_>,
+) -> Option<(&'p IndexScan, Option<RowFilter>)> {
     let mut scans = scans_below(input);
     scans.retain(|scan| scan.table.id == id);
     let [scan] = scans[..] else { return None };
     let Access::Index(index_scan) = &scan.access else { return None };
-    keeps_rows_of(id, input).then_some(index_scan)
+    if !keeps_rows_of(id, input) {
+        return None;
+    }
+
+    let filter = if scan.filter.is_empty() { None } else { Some(inputs.lock_filter(scan)?) };
+    Some((index_scan, filter))
 }
 
-/// Returns whether `node` has no filter, and no join that may drop a row of the table with `id`, or its parent.
+/// Returns whether `node` filters only in the scan of the table with `id`, and has no join that may drop a row of that
+/// table, or its parent.
 fn keeps_rows_of(id: u32, node: &Node) -> bool {
     let node = below_projections(node);
     match &*node.kind {
         NodeKind::Scan(scan @ Scan { access: Access::Index(index_scan), .. }) => {
-            scan.filter.is_empty() && !index_scan.is_unbounded()
+            (scan.filter.is_empty() || scan.table.id == id) && !index_scan.is_unbounded()
         }
         NodeKind::Sort(sort) => keeps_rows_of(id, &sort.input),
         NodeKind::NestedLoop(join) => {
@@ -148,7 +201,8 @@ fn inner_side_as_child_scan(join: &NestedLoop) -> Option<ChildScan> {
     if child_access.is_index_only {
         scan.child_index = None;
     }
-    Some(scan)
+    // A leader that ignores the width would scan other rows, and lock them by the plan's rules.
+    (scan.integer_width == 0).then_some(scan)
 }
 
 /// If the inner side of `join` is a scan whose only bound is an equality with a column, returns it and that column.

@@ -22,6 +22,7 @@ pub mod explain;
 pub(crate) mod hint;
 mod identity;
 mod index_only;
+mod lock_filter;
 mod long_values;
 pub mod returning;
 pub mod run;
@@ -29,7 +30,7 @@ pub mod stored;
 
 use catalog::{Sequence, oids};
 use planner::advice::{PlanMethod, Steering};
-use scalar::Scalar;
+use scalar::{Env, Scalar};
 use syntax::row_lock::RowLockClause;
 use table::{codec::IndexCodec, write::Target};
 
@@ -172,23 +173,27 @@ impl KeyPlan {
         speculation::admit(client, table, (shape, takes_locks, self.scanned()))
     }
 
-    /// Returns what leaders may read and lock ahead of a speculative run. Its label is empty.
-    pub fn prefetch_plan(&self, catalog: &catalog::CatalogSnapshot) -> kv::PrefetchPlan {
+    /// Returns what leaders may read and lock ahead of a speculative run. Its label is empty. `env` has no row.
+    pub fn prefetch_plan(&self, catalog: &catalog::CatalogSnapshot, env: &Env<'_>) -> kv::PrefetchPlan {
         let table = &self.target().table;
-        let locks_all = self.compiled_where_clause().is_some_and(|selection| !selection.has_residual_condition);
         let mut prefetch = kv::PrefetchPlan::default();
+        let Some(selection) = self.compiled_where_clause().filter(|_| self.reads_for_write()) else { return prefetch };
+
+        let residual_filter = selection.filter.as_ref().filter(|_| selection.has_residual_condition);
+        prefetch.lock_filter = residual_filter.and_then(|filter| lock_filter::lock_filter(table, filter, env));
+        let knows_rows = residual_filter.is_none() || prefetch.lock_filter.is_some();
         match self {
-            KeyPlan::Read(ReadPlan { lock: Some(lock), limit: None, .. }) if locks_all => {
+            KeyPlan::Read(ReadPlan { lock: Some(lock), limit: None, .. }) if knows_rows => {
                 prefetch.locks.push(speculation::lock_rule(table, None, lock.mode));
             }
             KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => {
-                if locks_all {
+                if knows_rows {
                     prefetch.locks = speculation::delete_lock_rules(table, self.index());
                 }
-                table::constraint::foreign::prefetch_children(&mut prefetch, catalog, table, locks_all);
+                table::constraint::foreign::prefetch_children(&mut prefetch, catalog, table);
             }
             // The lock of an update that assigns a key depends on the new value.
-            KeyPlan::Modify(plan) if locks_all && !run::assigns_key_column(plan) => {
+            KeyPlan::Modify(plan) if knows_rows && !run::assigns_key_column(plan) => {
                 prefetch.locks.push(speculation::lock_rule(table, None, kv::RowLockMode::NoKeyWrite));
             }
             _ => {}

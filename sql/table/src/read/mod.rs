@@ -6,6 +6,7 @@ pub mod cursor;
 pub mod full_scan;
 pub mod key_filter;
 pub mod long_values;
+pub mod row_filter;
 pub mod rows;
 pub mod scan_spec;
 mod shard_merge;

@@ -3,7 +3,10 @@
 //! Conflicts are searched among the latest row versions, regardless of the snapshot. An existing index entry is never
 //! locked here. Other writers lock a row first and its index entries later, so locking an entry first could deadlock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use bytes::Bytes;
 use catalog::{
@@ -16,7 +19,7 @@ use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
 use pg::oids::drawn_after;
 
 use super::{RowLocking, Target};
-use crate::expression::Evaluator;
+use crate::{codec::IndexCodec, expression::Evaluator};
 
 /// The unique and exclusion constraints whose violations ON CONFLICT handles. Violating any other constraint is an
 /// error.
@@ -96,6 +99,13 @@ impl Arbiters {
         &self.exclusions
     }
 
+    /// Returns the index of `target` on which rows conflict, if it is a secondary index and the only arbiter.
+    pub fn only_secondary_index<'t>(&self, target: &'t Target) -> Option<&'t IndexCodec> {
+        let [id] = self.indexes[..] else { return None };
+        let is_alone = !self.has_primary_key && self.exclusions.is_empty() && !self.has_deferrable;
+        target.indexes.iter().find(|index| is_alone && index.descriptor.id == id)
+    }
+
     /// Returns the unique keys on which a row can conflict. A row has none in a partial index that excludes it, or if
     /// it has a NULL and NULLs are distinct.
     pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
@@ -155,10 +165,11 @@ impl ConflictSearch<'_> {
     /// Looks up and locks the ON CONFLICT keys of many rows in a few batched requests, and caches the results. Stops at
     /// the first key that another transaction has locked.
     pub async fn prefetch(&self, rows: &[(&Target, Vec<Bytes>)]) -> SqlResult<ConflictCache> {
+        let Some((first_target, _)) = rows.first() else { return Ok(ConflictCache::default()) };
         let spills = self.txn.spill_count();
         let indirect = rows.iter().filter(|(target, keys)| !self.is_primary_key_upsert(target, keys));
         let probed = Vec::from_iter(indirect.flat_map(|(_, keys)| keys).cloned());
-        let answers = self.txn.lock_rows(&probed, &self.lock_request(RowLockMode::Probe, OnLocked::Skip)).await?;
+        let answers = self.probe(first_target, &probed, OnLocked::Skip).await?;
         let probes = BTreeMap::from_iter(probed.into_iter().zip(answers));
 
         let mut lookups = Vec::new();
@@ -234,7 +245,7 @@ impl ConflictSearch<'_> {
 
         loop {
             let probed = if is_direct { &[] } else { keys };
-            let probes = txn.lock_rows(probed, &self.lock_request(RowLockMode::Probe, OnLocked::Wait)).await?;
+            let probes = self.probe(target, probed, OnLocked::Wait).await?;
             if let Some((conflicting_key, probe)) = keys.iter().zip(probes).find(|(_, row)| row.value.is_some()) {
                 let key = row_key(target, conflicting_key, &probe.value.clone().unwrap_or_default())?;
                 let entry = Some((conflicting_key, probe.commit_ts));
@@ -271,6 +282,19 @@ impl ConflictSearch<'_> {
             // A row has appeared since the probe. Release the keys, and probe again.
             txn.restore_locks(place).await;
         }
+    }
+
+    /// Reads the newest versions of unique `keys` once they have no other writer, and locks nothing.
+    async fn probe(&self, target: &Target, keys: &[Bytes], on_locked: OnLocked) -> SqlResult<Vec<LockedRow>> {
+        // A speculation keeps the rows that come with the entries, for the locks that follow.
+        let txn = match keys.first() {
+            Some(key) if self.txn.is_speculating() => {
+                self.txn.with_index_lookup(key, || target.index_of(key)?.layout())
+            }
+            _ => Cow::Borrowed(self.txn),
+        };
+        let request = self.lock_request(RowLockMode::Probe, on_locked);
+        Ok(txn.lock_rows(keys, &request).await?)
     }
 
     async fn lock_row(&self, key: &Bytes) -> SqlResult<LockedRow> {

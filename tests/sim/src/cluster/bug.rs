@@ -181,6 +181,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::KeepUnwantedLocks),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::IgnoreLockFilter),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SpeculateWithoutMaxTs),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SpeculateOnNewerRows),

@@ -78,6 +78,10 @@ impl StoreScan for PairScan {
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
         Ok(Box::new(PairChunk(spec.clone(), Vec::new())))
     }
+    #[cfg(feature = "sql")]
+    fn row_test(&self, conditions: &Bytes) -> Option<kv::RowTest> {
+        table::read::row_filter::decode_filter(conditions)
+    }
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
         Ok((*held_spec == ONLY_KEYS && *wanted_spec == WHOLE_ROWS).then_some(WHOLE_ROWS))
     }

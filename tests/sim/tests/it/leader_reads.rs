@@ -108,19 +108,22 @@ fn trusting_reads_at_leaders_shows_half_a_transfer() {
     assert_ne!(sum_beside_transfer(Bug::Kv(Planted::TrustLeaderReads), LEADER), [100]);
 }
 
-/// The filters keep the first request from locking the rows.
+/// A leader cannot test these filters, so the first request does not lock the rows.
 #[test]
 fn a_row_that_changes_before_its_lock_loses_no_update() {
     simulate_with_joiners(Bug::None, 1, |fixture| async move {
         let mut client = set_up(&fixture, LEADER).await;
         run_between_requests(&fixture, TRANSFER);
-        assert_eq!(run(&mut client, "UPDATE parent SET v = v + 1 WHERE code = 1 AND v > 0 RETURNING v").await, [41]);
+        assert_eq!(
+            run(&mut client, "UPDATE parent SET v = v + 1 WHERE code = 1 AND v * v > 0 RETURNING v").await,
+            [41]
+        );
 
         run_between_requests(&fixture, "UPDATE parent SET code = -2 WHERE id = 2");
-        assert_eq!(run(&mut client, "SELECT id FROM parent WHERE code = 2 AND v > 0 FOR UPDATE").await, [0; 0]);
+        assert_eq!(run(&mut client, "SELECT id FROM parent WHERE code = 2 AND v * v > 0 FOR UPDATE").await, [0; 0]);
 
         run_between_requests(&fixture, "INSERT INTO child VALUES (2, 3, 0)");
-        assert_eq!(sqlstate(&mut client, "DELETE FROM parent WHERE code = 3 AND v > 0").await, "23503");
+        assert_eq!(sqlstate(&mut client, "DELETE FROM parent WHERE code = 3 AND v * v > 0").await, "23503");
     });
 }
 
@@ -131,7 +134,7 @@ fn a_statement_takes_a_round_trip_for_each_read_and_one_for_its_locks() {
         // The first statement may have to fetch the transaction's start timestamp.
         run(&mut client, SUM).await;
         assert_eq!(run_counted(&mut client, SUM).await, (vec![100], 2));
-        let lock = "SELECT v FROM parent WHERE code = 1 AND v > 0 FOR UPDATE";
+        let lock = "SELECT v FROM parent WHERE code = 1 AND v * v > 0 FOR UPDATE";
         assert_eq!(run_counted(&mut client, lock).await, (vec![50], 2));
         assert_eq!(sqlstate(&mut fixture.client(PD), "SELECT v FROM parent FOR SHARE NOWAIT").await, "55P03");
     });
@@ -247,6 +250,97 @@ fn a_join_without_a_foreign_key_locks_no_row_early() {
             run(&mut fixture.client(LEADER), "SELECT id FROM contract WHERE id = 1 FOR UPDATE SKIP LOCKED").await
         };
         assert_eq!(join(run(&mut client, update), lock_between_requests).await, (vec![], vec![1]));
+    });
+}
+
+/// Returns those of some statements that lock a contract or its seats for a moment, although their filters reject it.
+fn statements_that_lock_a_rejected_row(bug: Bug) -> Vec<&'static str> {
+    const STATEMENTS: [&str; 6] = [
+        "UPDATE contract SET v = 1 WHERE id = 1 AND v > 0",
+        "UPDATE contract SET v = 1 WHERE code = 101 AND 1 <> id",
+        "UPDATE seat SET v = 1 WHERE contract = 1 AND v IN (1, 2)",
+        "SELECT v FROM contract WHERE code = 101 AND v IS NULL FOR UPDATE",
+        "DELETE FROM contract WHERE code = 101 AND v = 0 AND product = 2",
+        "DELETE FROM contract WHERE code = 101 AND v + 1 = 0",
+    ];
+    const LOCK: &str =
+        "SELECT s.n FROM contract c JOIN seat s ON s.contract = c.id WHERE c.id = 1 FOR UPDATE SKIP LOCKED";
+
+    simulate_with_joiners(bug, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let mut other = fixture.client(LEADER);
+        run(&mut other, LOCK).await;
+
+        let mut locking_statements = Vec::new();
+        for statement in STATEMENTS {
+            // The first run may have to fetch a timestamp or a table.
+            run(&mut client, statement).await;
+            let lock_before_release = async {
+                fixture.sleep(LAG + LAG / 2).await;
+                run(&mut other, LOCK).await
+            };
+            let (_, free_seats) = join(run(&mut client, statement), lock_before_release).await;
+            if free_seats.len() < 2 {
+                locking_statements.push(statement);
+            }
+        }
+        locking_statements
+    })
+}
+
+#[test]
+fn a_row_that_fails_the_filter_is_never_locked() {
+    assert_eq!(statements_that_lock_a_rejected_row(Bug::None), [""; 0]);
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn ignoring_the_filter_locks_a_row_that_fails_it() {
+    assert_ne!(statements_that_lock_a_rejected_row(Bug::Kv(Planted::IgnoreLockFilter)), [""; 0]);
+}
+
+#[test]
+fn a_read_locks_the_rows_that_pass_the_filter_or_conflict() {
+    let statements: [(&str, &[i64]); 7] = [
+        ("UPDATE contract SET v = v + 1 WHERE id = 1# AND v = 0 RETURNING v", &[1]),
+        ("UPDATE contract SET v = v + 1 WHERE id = 2# AND v = 7 RETURNING v", &[]),
+        ("SELECT v FROM contract WHERE code = 13# AND v IS NOT NULL AND id > 0 FOR UPDATE", &[0]),
+        ("UPDATE seat SET v = 7 WHERE contract = 4# AND v IN (24, 25) RETURNING v", &[7, 7]),
+        ("DELETE FROM contract WHERE code = 15# AND v BETWEEN 0 AND 1 RETURNING v", &[0]),
+        (
+            "INSERT INTO contract VALUES (0, 16#, 1, 3) ON CONFLICT (code) DO UPDATE SET v = excluded.v RETURNING v",
+            &[3],
+        ),
+        ("INSERT INTO contract VALUES (0, 17#, 1, 3) ON CONFLICT (code) DO NOTHING RETURNING v", &[]),
+    ];
+    simulate_with_joiners(Bug::None, 1, move |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        for (statement, values) in statements {
+            // The first run may have to fetch a timestamp or a table.
+            run(&mut client, &statement.replace('#', "1")).await;
+            let result = run_counted(&mut client, &statement.replace('#', "2")).await;
+            assert_eq!(result, (values.to_vec(), 1), "{statement}");
+        }
+
+        let free_rows =
+            "SELECT id FROM contract WHERE id IN (12, 22, 32, 52, 62, 72) ORDER BY id FOR UPDATE SKIP LOCKED";
+        assert_eq!(run(&mut fixture.client(PD), free_rows).await, [22, 72]);
+    });
+}
+
+#[test]
+fn an_upsert_waits_for_the_transaction_that_frees_its_key() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let mut other = fixture.client(LEADER);
+        run(&mut other, "BEGIN; DELETE FROM parent WHERE id = 2").await;
+
+        let upsert = "INSERT INTO parent VALUES (0, 2, 0) ON CONFLICT (code) DO NOTHING RETURNING id";
+        let commit_later = async {
+            fixture.sleep(10 * LAG).await;
+            run(&mut other, "COMMIT").await
+        };
+        assert_eq!(join(run(&mut client, upsert), commit_later).await.0, [0]);
     });
 }
 

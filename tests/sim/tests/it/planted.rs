@@ -12,7 +12,7 @@
 //! - the bugs of run locks in `runs.rs`, and in `kv`'s test `local::runs`
 //! - `ForgetDurableLocks` in `prepared.rs`
 //! - `ValidateBeforeLocks` and `SpeculateWithoutMaxTs` in `speculation.rs`
-//! - `TrustLeaderReads` and `KeepUnwantedLocks` in `leader_reads.rs`
+//! - `TrustLeaderReads`, `KeepUnwantedLocks` and `IgnoreLockFilter` in `leader_reads.rs`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
 use kv::planted::Planted as Kv;

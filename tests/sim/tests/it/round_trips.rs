@@ -9,7 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use sim::{cluster::Bug, runtime::NodeIndex, sql::SqlClient};
 
-use crate::fixture::{DELAY, Fixture, NODES, fixed_delay, run, simulate_with_joiners};
+use crate::{
+    cascades::{self, TWO_ACTIONS, invoices},
+    fixture::{DELAY, Fixture, NODES, fixed_delay, run, simulate_with_joiners},
+};
 
 const SCHEMA: &str = include_str!("../../../../bench/workloads/billing/schema.sql");
 const STATEMENTS: &str = include_str!("../../../../bench/workloads/billing/statements.sql");
@@ -204,6 +207,91 @@ fn billing_statements_take_their_recorded_round_trips() {
 #[test]
 fn billing_statements_take_few_round_trips_without_replicas() {
     check_round_trips(Layout { name: "five_nodes", joiner_count: 2, gateways: &[NODES], ..THREE_NODES });
+}
+
+/// Checks the limit of a block of DELETEs through a node without replicas. See [`cascades::set_up`] for the arguments.
+fn check_block_of_deletes(key_type: &'static str, script: &str, filter: &'static str) {
+    const STATEMENT_COUNT: usize = 8;
+    let schema = script.to_owned();
+    let counts = simulate_with_joiners(Bug::None, 1, move |fixture| async move {
+        let mut client = cascades::set_up(&fixture, key_type, &schema, DELAY).await;
+        let mut counts = Vec::new();
+        for first_code in (1..).step_by(STATEMENT_COUNT).take(RUNS) {
+            fixture.sleep(PAUSE).await;
+            let before = client.connection().unwrap().session().sequential_round_trips();
+            run(&mut client, "BEGIN").await;
+            for code in first_code..first_code + STATEMENT_COUNT {
+                let delete = format!("DELETE FROM account WHERE code = {code} {filter} RETURNING id");
+                assert_eq!(run(&mut client, &delete).await, [code as i64]);
+            }
+            run(&mut client, "COMMIT").await;
+            counts.push(client.connection().unwrap().session().sequential_round_trips() - before);
+        }
+
+        let orphans = format!("SELECT count(*) FROM invoice WHERE owner <= {}", RUNS * STATEMENT_COUNT);
+        assert_eq!(run(&mut client, &orphans).await, [0]);
+        counts
+    });
+
+    let limit = 3 * STATEMENT_COUNT as u64 / 2 + 3;
+    assert!(counts.iter().any(|count| *count <= limit), "{counts:?} round trips with the key {key_type}: {script}");
+}
+
+#[test]
+fn deletes_that_cascade_over_two_levels_take_few_round_trips() {
+    check_block_of_deletes("bigint", TWO_ACTIONS, "");
+}
+
+#[test]
+fn deletes_that_cascade_to_integers_of_another_width_take_few_round_trips() {
+    check_block_of_deletes("int", &invoices("bigint REFERENCES account ON DELETE CASCADE"), "");
+    check_block_of_deletes("bigint", &invoices("int REFERENCES account ON DELETE CASCADE"), "");
+}
+
+#[test]
+fn deletes_that_set_null_take_few_round_trips() {
+    check_block_of_deletes("bigint", &invoices("bigint REFERENCES account ON DELETE SET NULL"), "");
+
+    let one_to_one = "CREATE TABLE invoice
+            (id bigint PRIMARY KEY, owner bigint UNIQUE REFERENCES account ON DELETE SET NULL);
+        INSERT INTO invoice SELECT g, g FROM generate_series(1, 50) g";
+    check_block_of_deletes("bigint", one_to_one, "");
+}
+
+#[test]
+fn filtered_deletes_that_cascade_take_few_round_trips() {
+    check_block_of_deletes("bigint", TWO_ACTIONS, "AND v >= 0");
+}
+
+/// Each block runs one statement eight times, with another number in place of `#`.
+#[test]
+fn blocks_of_filtered_writes_and_upserts_take_few_round_trips_without_replicas() {
+    const STATEMENT_COUNT: usize = 8;
+    const WRITES: [&str; 6] = [
+        "UPDATE account SET balance = balance + 1 WHERE id = # AND balance >= 1",
+        "UPDATE account SET balance = balance + 1 WHERE number = # AND balance IS NOT NULL",
+        "UPDATE invoice SET total = total + 1 WHERE account_id = # AND total > 0",
+        "UPDATE meter SET units = 1 WHERE id = # AND units IN (0, 1)",
+        "SELECT balance FROM account WHERE number = # AND balance > 0 FOR UPDATE",
+        "INSERT INTO account VALUES (0, #, 0) ON CONFLICT (number) DO UPDATE SET balance = account.balance + 1",
+    ];
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let clients = (0..=NODES).map(|node| fixture.client(node)).collect();
+        let mut zones = Zones { fixture, clients, last_key: ROWS };
+        let borders = zones.load().await;
+        zones.fixture.place_system_leaders(0, 1).await;
+        zones.fixture.cluster.network().set_quality(fixed_delay(DELAY));
+        for border in &borders {
+            zones.fixture.transfer_leader(border, 2).await;
+        }
+
+        for write in WRITES {
+            let lines = (1..=STATEMENT_COUNT).map(|number| write.replace('#', &number.to_string()));
+            let block = format!("BEGIN;\n{};\nCOMMIT;", Vec::from_iter(lines).join(";\n"));
+            let Cost { link_delays, round_trips } = zones.measure_section(&block, &[NODES], 0).await.remove(0);
+            assert!(Some(link_delays) <= delay_limit(&block), "{link_delays} link delays, {round_trips:?}: {write}");
+        }
+    });
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub(crate) struct ExecutorRowSource {
 /// A portal's parameter values and chosen plan, once its tables are locked.
 #[derive(Clone, Default)]
 pub(crate) struct BoundPlan {
-    parameters: Vec<Value>,
+    pub(super) parameters: Vec<Value>,
     /// The plan of the statement's first query.
     pub plan: Option<Arc<CachedPlan>>,
     /// The [`QueryOptions::view`] of that query.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::{Table, error::SqlResult, store::rows_of};
 use futures::future::{BoxFuture, join};
 use kv::PrefetchPlan;
+use scalar::Env;
 use table::write::{locking, recorder::ChangeRecorder};
 
 use super::query_portal::BoundPlan;
@@ -48,12 +49,22 @@ impl Session {
     }
 
     /// Returns what leaders may read and lock ahead of the statement, or `None` if this node reads its own replicas.
-    fn prefetch_plan(&self, portal: &Portal, bound: &BoundPlan) -> Option<PrefetchPlan> {
+    /// `now_us` is the transaction's start time.
+    fn prefetch_plan(&self, portal: &Portal, bound: &BoundPlan, now_us: i64) -> Option<PrefetchPlan> {
         let lacks_replicas = |table: &Table| self.gateway.client().lacks_replicas_in(&rows_of(table.storage_id));
         let plan = match (&portal.plan.kind, &bound.plan) {
-            (PlanKind::Key(plan), _) if lacks_replicas(&plan.target().table) => plan.prefetch_plan(&self.snapshot()),
-            (PlanKind::Query(_), Some(plan)) if plan.scanned.iter().any(lacks_replicas) => {
-                plan.prefetch_plan(portal.plan.queries().first()?, &self.snapshot())
+            (PlanKind::Key(plan), _) if lacks_replicas(&plan.target().table) => {
+                let settings = self.view().format_settings_at_time(now_us);
+                plan.prefetch_plan(
+                    &self.snapshot(),
+                    &Env { row: &[], params: &portal.params, now_us, settings: &settings },
+                )
+            }
+            (PlanKind::Query(_), Some(plan))
+                if plan.scanned.iter().chain(plan.upserted_table()).any(lacks_replicas) =>
+            {
+                let session = self.view().shared_session_snapshot();
+                plan.prefetch_plan(portal.plan.queries().first()?, &bound.parameters, &session, &self.snapshot())
             }
             _ => return None,
         };
@@ -74,7 +85,8 @@ impl Session {
                 return self.start_plan(portal, bound, single, false).await;
             };
 
-            if let Some(plan) = self.prefetch_plan(portal, &bound) {
+            let now_us = self.ensure_open_transaction()?.now_us;
+            if let Some(plan) = self.prefetch_plan(portal, &bound, now_us) {
                 speculation.prefetch(plan);
             }
 
