@@ -108,6 +108,12 @@ impl KeyColumn {
     }
 }
 
+/// Returns whether a datum of one type is also a datum of the other, with the same key encoding.
+pub fn has_same_form(one: PgType, other: PgType) -> bool {
+    let is_text = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar);
+    one == other || (is_text(one) && is_text(other))
+}
+
 /// Returns the first key after all keys that start with `prefix`, or an empty key if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = BytesMut::from(prefix);

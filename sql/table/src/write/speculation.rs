@@ -9,11 +9,15 @@ use std::{
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor, descriptor::PRIMARY_INDEX, foreign_key::Deferral, store::rows_of,
+    types::PgType,
 };
 use kv::{ChildScan, Client, RowLockMode};
 use proto::wire::RowKeyRule;
 
-use crate::codec::{IndexCodec, KeyForm, key::KeyColumn};
+use crate::codec::{
+    IndexCodec, KeyForm,
+    key::{KeyColumn, has_same_form},
+};
 
 /// A table, and the secondary index through which it is read, if any.
 pub type AccessPath<'a> = (&'a Table, Option<&'a IndexCodec>);
@@ -55,14 +59,21 @@ fn key_form((table, index): AccessPath<'_>) -> KeyForm {
 }
 
 /// Returns the scan of the keys of `child` that begin with the primary key of `parent`. Returns `None` unless that key
-/// has one column, which both encode alike.
+/// has one column, which both encode alike or as integers.
 pub fn child_scan(parent: AccessPath<'_>, child: AccessPath<'_>) -> Option<ChildScan> {
     let parent_form = KeyForm::primary(parent.0);
     let child_form = key_form(child);
     let [(_, key)] = parent_form.columns() else { return None };
     let (_, column) = child_form.columns().first()?;
 
-    let plain_column = KeyColumn { nullable: false, nulls_first: false, ..*column };
+    let integer_width = match column.pg_type {
+        same if has_same_form(same, key.pg_type) => 0,
+        PgType::Int2 if key.pg_type.is_integer() => 2,
+        PgType::Int4 if key.pg_type.is_integer() => 4,
+        PgType::Int8 if key.pg_type.is_integer() => 8,
+        _ => return None,
+    };
+    let plain_column = KeyColumn { pg_type: key.pg_type, nullable: false, nulls_first: false, ..*column };
     if plain_column != *key || parent_form.shards().is_sharded() || child_form.shards().is_sharded() {
         return None;
     }
@@ -77,6 +88,9 @@ pub fn child_scan(parent: AccessPath<'_>, child: AccessPath<'_>) -> Option<Child
         parent_rule,
         child_prefix: if column.nullable { column.values_behind(&index_prefix) } else { index_prefix },
         child_index: child.1.and_then(IndexCodec::layout),
+        integer_width,
+        locks: Vec::new(),
+        child_scans: Vec::new(),
     })
 }
 

@@ -1,5 +1,7 @@
 //! The simulator's own tests: suites of seeds, planted bugs, and the runtime's guarantees.
 
+#[cfg(feature = "sql")]
+mod cascades;
 mod check;
 #[cfg(feature = "sql")]
 mod fixture;

@@ -64,7 +64,7 @@ struct Conversion {
 impl Conversion {
     /// Compiles the conversion. Returns `None` if the column's values need none.
     fn new(catalog: &CatalogSnapshot, column: ColumnType, common: ColumnType) -> SqlResult<Option<Self>> {
-        if has_same_form(column, common) {
+        if key::has_same_form(column.pg_type, common.pg_type) {
             return Ok(None);
         }
 
@@ -129,7 +129,7 @@ impl Casts {
     fn new(catalog: &CatalogSnapshot, child: ColumnType, parent: ColumnType) -> SqlResult<Option<Self>> {
         let Some(equality) = equality(catalog, child.pg_type, parent.pg_type) else { return Ok(None) };
         let common = PgType::from_oid(equality.common).ok_or_else(|| unsupported_cast_error(child, parent))?.plain();
-        if has_same_form(child, parent) || have_same_fields(catalog, child, parent) {
+        if key::has_same_form(child.pg_type, parent.pg_type) || have_same_fields(catalog, child, parent) {
             return Ok(Some(Casts { common, child: None, parent: None }));
         }
 
@@ -217,7 +217,7 @@ impl KeyComparison {
         for (at, referenced) in key.columns.iter().zip(&key.referenced) {
             let child_type = child.columns[*at].column_type;
             let parent_type = parent.columns[*referenced].column_type;
-            let casts = if has_same_form(child_type, parent_type) {
+            let casts = if key::has_same_form(child_type.pg_type, parent_type.pg_type) {
                 None
             } else {
                 Some(Casts::cached(catalog, child, child_type, parent_type)?)
@@ -332,12 +332,6 @@ fn with_analyzer<T>(catalog: &CatalogSnapshot, work: impl FnOnce(&Analyzer<'_>) 
     let session = SessionSnapshot::without_path();
     let _current = Runtime::for_analysis(&session, &shared);
     work(&Analyzer::new(&shared, &session))
-}
-
-/// Returns whether a datum of one type is also a datum of the other, with the same key encoding.
-fn has_same_form(one: ColumnType, other: ColumnType) -> bool {
-    let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
-    one.pg_type == other.pg_type || (is_text(one) && is_text(other))
 }
 
 /// Returns whether both types are composite, with fields of the same types. Their values then have one binary form.
