@@ -66,7 +66,7 @@ pub struct PrefetchPlan {
 }
 
 impl PrefetchPlan {
-    /// Maximum number of child scans, and of the rules in one list of locks, that a leader follows. It ignores the rest.
+    /// Maximum number of child scans, and of the rules in one list of locks, that a leader follows.
     pub const MAX_RULES: usize = 16;
 }
 

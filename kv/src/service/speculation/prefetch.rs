@@ -179,7 +179,7 @@ fn child_spans<'r>(
     child_keys.map(|key| prefix_range(&[&scan.child_prefix[..], &key[..]].concat())).collect()
 }
 
-/// Encodes the integer `key` in `width` bytes. Both forms are big-endian with a flipped sign bit, and have 1 to 8 bytes.
+/// Encodes the integer `key` in `width` bytes. Both forms are big-endian with a flipped sign bit, in 1 to 8 bytes.
 /// Returns `None` for another length, or if the value does not fit.
 fn resize_integer(key: &[u8], width: usize) -> Option<Bytes> {
     // Flipping the sign bit adds this to the value.
