@@ -47,17 +47,18 @@ impl ReadLockRules {
     pub(super) fn locks_in<'r>(&self, fetched: impl Iterator<Item = &'r FetchedRows>) -> Vec<RegionLocks> {
         let Some((prefix, passes)) = &self.filter else { return locks_by_rules(&self.rules, fetched) };
         let is_row = |pair: &KeyValue| pair.key.starts_with(prefix);
-        let count_rows =
-            |all: &[FetchedRows]| all.iter().flat_map(|rows| &rows.pairs).filter(|pair| is_row(pair)).count();
+        let has_rule =
+            |pair: &KeyValue| self.rules.iter().take(MAX_RULES).any(|rule| pair.key.starts_with(&rule.prefix));
 
         let mut lockable = Vec::from_iter(fetched.cloned());
-        let row_count = count_rows(&lockable);
+        let row_count = count_pairs(&lockable, is_row);
+        let entry_count = count_pairs(&lockable, |pair| !is_row(pair) && has_rule(pair));
         for rows in &mut lockable {
             rows.pairs.retain(|pair| !is_row(pair) || passes(pair));
         }
 
         // An index entry may belong to a row that has failed the test, or that this store has not read.
-        if row_count == 0 || count_rows(&lockable) < row_count {
+        if count_pairs(&lockable, is_row) < row_count.max(entry_count) {
             for rows in &mut lockable {
                 rows.pairs.retain(is_row);
             }
@@ -190,6 +191,10 @@ fn resize_integer(key: &[u8], width: usize) -> Option<Bytes> {
     let value = key.iter().fold(0_i128, |number, byte| (number << 8) | i128::from(*byte)) - old_bias;
     let encoded = (value + new_bias).to_be_bytes();
     (-new_bias..new_bias).contains(&value).then(|| Bytes::copy_from_slice(&encoded[encoded.len() - width..]))
+}
+
+fn count_pairs(fetched: &[FetchedRows], is_counted: impl Fn(&KeyValue) -> bool) -> usize {
+    fetched.iter().flat_map(|rows| &rows.pairs).filter(|pair| is_counted(pair)).count()
 }
 
 fn lock_request_of<'l>(key: &Bytes, locks: &'l [RegionLocks]) -> Option<&'l LockRowsRequest> {
@@ -334,6 +339,9 @@ mod tests {
         assert_eq!(locked_keys(&[("p1", "no"), ("p2", "yes")]), ["p2"]);
         assert!(locked_keys(&[("p1", "no")]).is_empty());
         assert!(locked_keys(&[]).is_empty());
+
+        // The row of one entry lies at another store.
+        assert_eq!(locked_keys(&[("ib", ""), ("p1", "yes")]), ["p1"]);
     }
 
     #[test]
