@@ -30,11 +30,9 @@ use proto::{
 use raftstore::StoreHandle;
 
 pub use self::table::LinkStatus;
-use self::table::LinkTable;
+use self::table::{LinkTable, ROUND_INTERVAL};
 use crate::{AddressBook, CallError, PdClient};
 
-/// The length of a round of pings.
-const PING_INTERVAL: Duration = Duration::from_millis(200);
 /// A node reaches PD if it has had an answer within this time, in which it sends two heartbeats.
 const PD_SILENCE_MAX: Duration = Duration::from_secs(2);
 
@@ -132,7 +130,7 @@ impl LinkMonitor {
             {
                 store.set_lacks_pd(lacks_pd);
             }
-            self.clock.sleep(PING_INTERVAL).await;
+            self.clock.sleep(ROUND_INTERVAL).await;
         }
     }
 

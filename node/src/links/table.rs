@@ -7,7 +7,8 @@
 //! ```
 //!
 //! In a large cluster, links that work are pinged less often than once a round, because the pings of all nodes grow with
-//! the square of their number. A link whose last ping was slow is pinged each round, and all are while one is silent.
+//! the square of their number. A link that has a relay, or whose last ping was slow, is pinged each round. All are while
+//! one is silent or a route is about to change.
 //!
 //! A link is judged only against its detours, never against a fixed limit. So a distant, overloaded or dead peer, which
 //! is equally slow for everybody, gets no relay. Lost packets show as slow round trips, because TCP sends them again.
@@ -20,11 +21,14 @@ use std::{
 use proto::{StoreId, wire};
 use raftstore::Instant;
 
+/// The length of a round of pings.
+pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// A link is down once a ping has had no answer for this long.
 const DOWN_AFTER: Duration = Duration::from_secs(1);
-/// The pings that a node sends in a round on average, while its links work.
+/// The pings that a node aims to send in a round on average, while its links work.
 const PINGS_PER_ROUND: usize = 2;
-/// The most rounds from one ping of such a link to the next.
+/// The most rounds from one ping of a working link to the next. Peers must find a node dead within [`SWITCH_AFTER`] of
+/// each other, or it gets a relay.
 const MAX_ROUNDS_PER_PING: usize = 4;
 /// The number of round trips whose mean is a link's latency.
 const WINDOW: usize = 40;
@@ -113,11 +117,7 @@ impl LinkTable {
         self.links.retain(|store, _| peers.contains(store));
 
         self.round += 1;
-        let rounds_per_ping = peers.len().div_ceil(PINGS_PER_ROUND).clamp(1, MAX_ROUNDS_PER_PING);
-        // The choice of a relay needs the peers' latest reports.
-        let is_silent =
-            |(peer, link): (&StoreId, &Link)| link.unanswered_since.is_some() && !self.is_absent(now, *peer);
-        let pings_all = self.round.is_multiple_of(rounds_per_ping) || self.links.iter().any(is_silent);
+        let pings_all = self.round.is_multiple_of(self.rounds_per_ping()) || self.needs_latest_reports(now);
 
         let mut due = Vec::new();
         for peer in peers {
@@ -136,6 +136,24 @@ impl LinkTable {
             }
         }
         due
+    }
+
+    /// Returns the number of rounds from one ping of a working link to the next.
+    fn rounds_per_ping(&self) -> usize {
+        self.links.len().div_ceil(PINGS_PER_ROUND).clamp(1, MAX_ROUNDS_PER_PING)
+    }
+
+    /// Returns how much later a node may notice a fault than if it pinged each round.
+    fn detection_lag(&self) -> Duration {
+        ROUND_INTERVAL * (self.rounds_per_ping() - 1) as u32
+    }
+
+    /// Returns whether a route may change soon, which the peers' reports decide.
+    fn needs_latest_reports(&self, now: Instant) -> bool {
+        self.links.iter().any(|(peer, link)| {
+            let is_silent = link.unanswered_since.is_some() && !self.is_absent(now, *peer);
+            is_silent || link.outdated_since.is_some()
+        })
     }
 
     /// Returns whether `peer` has long been silent, and no other peer reaches it either.
@@ -190,6 +208,8 @@ impl LinkTable {
             (true, true) => (None, RETURN_AFTER),
             (true, false) => (None, SWITCH_AFTER),
             (false, true) => (link.relay, SWITCH_AFTER),
+            // The target may be slow for everybody, and the relay may have yet to notice.
+            (false, false) if link.latency(now).is_some() => (Some(relay), SWITCH_AFTER + self.detection_lag()),
             (false, false) => (Some(relay), SWITCH_AFTER),
         }
     }
@@ -211,7 +231,7 @@ impl LinkTable {
         self.reaches_pd = reaches_pd;
         let any_peer_reaches_pd = self.links.values().any(|link| link.peer_reaches_pd && link.latency(now).is_some());
         self.without_pd_since = (!reaches_pd && any_peer_reaches_pd).then(|| self.without_pd_since.unwrap_or(now));
-        self.without_pd_since.is_some_and(|since| now.since(since) >= WITHOUT_PD_AFTER)
+        self.without_pd_since.is_some_and(|since| now.since(since) >= WITHOUT_PD_AFTER + self.detection_lag())
     }
 }
 
@@ -328,8 +348,17 @@ mod tests {
             assert_eq!(mesh.relays(), [(1, 2, 0), (2, 1, 0)]);
             assert_eq!(mesh.run(60_000, fault), 0);
         }
+    }
 
-        assert_eq!(mesh.run(60_000, |link, _| (link.0 != 0).then_some(1)), 0, "a dead node gets no relay");
+    #[test]
+    fn a_dead_or_slow_node_gets_no_relay_from_peers_that_ping_in_different_rounds() {
+        for round_trip_ms in [None, Some(150)] {
+            let mut mesh = Mesh::new(9);
+            for (node, table) in mesh.tables.iter_mut().enumerate() {
+                table.round += node;
+            }
+            assert_eq!(mesh.run(20_000, |link, _| if link.0 == 0 { round_trip_ms } else { Some(1) }), 0);
+        }
     }
 
     #[test]
