@@ -49,7 +49,7 @@ pub struct RegionSize {
     pub bytes: u64,
     /// The approximate number of records, extrapolated from the size of the first few.
     pub keys: u64,
-    /// The replica's applied index when the size was measured. The region is measured again once the index changes.
+    /// The replica's applied index when the size was measured. The region is due again once the index changes.
     applied: LogIndex,
     version: u64,
     /// The engine's estimate for the whole range, which includes deleted records.

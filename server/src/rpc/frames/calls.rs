@@ -40,7 +40,8 @@ use super::{
 const MAX_LANES: usize = 8;
 /// A lane refuses calls while this many bytes wait for its connection.
 const MAX_QUEUE_BYTES: usize = 32 << 20;
-/// The least time between two checks of a lane's deadlines, each of which looks at all its calls.
+/// The least time for which a check of a lane's deadlines puts off the next one, because each looks at all its calls.
+/// Only a new call with an earlier deadline brings that forward.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes short calls to other nodes.
@@ -290,7 +291,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Drops the waiters whose deadline has passed, which their calls take for a timeout.
+    /// Drops the waiters whose deadline has passed, which their calls take for a timeout. Sets the next sweep.
     fn cancel_overdue_calls(&self) {
         let now = SystemClock.now();
         let mut state = self.state.lock();
