@@ -7,8 +7,8 @@
 //! ```
 //!
 //! In a large cluster, links that work are pinged less often than once a round, because the pings of all nodes grow with
-//! the square of their number. A link that has a relay, or whose last ping was slow, is pinged each round. All are while
-//! one is silent or a route is about to change.
+//! the square of their number. A link that has a relay, or whose last ping was slow, is pinged each round. All are
+//! while one is silent or a route is about to change.
 //!
 //! A link is judged only against its detours, never against a fixed limit. So a distant, overloaded or dead peer, which
 //! is equally slow for everybody, gets no relay. Lost packets show as slow round trips, because TCP sends them again.
