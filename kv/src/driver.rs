@@ -222,6 +222,9 @@ pub type ScanChunk = Arc<dyn Any + Send + Sync>;
 /// Tells whether a stored row passes a filter.
 pub type RowTest = Box<dyn Fn(&proto::wire::KeyValue) -> bool + Send + Sync>;
 
+/// Returns the keys that a statement deletes from a unique index, or adds to it, when it changes a stored row.
+pub type EntryKeys = Box<dyn Fn(&proto::wire::KeyValue) -> Vec<Bytes> + Send + Sync>;
+
 /// The part of a pushed-down scan that runs in the store. The SQL layer implements it, and `server` wires it up.
 pub trait StoreScan: Send + Sync + 'static {
     /// Returns a builder that turns one batch of rows into a columnar result. `spec` describes the pushed-down scan, as
@@ -251,6 +254,10 @@ pub trait StoreScan: Send + Sync + 'static {
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
     /// Returns the test that the `conditions` of a `RowFilter` describe, or `None` if they are not understood.
     fn row_test(&self, _conditions: &Bytes) -> Option<RowTest> {
+        None
+    }
+    /// Returns the function that an index change of an `EntryLockRule` describes, or `None` if it is not understood.
+    fn entry_keys(&self, _index_change: &Bytes) -> Option<EntryKeys> {
         None
     }
 }

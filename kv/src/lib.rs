@@ -103,13 +103,14 @@ pub mod txn;
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows,
-    IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, PrefetchPlan,
-    PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus,
-    Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
+    EntryLocks, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId,
+    PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips,
+    RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
+    SubstituteSnapshot, Txn,
 };
 pub use driver::{
-    CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, RowTest, Rpc, RpcError, ScanChunk, ScanSink,
-    Spawn, StoreScan,
+    CachedPage, CachedRead, Clock, EntryKeys, GatewayService, Pd, PdError, Reply, RowTest, Rpc, RpcError, ScanChunk,
+    ScanSink, Spawn, StoreScan,
 };
 pub use error::Error;
 pub use feed::{Change, ChangeScan, FeedLimits, FeedOptions};

@@ -69,7 +69,7 @@ pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
 pub(crate) use serializable::read_set::prefix_range;
-pub use speculation::{ChildScan, PrefetchPlan, Speculation};
+pub use speculation::{ChildScan, EntryLocks, PrefetchPlan, Speculation};
 pub(crate) use speculation::{span_of_key, spans_read};
 pub use statement::OwnChange;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};

@@ -42,7 +42,7 @@ use proto::{
 use raftstore::Target;
 
 pub(super) use self::history::SpeculationHistory;
-pub use self::prefetch::{ChildScan, PrefetchPlan};
+pub use self::prefetch::{ChildScan, EntryLocks, PrefetchPlan};
 use self::{
     leader_read::LeaderReads,
     prefetch::{EarlyLockGroup, LockingRead},

@@ -17,6 +17,9 @@
 //! nearly certain: a statement with a filter locks early only if the leader can test that filter on the rows. A run
 //! never waits for a row, so its early locks cause no deadlock.
 //!
+//! The leader also derives the unique index entries that change with a locked row, and locks them ([`EntryLocks`]). It
+//! does not read them: the grant tells whether a new key is a duplicate.
+//!
 //! Only the answer tells which rows were locked. So a run that ends before it, as on a cancel, still awaits it.
 //! If it is lost, the ordinary run takes the same rows, and any other lock expires after the transaction's end.
 //!
@@ -61,6 +64,8 @@ pub struct PrefetchPlan {
     pub locks: Vec<(Bytes, RowLockMode)>,
     /// If set, `locks` hold only for the rows that pass it, and for other keys only if all rows pass.
     pub lock_filter: Option<wire::RowFilter>,
+    /// The index entries that change with the rows that `locks` and `child_scans` lock.
+    pub entry_locks: Vec<EntryLocks>,
     /// The statement's text, as in [`RowLock::label`].
     pub label: Bytes,
 }
@@ -89,6 +94,19 @@ pub struct ChildScan {
     pub child_scans: Vec<ChildScan>,
 }
 
+/// The unique index entries that a statement deletes or adds when it changes a row of one table. A leader locks them,
+/// and a row that has any, in the mode `KeyWrite`. It leaves out the rows that the transaction has locked before,
+/// because it does not know their uncommitted values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntryLocks {
+    /// The prefix of the table's rows.
+    pub row_prefix: Bytes,
+    /// The mode in which the rest of the plan locks the rows that change in this way.
+    pub row_mode: RowLockMode,
+    /// The prefix of each index, and its change for [`crate::StoreScan::entry_keys`].
+    pub index_changes: Vec<(Bytes, Bytes)>,
+}
+
 /// A read that may take early locks. Its output tells whether it was answered.
 pub(super) type LockingRead = Shared<BoxFuture<'static, bool>>;
 
@@ -101,10 +119,15 @@ pub(super) struct EarlyLockGroup {
 
 impl EarlyLockGroup {
     fn is_granted(&self) -> bool {
-        let is_locked = |row: &wire::LockedRow| row.exists && !row.skipped;
+        let is_locked = |row: &wire::LockedRow| (row.exists || self.locks.absent) && !row.skipped;
         let rows = self.locks.grant.as_ref().map_or(&[][..], |grant| &grant.rows[..]);
         rows.len() == self.locks.keys.len() && rows.iter().all(is_locked)
     }
+}
+
+/// Returns the lock of existing keys that does not wait.
+fn early_lock(mode: RowLockMode, label: &Bytes) -> RowLock {
+    RowLock { mode, on_locked: OnLocked::Skip, absent: false, label: label.clone() }
 }
 
 impl SpeculationLog {
@@ -156,6 +179,11 @@ impl Txn {
         }
         let lock_label = (!request.lock_rules.is_empty()).then_some(&plan.label);
         request.child_scans = self.build_child_scans(&plan.child_scans, store, lock_label)?;
+        if let Some(label) = lock_label {
+            for locks in &plan.entry_locks {
+                request.entry_lock_rules.extend(self.build_entry_lock_rule(locks, store, label)?);
+            }
+        }
 
         if plan.lock_filter.is_some()
             && lock_label.is_some()
@@ -168,15 +196,38 @@ impl Txn {
     }
 
     fn build_lock_rules(&self, locks: &[(Bytes, RowLockMode)], label: &Bytes) -> Result<Vec<LockRule>, Error> {
-        let mut rules = Vec::new();
-        for (prefix, mode) in locks {
-            let held_keys =
-                Vec::from_iter(self.state()?.locks.locked_keys().filter(|key| key.starts_with(prefix)).cloned());
-            let lock = RowLock { mode: *mode, on_locked: OnLocked::Skip, absent: false, label: label.clone() };
-            let template = wire::LockRowsRequest { keys: Vec::new(), ..self.build_lock_request(&held_keys, &lock, 0)? };
-            rules.push(LockRule { prefix: prefix.clone(), request: Some(template) });
+        locks.iter().map(|(prefix, mode)| self.build_lock_rule(prefix, &early_lock(*mode, label))).collect()
+    }
+
+    fn build_lock_rule(&self, prefix: &Bytes, lock: &RowLock) -> Result<LockRule, Error> {
+        let held_keys =
+            Vec::from_iter(self.state()?.locks.locked_keys().filter(|key| key.starts_with(prefix)).cloned());
+        let template = wire::LockRowsRequest { keys: Vec::new(), ..self.build_lock_request(&held_keys, lock, 0)? };
+        Ok(LockRule { prefix: prefix.clone(), request: Some(template) })
+    }
+
+    /// Returns `None` if `store` leads no region of the indexes.
+    fn build_entry_lock_rule(
+        &self,
+        locks: &EntryLocks,
+        store: StoreId,
+        label: &Bytes,
+    ) -> Result<Option<wire::EntryLockRule>, Error> {
+        let row_lock = early_lock(RowLockMode::KeyWrite, label);
+        let entry_lock = RowLock { absent: true, ..row_lock.clone() };
+        let mut rule = wire::EntryLockRule {
+            row_prefix: locks.row_prefix.clone(),
+            row_mode: locks.row_mode as i32,
+            lock_rules: vec![self.build_lock_rule(&locks.row_prefix, &row_lock)?],
+            ..wire::EntryLockRule::default()
+        };
+
+        for (prefix, change) in &locks.index_changes {
+            rule.regions.extend(self.client().regions_led_by(store, &prefix_range(prefix)));
+            rule.index_changes.push(change.clone());
+            rule.lock_rules.push(self.build_lock_rule(prefix, &entry_lock)?);
         }
-        Ok(rules)
+        Ok((!rule.regions.is_empty()).then_some(rule))
     }
 
     /// Returns those of `scans` whose children this node would read at `store`. Without `lock_label` they lock nothing.
@@ -292,7 +343,7 @@ impl Speculation {
         }
 
         for EarlyLockGroup { locks, sent_at, .. } in &log.early_locks {
-            let lock = RowLock { mode: locks.mode(), on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
+            let lock = RowLock { absent: locks.absent, ..early_lock(locks.mode(), &Bytes::new()) };
             self.record_granted_locks(&locks.keys, &lock, locks.grant.clone()?, *sent_at)?;
         }
         Some(())

@@ -43,8 +43,15 @@ impl RequestContext<'_> {
             Body::ScanSpans(request) => request.leader_read.take(),
             _ => None,
         };
-        let LeaderRead { committed_txns, validation, child_scans, lock_rules, lock_filter, filtered_lock_rules } =
-            *options.ok_or_else(refusal)?;
+        let LeaderRead {
+            committed_txns,
+            validation,
+            child_scans,
+            lock_rules,
+            lock_filter,
+            filtered_lock_rules,
+            entry_lock_rules,
+        } = *options.ok_or_else(refusal)?;
         let lock_rules = match lock_filter {
             Some(filter) => self.decode_lock_filter(filter, filtered_lock_rules).unwrap_or_default(),
             None => ReadLockRules { rules: lock_rules, filter: None },
@@ -70,8 +77,10 @@ impl RequestContext<'_> {
         let max_commit_ts = self.inner.caches.max_written_commit_ts.load(Ordering::SeqCst);
         let mut response = LeaderReadResponse { reads, max_commit_ts, prefetched, ..LeaderReadResponse::default() };
         if let Some(validation) = validation {
-            let mut locks = lock_rules.locks_in(requested.iter().chain(&response.prefetched));
+            let fetched = Vec::from_iter(requested.iter().chain(&response.prefetched));
+            let mut locks = lock_rules.locks_in(fetched.iter().copied());
             locks.extend(child_locks);
+            let locks = self.add_entry_locks(locks, &entry_lock_rules, &fetched);
             self.validate_with_read(caller, SpeculationRequest { locks, ..validation }, &mut response).await;
         }
 
@@ -94,8 +103,8 @@ impl RequestContext<'_> {
 
         let Some(outcome) = self.lock_and_validate(caller, request).await else { return };
         response.are_reads_current = outcome.are_reads_current;
-        for (LockRowsRequest { keys, mode, .. }, grant) in lock_requests.into_iter().zip(outcome.locks) {
-            response.early_locks.push(EarlyLocks { keys, mode, grant: Some(grant) });
+        for (LockRowsRequest { keys, mode, absent, .. }, grant) in lock_requests.into_iter().zip(outcome.locks) {
+            response.early_locks.push(EarlyLocks { keys, mode, grant: Some(grant), absent });
         }
     }
 

@@ -1,5 +1,5 @@
 //! The leader's half of `client/speculation/prefetch.rs`: scans the children of the rows that a speculative read has
-//! found, and chooses the rows to lock.
+//! found, and chooses the rows and index entries to lock.
 //!
 //! A scan that fails or is too long is left out, and so are too many locks. The statement then asks for them itself.
 
@@ -12,13 +12,13 @@ use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
     wire::{
-        ChildScan, FetchedRows, KeyValue, LockRowsRequest, LockRule, RegionLocks, RowFilter, RowLockPolicy, RowRegion,
-        ScanSpansRequest, kv_request::Body, kv_response,
+        ChildScan, EntryLockRule, FetchedRows, KeyValue, LockRowsRequest, LockRule, RegionLocks, RowFilter,
+        RowLockPolicy, RowRegion, ScanSpansRequest, kv_request::Body, kv_response,
     },
 };
 
 use crate::{
-    RowTest,
+    EntryKeys, RowTest,
     client::{PrefetchPlan, prefix_range},
     service::{MAX_ROW_REGIONS, RequestContext, row_key},
 };
@@ -72,6 +72,32 @@ impl RequestContext<'_> {
     pub(super) fn decode_lock_filter(&self, filter: RowFilter, rules: Vec<LockRule>) -> Option<ReadLockRules> {
         let test = self.inner.pushdown_scan.as_ref()?.row_test(&filter.conditions)?;
         Some(ReadLockRules { rules, filter: Some((filter.prefix, test)) })
+    }
+
+    /// Returns `locks`, and those that `rules` derive from the rows in `fetched` that they lock.
+    pub(super) fn add_entry_locks(
+        &self,
+        mut locks: Vec<RegionLocks>,
+        rules: &[EntryLockRule],
+        fetched: &[&FetchedRows],
+    ) -> Vec<RegionLocks> {
+        let Some(decoder) = self.inner.pushdown_scan.as_ref().filter(|_| !rules.is_empty()) else { return locks };
+        // An index that the statement does not read may be hibernating, and so have no lease.
+        let with_range = |region: &RowRegion| {
+            let context = self.context_for_region(region.region_id, region.epoch)?;
+            let (view, _) = self.inner.store.applied(&context.addressed_region)?;
+            Some((*region, view.region.range.clone()))
+        };
+
+        let mut new_locks = Vec::new();
+        for rule in rules.iter().take(MAX_RULES) {
+            let changes = rule.index_changes.iter().take(MAX_RULES);
+            let indexes = Vec::from_iter(changes.filter_map(|change| decoder.entry_keys(change)));
+            let regions = Vec::from_iter(rule.regions.iter().take(MAX_ROW_REGIONS).filter_map(with_range));
+            new_locks.extend(entry_locks(rule, &indexes, &regions, &locks, fetched));
+        }
+        locks.extend(new_locks);
+        keep_strongest_locks(locks)
     }
 
     /// Returns what `scans` find, beginning with the parents in `requested`, and the locks of the scans' own rules.
@@ -193,6 +219,43 @@ fn resize_integer(key: &[u8], width: usize) -> Option<Bytes> {
     (-new_bias..new_bias).contains(&value).then(|| Bytes::copy_from_slice(&encoded[encoded.len() - width..]))
 }
 
+/// Returns the requests of `rule` for the rows in `fetched` that `row_locks` lock, and for their entries in `regions`.
+fn entry_locks(
+    rule: &EntryLockRule,
+    indexes: &[EntryKeys],
+    regions: &[(RowRegion, KeyRange)],
+    row_locks: &[RegionLocks],
+    fetched: &[&FetchedRows],
+) -> Vec<RegionLocks> {
+    let is_changed_row = |key: &Bytes| {
+        key.starts_with(&rule.row_prefix)
+            && lock_request_of(key, row_locks)
+                .is_some_and(|lock| lock.mode == rule.row_mode && !lock.held.contains(key))
+    };
+
+    let mut keys = Vec::new();
+    for (row_region, row) in pairs_with_regions(fetched.iter().copied()).filter(|(_, row)| is_changed_row(&row.key)) {
+        for entry_key in indexes.iter().flat_map(|entry_keys| entry_keys(row)) {
+            keys.push((row_region, row.key.clone()));
+            if let Some((region, _)) = regions.iter().find(|(_, range)| range.contains(&entry_key)) {
+                keys.push((*region, entry_key));
+            }
+        }
+    }
+    locks_of_keys(&rule.lock_rules, keys.into_iter())
+}
+
+fn pairs_with_regions<'r>(
+    fetched: impl Iterator<Item = &'r FetchedRows>,
+) -> impl Iterator<Item = (RowRegion, &'r KeyValue)> {
+    let pairs_by_region = fetched.filter_map(|rows| {
+        let replica = rows.reads.as_ref()?.replica?;
+        let region = RowRegion { region_id: replica.region_id, epoch: replica.epoch };
+        Some(rows.pairs.iter().map(move |pair| (region, pair)))
+    });
+    pairs_by_region.flatten()
+}
+
 fn count_pairs(fetched: &[FetchedRows], is_counted: impl Fn(&KeyValue) -> bool) -> usize {
     fetched.iter().flat_map(|rows| &rows.pairs).filter(|pair| is_counted(pair)).count()
 }
@@ -221,20 +284,18 @@ fn is_within_limits(prefetched: &[FetchedRows]) -> bool {
         && pairs().map(|pair| pair.value.len()).sum::<usize>() <= MAX_PREFETCHED_BYTES
 }
 
-/// Returns the requests that lock the keys in `fetched`, each by the first of `rules` that has its prefix. They never
-/// wait, whatever the rules say.
 fn locks_by_rules<'r>(rules: &[LockRule], fetched: impl Iterator<Item = &'r FetchedRows>) -> Vec<RegionLocks> {
+    locks_of_keys(rules, pairs_with_regions(fetched).map(|(region, pair)| (region, pair.key.clone())))
+}
+
+/// Returns the requests that lock `keys`, each by the first of `rules` that has its prefix. They never wait, whatever
+/// the rules say.
+fn locks_of_keys(rules: &[LockRule], keys: impl Iterator<Item = (RowRegion, Bytes)>) -> Vec<RegionLocks> {
     let mut groups = BTreeMap::new();
-    for rows in fetched {
-        let Some(replica) = rows.reads.as_ref().and_then(|reads| reads.replica) else { continue };
-        for KeyValue { key, .. } in &rows.pairs {
-            let Some(rule) = rules.iter().take(MAX_RULES).position(|rule| key.starts_with(&rule.prefix)) else {
-                continue;
-            };
-            let (_, keys) =
-                groups.entry((replica.region_id, rule)).or_insert((replica.epoch, BTreeSet::<Bytes>::new()));
-            keys.insert(key.clone());
-        }
+    for (region, key) in keys {
+        let Some(rule) = rules.iter().take(MAX_RULES).position(|rule| key.starts_with(&rule.prefix)) else { continue };
+        let (_, group) = groups.entry((region.region_id, rule)).or_insert((region.epoch, BTreeSet::<Bytes>::new()));
+        group.insert(key);
     }
     if groups.values().map(|(_, keys)| keys.len()).sum::<usize>() > MAX_EARLY_LOCKS {
         return Vec::new();
@@ -342,6 +403,33 @@ mod tests {
 
         // The row of one entry lies at another store.
         assert_eq!(locked_keys(&[("ib", ""), ("p1", "yes")]), ["p1"]);
+    }
+
+    #[test]
+    fn entries_follow_only_from_rows_that_are_newly_locked_in_the_mode_of_the_rule() {
+        let lock_rule =
+            |prefix: &'static str| LockRule { prefix: prefix.into(), request: Some(LockRowsRequest::default()) };
+        let rule = EntryLockRule {
+            row_prefix: "p".into(),
+            row_mode: RowLockMode::NoKeyWrite as i32,
+            lock_rules: vec![lock_rule("p"), lock_rule("i")],
+            ..EntryLockRule::default()
+        };
+        let value_as_key: EntryKeys =
+            Box::new(|row: &KeyValue| if row.value.is_empty() { Vec::new() } else { vec![row.value.clone()] });
+        let regions = [(RowRegion { region_id: 2, epoch: None }, KeyRange::new("i", "ix"))];
+
+        // The row `p2` keeps its entry, and that of `p3` lies at another store.
+        let rows = fetched(3, &[("p1", "ia"), ("p2", ""), ("p3", "iz"), ("p4", "ib"), ("p5", "ic"), ("p6", "id")]);
+        let mut row_locks =
+            [locks(RowLockMode::NoKeyWrite, &["p1", "p2", "p3", "p4"]), locks(RowLockMode::KeyWrite, &["p5"])];
+        row_locks[0].request.as_mut().unwrap().held = vec!["p4".into()];
+        row_locks[1].request.as_mut().unwrap().held.clear();
+
+        let requests = entry_locks(&rule, &[value_as_key], &regions, &row_locks, &[&rows]);
+        assert_eq!(Vec::from_iter(requests.iter().map(|locks| locks.region_id)), [2, 3]);
+        let keys = requests.into_iter().filter_map(|locks| locks.request).flat_map(|request| request.keys);
+        assert_eq!(Vec::from_iter(keys), ["ia", "p1", "p3"]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use arrow::{
     ipc::{reader::StreamReader, writer::StreamWriter},
 };
 use bytes::Bytes;
-use kv::{RowTest, ScanChunk, ScanSink, StoreScan};
+use kv::{EntryKeys, RowTest, ScanChunk, ScanSink, StoreScan};
 use lru::LruCache;
 use parking_lot::Mutex;
 use prost::Message;
@@ -29,6 +29,7 @@ use table::{
         rows::{RowBuilder, RowShape},
         scan_spec::ScanSpec,
     },
+    write::entry_locks::decode_index_change,
 };
 
 use super::{
@@ -88,6 +89,10 @@ impl StoreScan for RowScan {
 
     fn row_test(&self, conditions: &Bytes) -> Option<RowTest> {
         decode_filter(conditions)
+    }
+
+    fn entry_keys(&self, index_change: &Bytes) -> Option<EntryKeys> {
+        decode_index_change(index_change)
     }
 
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {

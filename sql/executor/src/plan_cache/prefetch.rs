@@ -19,7 +19,10 @@ use planner::plan::{
 use proto::wire::RowFilter;
 use table::{
     constraint::foreign::prefetch_children,
-    write::speculation::{child_scan, delete_lock_rules, lock_rule},
+    write::{
+        entry_locks::delete_entry_locks,
+        speculation::{child_scan, delete_lock_rules, lock_rule},
+    },
 };
 
 use super::{CachedPlan, CachedQuery, lock_filter::FilterInputs};
@@ -106,6 +109,7 @@ fn predict_write_locks(
         WriteKind::Delete => {
             if let Some(scan) = scan {
                 prefetch.locks.extend(delete_lock_rules(table, scan.bounds.index.as_deref()));
+                prefetch.entry_locks.extend(delete_entry_locks(table));
             }
             prefetch_children(prefetch, catalog, table);
         }

@@ -32,7 +32,10 @@ use catalog::{Sequence, oids};
 use planner::advice::{PlanMethod, Steering};
 use scalar::{Env, Scalar};
 use syntax::row_lock::RowLockClause;
-use table::{codec::IndexCodec, write::Target};
+use table::{
+    codec::IndexCodec,
+    write::{Target, entry_locks},
+};
 
 use self::returning::Projection;
 
@@ -189,12 +192,15 @@ impl KeyPlan {
             KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => {
                 if knows_rows {
                     prefetch.locks = speculation::delete_lock_rules(table, self.index());
+                    prefetch.entry_locks.extend(entry_locks::delete_entry_locks(table));
                 }
                 table::constraint::foreign::prefetch_children(&mut prefetch, catalog, table);
             }
-            // The lock of an update that assigns a key depends on the new value.
-            KeyPlan::Modify(plan) if knows_rows && !run::assigns_key_column(plan) => {
+            // If a key changes, the entry locks or else the validation strengthen this lock.
+            KeyPlan::Modify(plan) if knows_rows => {
                 prefetch.locks.push(speculation::lock_rule(table, None, kv::RowLockMode::NoKeyWrite));
+                let assignments = run::unique_assignments(plan, env);
+                prefetch.entry_locks.extend(entry_locks::update_entry_locks(table, &assignments));
             }
             _ => {}
         }

@@ -17,6 +17,7 @@ use table::{
     read::bounds::{FittedValue, Spans},
     write::{
         RowLocking, Target,
+        entry_locks::Assignment,
         locking::{lock_error, moved_away, unique_columns},
         target::Change,
     },
@@ -476,6 +477,16 @@ pub(super) fn assigns_key_column(plan: &ModifyPlan) -> bool {
     let table = &plan.target.table;
     let is_key = |at: &usize| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at);
     plan.assignments.iter().flatten().any(|(at, _)| is_key(at))
+}
+
+/// Returns the assignments to the columns of unique indexes. `env` has no row. The statement reports an error of a
+/// value itself.
+pub(super) fn unique_assignments(plan: &ModifyPlan, env: &Env<'_>) -> Vec<Assignment> {
+    let is_unique = |at: usize| unique_columns(&plan.target.table).any(|unique| unique == at);
+    let value =
+        |scalar: &Scalar| if scalar.is_constant() && !scalar.is_volatile() { scalar.eval(env).ok() } else { None };
+    let assignments = plan.assignments.iter().flatten().filter(|(at, _)| is_unique(*at));
+    assignments.map(|(at, scalar)| (*at, value(scalar))).collect()
 }
 
 /// Returns the mode in which an UPDATE or DELETE locks `rows`. They matter only to an UPDATE of a key column, which

@@ -73,27 +73,13 @@ struct EncodedTest {
 /// Returns the filter that accepts the rows of `table` that satisfy all `conditions`. Returns `None` if it is too long,
 /// or if a store cannot decide one of them.
 pub fn encode_filter(table: &TableDescriptor, conditions: &[Condition]) -> Option<wire::RowFilter> {
-    // The store needs only the key and the tested columns.
-    let mut positions = table.key.clone();
-    let mut wanted = Vec::new();
     let mut tests = Vec::new();
     for Condition { column, test } in conditions {
         tests.push(EncodedTest::new(table.columns.get(*column)?, test)?);
-        if !positions.contains(column) {
-            positions.push(*column);
-        }
-        wanted.push(positions.iter().position(|at| at == column)?);
     }
 
-    let columns = positions.iter().map(|at| table.columns[*at].clone()).collect();
-    let key = (0..table.key.len()).collect();
-    let narrow_table = TableDescriptor {
-        storage_id: table.storage_id,
-        hash_shards: table.hash_shards,
-        ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, "", columns, key)
-    };
-
-    let filter = EncodedFilter { spec: ScanSpec::encode(&narrow_table, &wanted), tests }.encode_to_vec();
+    let spec = ScanSpec::encode_narrow(table, conditions.iter().map(|condition| condition.column));
+    let filter = EncodedFilter { spec, tests }.encode_to_vec();
     (filter.len() <= MAX_FILTER_BYTES)
         .then(|| wire::RowFilter { prefix: table.rows().start, conditions: filter.into() })
 }

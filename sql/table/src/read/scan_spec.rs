@@ -90,6 +90,27 @@ impl ScanSpec {
         spec.encode_to_vec().into()
     }
 
+    /// Like [`ScanSpec::encode`], but describes only the table's key and `columns`.
+    pub fn encode_narrow(table: &TableDescriptor, columns: impl Iterator<Item = usize>) -> Bytes {
+        let mut positions = table.key.clone();
+        let mut wanted = Vec::new();
+        for column in columns {
+            if !positions.contains(&column) {
+                positions.push(column);
+            }
+            wanted.extend(positions.iter().position(|at| *at == column));
+        }
+
+        let columns = positions.iter().map(|at| table.columns[*at].clone()).collect();
+        let key = (0..table.key.len()).collect();
+        let narrow_table = TableDescriptor {
+            storage_id: table.storage_id,
+            hash_shards: table.hash_shards,
+            ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, "", columns, key)
+        };
+        ScanSpec::encode(&narrow_table, &wanted)
+    }
+
     /// Builds the decoder layout and Arrow schema for the requested columns. Returns an error message if the spec is
     /// invalid.
     pub fn shape(self) -> Result<RowShape, String> {

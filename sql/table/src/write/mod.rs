@@ -16,6 +16,7 @@
 mod batch;
 pub mod bulk;
 pub mod conflict;
+pub mod entry_locks;
 pub mod expression_indexes;
 mod history_budget;
 pub mod loader;

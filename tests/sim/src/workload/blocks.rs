@@ -82,6 +82,10 @@ impl StoreScan for PairScan {
     fn row_test(&self, conditions: &Bytes) -> Option<kv::RowTest> {
         table::read::row_filter::decode_filter(conditions)
     }
+    #[cfg(feature = "sql")]
+    fn entry_keys(&self, index_change: &Bytes) -> Option<kv::EntryKeys> {
+        table::write::entry_locks::decode_index_change(index_change)
+    }
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
         Ok((*held_spec == ONLY_KEYS && *wanted_spec == WHOLE_ROWS).then_some(WHOLE_ROWS))
     }

@@ -344,6 +344,72 @@ fn an_upsert_waits_for_the_transaction_that_frees_its_key() {
     });
 }
 
+/// Runs `write` in one round trip, and ends its transaction with `end` while another one inserts a contract with
+/// `code`. Returns the SQLSTATE of that INSERT, if it fails.
+fn insert_beside_write(write: &'static str, code: i64, end: &'static str) -> Option<&'static str> {
+    simulate_with_joiners(Bug::None, 1, move |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        // The first statements may have to fetch a timestamp or a table.
+        run(&mut client, "UPDATE contract SET code = 50 WHERE id = 50; DELETE FROM contract WHERE id = 51").await;
+        assert_eq!(run_counted(&mut client, write).await.1, 1, "{write}");
+
+        let mut other = fixture.client(LEADER);
+        run(&mut other, "BEGIN").await;
+        let insert = format!("INSERT INTO contract VALUES (0, {code}, 1, 0)");
+        let end_later = async {
+            fixture.sleep(10 * LAG).await;
+            run(&mut client, end).await
+        };
+        let (result, _) = join(other.connection().unwrap().query(&insert), end_later).await;
+        result.err().map(|error| error.sqlstate.0)
+    })
+}
+
+#[test]
+fn an_insert_waits_for_a_unique_key_that_was_locked_with_its_row() {
+    let delete = "DELETE FROM contract WHERE id = 1";
+    assert_eq!(insert_beside_write(delete, 101, "COMMIT"), None);
+    assert_eq!(insert_beside_write(delete, 101, "ROLLBACK"), Some("23505"));
+
+    let update = "UPDATE contract SET code = 7 WHERE id = 1";
+    assert_eq!(insert_beside_write(update, 101, "COMMIT"), None);
+    assert_eq!(insert_beside_write(update, 7, "COMMIT"), Some("23505"));
+    assert_eq!(insert_beside_write(update, 7, "ROLLBACK"), None);
+}
+
+#[test]
+fn an_update_locks_its_row_against_key_share_only_if_the_key_changes() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        let mut other = fixture.client(LEADER);
+        // The first statement may have to fetch a timestamp or a table.
+        run(&mut client, "UPDATE contract SET code = 50 WHERE id = 50").await;
+
+        for (id, code, free_rows) in [(1, 101, vec![1]), (2, 2, vec![])] {
+            let update = format!("UPDATE contract SET code = {code} WHERE id = {id}");
+            let lock = format!("SELECT id FROM contract WHERE id = {id} FOR KEY SHARE SKIP LOCKED");
+            let lock_after_first_request = async {
+                fixture.sleep(LAG + LAG / 2).await;
+                run(&mut other, &lock).await
+            };
+            assert_eq!(join(run(&mut client, &update), lock_after_first_request).await.1, free_rows, "{update}");
+        }
+    });
+}
+
+#[test]
+fn an_update_to_a_duplicate_key_fails_and_releases_its_early_locks() {
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut client = set_up(&fixture, LEADER).await;
+        run(&mut client, "UPDATE contract SET code = 50 WHERE id = 50; SAVEPOINT s").await;
+        assert_eq!(sqlstate(&mut client, "UPDATE contract SET code = 102 WHERE id = 1").await, "23505");
+        run(&mut client, "ROLLBACK TO s").await;
+
+        let delete = "SET lock_timeout = 2000; DELETE FROM contract WHERE id = 1; DELETE FROM contract WHERE id = 2";
+        run(&mut fixture.client(LEADER), delete).await;
+    });
+}
+
 #[test]
 fn a_statement_that_times_out_before_its_answer_releases_its_early_locks() {
     simulate_with_joiners(Bug::None, 1, |fixture| async move {

@@ -114,6 +114,19 @@ impl Zones {
         borders
     }
 
+    /// Loads the tables into a cluster with one node without replicas, and lets node 3 lead them all.
+    async fn with_one_leader(fixture: Fixture) -> Zones {
+        let clients = (0..=NODES).map(|node| fixture.client(node)).collect();
+        let mut zones = Zones { fixture, clients, last_key: ROWS };
+        let borders = zones.load().await;
+        zones.fixture.place_system_leaders(0, 1).await;
+        zones.fixture.cluster.network().set_quality(fixed_delay(DELAY));
+        for border in &borders {
+            zones.fixture.transfer_leader(border, 2).await;
+        }
+        zones
+    }
+
     /// Runs a section once.
     async fn run_section(&mut self, section: &str, node: NodeIndex, run: i64) -> Cost {
         self.fixture.sleep(PAUSE).await;
@@ -259,6 +272,14 @@ fn deletes_that_set_null_take_few_round_trips() {
 }
 
 #[test]
+fn deletes_that_cascade_to_rows_with_unique_keys_take_few_round_trips() {
+    let script = "CREATE TABLE invoice
+            (id bigint PRIMARY KEY, owner bigint REFERENCES account ON DELETE CASCADE, number bigint UNIQUE);
+        CREATE INDEX ON invoice (owner); INSERT INTO invoice SELECT g, g / 2, g FROM generate_series(2, 101) g";
+    check_block_of_deletes("bigint", script, "");
+}
+
+#[test]
 fn filtered_deletes_that_cascade_take_few_round_trips() {
     check_block_of_deletes("bigint", TWO_ACTIONS, "AND v >= 0");
 }
@@ -276,20 +297,40 @@ fn blocks_of_filtered_writes_and_upserts_take_few_round_trips_without_replicas()
         "INSERT INTO account VALUES (0, #, 0) ON CONFLICT (number) DO UPDATE SET balance = account.balance + 1",
     ];
     simulate_with_joiners(Bug::None, 1, |fixture| async move {
-        let clients = (0..=NODES).map(|node| fixture.client(node)).collect();
-        let mut zones = Zones { fixture, clients, last_key: ROWS };
-        let borders = zones.load().await;
-        zones.fixture.place_system_leaders(0, 1).await;
-        zones.fixture.cluster.network().set_quality(fixed_delay(DELAY));
-        for border in &borders {
-            zones.fixture.transfer_leader(border, 2).await;
-        }
-
+        let mut zones = Zones::with_one_leader(fixture).await;
         for write in WRITES {
             let lines = (1..=STATEMENT_COUNT).map(|number| write.replace('#', &number.to_string()));
             let block = format!("BEGIN;\n{};\nCOMMIT;", Vec::from_iter(lines).join(";\n"));
             let Cost { link_delays, round_trips } = zones.measure_section(&block, &[NODES], 0).await.remove(0);
             assert!(Some(link_delays) <= delay_limit(&block), "{link_delays} link delays, {round_trips:?}: {write}");
+        }
+    });
+}
+
+/// Each block runs one statement for eight rows of its own, whose ids take the place of `#`.
+#[test]
+fn blocks_that_change_unique_keys_take_few_round_trips_without_replicas() {
+    const STATEMENT_COUNT: usize = 8;
+    const WRITES: [&str; 4] = [
+        "UPDATE contract SET code = 900# WHERE id = #",
+        "UPDATE contract SET code = 900# WHERE id = #",
+        "UPDATE contract SET code = 800# WHERE code = 900#",
+        "DELETE FROM contract WHERE id = #",
+    ];
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut zones = Zones::with_one_leader(fixture).await;
+        // The second UPDATE finds the values that the first has written, and so changes no key.
+        for write in WRITES {
+            let mut is_within_limit = false;
+            let mut round_trips = Vec::new();
+            for first_id in (1..).step_by(STATEMENT_COUNT).take(RUNS) {
+                let lines = (first_id..first_id + STATEMENT_COUNT).map(|id| write.replace('#', &id.to_string()));
+                let block = format!("BEGIN;\n{};\nCOMMIT;", Vec::from_iter(lines).join(";\n"));
+                let cost = zones.run_section(&block, NODES, 0).await;
+                is_within_limit |= Some(cost.link_delays) <= delay_limit(&block);
+                round_trips.push(cost.round_trips);
+            }
+            assert!(is_within_limit, "{round_trips:?}: {write}");
         }
     });
 }

@@ -6,11 +6,12 @@
 //! ```
 
 use catalog::{CatalogSnapshot, ForeignKeyDescriptor, Table, foreign_key::Action};
-use kv::{ChildScan, PrefetchPlan, RowLockMode};
+use kv::{ChildScan, EntryLocks, PrefetchPlan, RowLockMode};
 
 use super::children::best_index;
 use crate::write::{
     Target,
+    entry_locks::delete_entry_locks,
     locking::unique_columns,
     speculation::{child_scan, delete_lock_rules, lock_rule},
 };
@@ -19,12 +20,19 @@ use crate::write::{
 /// the children only of the parents that it locks by the plan's own rules.
 pub fn prefetch_children(plan: &mut PrefetchPlan, catalog: &CatalogSnapshot, parent: &Table) {
     let mut scans_left = PrefetchPlan::MAX_RULES;
-    plan.child_scans.extend(scans_below(catalog, parent, &[], &mut scans_left));
+    plan.child_scans.extend(scans_below(catalog, parent, &[], &mut scans_left, &mut plan.entry_locks));
 }
 
 /// Returns the scans that follow from a deleted row of `parent`. `ancestors` are the ids of the tables whose cascades
-/// lead there. A foreign key that closes a circle is left out.
-fn scans_below(catalog: &CatalogSnapshot, parent: &Table, ancestors: &[u32], scans_left: &mut usize) -> Vec<ChildScan> {
+/// lead there. A foreign key that closes a circle is left out. Adds the entries of the deleted children to
+/// `entry_locks`.
+fn scans_below(
+    catalog: &CatalogSnapshot,
+    parent: &Table,
+    ancestors: &[u32],
+    scans_left: &mut usize,
+    entry_locks: &mut Vec<EntryLocks>,
+) -> Vec<ChildScan> {
     if parent.family.keys_disabled {
         return Vec::new();
     }
@@ -41,7 +49,9 @@ fn scans_below(catalog: &CatalogSnapshot, parent: &Table, ancestors: &[u32], sca
             *scans_left -= 1;
 
             if key.on_delete == Action::Cascade {
-                scan.child_scans = scans_below(catalog, child, &path, scans_left);
+                let new_locks = delete_entry_locks(child).filter(|locks| !entry_locks.contains(locks));
+                entry_locks.extend(new_locks);
+                scan.child_scans = scans_below(catalog, child, &path, scans_left, entry_locks);
             }
             scans.push(scan);
         }
