@@ -13,8 +13,11 @@ use pg::{
 };
 
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, Identity, ObjectDescriptor, SequenceDescriptor, TableDescriptor, cluster::View,
-    descriptor::PRIMARY_INDEX, indexes, oids, toast::ToastTable,
+    CatalogSnapshot, ColumnDescriptor, Identity, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
+    cluster::View,
+    descriptor::{IndexExpression, PRIMARY_INDEX},
+    indexes, oids,
+    toast::ToastTable,
 };
 
 /// Returns the views of the schema `flaredb`.
@@ -159,12 +162,23 @@ fn position(table: &TableDescriptor, name: &str) -> i16 {
     (1..).zip(table.visible()).find(|(_, (_, column))| column.name == name).map_or(0, |(position, _)| position)
 }
 
+/// Returns the parts of a qualified name.
+fn words(list: &[Option<Node>]) -> Vec<&str> {
+    list.iter().filter_map(|word| if let Some(Node::String(word)) = word { Some(&**word) } else { None }).collect()
+}
+
+impl TableDescriptor {
+    /// If a key of one of the table's expression indexes is a column with a COLLATE clause, returns its position.
+    pub fn collated_key_column(&self, key: &IndexExpression) -> Option<usize> {
+        let stored = StoredSql::expression(&key.expr);
+        let Node::CollateClause(clause) = stored.node().ok()? else { return None };
+        let Node::ColumnRef(column) = clause.arg.as_ref()? else { return None };
+        self.position(words(&column.fields).last()?)
+    }
+}
+
 /// Converts a key that is stored as an expression. The stored text includes the key's COLLATE clause.
 fn expression_key(catalog: &CatalogSnapshot, table: &TableDescriptor, text: &str) -> IndexKey {
-    fn words(list: &[Option<Node>]) -> Vec<&str> {
-        list.iter().filter_map(|word| if let Some(Node::String(word)) = word { Some(&**word) } else { None }).collect()
-    }
-
     let stored = StoredSql::expression(text);
     let collated = |node: &Node| {
         let Node::CollateClause(clause) = node else { return None };

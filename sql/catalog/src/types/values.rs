@@ -78,10 +78,15 @@ fn blank_pad(text: &Text, column_type: ColumnType) -> String {
     padded
 }
 
-/// Converts a `Value` to the datum representation of `column_type`.
+/// Converts a `Value` to the datum representation of `column_type`. It is the one that a stored value is decoded to, so
+/// a row's new values can be compared with its old ones.
 pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     Ok(match value {
         Value::Null => Datum::Null,
+        // A domain of the current catalog is opaque, whatever its base type.
+        value if matches!(column_type.pg_type, PgType::Other(oid) if pg::types::is_domain(oid)) => {
+            opaque_datum(value, column_type)?
+        }
         Value::Bool(v) => Datum::Bool(v),
         Value::Int2(v) => Datum::Int2(v),
         Value::Int4(v) => Datum::Int4(v),
@@ -100,15 +105,18 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
         }
         Value::Text(v) if column_type.pg_type.is_text() || column_type.pg_type == PgType::Void => Datum::text(v),
         Value::Numeric(v) if !column_type.is_opaque() => numeric_to_datum(&v)?,
-        other => {
-            let oid = column_type.pg_type.oid();
-            let sent = pg::stored::encode(oid, &pg::io::fitting(oid, column_type.type_mod, other)?);
-            if sent.as_ref().is_err_and(|error| error.state() == pg::SqlState::UNDEFINED_FUNCTION) {
-                return Err(SqlError::unsupported(format!("storing a value of type {}", pg::types::shown(oid))));
-            }
-            Datum::Other(sent?.into())
-        }
+        other => opaque_datum(other, column_type)?,
     })
+}
+
+/// Returns a value in its [stored form](pg::stored). Fails with 0A000 if its type has none.
+fn opaque_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
+    let oid = column_type.pg_type.oid();
+    let bytes = pg::stored::encode(oid, &pg::io::fitting(oid, column_type.type_mod, value)?);
+    if bytes.as_ref().is_err_and(|error| error.state() == pg::SqlState::UNDEFINED_FUNCTION) {
+        return Err(SqlError::unsupported(format!("storing a value of type {}", pg::types::shown(oid))));
+    }
+    Ok(Datum::Other(bytes?.into()))
 }
 
 /// Like `datum`, but converts every numeric that fits to a [`Decimal`], even if `column_type` has no precision. Use it

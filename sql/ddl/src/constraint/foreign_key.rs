@@ -9,7 +9,7 @@ use analyzer::ddl::{ConstraintChange, ForeignKeyClause};
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
+    descriptor::{ExpressionIndex, MAX_KEY_COLUMNS, PRIMARY_INDEX},
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Action,
 };
@@ -235,10 +235,22 @@ fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     parent.unique_index(columns).ok_or_else(|| {
         if parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
             deferrable_key_error(parent, "unique constraint")
+        } else if parent.expression_indexes.iter().any(|index| is_collated_unique_key(parent, index, columns)) {
+            SqlError::unsupported("a foreign key to a unique index with its own collation")
+                .with_hint("Add a UNIQUE constraint on the referenced columns.")
         } else {
             catalog::snapshot::links::no_unique_index(parent)
         }
     })
+}
+
+/// Returns true if `index` makes exactly these columns unique, and is stored as one on expressions for its collation.
+fn is_collated_unique_key(table: &TableDescriptor, index: &ExpressionIndex, columns: &[usize]) -> bool {
+    let key_columns = index.keys.iter().map(|key| table.key_column(key).or_else(|| table.collated_key_column(key)));
+    let key_columns = Vec::from_iter(key_columns);
+    let has_same_columns =
+        key_columns.len() == columns.len() && columns.iter().all(|at| key_columns.contains(&Some(*at)));
+    index.unique && index.public && index.predicate.is_none() && has_same_columns
 }
 
 fn choose_name(

@@ -20,7 +20,7 @@ use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, Txn};
 use proto::Timestamp;
 
 use crate::{
-    codec::TableCodec,
+    codec::{TableCodec, index::is_identical},
     read::long_values::{decode_fetching, rows_keep_changing_error},
 };
 
@@ -370,9 +370,12 @@ pub fn unique_columns(table: &TableDescriptor) -> impl Iterator<Item = usize> {
     plain.map(|column| column.at).chain(table.temporal_keys().flat_map(|index| table.key_columns(index)))
 }
 
-/// Whether two versions of a row differ in one of the [`unique_columns`].
+/// Whether two versions of a row differ in one of the [`unique_columns`]. As in PostgreSQL, 0 and -0 differ.
 pub fn unique_values_differ(table: &TableDescriptor, old: &[Datum], new: &[Datum]) -> bool {
-    unique_columns(table).any(|at| old.get(at) != new.get(at))
+    unique_columns(table).any(|at| match (old.get(at), new.get(at)) {
+        (Some(old), Some(new)) => !is_identical(old, new),
+        (old, new) => old != new,
+    })
 }
 
 /// For a statement that runs without locks, fails with 40001 if another transaction has locked or changed one of these

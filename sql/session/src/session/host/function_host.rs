@@ -301,7 +301,10 @@ impl pg::Host for SessionHost<'_> {
 
         let datum = |(value, oid): (&Value, &u32)| match value {
             Value::Text(text) => Ok(Datum::text(text.as_str())),
-            value => values::datum(value.clone(), PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain()),
+            value => {
+                let pg_type = PgType::from_oid(*oid).map_or(PgType::Unknown, PgType::below_domains);
+                values::datum(value.clone(), pg_type.plain())
+            }
         };
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;

@@ -23,7 +23,7 @@ use bytes::{Bytes, BytesMut};
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table,
     error::{SqlError, SqlResult, SqlState},
-    types::{ColumnType, Datum, FormatSettings, PgType, datetime::DAY_US},
+    types::{ColumnType, Datum, FormatSettings, PgType, datetime::DAY_US, values},
 };
 use parking_lot::Mutex;
 use pg::{Runtime, SessionSnapshot, Value, Zone, oid};
@@ -99,7 +99,8 @@ impl Conversion {
         if let Datum::TimestampTz(micros) = common
             && matches!(reverse.gives().pg_type.below_domains(), PgType::Date | PgType::Timestamp)
             && let Some(day_before) = micros.checked_sub(DAY_US).filter(|_| *micros != i64::MAX)
-            && let Some(skipped) = cast_back(&Datum::TimestampTz(day_before))?.and_then(next_day)
+            && let Some(local_day_before) = cast_back(&Datum::TimestampTz(day_before))?
+            && let Some(skipped) = next_day(&local_day_before, reverse.gives())?
             && !candidates.contains(&skipped)
         {
             candidates.push(skipped);
@@ -373,12 +374,14 @@ fn none_if_out_of_range(result: SqlResult<Datum>) -> SqlResult<Option<Datum>> {
     }
 }
 
-fn next_day(value: Datum) -> Option<Datum> {
-    match value {
-        Datum::Date(days) => days.checked_add(1).map(Datum::Date),
-        Datum::Timestamp(micros) => micros.checked_add(DAY_US).map(Datum::Timestamp),
+/// Adds a day to a `date`, a `timestamp` or a value of a domain over them. Returns `None` beyond the type's range.
+fn next_day(datum: &Datum, column_type: ColumnType) -> SqlResult<Option<Datum>> {
+    let later = match values::value(datum, column_type)? {
+        Value::Date(days) => days.checked_add(1).map(Value::Date),
+        Value::Timestamp(micros) => micros.checked_add(DAY_US).map(Value::Timestamp),
         _ => None,
-    }
+    };
+    later.map_or(Ok(None), |later| none_if_out_of_range(values::datum(later, column_type)))
 }
 
 fn encode_value(value: &Datum, encoding: KeyColumn) -> BytesMut {
