@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio_postgres::{Client, NoTls};
 
 use crate::{clock::ShiftedClock, ports::Port, power::PowerFailure, source, wait};
@@ -145,8 +145,12 @@ impl Node {
     }
     /// Sends a signal to the running process.
     pub fn signal(&self, signal: Signal) {
+        kill_process(self.running_pid(), signal).expect("our own child takes a signal");
+    }
+
+    fn running_pid(&self) -> Pid {
         let pid = self.pid().expect("the node runs");
-        kill_process(Pid::from_raw(pid as i32).expect("a pid"), signal).expect("our own child takes a signal");
+        Pid::from_raw(pid as i32).expect("a pid")
     }
 }
 
@@ -430,9 +434,14 @@ impl Cluster {
         Some(status)
     }
 
-    /// Pauses a node with SIGSTOP.
+    /// Pauses a node with SIGSTOP, and waits until all its threads have stopped. On a busy machine they go on answering
+    /// for some milliseconds after the signal.
     pub fn pause(&self, index: usize) {
-        self.nodes[index].signal(Signal::STOP);
+        let node = &self.nodes[index];
+        node.signal(Signal::STOP);
+
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(node.running_pid()), options).expect("our own child reports its state");
     }
 
     /// Resumes a paused node with SIGCONT.
