@@ -365,7 +365,7 @@ fn is_invertible(catalog: &CatalogSnapshot, from: PgType, to: PgType) -> bool {
 
 /// Turns the error of a cast whose target type cannot hold the value into `None`. For NaN as an integer, and for the
 /// last years of `timestamp`, that error is 0A000.
-fn none_if_out_of_range(result: SqlResult<Datum>) -> SqlResult<Option<Datum>> {
+fn none_if_out_of_range<T>(result: SqlResult<T>) -> SqlResult<Option<T>> {
     match result {
         Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
             Ok(None)
@@ -376,9 +376,9 @@ fn none_if_out_of_range(result: SqlResult<Datum>) -> SqlResult<Option<Datum>> {
 
 /// Adds a day to a `date`, a `timestamp` or a value of a domain over them. Returns `None` beyond the type's range.
 fn next_day(datum: &Datum, column_type: ColumnType) -> SqlResult<Option<Datum>> {
-    let later = match values::value(datum, column_type)? {
-        Value::Date(days) => days.checked_add(1).map(Value::Date),
-        Value::Timestamp(micros) => micros.checked_add(DAY_US).map(Value::Timestamp),
+    let later = match none_if_out_of_range(values::value(datum, column_type))? {
+        Some(Value::Date(days)) => days.checked_add(1).map(Value::Date),
+        Some(Value::Timestamp(micros)) => micros.checked_add(DAY_US).map(Value::Timestamp),
         _ => None,
     };
     later.map_or(Ok(None), |later| none_if_out_of_range(values::datum(later, column_type)))
