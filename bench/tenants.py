@@ -317,6 +317,7 @@ def age(folder, options, checks):
             seconds = seconds_of(use_databases, cluster, options.dropped_databases)
             checks.say(f"{options.dropped_databases:,} databases were copied and dropped in {seconds:.0f} s")
 
+        cluster.ctl("cluster", "purge")
         checks.holds("the dump is unchanged", dump(cluster, "lasting") == first_dump)
         check_memory(cluster, checks)
 

@@ -195,7 +195,7 @@ def truncates(options, report):
     load = ["INSERT INTO big SELECT n, n FROM generate_series(1, 100000) n", *["TRUNCATE t"] * TRUNCATES]
     for at, loops in enumerate(options.busy):
         report.head(f"truncates, {loops} busy loops")
-        with flaredb(options.folder / f"flaredb{at}", 1) as cluster:
+        with flaredb(options.folder / f"flaredb{at}", 1, ["--gc-retention", "1s"]) as cluster:
             pgbench.execute(cluster, *setup)
             stop = threading.Event()
             writer = Client(cluster, ([statement] for statement in load), stop)

@@ -165,6 +165,8 @@ pub trait Pd: Send + Sync + 'static {
     ) -> Result<CatalogLeaseResponse, PdError>;
     /// Returns the GC safe point for this node's store.
     async fn safe_point(&self) -> Result<SafePointGrant, PdError>;
+    /// Tells how far garbage collection has come, and begins the purge that the request may ask for.
+    async fn gc_status(&self, request: proto::wire::GcStatusRequest) -> Result<proto::wire::GcStatus, PdError>;
     /// Changes or lists the service safe points, which hold garbage collection back.
     async fn service_safe_points(
         &self,

@@ -103,9 +103,9 @@ pub mod txn;
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows,
-    EntryLocks, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId,
-    PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips,
-    RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
+    EntryLocks, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, Origin, OwnChange, Page,
+    PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey,
+    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
     SubstituteSnapshot, Txn,
 };
 pub use driver::{

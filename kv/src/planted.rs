@@ -117,6 +117,8 @@ pub enum Planted {
     ForgetSpeculativeReads,
     /// Injected client bug: a transaction reads from followers after it has bulk-loaded keys at its own snapshot.
     FollowerAfterLoad,
+    /// Injected client bug: a request for row locks passes the gate of a branch without filling its keys.
+    LockWithoutFill,
     /// Injected store bug: a follower answers after a read barrier although it has not applied the read index.
     ReadBelowReadIndex,
     /// Injected store bug: the answer to a read barrier does not name the keys of the writes in flight.

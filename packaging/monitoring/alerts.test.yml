@@ -379,6 +379,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'flaredb_standby_stopped{job="flaredb",instance="a"}', values: 0x20}
+      - {series: 'flaredb_standby_lag_seconds{job="flaredb",instance="a"}', values: 10+60x20}
+    alert_rule_test:
+      - {alertname: FlareDBStandbyBehind, eval_time: 5m}
+      - alertname: FlareDBStandbyBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: A standby has stopped or is behind.
+              description: Check flaredb restore --follow and the source's backups. The view flaredb.standby shows the error.
+
+  - interval: 1m
+    input_series:
       - {series: 'flaredb_backup_failing{job="flaredb",instance="a"}', values: 1x60}
     alert_rule_test:
       - {alertname: FlareDBBackupsFailing, eval_time: 9m}

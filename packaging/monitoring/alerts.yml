@@ -215,6 +215,14 @@ groups:
           summary: "Scheduled backups fail or are behind."
           description: Recent changes cannot be restored. The page Replication of the console shows the error.
 
+      - alert: FlareDBStandbyBehind
+        expr: max by (job) (flaredb_standby_stopped) > 0 or max by (job) (flaredb_standby_lag_seconds) > 300
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A standby has stopped or is behind."
+          description: Check flaredb restore --follow and the source's backups. The view flaredb.standby shows the error.
+
       - alert: FlareDBCertificateExpiring
         expr: flaredb_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         for: 10m

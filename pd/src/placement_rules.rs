@@ -22,6 +22,8 @@ pub type PolicyId = usize;
 pub struct PlacementRules {
     /// The catalog version that the rules were derived from.
     pub catalog_version: u64,
+    /// The retention of old versions that this catalog version sets, in ms.
+    pub gc_retention_ms: Option<u64>,
     /// All distinct policies; the default is the first.
     policies: Vec<PlacementPolicy>,
     /// The keys at which the policy changes, in key order, each with the policy that applies from there on. The first
@@ -33,6 +35,7 @@ impl Default for PlacementRules {
     fn default() -> Self {
         PlacementRules {
             catalog_version: 0,
+            gc_retention_ms: None,
             policies: vec![PlacementPolicy::default()],
             boundaries: vec![(Bytes::new(), 0)],
         }
@@ -90,7 +93,9 @@ impl TryFrom<&wire::PlacementRules> for PlacementRules {
         }
         ranges.sort_by(|(a, _), (b, _)| a.start.cmp(&b.start));
 
-        let mut rules = PlacementRules { catalog_version: message.catalog_version, policies, ..Self::default() };
+        let gc_retention_ms = Some(message.gc_retention_ms).filter(|ms| *ms != 0);
+        let mut rules =
+            PlacementRules { catalog_version: message.catalog_version, gc_retention_ms, policies, ..Self::default() };
         let mut covered = Bytes::new();
         for (range, id) in ranges {
             if range.start < covered || range.end <= range.start {

@@ -66,13 +66,19 @@ pub const GC_EVERY_PART: u64 = 2;
 impl GcRules {
     /// Returns settings with this retention, a matching safe point interval, and defaults for the rest.
     pub fn with_retention(retention_ms: u64) -> GcRules {
-        GcRules {
-            retention_ms,
-            every_ms: (retention_ms / GC_EVERY_PART).clamp(1_000, 600_000),
+        let rules = GcRules {
+            retention_ms: 0,
+            every_ms: 0,
             silent_ms: COMMIT_MEMORY_MS + 6_000,
             lease_ms: 8_000,
             hold_max_ms: 24 * 60 * 60 * 1_000,
-        }
+        };
+        rules.retaining(retention_ms)
+    }
+
+    /// Returns these settings with another retention, and a matching safe point interval.
+    pub fn retaining(self, retention_ms: u64) -> GcRules {
+        GcRules { retention_ms, every_ms: (retention_ms / GC_EVERY_PART).clamp(1_000, 600_000), ..self }
     }
 }
 

@@ -3,7 +3,7 @@
 //! No read may need a deleted version. Each safe point therefore passes three cluster-wide phases in order:
 //!
 //! 1. PD chooses and persists it. It is now minus the retention time, or the oldest snapshot in use if that is older.
-//!    It never passes a [service safe point](crate::service_safe_points).
+//!    It never passes a [service safe point](crate::service_safe_points). A *purge* suspends the retention.
 //! 2. Every store starts to refuse reads and prewrites below it. No new locks can then appear below it, so the
 //!    remaining ones are found and resolved.
 //! 3. The stores delete the versions that no snapshot at or above it can see.
@@ -21,6 +21,9 @@ use std::collections::BTreeMap;
 use proto::{StoreId, Timestamp, wire::ServiceSafePoints};
 
 use crate::{GcRules, service_safe_points};
+
+/// The retention during a purge, in ms. It keeps reads from followers working, whose snapshots are 3 to 4 s old.
+const PURGE_RETENTION_MS: u64 = 5_000;
 
 /// A node's GC report to PD.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +58,10 @@ struct LastReport {
 #[derive(Clone, Debug)]
 pub struct SafePoint {
     rules: GcRules,
+    /// The retention that ALTER SYSTEM has set in place of that in `rules`, in ms.
+    pub retention_ms: Option<u64>,
+    /// The retention is suspended until the safe point has reached this timestamp.
+    purge_until: Timestamp,
     grant: SafePointGrant,
     /// When this PD became leader.
     since_ms: u64,
@@ -73,6 +80,8 @@ impl SafePoint {
         let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
         SafePoint {
             rules,
+            retention_ms: None,
+            purge_until: Timestamp::ZERO,
             grant,
             since_ms: now_ms,
             chosen_ms: None,
@@ -85,6 +94,16 @@ impl SafePoint {
     /// Returns the current GC safe points. Unlike `grant`, it does not record that a store relies on them.
     pub fn now(&self) -> SafePointGrant {
         self.grant
+    }
+
+    /// Returns the rules in force outside of a purge.
+    pub fn rules(&self) -> GcRules {
+        self.retention_ms.map_or(self.rules, |retention_ms| self.rules.retaining(retention_ms))
+    }
+
+    /// Lets the safe point advance to `until` as soon as the open snapshots and the service safe points allow.
+    pub fn purge(&mut self, until: Timestamp) {
+        self.purge_until = self.purge_until.max(until);
     }
 
     /// Records a node's GC report. It arrived at `now_ms` on PD's monotonic clock, when PD's timestamp was `at`.
@@ -105,8 +124,13 @@ impl SafePoint {
     /// Returns the next GC safe point to persist, or `None` if none is due. `at` is a current PD timestamp, and
     /// `stores` are the stores whose oldest snapshots may hold the safe point back.
     pub fn next(&self, now_ms: u64, at: Timestamp, stores: &[StoreId]) -> Option<Timestamp> {
+        let mut rules = self.rules();
+        if self.grant.refuse_below < self.purge_until && rules.retention_ms > PURGE_RETENTION_MS {
+            rules = rules.retaining(PURGE_RETENTION_MS);
+        }
+
         let under_way = self.grant.collect_below < self.grant.refuse_below;
-        let early = self.chosen_ms.is_some_and(|ms| now_ms < ms.saturating_add(self.rules.every_ms));
+        let early = self.chosen_ms.is_some_and(|ms| now_ms < ms.saturating_add(rules.every_ms));
         if under_way || early || !self.has_garbage() {
             return None;
         }
@@ -127,7 +151,7 @@ impl SafePoint {
 
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
-        let next = next.min(subtract_ms(at, self.rules.retention_ms));
+        let next = next.min(subtract_ms(at, rules.retention_ms));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
         debug_assert!(next <= at, "the safe point never passes PD's time");
         (next > self.grant.refuse_below).then_some(next)
@@ -202,6 +226,22 @@ mod tests {
         let mut pd = SafePoint::restore(rules, Timestamp::ZERO, 0);
         pd.report(A, 10, of(10), report(0, 0));
         assert_eq!(pd.next(20, of(20), &[A]), Some(ts(300_020)));
+    }
+
+    #[test]
+    fn a_purge_suspends_the_retention_once_but_passes_no_snapshot() {
+        let mut pd = SafePoint::restore(RULES, Timestamp::ZERO, 0);
+        pd.retention_ms = Some(600_000);
+        pd.report(A, 20_000, of(20_000), report(1_012_000, 0));
+        assert_eq!(pd.next(20_000, of(20_000), &[A]), Some(ts(420_000)));
+
+        pd.purge(of(10_000));
+        assert_eq!(pd.next(20_000, of(20_000), &[A]), Some(of(12_000)));
+        pd.chosen(of(12_000), 20_000);
+        pd.cleared(of(12_000));
+
+        pd.report(A, 400_000, of(400_000), report(0, 0));
+        assert_eq!(pd.next(400_000, of(400_000), &[A]), None, "the retention holds again");
     }
 
     #[test]

@@ -183,6 +183,7 @@ impl Service {
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);
         let mut cluster = Cluster::new(now, stores, settings.founded.clone());
         cluster.set_placement_rules(placement::load(&durable)?);
+        let safe_point = safe_point::load(&durable, rules.gc, cluster.placement_rules().gc_retention_ms, now)?;
 
         let state = State {
             cluster: cluster.with_patience(rules.down_after_ms),
@@ -193,7 +194,7 @@ impl Service {
             gateways: Gateways::new(now.monotonic_ms),
             groups: PlacementGroups::new(now),
             operators: Operators::new(settings.term),
-            safe_point: safe_point::load(&durable, rules.gc, now)?,
+            safe_point,
             rules,
             version: version::load(&durable, settings.founded_version)?,
             planned_ms: None,
@@ -334,6 +335,7 @@ impl Service {
             Body::Schedulers(r) => Out::Schedulers(self.schedulers(r).await?),
             Body::FindRegion(r) => Out::FindRegion(self.find_region(now, r)?),
             Body::SafePoint(r) => Out::SafePoint(self.on_gc_report(now, StoreId(r.store_id), None)),
+            Body::GcStatus(r) => Out::GcStatus(self.gc_status(r)),
             Body::ServiceSafePoints(r) => Out::ServiceSafePoints(self.service_safe_points(r).await?),
             Body::GatewayAlive(r) => Out::GatewayAlive(self.gateway_alive(now, r.gateway_id)),
             Body::LiveGateways(_) => Out::LiveGateways(self.live_gateways(now).await?),

@@ -1,9 +1,8 @@
-//! Service safe points: durable claims on old data by readers that have no open transaction, such as replication slots.
-//! Pure logic, without I/O.
+//! Service safe points: durable claims on old data by readers that have no open transaction, such as replication slots
+//! and branches. Pure logic, without I/O.
 //!
-//! Old data is deleted in two ways, and a claim holds back both. The GC safe point does not pass a claim. And a gateway
-//! asks before it deletes the rows of a dropped table, which PD allows only if no claim lies before the drop. PD
-//! remembers the latest drop that it has allowed, and refuses older claims. So an accepted claim is always complete.
+//! The GC safe point does not pass a claim, and PD refuses a claim below it. So an accepted claim is always complete.
+//! It also covers the rows of dropped tables, which are deleted only below the safe point.
 //!
 //! An unsafe recovery drops some commits and may add others, so it begins a new *timeline*. What a reader has seen
 //! before no longer matches the cluster's past, and PD refuses every claim from before the timeline's start.
@@ -17,14 +16,14 @@ use proto::{
 };
 
 /// The maximum number of service safe points. Each change rewrites all of them.
-const MAX_SERVICES: usize = 1_000;
+const MAX_SERVICES: usize = 10_000;
 /// The maximum length of a service's name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 
 /// The reason why a change is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The oldest timestamp that can still be claimed, or the claim that forbids a deletion.
+    /// The oldest timestamp that can still be claimed.
     Obstacle(Timestamp),
     /// The change exceeds the named limit.
     Limit(String),
@@ -55,10 +54,9 @@ pub fn changed(
     safe_point: Timestamp,
 ) -> Result<ServiceSafePoints, Refusal> {
     let mut points = Vec::from_iter(live(record, now).cloned());
-    let mut dropped_until = record.dropped_until;
     match change {
         Change::Set(claim) => {
-            let earliest = safe_point.max(Timestamp(dropped_until.max(record.timeline_start)));
+            let earliest = safe_point.max(Timestamp(record.timeline_start));
             if Timestamp(claim.ts) < earliest {
                 return Err(Refusal::Obstacle(earliest));
             }
@@ -73,12 +71,8 @@ pub fn changed(
             points.push(ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms });
         }
         Change::Remove(service) => points.retain(|point| point.service != *service),
-        Change::DeleteDroppedUntil(ts) => match oldest(record, now).filter(|claim| claim.0 < *ts) {
-            Some(claim) => return Err(Refusal::Obstacle(claim)),
-            None => dropped_until = dropped_until.max(*ts),
-        },
     }
-    Ok(ServiceSafePoints { points, dropped_until, ..record.clone() })
+    Ok(ServiceSafePoints { points, ..record.clone() })
 }
 
 #[cfg(test)]
@@ -114,15 +108,5 @@ mod tests {
         let claimed = changed(&first, &claim("a", 30, 50), ts(100), ts(0)).unwrap();
         assert_eq!(with_recoveries(&claimed, &[7], ts(110)), None);
         assert_eq!(with_recoveries(&claimed, &[7, 8], ts(110)).unwrap().timeline_start, ts(110).0);
-    }
-
-    #[test]
-    fn a_claim_and_the_deletion_of_a_later_drop_exclude_each_other() {
-        let claimed = changed(&ServiceSafePoints::default(), &claim("a", 20, 50), ts(100), ts(0)).unwrap();
-        let delete = Change::DeleteDroppedUntil(ts(40).0);
-        assert_eq!(changed(&claimed, &delete, ts(149), ts(0)), Err(Refusal::Obstacle(ts(20))));
-        let deleted = changed(&claimed, &delete, ts(150), ts(0)).unwrap();
-        assert_eq!(changed(&deleted, &claim("a", 20, 50), ts(151), ts(0)), Err(Refusal::Obstacle(ts(40))));
-        assert!(changed(&deleted, &claim("a", 40, 50), ts(151), ts(0)).is_ok());
     }
 }

@@ -239,7 +239,7 @@ fn add_pd_metrics(scrape: &ScrapeRegistry, counts: &pd::Counts) {
 }
 
 fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) {
-    let ReplicationStatus { slots, subscriptions, backup } = status;
+    let ReplicationStatus { slots, subscriptions, backup, standby } = status;
     let counts = SLOT_STATES.map(|state| (vec![state], slots.iter().filter(|slot| slot.state == state).count() as u64));
     scrape.gauges("replication_slots", "Replication slots by state.", &["state"], &counts);
     let lags = slots.iter().map(|slot| (vec![&*slot.database, &*slot.name], slot.lag_seconds));
@@ -262,6 +262,11 @@ fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) 
     if let Some(time_ms) = backup.as_ref().and_then(|backup| backup.last_backup_ms) {
         scrape.gauge("backup_last_timestamp_seconds", "The time of the newest scheduled backup.", time_ms / 1000);
     }
+
+    let is_stopped = standby.as_ref().is_some_and(|standby| standby.error.is_some());
+    scrape.gauge("standby_stopped", "1 after a standby's follower has stopped with an error.", is_stopped.into());
+    let lags = standby.iter().map(|standby| (vec![], Some(standby.lag_seconds)));
+    scrape.seconds_gauges("standby_lag_seconds", "Age of the source's state that a standby has.", &[], lags);
 }
 
 fn add_verify_metrics(scrape: &ScrapeRegistry, counts: &node::verify::periodic::VerifyCounts) {

@@ -103,6 +103,7 @@ def measure(server, options, start, end):
         use_databases(server, databases, options.user_types)
         use_temporary_tables(server, tables)
     seconds = time.monotonic() - began
+    server.ctl("cluster", "purge")
     time.sleep(options.idle_seconds)
     nodes = [mebibytes(port) for port in server.http]
     print(

@@ -149,7 +149,7 @@ class Run:
     def sample(self, session, _):
         """Reads the next second.
 
-        AS OF SYSTEM TIME uses today's definitions, so the sample counts only if none has changed.
+        The relations are listed before that second, so the sample counts only if none has changed.
         """
         time.sleep((0.7 - time.time()) % 1)
         was_known, relations = self.is_schema_known, session.execute(RELATIONS).fetchall()

@@ -28,9 +28,9 @@ class Result:
     cpu_us: float  # of all server processes, per transaction
 
 
-def _run(system: System, *arguments: str, port: int | None = None) -> str:
+def _run(system: System, *arguments: str, port: int | None = None, database: str = "postgres") -> str:
     connection = ["-h", "127.0.0.1", "-p", str(port or system.sql_port()), "-U", "postgres"]
-    command = ["pgbench", *connection, *arguments, "postgres"]
+    command = ["pgbench", *connection, *arguments, database]
     environment = {**os.environ, "PGOPTIONS": ""}
 
     done = subprocess.run(command, capture_output=True, text=True, env=environment)
@@ -64,10 +64,10 @@ def _script_flags(folder: str, workload: str | Mapping[str, int], scale: int) ->
     return flags
 
 
-def initialise(system: System, scale: int) -> float:
+def initialise(system: System, scale: int, database: str = "postgres") -> float:
     """Creates and fills pgbench's tables. Returns the elapsed seconds."""
     started = time.monotonic()
-    _run(system, "-i", "-q", "-s", str(scale))
+    _run(system, "-i", "-q", "-s", str(scale), database=database)
     return time.monotonic() - started
 
 

@@ -6,6 +6,7 @@
 //!                        └─ commit ──► committer.rs (decides) ──┘      │
 //!                                       commit.rs (does)               └─ region_map.rs (where), PD asked last
 //!                  blocking locks: resolver.rs                historical reads from followers: follower_read.rs
+//!                  tables of a branch: origins
 //! ```
 //!
 //! Every operation retries until its deadline. All requests of the kv service are idempotent, so a request whose
@@ -21,6 +22,7 @@ mod gateways;
 mod hibernated_regions;
 mod load;
 mod locks;
+mod origins;
 mod read;
 pub mod region_map;
 mod reinsert;
@@ -65,6 +67,7 @@ pub(crate) use buffer::set_index_conflict_check_ts;
 pub use commit::spill::prepared::{PreparedState, PreparedTxn, PreparingTxn};
 pub use commit::spill::sorted::{LockOrder, SortedPart};
 pub use feed::ChangeScan;
+pub use origins::Origin;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
@@ -106,6 +109,9 @@ pub struct ClientConfig {
     /// The size in bytes from which the replicas ingest a bulk load as an SST file. Smaller files would only make work
     /// for compactions.
     pub ingest_bytes: usize,
+    /// The number of keys that a table with an [`Origin`] copies at the first touch of a span. The spans of one request
+    /// share them. The default is about 256 KiB of short rows.
+    pub keys_per_fill: usize,
     /// The bug to inject, if any, to check that the tests detect it.
     pub plant: PlantedSlot,
 }
@@ -133,6 +139,7 @@ impl Default for ClientConfig {
             spill_rows: 100_000,
             run_keys: 512,
             ingest_bytes: 256 << 10,
+            keys_per_fill: 2048,
             plant: PlantedSlot::default(),
         }
     }
@@ -175,6 +182,7 @@ struct SharedClientState {
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     cached_store_ids: Mutex<Option<(Vec<StoreId>, Instant)>>,
     contended_rows: ContendedRows,
+    origins: origins::Origins,
     maintenance_job_scheduler: Arc<JobScheduler>,
     config: ClientConfig,
 }
@@ -219,6 +227,7 @@ impl Client {
             store_reports: StoreReports::default(),
             cached_store_ids: Mutex::default(),
             contended_rows: ContendedRows::default(),
+            origins: origins::Origins::default(),
             config,
         };
         Client { inner: Arc::new(inner), round_trips: None }

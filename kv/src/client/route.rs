@@ -191,6 +191,12 @@ impl Client {
         timeout: Duration,
         deadline: Deadline,
     ) -> AttemptOutcome {
+        if self.has_origins()
+            && let Err(error) = self.fill_for_request(&body).await
+        {
+            return AttemptOutcome::Failed(error);
+        }
+
         let remaining = self.time_until(deadline).min(timeout);
         if remaining < MIN_TIME_LEFT_TO_SEND {
             return AttemptOutcome::Failed(Error::Unavailable(format!(

@@ -1,11 +1,11 @@
-//! Service safe points: durable claims at PD on old versions, and on the rows of dropped tables.
+//! The GC safe point, and service safe points: durable claims at PD on old versions and on the rows of dropped tables.
 
 use std::time::Duration;
 
 use proto::{
     Timestamp,
     wire::{
-        ServiceSafePoint, ServiceSafePointsRequest,
+        GcStatus, GcStatusRequest, ServiceSafePoint, ServiceSafePointsRequest,
         service_safe_points_request::{Change, Claim},
     },
 };
@@ -44,10 +44,16 @@ impl Client {
         Ok(Timestamp(answer.timeline_start))
     }
 
-    /// Returns whether the rows of tables that were dropped up to `until` may be deleted, because no service safe point
-    /// lies before it. If so, PD refuses such a safe point from then on.
-    pub async fn may_delete_dropped(&self, until: Timestamp) -> Result<bool, Error> {
-        Ok(self.update_service_safe_point(Change::DeleteDroppedUntil(until.0)).await?.is_none())
+    /// Tells how far garbage collection has come.
+    pub async fn gc_status(&self) -> Result<GcStatus, Error> {
+        Ok(self.inner.pd.gc_status(GcStatusRequest::default()).await?)
+    }
+
+    /// Gives up the past before `until`: garbage collection goes that far without regard to the retention. Open
+    /// snapshots and service safe points still hold it back. A new PD has to be told again.
+    pub async fn purge(&self, until: Timestamp) -> Result<(), Error> {
+        self.inner.pd.gc_status(GcStatusRequest { purge_until: until.0 }).await?;
+        Ok(())
     }
 
     /// Asks PD for a change, and returns the timestamp that prevents it, if any.

@@ -26,8 +26,12 @@ impl Client {
         }
     }
 
-    /// Whether `range` lies in one region and holds no record: no version of any time, and no lock.
+    /// Whether `range` lies in one region and holds no record: no version of any time, no lock, and no origin.
     pub async fn is_blank(&self, range: &KeyRange) -> Result<bool, Error> {
+        if self.has_origin_in(range) {
+            return Ok(false);
+        }
+
         let (part, bytes) = self.size_in_first_region(range).await?;
         Ok(part == *range && bytes == 0)
     }

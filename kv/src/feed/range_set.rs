@@ -37,6 +37,23 @@ impl RangeSet {
         self.overlap_candidates(range).filter_map(move |member| member.intersect(range))
     }
 
+    /// Returns the last part of the set that lies in `range`.
+    pub(crate) fn last_intersection_with(&self, range: &KeyRange) -> Option<KeyRange> {
+        let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end[..]) };
+        self.0.range::<[u8], _>((Bound::Unbounded, end)).next_back().map(key_range_from_bounds)?.intersect(range)
+    }
+
+    /// Returns the range that has `key`.
+    pub(crate) fn member_at(&self, key: &[u8]) -> Option<KeyRange> {
+        self.floor_range(key).map(key_range_from_bounds).filter(|member| member.contains(key))
+    }
+
+    /// Returns the range that has the keys just before `bound`.
+    pub(crate) fn member_before(&self, bound: &[u8]) -> Option<KeyRange> {
+        let (start, end) = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Excluded(bound))).next_back()?;
+        (end.is_empty() || bound <= &end[..]).then(|| key_range_from_bounds((start, end)))
+    }
+
     pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
         self.intersection_with(range).next().is_some()
     }

@@ -558,6 +558,11 @@ impl Pd for LocalPd {
         Ok(SafePointGrant { refuse_below, collect_below: 0, lease_ms: SAFE_POINT_LEASE_MS })
     }
 
+    async fn gc_status(&self, _: proto::wire::GcStatusRequest) -> Result<proto::wire::GcStatus, PdError> {
+        let safe_point = self.safe_point.load(Ordering::SeqCst);
+        Ok(proto::wire::GcStatus { refuse_below: safe_point, collect_below: safe_point, retention_ms: 0 })
+    }
+
     async fn service_safe_points(
         &self,
         request: proto::wire::ServiceSafePointsRequest,
@@ -581,9 +586,6 @@ impl Pd for LocalPd {
             }
             Some(Change::Remove(service)) => {
                 services.remove(&service);
-            }
-            Some(Change::DeleteDroppedUntil(until)) => {
-                answer.obstacle = services.values().map(|point| point.ts).filter(|ts| *ts < until).min();
             }
         }
         Ok(answer)

@@ -743,6 +743,13 @@ impl kv::Pd for PdClient {
         }
     }
 
+    async fn gc_status(&self, request: wire::GcStatusRequest) -> Result<wire::GcStatus, PdError> {
+        match self.call(Body::GcStatus(request), self.deadline()).await? {
+            Out::GcStatus(status) => Ok(status),
+            _ => Err(unexpected_response()),
+        }
+    }
+
     async fn service_safe_points(
         &self,
         request: wire::ServiceSafePointsRequest,

@@ -36,7 +36,9 @@ impl Service {
         let _writer = self.write_lock.lock().await;
         if self.state.lock().cluster.placement_rules().catalog_version < rules.catalog_version {
             self.write(vec![(keys::placement_rules(), Some(message.encode_to_vec().into()))]).await?;
-            self.state.lock().cluster.set_placement_rules(rules);
+            let mut state = self.state.lock();
+            state.safe_point.retention_ms = rules.gc_retention_ms;
+            state.cluster.set_placement_rules(rules);
         }
         Ok(SetPlacementRulesResponse {})
     }

@@ -14,14 +14,17 @@ use crate::{
     service_safe_points::{self, Refusal},
 };
 
-/// Reads the GC safe point and the service safe points from PD's durable records.
+/// Reads the GC safe point and the service safe points from PD's durable records. `retention_ms` is that of
+/// ALTER SYSTEM.
 pub(super) fn load(
     durable: &BTreeMap<Bytes, Bytes>,
     rules: GcRules,
+    retention_ms: Option<u64>,
     now: ClockReading,
 ) -> Result<SafePoint, MetaError> {
     let chosen = proto::Timestamp(load_u64(durable, keys::safe_point())?.unwrap_or(0));
     let mut state = SafePoint::restore(rules, chosen, now.monotonic_ms);
+    state.retention_ms = retention_ms;
 
     let key = keys::service_safe_points();
     let stored = durable.get(&key).cloned().unwrap_or_default();
@@ -103,6 +106,17 @@ impl Service {
     /// Returns the current GC safe points, for display. The grant's lease duration is zero, so no store may rely on it.
     pub(super) fn safe_point(&self) -> wire::SafePointGrant {
         to_wire(self.state.lock().safe_point.now(), 0)
+    }
+
+    /// Tells how far garbage collection has come, and begins the purge that the request may ask for.
+    pub(super) fn gc_status(&self, request: &wire::GcStatusRequest) -> wire::GcStatus {
+        let now = self.oracle.lock().tso.last();
+        let safe_point = &mut self.state.lock().safe_point;
+        safe_point.purge(now.min(proto::Timestamp(request.purge_until)));
+
+        let SafePointGrant { refuse_below, collect_below } = safe_point.now();
+        let retention_ms = safe_point.rules().retention_ms;
+        wire::GcStatus { refuse_below: refuse_below.0, collect_below: collect_below.0, retention_ms }
     }
 
     /// Chooses and persists the next safe point when it is due; call it about once a second. If it returns `Some`, the

@@ -431,7 +431,7 @@ async fn the_newest_placement_rules_are_durable() {
     let rules = |catalog_version, replicas| {
         let default_policy = Some(wire::PlacementPolicy { replicas, ..Default::default() });
         let format = proto::placement::RULES_FORMAT;
-        Body::SetPlacementRules(wire::PlacementRules { format, catalog_version, default_policy, rules: vec![] })
+        Body::SetPlacementRules(wire::PlacementRules { format, catalog_version, default_policy, ..Default::default() })
     };
     let replicas = |pd: &Service| pd.state.lock().cluster.placement_rules().policies()[0].replicas;
     let region = Arc::new(Region1::default());
@@ -454,9 +454,8 @@ async fn service_safe_points_are_durable() {
     let pd = lead(&region, 5, now(0)).await;
     admin(&pd, now(0), claim()).await.expect("taken");
     let new = lead(&region, 6, now(0)).await;
-    let refusal = wire::ServiceSafePointsResponse { obstacle: Some(7), ..Default::default() };
-    let answer = admin(&new, now(0), request(Change::DeleteDroppedUntil(8))).await;
-    assert_eq!(answer, Ok(pd_response::Body::ServiceSafePoints(refusal)));
+    let services = new.state.lock().safe_point.services.clone();
+    assert_eq!(Vec::from_iter(services.points.iter().map(|point| (&*point.service, point.ts))), [("a", 7)]);
 }
 
 #[tokio::test]
@@ -574,7 +573,7 @@ async fn placement_rules_have_at_most_1_mib() {
         let range = KeyRange::new(Bytes::from(vec![1_u8; key_bytes]), Bytes::from(vec![2_u8]));
         let rule = wire::PlacementRule { policy: None, ranges: vec![(&range).into()] };
         let format = proto::placement::RULES_FORMAT;
-        wire::PlacementRules { format, catalog_version: 7, default_policy: None, rules: vec![rule] }
+        wire::PlacementRules { format, catalog_version: 7, rules: vec![rule], ..Default::default() }
     };
     let overhead = prost::Message::encoded_len(&rules(1_000_000)) - 1_000_000;
     let longest_key = (1 << 20) - overhead;

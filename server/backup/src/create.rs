@@ -14,7 +14,7 @@ use kv::{Clock, MonotonicClock};
 use platform::clock::SystemClock;
 use proto::{
     KeyRange,
-    wire::{ActivityRequest, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse, ExportRequest},
+    wire::{ActivityRequest, BackupFile, BackupSnapshot, BeginBackupRequest, BeginBackupResponse, ExportRequest},
 };
 use tokio::time::timeout;
 use tools::progress::{self, ProgressBar};
@@ -40,7 +40,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// two checks.
 const BUSY_STATEMENTS: u64 = 25;
 /// How often a backup renews its snapshot's protection from garbage collection. The protection lasts six times as long.
-const RENEW_EVERY: Duration = Duration::from_secs(gateway::backup_hold::TERM.as_secs() / 6);
+const RENEW_EVERY: Duration = Duration::from_secs(crate::cluster::SNAPSHOT_TERM.as_secs() / 6);
 /// The timeout for asking one node to keep protecting the backup's snapshot from garbage collection. A slower node is
 /// skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
@@ -61,7 +61,7 @@ struct BackupJob<'a> {
     nodes: &'a Nodes,
     storage: &'a Storage,
     trigger: Trigger,
-    hold: BackupHold,
+    snapshot: BackupSnapshot,
     /// The id of the previous backup.
     previous_id: Option<u64>,
     /// The names of the previous backup's files, by their checksums.
@@ -83,15 +83,15 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
 
     let response =
         nodes.call_with_retry(None, async |node| backup_client(node).begin_backup(BeginBackupRequest {}).await).await?;
-    let hold = response.hold.context("the node has named no snapshot")?;
+    let snapshot = response.snapshot.context("the node has named no snapshot")?;
     // After an unsafe recovery with a late clock, a restore would apply the old timeline's log to this backup.
-    ensure!(hold.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
+    ensure!(snapshot.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
 
     let job = BackupJob {
         nodes,
         storage,
         trigger,
-        hold,
+        snapshot,
         previous_id: previous.as_ref().map(|manifest| manifest.id),
         earlier_files: earlier_files.map(|file| (file.sha256.clone(), file.name.clone())).collect(),
         next_file: Cell::new(0),
@@ -100,17 +100,12 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
     };
 
     let full_speed = trigger == Trigger::Command { full_speed: true };
-    let outcome = tokio::select! {
-        manifest = job.run(response, &borders) => manifest,
-        never = job.renew_gc_hold() => match never {},
+    let manifest = tokio::select! {
+        manifest = job.run(response, &borders) => manifest?,
+        never = job.renew_snapshot() => match never {},
         never = job.monitor_sql_load(), if !full_speed => match never {},
     };
-
-    // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
-    let _ =
-        timeout(RENEW_PATIENCE, nodes.call_with_retry(None, async |node| backup_client(node).end_backup(hold).await))
-            .await;
-    Ok((outcome?, job.bytes_written.get()))
+    Ok((manifest, job.bytes_written.get()))
 }
 
 /// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has
@@ -158,9 +153,8 @@ impl BackupJob<'_> {
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
 
-        // Renew the snapshot's protection from garbage collection one last time. If this succeeds, the protection has
-        // never lapsed, so GC cannot have removed rows during the export.
-        self.nodes.call_with_retry(None, async |node| backup_client(node).renew_backup(self.hold).await).await?;
+        // A renewal proves that no unsafe recovery has changed the snapshot during the export.
+        self.nodes.call_with_retry(None, async |node| backup_client(node).renew_backup(self.snapshot).await).await?;
         if let Some(id) = self.previous_id {
             let message = "a schedule has deleted the previous backup, whose files this one shares: take it again";
             ensure!(self.storage.ids().await?.contains(&id), message);
@@ -168,7 +162,7 @@ impl BackupJob<'_> {
 
         let manifest = Manifest {
             format: FORMAT,
-            id: self.hold.ts,
+            id: self.snapshot.ts,
             cluster: self.nodes.cluster_id,
             next_id: response.next_id,
             catalog,
@@ -188,7 +182,7 @@ impl BackupJob<'_> {
         while !range.start.is_empty() {
             let leader = self.nodes.leader_of(&range.start).await?;
             let started_at = SystemClock.now();
-            let request = ExportRequest { ts: self.hold.ts, range: Some((&range).into()) };
+            let request = ExportRequest { ts: self.snapshot.ts, range: Some((&range).into()) };
             let exported = self
                 .nodes
                 .call_with_retry(leader, async |node| backup_client(node).export(request.clone()).await)
@@ -210,7 +204,7 @@ impl BackupJob<'_> {
 
     async fn store_file(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
         let number = self.next_file.get();
-        let mut entry = FileEntry::of(start, &file, format::file_path(self.hold.ts, number));
+        let mut entry = FileEntry::of(start, &file, format::file_path(self.snapshot.ts, number));
         match self.earlier_files.get(&entry.sha256) {
             Some(name) => entry.name.clone_from(name),
             None => self.next_file.set(number + 1),
@@ -223,12 +217,12 @@ impl BackupJob<'_> {
 
     /// Keeps renewing the backup snapshot's protection from garbage collection. It renews on every node, so that the
     /// protection survives the failure of any one.
-    async fn renew_gc_hold(&self) -> Infallible {
+    async fn renew_snapshot(&self) -> Infallible {
         loop {
             for mut node in self.nodes.clients() {
                 // A failed renewal is harmless here. Only the last renewal has to succeed, which `run` makes just
                 // before it writes the manifest.
-                let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.hold)).await;
+                let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.snapshot)).await;
             }
             SystemClock.sleep(RENEW_EVERY).await;
         }

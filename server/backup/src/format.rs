@@ -6,6 +6,7 @@
 //!   log/SINCE-UNTIL.json         a SegmentManifest of the change log, framed like a Manifest
 //!   changes/SINCE-TERM-N.zst     one Zstandard frame with length-delimited LoggedChange messages (backup.proto)
 //!   schedule.json                a LocationReservation, framed like a Manifest
+//!   standbys/CLUSTER.json        a StandbyMarker, framed like a Manifest
 //! ```
 //!
 //! Timestamps in names have 20 digits. With a key, each of these files is encrypted as a whole (`encryption.rs`).
@@ -39,6 +40,8 @@ pub(crate) const FILES: &str = "files";
 pub(crate) const LOG: &str = "log";
 /// The folder of the change log's data files.
 pub(crate) const CHANGES: &str = "changes";
+/// The folder of the markers of standbys.
+pub(crate) const STANDBYS: &str = "standbys";
 /// The path of the [`LocationReservation`].
 pub(crate) const RESERVATION: &str = "schedule.json";
 
@@ -98,6 +101,16 @@ pub(crate) struct SegmentManifest {
 pub(crate) struct LocationReservation {
     pub format: u32,
     pub cluster: u64,
+}
+
+/// Asks the schedule of a location to keep the change log that a standby has not applied yet.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StandbyMarker {
+    pub format: u32,
+    /// The timestamp up to which the standby has applied the log.
+    pub position: u64,
+    /// The end of the log when the marker was written. So the marker ages by the source's clock alone.
+    pub renewed_at: u64,
 }
 
 /// A manifest's entry for one data file.
@@ -212,6 +225,11 @@ pub(crate) fn decode_reservation(bytes: &[u8]) -> anyhow::Result<LocationReserva
     verify(parse(bytes)?)
 }
 
+/// Decodes a standby's marker. Fails like [`decode_reservation`].
+pub(crate) fn decode_standby_marker(bytes: &[u8]) -> anyhow::Result<StandbyMarker> {
+    verify(parse(bytes)?)
+}
+
 fn parse(bytes: &[u8]) -> anyhow::Result<ChecksummedManifest<serde_json::Value>> {
     let sealed: ChecksummedManifest<serde_json::Value> =
         serde_json::from_slice(bytes).context("the manifest is damaged")?;
@@ -246,6 +264,16 @@ pub(crate) fn segment_path(span: Span) -> String {
     format!("{LOG}/{:020}-{:020}.json", span.since.0, span.until.0)
 }
 
+/// Returns how the paths of the manifests of the segments after `since` begin.
+pub(crate) fn segment_path_prefix(since: Timestamp) -> String {
+    format!("{LOG}/{:020}", since.0)
+}
+
+/// Returns the path of the marker of the standby with the cluster id `cluster`.
+pub(crate) fn standby_marker_path(cluster: u64) -> String {
+    format!("{STANDBYS}/{cluster:020}.json")
+}
+
 /// Returns the span of the segment whose manifest has this path.
 pub(crate) fn segment_span(path: &str) -> Option<Span> {
     let until = path.split_once('-')?.1.strip_suffix(".json")?.parse().ok()?;
@@ -266,8 +294,13 @@ pub(crate) fn file_timestamp(path: &str) -> Option<Timestamp> {
 /// Where a jump of the clocks has made that time ambiguous, the timestamp itself follows in parentheses.
 pub fn time_text(ts: Timestamp, history: &ClockHistory) -> String {
     let unix_ms = history.unix_ms(ts);
-    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms));
-    if history.timestamp_at(unix_ms).is_ok() { time.to_string() } else { format!("{time} ({ts})") }
+    let time = unix_time_text(unix_ms);
+    if history.timestamp_at(unix_ms).is_ok() { time } else { format!("{time} ({ts})") }
+}
+
+/// Formats milliseconds since 1970 as a time in UTC.
+pub fn unix_time_text(unix_ms: u64) -> String {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string()
 }
 
 /// Returns the first timestamp from `ts` on that [`time_text`] shows exactly.

@@ -12,7 +12,7 @@
 //! files that have changed.
 //!
 //! A schedule also stores the change log ([`Scheduler`]). A restore applies it to a backup's rows on their way to the
-//! nodes ([`RestorePoint`]).
+//! nodes ([`RestorePoint`]). A [`standby`] goes on applying it.
 
 pub mod cluster;
 mod create;
@@ -27,6 +27,7 @@ pub mod restore;
 mod restore_point;
 mod retention;
 mod scheduler;
+pub mod standby;
 mod storage;
 mod timeline;
 

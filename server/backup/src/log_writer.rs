@@ -104,7 +104,7 @@ impl<'a> LogWriter<'a> {
         let since = self.segment.since;
         let until = self.source.position();
 
-        // The feed does not notice that a dropped table was deleted. This call does, before the manifest is written.
+        // This also fails after an unsafe recovery, before the manifest is written.
         self.term.keep_changes(since).await?;
 
         let pd = &self.gateway.config().pd;

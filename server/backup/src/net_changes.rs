@@ -129,6 +129,21 @@ impl NetChanges {
         Ok(low)
     }
 
+    /// Returns the first changes in `range`, up to the one at which they reach `bytes_max`.
+    pub(crate) fn page(&mut self, range: &KeyRange, bytes_max: usize) -> anyhow::Result<Vec<LoggedChange>> {
+        let first = self.lower_bound(&range.start)?;
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while bytes < bytes_max
+            && let Some(change) = change_at(&mut self.0, first + page.len())?
+            && range.contains(&change.key)
+        {
+            bytes += change.encoded_len();
+            page.push(change);
+        }
+        Ok(page)
+    }
+
     /// Applies the changes to the rows of `base`, none of which lies before `range`. Offers the resulting rows of
     /// `range` to `accept` in key order. Returns the first key that it has refused, if any.
     pub(crate) fn apply(

@@ -31,6 +31,11 @@ const PATIENCE: Duration = Duration::from_secs(90);
 /// The pause before a failed call to a node is retried.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The error of a call that may succeed when it is repeated later.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct UnavailableCluster(pub String);
+
 struct Node {
     /// The node's store id, or 0 for the node given by `--endpoint`.
     store_id: u64,
@@ -143,7 +148,8 @@ impl Nodes {
                 bail!("{}", status.message());
             }
             if SystemClock.now() >= deadline {
-                bail!("the cluster has not served for {} s: {}", PATIENCE.as_secs(), reason(&status));
+                let message = format!("the cluster has not served for {} s: {}", PATIENCE.as_secs(), reason(&status));
+                return Err(UnavailableCluster(message).into());
             }
 
             node.consecutive_failures.fetch_add(1, Ordering::Relaxed);

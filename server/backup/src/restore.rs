@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use kv::SortedRun;
 use platform::clock::on_thread;
-use proto::wire::{BeginRestoreRequest, RestoreRequest};
+use proto::wire::{BeginRestoreRequest, RestoreRequest, StandbyState};
 use tools::progress;
 
 use super::{
@@ -22,20 +22,30 @@ const REGION_BYTES: u64 = 64 << 20;
 /// The maximum number of split keys in one request.
 const BORDERS_AT_ONCE: usize = 64;
 
-/// Restores `point` into a new cluster, or resumes doing so. Returns `false` if it was already restored there.
-pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<bool> {
+/// Restores `point` into a new cluster, or resumes doing so. Returns the names of the databases that are left out, or
+/// `None` if `point` was already restored there.
+pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<Option<Vec<String>>> {
+    restore_as(nodes, point, None).await
+}
+
+/// Like [`restore`]. With `standby`, the cluster becomes one with that state.
+pub(crate) async fn restore_as(
+    nodes: &Nodes,
+    point: &RestorePoint<'_>,
+    standby: Option<StandbyState>,
+) -> anyhow::Result<Option<Vec<String>>> {
     let ts = point.plan().ts.0;
     let request = async |run: SortedRun| {
-        anyhow::Ok(RestoreRequest { ts, content: on_thread(move || format::pack(&run)).await?.content })
+        anyhow::Ok(RestoreRequest { ts, content: on_thread(move || format::pack(&run)).await?.content, standby: None })
     };
-    let catalog = request(point.catalog().clone()).await?;
+    let catalog = RestoreRequest { standby, ..request(point.catalog().clone()).await? };
 
     for borders in [&[][..]].into_iter().chain(split_keys(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE)) {
         let request = BeginRestoreRequest { ts, next_id: point.next_id(), borders: borders.to_vec() };
         let response =
             nodes.call_with_retry(None, async |node| backup_client(node).begin_restore(request.clone()).await).await?;
         if response.finished {
-            return Ok(false);
+            return Ok(None);
         }
     }
 
@@ -55,8 +65,9 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
     runs.map_ok(load).try_buffer_unordered(WORKERS).try_collect::<()>().await?;
 
     // The catalog comes last, so that no table is visible before all its rows are loaded.
-    nodes.call_with_retry(None, async |node| backup_client(node).restore_catalog(catalog.clone()).await).await?;
-    Ok(true)
+    let response =
+        nodes.call_with_retry(None, async |node| backup_client(node).restore_catalog(catalog.clone()).await).await?;
+    Ok(Some(response.left_out_databases))
 }
 
 fn split_keys(files: &[FileEntry]) -> Vec<Bytes> {

@@ -26,11 +26,11 @@ use super::{
 use crate::cluster::{LiveKeys, catalog_ranges, permanent_catalog};
 
 /// The number of data files that are read concurrently.
-const FILES_AT_ONCE: usize = 2;
+pub(crate) const FILES_AT_ONCE: usize = 2;
 /// The number of manifests of log segments that are read concurrently. They are small, and a day has thousands.
-const MANIFESTS_AT_ONCE: usize = 16;
+pub(crate) const MANIFESTS_AT_ONCE: usize = 16;
 /// The memory in which changes are sorted, in bytes. More changes go to temporary files.
-const SORT_BYTES: usize = 64 << 20;
+pub(crate) const SORT_BYTES: usize = 64 << 20;
 /// The target size of the runs of [`RestorePoint::runs`], in bytes.
 const RUN_BYTES: usize = 8 << 20;
 
@@ -178,7 +178,7 @@ async fn read_rows(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Sorte
 }
 
 /// Reads a file of the change log, and checks its checksum and its number of changes.
-async fn read_changes(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Vec<LoggedChange>> {
+pub(crate) async fn read_changes(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Vec<LoggedChange>> {
     let content = storage.read_file(entry).await?;
     let all = on_thread(move || format::unpack_changes(&content)).await.with_context(|| entry.name.clone())?;
     ensure!(all.len() as u64 == entry.rows, "{} has not the changes that the manifest says", entry.name);

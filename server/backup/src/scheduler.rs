@@ -231,10 +231,12 @@ impl Scheduler {
     async fn take_next_backup(&self, term: &BackupTerm, storage: &Storage, channels: &Channels) -> anyhow::Result<()> {
         let schedule = term.schedule();
         let (_, now) = term.state().await?;
-        let horizon = Timestamp::new(now.physical_ms().saturating_sub(schedule.retention_ms), 0);
+        let ago = |ms: u64| Timestamp::new(now.physical_ms().saturating_sub(ms), 0);
+        let horizon = ago(schedule.retention_ms);
+        let marker_horizon = ago(schedule.retention_ms.max(schedule.catch_up_ms));
 
         // A failed deletion is reported, but must not keep the cluster from taking backups.
-        let pruned = retention::prune(storage, horizon).await.context("old backups cannot be deleted");
+        let pruned = retention::prune(storage, horizon, marker_horizon).await.context("old backups cannot be deleted");
         let error = pruned.err().map(|error| self.format_error(&error)).unwrap_or_default();
         record_restore_window(term, storage).await?;
 

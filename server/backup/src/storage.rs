@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     encryption::{self, EncryptionKey},
-    format::{self, FORMAT, FileEntry, LocationReservation, Manifest, RESERVATION, SegmentManifest},
+    format::{self, FORMAT, FileEntry, LocationReservation, Manifest, RESERVATION, SegmentManifest, StandbyMarker},
     local_file,
     timeline::{self, Span},
 };
@@ -35,9 +35,14 @@ impl fmt::Display for Storage {
     }
 }
 
+/// The error of an access to the location, as opposed to a missing or damaged file.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct UnreachableLocation(String);
+
 /// Converts an error without its source chain, because the library's messages already include their causes.
 fn flatten_error(error: object_store::Error) -> anyhow::Error {
-    anyhow!("{error}")
+    UnreachableLocation(error.to_string()).into()
 }
 
 impl Storage {
@@ -133,7 +138,15 @@ impl Storage {
 
     /// The spans of all segments of the change log, in ascending order.
     pub(crate) async fn list_segments(&self) -> anyhow::Result<Vec<Span>> {
-        let paths = self.list_paths(format::LOG).await?;
+        self.list_segments_from(Timestamp::ZERO).await
+    }
+
+    /// Like [`Self::list_segments`], without those that begin before `since`. A bucket does not even send their names.
+    pub(crate) async fn list_segments_from(&self, since: Timestamp) -> anyhow::Result<Vec<Span>> {
+        let offset = Path::from(format::segment_path_prefix(since));
+        let files = self.store.list_with_offset(Some(&format::LOG.into()), &offset);
+        let paths: Vec<String> =
+            files.map_ok(|file| file.location.to_string()).try_collect().await.map_err(flatten_error)?;
         let mut spans = Vec::from_iter(paths.iter().filter_map(|path| format::segment_span(path)));
         spans.sort_unstable();
         Ok(spans)
@@ -208,6 +221,21 @@ impl Storage {
     pub(crate) async fn put_segment(&self, segment: &SegmentManifest) -> anyhow::Result<()> {
         let span = Span { since: Timestamp(segment.since), until: Timestamp(segment.until) };
         self.put_json(&format::segment_path(span), segment).await
+    }
+
+    /// Stores the marker of the standby with the cluster id `cluster`.
+    pub(crate) async fn put_standby_marker(&self, cluster: u64, marker: &StandbyMarker) -> anyhow::Result<()> {
+        self.put_json(&format::standby_marker_path(cluster), marker).await
+    }
+
+    /// Reads the markers of all standbys, each with its path.
+    pub(crate) async fn standby_markers(&self) -> anyhow::Result<Vec<(String, StandbyMarker)>> {
+        let mut markers = Vec::new();
+        for path in self.list_paths(format::STANDBYS).await? {
+            let marker = format::decode_standby_marker(&self.get(&path).await?).with_context(|| path.clone())?;
+            markers.push((path, marker));
+        }
+        Ok(markers)
     }
 
     async fn put_json(&self, path: &str, manifest: &impl Serialize) -> anyhow::Result<()> {

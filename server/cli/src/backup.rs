@@ -1,4 +1,4 @@
-//! `flaredb backup` and `flaredb restore`.
+//! `flaredb backup`, `flaredb restore` and `flaredb promote`.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,7 +9,8 @@ use anyhow::{Context, anyhow, ensure};
 use backup::{
     EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
     cluster::BackupStatus,
-    format::{Manifest, rounded_up, time_text},
+    format::{Manifest, rounded_up, time_text, unix_time_text},
+    standby::{self, Follower},
 };
 use catalog::types::FormatSettings;
 use clap::{Args, Subcommand};
@@ -18,7 +19,7 @@ use platform::{clock::SystemClock, stubs::admin_client::AdminClient};
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
-    wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest},
+    wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest, StandbyState},
 };
 use serde_json::{Value, json};
 use syntax::{AsOfTime, PastTime};
@@ -118,6 +119,10 @@ struct RestoreSourceOptions {
 pub struct RestoreOptions {
     #[command(flatten)]
     source: RestoreSourceOptions,
+    /// Makes a new cluster a read-only standby, and applies the place's change log to it until it is promoted. Goes on
+    /// where it has stopped when it is run again.
+    #[arg(long, conflicts_with_all = ["database", "to_time", "id"])]
+    follow: bool,
     /// Restores only this database, into a cluster that is in use.
     #[arg(long, value_name = "NAME", requires = "new_name")]
     database: Option<String>,
@@ -126,6 +131,22 @@ pub struct RestoreOptions {
     new_name: Option<String>,
     /// The file with the key that encrypts the place.
     #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    remote: EndpointOptions,
+    /// The output format.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+/// Flags of `flaredb promote`.
+#[derive(Args, Debug)]
+pub struct PromoteOptions {
+    /// Applies the rest of the change log in this place first.
+    #[arg(long, value_name = "PLACE")]
+    from: Option<String>,
+    /// The file with the key that encrypts the place.
+    #[arg(long, value_name = "FILE", requires = "from")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
     remote: EndpointOptions,
@@ -312,8 +333,54 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
     }
 }
 
+fn warn(warning: &str) {
+    eprintln!("warning: {warning}");
+}
+
+fn warn_of_left_out_databases(names: &[String]) {
+    for name in names {
+        warn(&format!("database {name} is left out, because it was a branch that was still being filled"));
+    }
+}
+
+/// Shows the time of its source at which a standby was promoted.
+fn render_promotion(state: &StandbyState, output: Output) -> String {
+    let fields = [
+        ("time", json!(unix_time_text(state.position_unix_ms))),
+        ("timestamp", json!(Timestamp(state.position).to_string())),
+        ("outcome", json!("promoted")),
+    ];
+    render(fields, output)
+}
+
+/// Makes a standby writable.
+pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
+    let nodes = discover_nodes(&options.remote).await?;
+    let response = match &options.from {
+        Some(place) => {
+            let storage = open_storage(place, false, options.key_file.as_deref())?;
+            Follower::new(&nodes, &storage, &warn).catch_up_and_promote().await?
+        }
+        None => standby::promote(&nodes).await?,
+    };
+
+    warn_of_left_out_databases(&response.left_out_databases);
+    Ok(render_promotion(&response.state.unwrap_or_default(), options.output))
+}
+
+/// Keeps a standby up to date until it is promoted.
+async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
+    let storage = open_storage(&options.source.from, false, options.key_file.as_deref())?;
+    let nodes = discover_nodes(&options.remote).await?;
+    let state = Follower::new(&nodes, &storage, &warn).follow().await?;
+    Ok(render_promotion(&state, options.output))
+}
+
 /// Restores a cluster or one database. Nothing is changed before all files have been checked.
 pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
+    if options.follow {
+        return follow(options).await;
+    }
     if matches!(options.source.to_time, Some(PastTime::Ago(_))) {
         check_own_clock(&discover_nodes(&options.remote).await?).await?;
     }
@@ -333,12 +400,17 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
         Some((database, new_name)) => {
             let restored = backup::database::restore_database(&nodes, &point, &database, &new_name).await?;
             for warning in &restored.warnings {
-                eprintln!("warning: {warning}");
+                warn(warning);
             }
             "restored"
         }
-        None if backup::restore(&nodes, &point).await? => "restored",
-        None => "restored before, nothing was changed",
+        None => match backup::restore(&nodes, &point).await? {
+            Some(left_out_databases) => {
+                warn_of_left_out_databases(&left_out_databases);
+                "restored"
+            }
+            None => "restored before, nothing was changed",
+        },
     };
     Ok(render_restore_outcome(&plan, outcome, options.output))
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   start             runs a `server::process::Server` until a signal comes
 //!   demo              starts this binary as child processes, and proxies their console
-//!   backup, restore   call the crate `backup`
+//!   backup, restore   call the crate `backup`, and so does promote
 //!   the others        call the crate `tools`
 //! ```
 //!
@@ -53,6 +53,8 @@ enum Command {
     Backup(backup::BackupOptions),
     /// Restores a backup or a point in time into a new cluster, or one database into a running cluster.
     Restore(backup::RestoreOptions),
+    /// Makes a standby writable. It follows its source no more.
+    Promote(backup::PromoteOptions),
     /// Turns the copy of a data directory into a node of a new cluster, such as a staging system.
     Fork(tools::fork::ForkOptions),
     /// Moves a database from PostgreSQL into a cluster, while its application goes on writing. May be repeated after a
@@ -79,6 +81,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cert(options) => cert::run(options),
         Command::Backup(options) => remote::print(backup::run(options)),
         Command::Restore(options) => remote::print(backup::restore(options)),
+        Command::Promote(options) => remote::print(backup::promote(options)),
         Command::Fork(options) => tools::fork::run(&options),
         Command::Migrate(options) => tools::migrate::run(options),
         Command::Workload(options) => workload::run(options),
@@ -114,6 +117,8 @@ mod tests {
             "flaredb ctl cluster finalize-upgrade",
             "flaredb backup schedule set --to s3://b/p --every 6h --keep 14days --key-file k --endpoint h:1",
             "flaredb restore --from d --to-time -10min --database shop --as shop_before",
+            "flaredb restore --follow --from d --endpoint h:1",
+            "flaredb promote --from d --key-file k --endpoint h:1",
             "flaredb fork --data-dir d --name staging",
             "flaredb debug bundle --endpoint h:1 --out f",
             "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-seconds 5",

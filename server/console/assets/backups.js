@@ -16,14 +16,21 @@ const COLUMNS = [
   ["Lag", (backup) => backup.lag_seconds !== null && format.seconds(backup.lag_seconds), "number"],
 ];
 
+const STANDBY_COLUMNS = [
+  ["Source's time", (standby) => [h("", dateTime(standby.replayed_ms)), h(".error", standby.error)], "wrap"],
+  ["Lag", (standby) => format.seconds(standby.lag_seconds), "number"],
+];
+
 export function backupsPage(signal) {
   const list = h("", { id: "backups" });
   poll(
     signal,
     () => POLL_MS,
     async () => {
-      const { backup } = await call("replication");
-      fill(list, table(COLUMNS, backup ? [backup] : [], NO_SCHEDULE));
+      const { backup, standby } = await call("replication");
+      // A standby can have no schedule of its own.
+      const schedules = backup ? [backup] : [];
+      fill(list, standby ? table(STANDBY_COLUMNS, [standby], "") : table(COLUMNS, schedules, NO_SCHEDULE));
     },
   );
   return [card("Scheduled backups", null, list)];

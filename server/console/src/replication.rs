@@ -51,6 +51,30 @@ pub struct BackupView {
     pub error: Option<String>,
 }
 
+/// How far a standby is.
+#[derive(Clone, Debug, Serialize)]
+pub struct StandbyView {
+    /// The time of the source that the standby has reached, in milliseconds since 1970.
+    pub replayed_ms: u64,
+    /// The age of that time.
+    pub lag_seconds: f64,
+    /// Why the follower has stopped.
+    pub error: Option<String>,
+}
+
+/// The lag from which a standby needs attention. The alert `FlareDBStandbyBehind` has the same limit.
+const MAX_STANDBY_LAG_SECONDS: f64 = 300.0;
+
+impl StandbyView {
+    fn problem(&self) -> Option<String> {
+        if self.error.is_some() {
+            return Some("This standby has stopped following its source".to_owned());
+        }
+        let minutes = self.lag_seconds / 60.0;
+        (self.lag_seconds > MAX_STANDBY_LAG_SECONDS).then(|| format!("This standby is {minutes:.0} minutes behind"))
+    }
+}
+
 /// The states of a slot.
 pub const SLOT_STATES: [&str; 3] = ["active", "inactive", "lost"];
 /// The states of a subscription.
@@ -65,10 +89,13 @@ pub struct ReplicationStatus {
     pub subscriptions: Vec<SubscriptionView>,
     /// The backup schedule, if there is one.
     pub backup: Option<BackupView>,
+    /// How far the cluster is, if it is a standby.
+    pub standby: Option<StandbyView>,
 }
 
 impl ReplicationStatus {
-    /// Returns a warning for each lost slot, failing subscription and failing backup schedule.
+    /// Returns a warning for each lost slot, failing subscription and failing backup schedule, and for a standby that
+    /// is behind.
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         let slots = self.slots.iter().filter(|slot| slot.state == "lost");
         let subscriptions = self.subscriptions.iter().filter(|subscription| subscription.state == "failing");
@@ -79,5 +106,6 @@ impl ReplicationStatus {
             .chain(subscriptions.map(|subscription| format!("Subscription {} is failing", subscription.name)))
             .map(move |text| warning(text, "replication"))
             .chain(backups.map(move |_| warning("Scheduled backups are failing".to_owned(), "backups")))
+            .chain(self.standby.iter().filter_map(StandbyView::problem).map(move |text| warning(text, "backups")))
     }
 }

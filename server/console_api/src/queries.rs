@@ -65,7 +65,8 @@ const INDEXES: &str = "\
     ORDER BY pg_stat_get_live_tuples(relid) DESC, relid, s.indexrelid";
 
 const JOBS: &str = "\
-    SELECT store_id, kind, table_name, state, done, total, unit, failures, left(last_error, 1024) AS last_error, \
+    SELECT store_id, kind, coalesce(table_name, branch) AS table_name, state, done, total, unit, failures, \
+      left(last_error, 1024) AS last_error, \
       extract(epoch FROM started) * 1000 AS started_ms, extract(epoch FROM coalesce(finished, now()) - started) AS seconds \
     FROM flaredb.jobs ORDER BY finished DESC NULLS FIRST";
 

@@ -6,7 +6,7 @@ use catalog::error::{SqlError, SqlResult};
 use gateway::Gateway;
 use replication::slots;
 use tokio::time::timeout;
-use web_console::replication::{BackupView, ReplicationStatus, SlotView, SubscriptionView};
+use web_console::replication::{BackupView, ReplicationStatus, SlotView, StandbyView, SubscriptionView};
 
 /// The time limit for collecting. It is well below Prometheus' usual limit for a scrape.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
@@ -15,7 +15,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(4);
 pub async fn fetch(gateway: &Arc<Gateway>) -> SqlResult<ReplicationStatus> {
     let status = async {
         let (slots, subscriptions, backup) = tokio::try_join!(slots(gateway), subscriptions(gateway), backup(gateway))?;
-        SqlResult::Ok(ReplicationStatus { slots, subscriptions, backup })
+        let standby = standby(gateway).await?;
+        SqlResult::Ok(ReplicationStatus { slots, subscriptions, backup, standby })
     };
     timeout(TIME_LIMIT, status)
         .await
@@ -55,6 +56,18 @@ async fn subscriptions(gateway: &Arc<Gateway>) -> SqlResult<Vec<SubscriptionView
         }
     });
     Ok(views.collect())
+}
+
+async fn standby(gateway: &Arc<Gateway>) -> SqlResult<Option<StandbyView>> {
+    if !gateway.known_catalog().is_standby() {
+        return Ok(None);
+    }
+
+    Ok(catalog::store::standby::status(gateway.client()).await?.map(|status| StandbyView {
+        replayed_ms: status.state.position_unix_ms,
+        lag_seconds: status.lag.as_secs_f64(),
+        error: Some(status.state.error).filter(|error| !error.is_empty()),
+    }))
 }
 
 async fn backup(gateway: &Arc<Gateway>) -> SqlResult<Option<BackupView>> {

@@ -10,9 +10,10 @@ use platform::{clock::on_thread, stubs::backup_server::Backup};
 use proto::{
     Timestamp,
     wire::{
-        ActivityRequest, ActivityResponse, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse,
-        BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse, GetBackupScheduleRequest,
-        GetBackupScheduleResponse, RestoreRequest, SetBackupScheduleRequest,
+        ActivityRequest, ActivityResponse, ApplyLogRequest, BackupFile, BackupSnapshot, BeginBackupRequest,
+        BeginBackupResponse, BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse,
+        GetBackupScheduleRequest, GetBackupScheduleResponse, GetStandbyRequest, GetStandbyResponse, PromoteRequest,
+        PromoteResponse, RestoreCatalogResponse, RestoreRequest, SetBackupScheduleRequest, SetStandbyErrorRequest,
     },
 };
 use tonic::{Request, Response, Status, async_trait};
@@ -49,18 +50,14 @@ impl Backup for Services {
         let contents = backup::cluster::begin_backup(self.gateway()?).await.map_err(sql_status)?;
         tracing::info!(backup = contents.ts.0, "a backup begins");
         Ok(Response::new(BeginBackupResponse {
-            hold: Some(BackupHold { id: contents.hold, ts: contents.ts.0 }),
+            snapshot: Some(BackupSnapshot { ts: contents.ts.0 }),
             next_id: contents.next_id,
             catalog: pack_run(contents.catalog).await?,
             ranges: contents.ranges.iter().map(Into::into).collect(),
         }))
     }
-    async fn renew_backup(&self, request: Request<BackupHold>) -> RpcResult<Done> {
-        let BackupHold { id, ts } = request.into_inner();
-        done_response(backup::cluster::renew_backup(self.gateway()?, id, Timestamp(ts)).await)
-    }
-    async fn end_backup(&self, request: Request<BackupHold>) -> RpcResult<Done> {
-        done_response(backup::cluster::end_backup(self.gateway()?, request.into_inner().id).await)
+    async fn renew_backup(&self, request: Request<BackupSnapshot>) -> RpcResult<Done> {
+        done_response(backup::cluster::renew_backup(self.gateway()?, Timestamp(request.into_inner().ts)).await)
     }
     async fn export(&self, request: Request<ExportRequest>) -> RpcResult<ExportResponse> {
         let ExportRequest { ts, range } = request.into_inner();
@@ -87,14 +84,36 @@ impl Backup for Services {
         Ok(Response::new(BeginRestoreResponse { finished }))
     }
     async fn restore_rows(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
-        let RestoreRequest { ts, content } = request.into_inner();
+        let RestoreRequest { ts, content, .. } = request.into_inner();
         done_response(backup::cluster::restore_run(self.gateway()?, Timestamp(ts), unpack_run(content).await?).await)
     }
-    async fn restore_catalog(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
-        let RestoreRequest { ts, content } = request.into_inner();
+    async fn restore_catalog(&self, request: Request<RestoreRequest>) -> RpcResult<RestoreCatalogResponse> {
+        let RestoreRequest { ts, content, standby } = request.into_inner();
         let catalog = unpack_run(content).await?;
-        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &catalog).await;
-        done_response(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
+        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &catalog, standby.as_ref());
+        finished.await.map_err(sql_status)?;
+        tracing::info!(backup = ts, "a restore has finished");
+
+        // A standby keeps such branches, because the log may still bring their rows.
+        let left_out_databases = match standby {
+            Some(_) => Vec::new(),
+            None => self.sql_node()?.drop_branches_without_source().await.map_err(sql_status)?,
+        };
+        Ok(Response::new(RestoreCatalogResponse { left_out_databases }))
+    }
+    async fn get_standby(&self, _: Request<GetStandbyRequest>) -> RpcResult<GetStandbyResponse> {
+        backup::cluster::standby_state(self.gateway()?).await.map(Response::new).map_err(sql_status)
+    }
+    async fn apply_log(&self, request: Request<tonic::Streaming<ApplyLogRequest>>) -> RpcResult<Done> {
+        done_response(super::apply_log::apply(self.gateway()?, request.into_inner()).await)
+    }
+    async fn set_standby_error(&self, request: Request<SetStandbyErrorRequest>) -> RpcResult<Done> {
+        done_response(backup::cluster::set_standby_error(self.gateway()?, request.into_inner().error).await)
+    }
+    async fn promote(&self, _: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
+        let state = backup::cluster::promote(self.gateway()?).await.map_err(sql_status)?;
+        let left_out_databases = self.sql_node()?.drop_branches_without_source().await.map_err(sql_status)?;
+        Ok(Response::new(PromoteResponse { state: Some(state), left_out_databases }))
     }
 
     type RestoreDatabaseStream = super::call_streams::ResponseStream<proto::wire::RestoreDatabaseResponse>;

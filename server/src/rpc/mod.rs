@@ -15,6 +15,7 @@
 //! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
 //! returns either a response or an error that says whether the request may have been sent.
 
+mod apply_log;
 mod backup;
 mod call_streams;
 pub mod client;

@@ -50,7 +50,8 @@ impl Services {
         Ok(self.gateway()?.namespace_privileges(&caller.name, namespace).unwrap_or_default())
     }
 
-    /// Fails with PERMISSION_DENIED unless the caller has all of `needed` on the namespace.
+    /// Fails with PERMISSION_DENIED unless the caller has all of `needed` on the namespace, and with
+    /// FAILED_PRECONDITION for a write on a standby.
     fn authorize<T>(&self, request: &Request<T>, namespace: &str, needed: &[Privilege]) -> Result<(), Status> {
         let held_privileges = self.privileges(request, namespace)?;
         for (privilege, is_held, name) in
@@ -62,6 +63,10 @@ impl Services {
                      may log in, with GRANT {name} ON NAMESPACE"
                 )));
             }
+        }
+
+        if needed.contains(&Update) && self.gateway()?.known_catalog().is_standby() {
+            return Err(Status::failed_precondition("the cluster is a standby, and takes no writes (25006)"));
         }
         Ok(())
     }

@@ -261,6 +261,16 @@ impl Admin for Services {
     async fn confirm_time(&self, _: Request<ConfirmTimeRequest>) -> RpcResult<ConfirmTimeResponse> {
         Ok(Response::new(self.pd()?.confirm_time().await.map_err(pd_error_status)?))
     }
+    async fn purge(&self, request: Request<proto::wire::PurgeRequest>) -> RpcResult<proto::wire::PurgeResponse> {
+        let gateway = self.gateway()?;
+        let until = match request.into_inner().until {
+            0 => gateway.client().timestamp().await.map_err(|error| sql_status(error.into()))?,
+            until => proto::Timestamp(until),
+        };
+
+        let gateway::past::PurgeProgress { remaining, services } = gateway.purge(until).await.map_err(sql_status)?;
+        Ok(Response::new(proto::wire::PurgeResponse { until: until.0, remaining: remaining as u64, services }))
+    }
     async fn diagnose(&self, _: Request<DiagnoseRequest>) -> RpcResult<DiagnoseResponse> {
         let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
         Ok(Response::new(DiagnoseResponse { files: crate::diagnostics::files(&server) }))

@@ -49,6 +49,8 @@ pub(crate) struct Source<'a> {
     pub domain_value: Option<Expr>,
     /// The names of a trigger's transition tables, each with the oid of the table whose columns it has.
     pub transition_tables: Vec<(String, u32)>,
+    /// The query that the next INSERT reads in place of its own.
+    pub insert_query: Option<pg::tree::Query>,
 }
 
 /// The parameters `$1`, `$2` and so on.
@@ -152,6 +154,11 @@ impl<'a> Analyzer<'a> {
     /// Removes and returns the record of what the analysis has looked up.
     pub fn take_lookups(&mut self) -> Lookups {
         self.lookups.take()
+    }
+
+    /// Returns the parameters with the types that are known so far, for the analysis of another part of the statement.
+    pub fn parameters(&self) -> &Parameters {
+        &self.parameters
     }
 
     /// Returns the types of the parameters. Fails with 42P08 or 42P18 if one, or a reference to one, has no type.

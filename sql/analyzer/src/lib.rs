@@ -43,4 +43,5 @@ pub use self::{
     copy_from::CopyFrom,
     rewrite::RuleBody,
     statement::{Analysis, analyze},
+    write::stored_rows::{StoredColumn, StoredForm, StoredRows},
 };

@@ -32,8 +32,8 @@ pub struct CatalogChanges {
     pub put: Vec<Table>,
     /// The descriptors of the tables that the transaction has dropped.
     pub dropped: Vec<Table>,
-    /// The storage ids (key prefixes) of dropped table data. Their rows can be deleted once all SQL nodes know the
-    /// change.
+    /// The storage ids (key prefixes) of dropped table data. Their rows stay until the GC safe point has passed
+    /// the commit.
     pub garbage: Vec<u64>,
     /// The storage id and index id of each dropped index whose table is not dropped.
     pub dropped_indexes: Vec<(u64, u32)>,
@@ -55,6 +55,8 @@ pub struct CatalogChanges {
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
     pub ended_values: Vec<u64>,
+    /// The name of the session user, for the notes of what is dropped.
+    pub user: String,
     /// What the transaction saw when it made the changes.
     pub base: ChangeBase,
 }
@@ -112,6 +114,11 @@ impl CatalogChanges {
     /// Returns true if there are no changes.
     pub fn is_empty(&self) -> bool {
         self.garbage.is_empty() && self.records().next().is_none()
+    }
+
+    /// Returns true if the changes drop an object, or the storage of a table or an index.
+    pub fn drops_anything(&self) -> bool {
+        !self.garbage.is_empty() || !self.dropped_indexes.is_empty() || self.dropped_ids().next().is_some()
     }
 
     fn dropped_ids(&self) -> impl Iterator<Item = u32> {

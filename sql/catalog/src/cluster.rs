@@ -44,10 +44,14 @@ pub enum View {
     StashedAdvice,
     /// `flaredb.jobs`: the background jobs of all nodes.
     Jobs,
+    /// `flaredb.dropped`: what was dropped, truncated or rewritten, and can still be read in the past.
+    Dropped,
     /// `flaredb.namespace_grants`: the privileges on the namespaces of the public KV service.
     NamespaceGrants,
     /// `flaredb.subscriptions`: the progress and the errors of the database's subscriptions.
     Subscriptions,
+    /// `flaredb.standby`: how far a standby has applied the change log of its source.
+    Standby,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -70,7 +74,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 13] = [
+    pub const OWN: [(&str, View); 15] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -84,6 +88,8 @@ impl View {
         ("namespace_grants", View::NamespaceGrants),
         ("statement_plans", View::StatementPlans),
         ("stashed_advice", View::StashedAdvice),
+        ("dropped", View::Dropped),
+        ("standby", View::Standby),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -153,6 +159,8 @@ impl View {
             View::StashedAdvice => &[("stash_name", Text), ("query_id", Int8), ("advice_string", Text)],
             View::Subscriptions => SUBSCRIPTIONS,
             View::Jobs => JOBS,
+            View::Dropped => DROPPED,
+            View::Standby => STANDBY,
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }
@@ -177,6 +185,15 @@ const SUBSCRIPTIONS: &[ColumnSpec] = &[
     ("error_context", Text),
     ("error_lsn", Text),
     ("error_time", TimestampTz),
+];
+
+/// The columns of `flaredb.standby`.
+const STANDBY: &[ColumnSpec] = &[
+    ("source_cluster", Text),
+    ("replayed_timestamp", Text),
+    ("replayed_time", TimestampTz),
+    ("lag_ms", Int8),
+    ("error", Text),
 ];
 
 /// The columns of `flaredb.regions`.
@@ -261,6 +278,20 @@ const JOBS: &[ColumnSpec] = &[
     ("last_error", Text),
     ("started", TimestampTz),
     ("finished", TimestampTz),
+    ("branch", Text),
+];
+
+/// The columns of `flaredb.dropped`.
+const DROPPED: &[ColumnSpec] = &[
+    ("kind", Text),
+    ("schema", Text),
+    ("name", Text),
+    ("owner", Text),
+    ("operation", Text),
+    ("dropped_by", Text),
+    ("dropped_at", TimestampTz),
+    ("recoverable_until", TimestampTz),
+    ("as_of", Text),
 ];
 
 const STATEMENT_PLANS: &[ColumnSpec] = &[

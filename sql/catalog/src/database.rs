@@ -2,10 +2,17 @@
 //!
 //! A database's record belongs to the cluster part of the catalog, which every snapshot has. The records of its tables
 //! and other objects are keyed by its id, and only its own snapshot has them.
+//!
+//! A *branch* is a database that began as a copy of another one at a past timestamp. Until it has all those rows, its
+//! record has their [origin](BranchOrigin). So every gateway knows the origin before any session can read the branch.
 
 use prost::Message;
+use proto::Timestamp;
 
-use crate::{envelope::record_of, error::SqlResult};
+use crate::{
+    envelope::record_of,
+    error::{SqlError, SqlResult, SqlState},
+};
 
 /// The database id of a snapshot that has only the cluster part.
 pub const NONE: u32 = 0;
@@ -43,12 +50,90 @@ pub struct Database {
     /// The storage id of the database's large objects.
     #[prost(uint64, tag = "8")]
     pub large_objects: u64,
+    /// Where a branch gets the rows that it may still lack.
+    #[prost(message, optional, boxed, tag = "9")]
+    pub origin: Option<Box<BranchOrigin>>,
+    /// For a branch that has all its rows: a timestamp after the last of them was copied. Otherwise 0.
+    #[prost(uint64, tag = "10")]
+    pub filled_ts: u64,
+}
+
+/// The snapshot that a branch is filled from.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BranchOrigin {
+    /// The snapshot's timestamp.
+    #[prost(uint64, tag = "1")]
+    pub ts: u64,
+    /// A timestamp from the creation of the branch.
+    #[prost(uint64, tag = "2")]
+    pub created_ts: u64,
+    /// The storage that was too large to be copied at once, ordered by id. It stays listed after its table is dropped,
+    /// because the past of the branch has it.
+    #[prost(message, repeated, tag = "3")]
+    pub tables: Vec<TableOrigin>,
+    /// Whether the record was restored from another cluster, which alone has the snapshot.
+    #[prost(bool, tag = "4")]
+    pub is_elsewhere: bool,
+}
+
+/// Where the keys of one table of a branch come from.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TableOrigin {
+    /// The table's storage id in the branch.
+    #[prost(uint64, tag = "1")]
+    pub storage_id: u64,
+    /// Its storage id in the template.
+    #[prost(uint64, tag = "2")]
+    pub source_storage_id: u64,
+    /// The ids of the indexes to copy, including those of the rows and of the long values.
+    #[prost(uint32, repeated, tag = "3")]
+    pub indexes: Vec<u32>,
+}
+
+impl BranchOrigin {
+    /// Returns the origin of each table in the form that the KV client takes, with the table's storage id.
+    pub fn of_tables(&self) -> impl Iterator<Item = (u64, kv::Origin)> {
+        self.tables.iter().map(|TableOrigin { storage_id, source_storage_id, indexes }| {
+            (*storage_id, kv::Origin { source: *source_storage_id, indexes: indexes.clone(), ts: Timestamp(self.ts) })
+        })
+    }
 }
 
 impl Database {
     /// Returns true for a built-in database, which can be neither dropped nor renamed.
     pub fn is_fixed(&self) -> bool {
         [FIRST, TEMPLATE1, TEMPLATE0].contains(&self.id)
+    }
+
+    /// Returns a number that no other database has ever had. Unlike the oid, it is not used again.
+    pub fn unique_id(&self) -> u64 {
+        self.large_objects
+    }
+
+    /// Returns the record as another cluster stores it. There, a branch that is still being filled has no rows.
+    #[must_use]
+    pub fn without_source(mut self) -> Self {
+        if let Some(origin) = &mut self.origin {
+            origin.is_elsewhere = true;
+            self.connects = false;
+        }
+        self
+    }
+
+    /// Returns whether this is a branch whose missing rows are in another cluster.
+    pub fn lacks_source(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.is_elsewhere)
+    }
+
+    /// Fails with 55000 if this is a branch that is still being filled. `action` says what cannot be done meanwhile.
+    pub fn check_filled(&self, action: &str) -> SqlResult<()> {
+        if self.origin.is_none() {
+            return Ok(());
+        }
+
+        let message = format!("cannot {action} database \"{}\", a branch that was not filled yet", self.name);
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("flaredb.jobs shows the filling, which begins after flaredb.branch_fill_delay."))
     }
 }
 

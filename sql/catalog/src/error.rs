@@ -391,6 +391,10 @@ impl SqlError {
     pub fn read_only(command: &str) -> Self {
         Self::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {command} in a read-only transaction"))
     }
+    /// Returns error 25006 for a command that a standby refuses, although a read-only transaction allows it.
+    pub fn during_recovery(command: &str) -> Self {
+        Self::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {command} during recovery"))
+    }
     /// Builds the error "`feature` is not supported yet" (0A000).
     pub fn unsupported(feature: impl fmt::Display) -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))
@@ -611,13 +615,15 @@ impl From<kv::Error> for SqlError {
             }
             E::Unavailable(reason) => Self::unavailable(reason),
             E::DiskFull(reason) => Self::new(SqlState::DISK_FULL, reason)
-                .with_hint("Drop or truncate a table, free space on the disks, or add a node. Reads go on."),
+                .with_hint("Drop a table and run `flaredb ctl cluster purge`, free space on the disks, or add a node."),
             E::TooLarge(reason) => Self::new(SqlState::PROGRAM_LIMIT_EXCEEDED, reason),
             E::SnapshotTooOld { ts, safe_point } => {
-                let message = format!("snapshot {ts} is older than the GC safe point {safe_point}");
+                let message = format!("snapshot {ts} is too old: the oldest possible one is {safe_point}");
                 Self::new(SqlState::SNAPSHOT_TOO_OLD, message)
                     .with_detail("Versions of rows that only older snapshots see may have been collected.")
-                    .with_hint("Begin again, or read at a later time. --gc-retention says how long old versions stay.")
+                    .with_hint(
+                        "Begin again, or read at a later time. flaredb.gc_retention says how long the past stays.",
+                    )
             }
             E::BadTimestamp(reason) => Self::internal(reason),
             E::Corrupt(reason) => {

@@ -97,14 +97,8 @@ impl SchemaFence {
     /// run.
     ///
     /// `planned` is the catalog version of the statement's plan. `current` returns the newest catalog version, and is
-    /// called with the fence's mutex held. `past` is true for a historical read, which ignores table locks.
-    pub fn enter(
-        &self,
-        tables: &[(u32, Mode)],
-        past: bool,
-        planned: u64,
-        current: impl FnOnce() -> u64,
-    ) -> FenceOutcome {
+    /// called with the fence's mutex held.
+    pub fn enter(&self, tables: &[(u32, Mode)], planned: u64, current: impl FnOnce() -> u64) -> FenceOutcome {
         let mut state = self.state.lock();
         let before = state.table_locks.len();
         for (table, mode) in tables {
@@ -113,7 +107,7 @@ impl SchemaFence {
             }
         }
 
-        if !past && !self.barriers.are_none() {
+        if !self.barriers.are_none() {
             let new = state.table_locks.split_off(before);
             let stopped = new.iter().find(|(table, mode)| {
                 self.barriers.stop(self.relation(*table), *mode, state.held_modes(*table), self.session)
@@ -290,7 +284,7 @@ mod tests {
     #[test]
     fn only_users_whom_the_change_concerns_are_doomed() {
         let fence = fence();
-        assert_eq!(fence.enter(&[(100, Mode::AccessShare)], false, 5, || 5), FenceOutcome::Yes);
+        assert_eq!(fence.enter(&[(100, Mode::AccessShare)], 5, || 5), FenceOutcome::Yes);
         assert!(!fence.doom(DATABASE, &[(101, Change::Rows)]) && fence.check().is_ok());
         assert!(!fence.doom(DATABASE, &[(100, Change::Writes)]) && fence.check().is_ok());
         assert!(!fence.doom(DATABASE, &[(100, Change::Rows)]));
@@ -298,7 +292,7 @@ mod tests {
 
         fence.end();
         assert!(fence.check().is_ok());
-        assert_eq!(fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 6), FenceOutcome::Stale);
+        assert_eq!(fence.enter(&[(100, Mode::RowExclusive)], 5, || 6), FenceOutcome::Stale);
         assert!(!fence.doom(DATABASE, &[(100, Change::Writes)]) && fence.check().is_err());
     }
 
@@ -309,7 +303,7 @@ mod tests {
         let strong = Modes::of([Mode::AccessExclusive]);
         fence.barriers.set(namesake, Holder { session: OTHER, change_seq: 1, modes: strong });
 
-        assert_eq!(fence.enter(&[(TABLE.oid, Mode::RowExclusive)], false, 5, || 5), FenceOutcome::Yes);
+        assert_eq!(fence.enter(&[(TABLE.oid, Mode::RowExclusive)], 5, || 5), FenceOutcome::Yes);
         assert!(fence.against(namesake, strong, OTHER).is_none());
         assert!(!fence.doom(namesake.database, &[(TABLE.oid, Change::Rows)]) && fence.check().is_ok());
     }
@@ -317,7 +311,7 @@ mod tests {
     #[test]
     fn a_commit_in_flight_is_waited_for() {
         let fence = fence();
-        fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 5);
+        fence.enter(&[(100, Mode::RowExclusive)], 5, || 5);
         fence.begin_commit().unwrap();
         fence.lapse(Timestamp(7));
         assert!(fence.doom(DATABASE, &[(100, Change::Rows)]) && fence.check().is_ok());
@@ -345,7 +339,7 @@ mod tests {
         let fence = fence();
         fence.lapse(Timestamp(7));
         assert!(fence.check().is_ok());
-        fence.enter(&[(100, Mode::AccessShare)], false, 5, || 5);
+        fence.enter(&[(100, Mode::AccessShare)], 5, || 5);
         fence.hold(101, Mode::AccessExclusive);
         fence.lapse(Timestamp(8));
         assert!(fence.check().is_err() && fence.begin_commit().is_err());
@@ -354,15 +348,14 @@ mod tests {
     #[test]
     fn who_meets_a_barrier_uses_nothing_new() {
         let fence = fence();
-        fence.enter(&[(99, Mode::AccessShare)], false, 5, || 5);
+        fence.enter(&[(99, Mode::AccessShare)], 5, || 5);
         let strong = Modes::of([Mode::AccessExclusive]);
         fence.barriers.set(TABLE, Holder { session: OTHER, change_seq: 1, modes: strong });
 
         let both = [(101, Mode::AccessShare), (100, Mode::AccessShare)];
-        assert_eq!(fence.enter(&both, false, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));
+        assert_eq!(fence.enter(&both, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));
         assert_eq!(fence.place(), 1);
 
-        assert_eq!(fence.enter(&both, true, 5, || 5), FenceOutcome::Yes);
         assert_eq!(fence.against(TABLE, strong, OTHER).map(|used| used.pid), Some(1));
         assert!(
             fence.against(TABLE, strong, ME).is_none()

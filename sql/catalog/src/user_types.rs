@@ -147,6 +147,13 @@ pub fn end_transaction() {
     });
 }
 
+/// Makes the current session see the types of `catalog` until its transaction ends; the committed ones for `None`.
+/// Returns the argument that undoes this.
+pub fn replace_own(catalog: Option<Arc<CatalogSnapshot>>) -> Option<Arc<CatalogSnapshot>> {
+    pg::catalog::set_current(None);
+    SESSION.try_with(|session| session.uncommitted.swap(catalog)).ok()?
+}
+
 /// Returns the catalog whose types the current session sees.
 fn visible_catalog() -> Option<Arc<CatalogSnapshot>> {
     let visible = |session: &Arc<SessionTypes>| {

@@ -77,8 +77,6 @@ pub struct PendingDdl {
     /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. Their rows must
     /// be deleted, but the catalog needs no change, because no other session ever saw them.
     pub discarded: Vec<u64>,
-    /// The old storage ids (key prefixes) of rewritten tables. Older snapshots may still read the rows stored there.
-    pub copied: Vec<u64>,
     /// The indexes that this transaction has built with a backfill of their own, as (storage id, index id).
     pub unpublished_indexes: Vec<(u64, u32)>,
     /// The indexes that this transaction built and then dropped again, as (table's storage id, index id). Their entries
@@ -109,7 +107,6 @@ impl PendingDdl {
             changes: CatalogChanges { database: base.database_id(), ..CatalogChanges::default() },
             unpublished: Vec::new(),
             discarded: Vec::new(),
-            copied: Vec::new(),
             unpublished_indexes: Vec::new(),
             discarded_indexes: Vec::new(),
             index_ready_ts: BTreeMap::new(),

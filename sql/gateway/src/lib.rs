@@ -12,13 +12,14 @@
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
 //! | [`supervisor`] | the loop of background services, such as row-level TTL |
-//! | [`garbage`], [`backup_hold`] | deleting the data of dropped tables, once no backup needs it |
+//! | [`garbage`], [`past`] | deleting the data of failed loads, and that of dropped tables once it has expired |
+//! | [`branches`] | copying the rows that branches still lack |
 //!
 //! Not here: statements, plans and sessions (`session`).
 
 pub mod advisory;
 pub mod backend;
-pub mod backup_hold;
+pub mod branches;
 pub mod cancel;
 mod client_queues;
 pub mod config;
@@ -27,6 +28,7 @@ pub mod liveness;
 pub mod login;
 pub mod notification;
 pub mod notify;
+pub mod past;
 mod placement;
 pub mod prepared;
 mod seen_catalogs;
@@ -223,6 +225,9 @@ impl Gateway {
             let watched = Arc::clone(&catalog);
             let backends = Arc::clone(&self.backends);
             self.config.spawn.spawn_bulk(temporary::reclaim(Arc::downgrade(self), self.config.clone()).boxed());
+            self.config.spawn.spawn_bulk(past::sweep_forever(Arc::downgrade(self), self.config.clone()).boxed());
+            let filling = branches::fill_forever(Arc::downgrade(self), Arc::clone(&catalog), self.config.clone());
+            self.config.spawn.spawn_bulk(filling.boxed());
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
             let counters = Arc::clone(&self.counters.0);
             self.config
@@ -498,6 +503,14 @@ impl Gateway {
         self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
     }
 
+    /// Fails with 25006 for `command` if the cluster is a standby.
+    pub fn check_not_standby(&self, command: &str) -> SqlResult<()> {
+        if self.catalog.get().is_some_and(|catalog| catalog.is_standby()) {
+            return Err(SqlError::during_recovery(command));
+        }
+        Ok(())
+    }
+
     /// Frees what this gateway keeps for dropped sequences.
     pub fn evict_dropped_sequences(&self) {
         self.sequence_pools.evict_empty();
@@ -516,6 +529,7 @@ impl Gateway {
     /// Allocates `count` consecutive oids that are free in `catalog`, the caller's view of its database, and returns
     /// the first.
     pub async fn new_oids(&self, catalog: &CatalogSnapshot, count: u32) -> SqlResult<u32> {
+        self.check_not_standby("a schema change")?;
         let committed = self.catalog.get().and_then(|leased| leased.loaded(catalog.database_id()));
         self.id_allocators.oids.take(self.client(), catalog, committed.as_deref().unwrap_or(catalog), count).await
     }
@@ -534,6 +548,7 @@ impl Gateway {
 
     /// Allocates `count` consecutive storage ids, which no one has had before, and returns the first.
     pub async fn new_storage_ids(&self, count: u64) -> SqlResult<u64> {
+        self.check_not_standby("a schema change")?;
         self.id_allocators.storage_ids.take(self.client(), count).await
     }
 
@@ -545,9 +560,10 @@ impl Gateway {
         changes: &CatalogChanges,
         locks: Option<(SessionId, Vec<catalog::RelationId>)>,
     ) -> SqlResult<Version> {
+        self.check_not_standby("a schema change")?;
         self.check_cluster_version(&changes.gated_features()).await?;
         let catalog = self.leased_catalog()?.load_at_cluster_version(changes.database).await?;
-        store::write((self.client(), txn), self.id(), &catalog, changes, locks).await
+        store::write((self.client(), txn), &catalog, changes, locks).await
     }
 
     /// Fails with 55000 if the cluster version does not allow one of the features yet.

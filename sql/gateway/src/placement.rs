@@ -1,11 +1,11 @@
-//! Sends the replica placement rules in the catalog to PD.
+//! Sends the replica placement rules in the catalog to PD, and with them the retention of the past.
 //!
 //! The gateway that commits a schema change sends the rules before it answers the client. It may die before that, so
 //! every gateway also resends the newest rules periodically. PD keeps the rules of the highest catalog version.
 
 use catalog::{error::SqlResult, store};
 
-use super::Gateway;
+use super::{Gateway, past};
 
 impl Gateway {
     /// Sends the replica placement rules to PD after a catalog change. A failure is only logged.
@@ -26,7 +26,9 @@ impl Gateway {
     }
 
     async fn send_placement(&self) -> SqlResult<()> {
-        let rules = self.known_catalog().placement_rules()?;
+        let catalog = self.known_catalog();
+        let mut rules = catalog.placement_rules()?;
+        rules.gc_retention_ms = past::retention_ms(catalog.roles()).unwrap_or(0);
         Ok(self.config.pd.set_placement_rules(rules).await?)
     }
 }

@@ -233,7 +233,7 @@ impl PreparedTransactions<'_> {
     /// Returns whether a serializable writer may commit without [`Self::check_serializable`]. If so, no serializable
     /// transaction is prepared until it has ended.
     pub fn admits_serializable(fence: &SchemaFence) -> bool {
-        fence.enter(&[(SERIALIZABLE_LOCK, Mode::RowExclusive)], false, 0, || 0) == FenceOutcome::Yes
+        fence.enter(&[(SERIALIZABLE_LOCK, Mode::RowExclusive)], 0, || 0) == FenceOutcome::Yes
     }
 
     /// Fails with 40001 if the serializable `txn`, which is about to commit, writes what a prepared one has read. `locks`

@@ -7,6 +7,8 @@
 //! A [`Launcher`] decides what to start, and claims that work against other nodes. The supervisor runs the jobs, also
 //! during a round, so that they renew their leases while the launcher waits for the cluster. A panic ends only the job
 //! or the round in which it happens.
+//!
+//! A standby has no rounds until its promotion, because its source does this work.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -116,6 +118,11 @@ async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, clock:
     loop {
         // The version is read first, so that a change during the round causes another round.
         let version = catalog.current_version();
+        if catalog.is_standby() {
+            catalog.reached(version + 1).await;
+            continue;
+        }
+
         let mut launching = AssertUnwindSafe(launcher.launch()).catch_unwind();
         let outcome = loop {
             tokio::select! {

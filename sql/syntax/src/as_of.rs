@@ -1,5 +1,4 @@
-//! Parses `AS OF SYSTEM TIME` in a query, BEGIN or SET TRANSACTION, which reads data as of a past time. Pure logic,
-//! without I/O.
+//! Parses `AS OF SYSTEM TIME`, with which a statement or a transaction reads the past. Pure logic, without I/O.
 //!
 //! ```text
 //!   SELECT … FROM t AS OF SYSTEM TIME '-10s' WHERE …         ten seconds ago
@@ -130,6 +129,7 @@ impl AsOfTime {
         let text = self.text();
         let timestamp = match time {
             PastTime::Timestamp(timestamp) => timestamp,
+            PastTime::Ago(0) => now,
             PastTime::Ago(ms) if ms >= now.physical_ms() => return Err(invalid_time(text)),
             PastTime::Ago(ms) => Timestamp::new(now.physical_ms() - ms, 0),
             PastTime::UnixMs(ms) => history.timestamp_at(ms).map_err(|error| ambiguous_time(text, &error))?,

@@ -70,9 +70,10 @@ pub enum Command {
     Control(Arc<pg::control::ControlStatement>),
     /// An EXECUTE of a prepared statement.
     Execute(Arc<ExecuteStatement>),
-    /// A query, BEGIN or SET TRANSACTION with AS OF SYSTEM TIME: the time, the statement, and its text without the
-    /// clause.
+    /// A statement with AS OF SYSTEM TIME: the time, the statement, and its text without the clause.
     AsOf(Arc<AsOfTime>, Arc<Command>, Arc<str>),
+    /// A query or an INSERT whose rows have been read from the past already.
+    OverStoredRows(Arc<pg::ParsedStatement>, Arc<analyzer::StoredRows>),
     /// An EXPLAIN of another statement.
     Explain(Arc<ExplainStatement>),
     /// A PREPARE statement, which creates a named prepared statement.

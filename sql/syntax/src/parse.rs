@@ -12,8 +12,8 @@ use std::sync::{Arc, LazyLock};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{
-    Kind, ParsedStatement, Subject,
-    ast::Node,
+    ParsedStatement, Subject,
+    ast::{Node, ObjectType},
     control::{ControlStatement, TransactionControl},
     settings::{ModeScope, TransactionModes},
     token,
@@ -112,8 +112,9 @@ fn parse_as_of(sql: &str) -> SqlResult<Option<Command>> {
     };
 
     if !takes_as_of(&command) {
-        return Err(SqlError::syntax("syntax error: AS OF SYSTEM TIME is for SELECT, BEGIN and SET TRANSACTION")
-            .with_hint("Other statements are run behind BEGIN AS OF SYSTEM TIME."));
+        return Err(SqlError::syntax("syntax error: this statement takes no AS OF SYSTEM TIME").with_hint(
+            "The clause is for SELECT, INSERT … SELECT, CREATE TABLE AS, CREATE DATABASE, BEGIN and SET TRANSACTION.",
+        ));
     }
     Ok(Some(Command::AsOf(Arc::new(time), Arc::new(command), text.into())))
 }
@@ -127,12 +128,19 @@ fn is_set_transaction_without_modes(sql: &str) -> bool {
     )
 }
 
-/// Returns whether the command is a query, BEGIN or SET TRANSACTION.
+/// Returns whether the command is a query, takes its rows from one, copies a database, or begins a transaction.
 fn takes_as_of(command: &Command) -> bool {
     match command {
-        Command::Sql(_, parsed) | Command::Rows(Some(parsed)) => {
-            parsed.kind() == Kind::Rows && matches!(parsed.node(), Node::SelectStmt(_))
-        }
+        Command::Sql(_, parsed) | Command::Rows(Some(parsed)) | Command::Utility(parsed) => match parsed.node() {
+            Node::SelectStmt(_) | Node::CreatedbStmt(_) => true,
+            Node::InsertStmt(insert) => {
+                matches!(&insert.selectStmt, Some(Node::SelectStmt(select)) if select.valuesLists.is_empty())
+            }
+            Node::CreateTableAsStmt(create) => {
+                create.objtype == ObjectType::OBJECT_TABLE && matches!(create.query, Some(Node::SelectStmt(_)))
+            }
+            _ => false,
+        },
         Command::Control(statement) => match &**statement {
             ControlStatement::Transaction(TransactionControl::Modes(modes)) => modes.scope != ModeScope::Session,
             _ => false,

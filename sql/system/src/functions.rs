@@ -129,7 +129,7 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
             names.0.roles().by_oid(oid).map_or_else(|| format!("unknown (OID={oid})"), |role| role.name.clone()),
         ))
     }),
-    ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
+    ("pg_is_in_recovery", |names, _| Ok(Datum::Bool(names.0.is_standby()))),
     ("pg_is_other_temp_schema", |names, a| {
         let schema = as_oid(&a[0]).and_then(|oid| names.0.temporary_schema_name(oid));
         let own_schema = names.own_temp_schema();

@@ -27,7 +27,7 @@ use catalog::{
     RelationId, TableDescriptor,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult},
-    garbage, store,
+    store,
     types::{ColumnType, Datum, PgType, binary, values},
 };
 use kv::{Client, ScanOptions, SubstituteSnapshot, Txn};
@@ -61,8 +61,8 @@ impl OldSnapshot {
     /// Determines how `txn` must read `table`, which may have been rewritten since the transaction's snapshot. Returns
     /// `None` if an ordinary read at the snapshot gives the right rows.
     ///
-    /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: they were already deleted, a column
-    /// has got new values, or too many rows have changed. An AS OF SYSTEM TIME read of a rewritten table always fails.
+    /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: a column has got new values, or too
+    /// many rows have changed.
     pub async fn of(txn: &Txn, database: u32, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let client = txn.client();
         let ts = txn.read_ts().await?;
@@ -73,8 +73,9 @@ impl OldSnapshot {
 
         match store::descriptor(&client.begin_at(ts), RelationId { database, oid: table.id }).await? {
             Some(old) if old.storage_id == table.storage_id => Ok(None),
-            Some(_) if txn.is_historical() => Err(unreadable()),
-            Some(old) if old.origin() == table.origin() && !was_empty(txn, &old).await? => {
+            // The replaced storage of a temporary table is not kept for older snapshots.
+            Some(old) if txn.is_historical() || old.is_temporary() => Err(unreadable()),
+            Some(old) if old.origin() == table.origin() && has_keys(&client.begin_at(ts), old.rows()).await? => {
                 Ok(Some(compare(txn, &old, table).await?))
             }
             Some(old) if old.origin() != table.origin() && table.family.materialized.is_some() => {
@@ -105,18 +106,6 @@ pub async fn check_rows_kept(txn: &Txn, database: u32, table: &TableDescriptor) 
 /// Returns error 40001 for a snapshot that cannot read a table.
 pub fn unreadable() -> SqlError {
     SqlError::serialization("A table was changed since the transaction began.")
-}
-
-/// Returns true if the replaced storage of `old` is known to have no rows at the snapshot of `txn`.
-async fn was_empty(txn: &Txn, old: &TableDescriptor) -> SqlResult<bool> {
-    let client = txn.client();
-    let past = client.begin_at(txn.read_ts().await?);
-    Ok(!has_keys(&past, old.rows()).await? && is_retained(&client.begin().await?, old).await?)
-}
-
-/// Returns true if the deletion of the replaced storage of `old` had not begun at the snapshot of `now`.
-async fn is_retained(now: &Txn, old: &TableDescriptor) -> SqlResult<bool> {
-    Ok(now.get(&garbage::sentinel_key(old.storage_id)).await?.is_some())
 }
 
 /// Finds a timestamp at or before `ts` at which no key exists under `storage_id`. Goes back in time in doubling steps.
@@ -277,11 +266,6 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
             };
             side.scan(pair_off).await?;
         }
-    }
-
-    // This check follows the scans: if the old storage was deleted meanwhile, they may have missed rows.
-    if !is_retained(&now, old).await? {
-        return Err(unreadable());
     }
 
     let codec = TableCodec::new(table);

@@ -180,6 +180,9 @@ pub enum Kind {
     /// [`Kind::SqlAppend`] on five nodes.
     #[cfg(feature = "sql")]
     SqlAppendOfFive,
+    /// Branches of a busy SQL database, which must behave like eager copies.
+    #[cfg(feature = "sql")]
+    Branch,
 }
 
 /// All kinds of runs in this build.
@@ -244,6 +247,8 @@ pub const KINDS: &[Kind] = &[
     Kind::ForeignKeyOfFive,
     #[cfg(feature = "sql")]
     Kind::SqlAppendOfFive,
+    #[cfg(feature = "sql")]
+    Kind::Branch,
 ];
 
 impl Kind {
@@ -274,7 +279,7 @@ impl Kind {
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
-            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup | Kind::Branch => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::SqlAppend | Kind::SqlAppendSnapshot => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
@@ -410,6 +415,7 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
         Kind::SqlAppendSnapshot => run_sql_sessions::<sql::Lists<false>>(kind, &world, settings),
         Kind::Warehouse => run_sql_sessions::<Warehouse>(kind, &world, settings),
         Kind::LargeWrite => run_sql_sessions::<sql::LargeWriteWorkload>(kind, &world, settings),
+        Kind::Branch => run_sql_sessions::<sql::BranchWorkload>(kind, &world, settings),
         Kind::ForeignKey => run_sql_sessions::<ForeignKeyWorkload>(kind, &world, settings),
         Kind::ForeignKeyOfFive => run_sql_sessions_on_five::<ForeignKeyWorkload>(kind, &world, settings),
         Kind::SqlAppendOfFive => run_sql_sessions_on_five::<sql::Lists<true>>(kind, &world, settings),

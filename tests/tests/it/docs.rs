@@ -60,6 +60,32 @@ async fn the_tutorial_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mistakes_are_undone() {
+    let cluster = Cluster::start_ready(1).await;
+    let mut ports = sql_ports(&cluster);
+    ports.push((26257, cluster.nodes()[0].address()));
+    run_blocks("docs/operate/undo.md", &ports);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pull_request_gets_a_branch() {
+    let cluster = Cluster::start_ready(1).await;
+    run_blocks("docs/develop/branches.md", &sql_ports(&cluster));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_takes_over() {
+    let source = Cluster::launch(1);
+    let standby = Cluster::start_ready(1).await;
+    source.wait_ready().await;
+
+    let node = &standby.nodes()[0];
+    let sql_address = format!("127.0.0.1:{}", node.sql_port());
+    let ports = [(26257, source.nodes()[0].address()), (26357, node.address()), (5533, sql_address)];
+    run_blocks("docs/operate/standby.md", &ports);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_moves_from_postgresql() {
     let postgres = Postgres::start();
     let cluster = Cluster::start_ready(3).await;

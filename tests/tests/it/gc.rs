@@ -90,6 +90,32 @@ async fn old_versions_stay_for_their_readers_and_go() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_table_stays_until_a_purge() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.expect("a session");
+    for sql in ["CREATE TABLE gone AS SELECT generate_series(1, 100) AS n", "DROP TABLE gone"] {
+        client.batch_execute(sql).await.expect(sql);
+    }
+
+    let as_of = value(&client, "SELECT as_of FROM flaredb.dropped WHERE name = 'gone' AND operation = 'drop'").await;
+    let past = format!("SELECT sum(n) FROM gone AS OF SYSTEM TIME '{as_of}'");
+    assert_eq!(value(&client, &past).await, "5050");
+
+    let purged = node.ctl(&["cluster", "purge", "--timeout", "90s"]).expect("nothing holds the purge back");
+    assert_ne!(purged["objects"], 0, "{purged}");
+    assert_eq!(value(&client, "SELECT count(*) FROM flaredb.dropped").await, "0");
+    assert_eq!(sqlstate(&client, &past).await, "72000");
+
+    wait::until("the keys are deleted", LIMIT, || async {
+        let jobs = "SELECT count(*) FROM flaredb.jobs WHERE kind = 'space reclamation' AND state = 'succeeded'";
+        ensure!(value(&client, jobs).await != "0", "not yet");
+        Ok(())
+    })
+    .await;
+}
+
 fn safe_point(node: &Node) -> u64 {
     let status = node.ctl(&["cluster", "status"]).expect("a status");
     status["gc_safe_point"].as_u64().expect("a number")

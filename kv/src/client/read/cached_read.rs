@@ -22,6 +22,9 @@ impl Txn {
 
     fn get_from_row_cache(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let (read, state) = self.prepare_local_store_read(keys.first()?, |key| keys.contains(key))?;
+        if self.inner.client.may_lack_fills_of_keys(keys, read.ts) {
+            return None;
+        }
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
 
         // The transaction's own writes replace the committed values.
@@ -42,6 +45,9 @@ impl Txn {
         }
 
         let (read, mut state) = self.prepare_local_store_read(&span.start, |key| span.contains(key))?;
+        if self.inner.client.may_lack_fills_in(span, read.ts) {
+            return None;
+        }
         let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
 
         let mut page = SpanPage { rows, rest };

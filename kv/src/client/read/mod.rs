@@ -50,6 +50,11 @@ impl PointReadOptions<'_> {
     fn allows_follower(&self) -> bool {
         self.source == ReadSource::Nearest || self.barrier.is_some()
     }
+
+    fn forbid_followers(&mut self) {
+        self.source = ReadSource::Leader;
+        self.barrier = None;
+    }
 }
 
 impl Client {
@@ -129,10 +134,13 @@ impl Client {
     async fn read_keys_in_region(
         &self,
         mut unread_keys: Vec<Bytes>,
-        options: PointReadOptions<'_>,
+        mut options: PointReadOptions<'_>,
         mut deadline: Deadline,
     ) -> Result<Vec<KeyValue>, Error> {
         debug_assert!(unread_keys.is_sorted(), "the keys of a read are sorted");
+        if options.allows_follower() && self.may_lack_fills_of_keys(&unread_keys, options.ts) {
+            options.forbid_followers();
+        }
 
         let mut pairs =
             options.index_lookup.map_or_else(Vec::new, |lookup| lookup.take_rows(options.ts, &mut unread_keys));

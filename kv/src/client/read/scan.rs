@@ -17,7 +17,7 @@ use crate::{
     Error, ScanChunk,
     client::{
         Client, Txn, buffer::BufferLookup, commit::spill::VisibleSpilledWrites, locks::resolver::LockResolveState,
-        speculation::speculation_failed_error, txn,
+        origins::FillSize, speculation::speculation_failed_error, txn,
     },
     error::KeyErrorClass,
 };
@@ -301,8 +301,14 @@ impl Scan {
 
 /// Fetches one page of results from the first region of the request's range (the last one, for a reverse scan).
 async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSource) -> Result<FetchedPage, Error> {
-    let deadline = client.new_operation_deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
+    if client.may_lack_fills_in(&range, Timestamp(request.read_ts)) {
+        source = ReadSource::Leader;
+    }
+    let filled_range =
+        if client.has_origin_in(&range) { Box::pin(fill_page(client, &range, &request)).await? } else { range.clone() };
+
+    let deadline = client.new_operation_deadline();
     let mut lock_wait = LockResolveState::for_scan(Timestamp(request.read_ts));
     loop {
         let body = |part: KeyRange| {
@@ -310,7 +316,8 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
             let passed = lock_wait.bypassed_txns();
             Body::Scan(ScanRequest { range, passed, ..request.clone() })
         };
-        let (part, reply) = client.call_first_region_of_range(&range, request.reverse, source, deadline, body).await?;
+        let (part, reply) =
+            client.call_first_region_of_range(&filled_range, request.reverse, source, deadline, body).await?;
 
         let chunk = reply.chunk;
         let Some(kv_response::Body::Scan(mut response)) = reply.response.body else {
@@ -332,6 +339,18 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
             split_into_scanned_and_remaining(&range, part, &response, request.reverse);
         return Ok(FetchedPage { scanned_range, remaining_range, response, pushdown_result: chunk });
     }
+}
+
+/// Fills the keys that the next page of a scan of `range` needs, and returns the part of `range` that it may read.
+async fn fill_page(client: &Client, range: &KeyRange, request: &ScanRequest) -> Result<KeyRange, Error> {
+    // A vector search ranks all entries of a region, in a graph that is built from all of them.
+    if request.nearest.is_some() {
+        client.fill_range(range).await?;
+    }
+
+    let size = if request.is_bulk { FillSize::Bulk } else { FillSize::Short };
+    let mut filled_ranges = client.fill_for_scans(std::slice::from_ref(range), request.reverse, size).await?;
+    Ok(filled_ranges.swap_remove(0))
 }
 
 /// Like [`fetch_page`], for plain rows from this node's replica.

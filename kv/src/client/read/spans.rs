@@ -21,7 +21,7 @@ use crate::{
     Error, PackedRows,
     client::{
         Client, Route, Txn, backoff::Backoff, buffer::BufferLookup, commit::spill::SpillState,
-        locks::resolver::LockResolveState, route::Deadline, txn::MutableTxnState,
+        locks::resolver::LockResolveState, origins::FillSize, route::Deadline, txn::MutableTxnState,
     },
     error::KeyErrorClass,
     packed,
@@ -53,7 +53,7 @@ pub struct SpanPage {
 
 impl SpanPage {
     /// Returns the part of `span` that was scanned for this page, or `None` if nothing of it was.
-    pub(super) fn scanned_range(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
+    pub(in crate::client) fn scanned_range(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
         match &self.rest {
             None => Some(span.clone()),
             Some(rest) if rest == span => None,
@@ -217,16 +217,47 @@ impl Client {
         &'a self,
         spans: &'a [KeyRange],
         options: SpanOptions,
-        read_options: PointReadOptions<'a>,
+        mut read_options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Vec<SpanPage>, Error>> {
         Box::pin(async move {
+            if read_options.allows_follower() && spans.iter().any(|span| self.may_lack_fills_in(span, read_options.ts))
+            {
+                read_options.forbid_followers();
+            }
+
             match spans {
+                _ if self.has_origins() && spans.iter().any(|span| self.has_origin_in(span)) => {
+                    Box::pin(self.read_filled_spans(spans, options, read_options)).await
+                }
                 [span] if !span.is_empty() => {
                     self.read_region_spans(&[span], options, read_options, MAX_BYTES_PER_CALL).await
                 }
                 _ => Box::pin(self.read_spans_by_region(spans, options, read_options)).await,
             }
         })
+    }
+
+    /// Reads the first rows of spans whose tables may have an origin, each up to the end of its filled part.
+    async fn read_filled_spans(
+        &self,
+        spans: &[KeyRange],
+        options: SpanOptions,
+        read_options: PointReadOptions<'_>,
+    ) -> Result<Vec<SpanPage>, Error> {
+        let filled_spans = self.fill_for_scans(spans, options.reverse, FillSize::Short).await?;
+        let mut pages = self.read_spans_by_region(&filled_spans, options, read_options).await?;
+
+        for ((page, filled), span) in pages.iter_mut().zip(&filled_spans).zip(spans) {
+            let bound = match &page.rest {
+                _ if filled == span => continue,
+                Some(rest) if options.reverse => &rest.end,
+                Some(rest) => &rest.start,
+                None if options.reverse => &filled.start,
+                None => &filled.end,
+            };
+            page.rest = remaining_span(span, bound, options.reverse);
+        }
+        Ok(pages)
     }
 
     /// Reads the first rows of each span, with parallel requests to the regions in which the spans begin.

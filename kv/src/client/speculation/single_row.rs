@@ -96,6 +96,10 @@ impl Client {
     /// Returns what this node's replica knows of `key`, which may be stale.
     pub(in crate::client) async fn read_local_replica(&self, route: &Route, key: &Bytes) -> Option<GetResponse> {
         let store = self.inner.rpc.local_store().filter(|store| route.region.peer_on(*store).is_some())?;
+        if self.has_origin(key) {
+            return None;
+        }
+
         let body = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
         let request = self.build_request(route, body, self.inner.config.operation_timeout, ReadSource::Nearest);
         match self.inner.rpc.call(store, request).await.ok()?.response.body? {

@@ -2,7 +2,7 @@
 //!
 //! Most of them come from the change feed. Bulk loads, index builds and table rewrites do not: they write below the
 //! feed's position, into key ranges that a later catalog commit makes visible. So such a range is read at that commit,
-//! and its rows are logged as changes of that commit.
+//! and its rows are logged as changes of that commit. The tables of a branch count as added when their origin goes.
 //!
 //! The changes of a span of time depend only on the cluster's history, not on who reads them or in which steps.
 
@@ -19,7 +19,7 @@ use kv::{
 };
 use proto::{
     KeyRange, Timestamp,
-    keyspace::{SQL_KEYSPACE, table_range},
+    keyspace::{SQL_KEYSPACE, split_table_prefix, table_range, user_table},
     wire::LoggedChange,
 };
 
@@ -47,6 +47,8 @@ struct SchemaChanges {
     tables: BTreeMap<(Timestamp, Bytes), Option<TableStorage>>,
     /// The key ranges that have become visible, each with its commit timestamp.
     new_ranges: Vec<(KeyRange, Timestamp)>,
+    /// The storage ids that have lost their origin, each with the commit timestamp.
+    filled_tables: Vec<(u64, Timestamp)>,
 }
 
 impl SchemaChanges {
@@ -57,8 +59,28 @@ impl SchemaChanges {
 
         let added = after.iter().flat_map(|table| table.ranges_added_since(before.as_ref()));
         self.new_ranges.extend(added.map(|range| (range, commit_ts)));
+        let filled = after.iter().flat_map(|branch| branch.filled_since(before.as_ref()));
+        self.filled_tables.extend(filled.map(|storage_id| (storage_id, commit_ts)));
         self.tables.insert((commit_ts, key), after);
         Ok(())
+    }
+
+    /// Returns the ranges to read whole, each with its commit timestamp. `tables` has all origins of the step.
+    fn ranges_to_copy(&self, tables: &LiveTables) -> Vec<(KeyRange, Timestamp)> {
+        let filled_at = BTreeMap::from_iter(self.filled_tables.iter().copied());
+        let has_origin = |(range, commit_ts): &&(KeyRange, Timestamp)| {
+            let storage_id = split_table_prefix(&range.start).map_or(0, |(_, storage_id, _)| storage_id);
+            tables.is_unfilled(storage_id) && filled_at.get(&storage_id).is_none_or(|filled_ts| commit_ts <= filled_ts)
+        };
+
+        let filled = filled_at.iter().map(|(storage_id, ts)| (table_range(SQL_KEYSPACE, *storage_id), *ts));
+        self.new_ranges.iter().filter(|new| !has_origin(new)).cloned().chain(filled).collect()
+    }
+
+    /// Returns whether `change` is a write of a branch's table after that has lost its origin.
+    fn follows_fill(&self, change: &Change) -> bool {
+        let is_of = |storage_id: u64| user_table(&change.key) == Some(storage_id);
+        self.filled_tables.iter().any(|(storage_id, filled_ts)| change.commit_ts > *filled_ts && is_of(*storage_id))
     }
 }
 
@@ -112,13 +134,14 @@ impl ChangeLog {
         while let Some(page) = feed.next_page().await.map_err(SqlError::from)? {
             // Rows of an invisible range are either never needed, or are copied when it becomes visible. Deletions are
             // always kept, because a backup may hold the row.
-            let needed =
-                page.into_iter().filter(|change| change.value.is_none() || self.live_tables.allows_key(&change.key));
+            let needed = page.into_iter().filter(|change| {
+                change.value.is_none() || self.live_tables.allows_key(&change.key) || schema.follows_fill(change)
+            });
             let logged = |Change { key, commit_ts, value, .. }| LoggedChange { key, commit_ts: commit_ts.0, value };
             sink(needed.map(logged).collect()).await?;
         }
 
-        for (range, commit_ts) in schema.new_ranges {
+        for (range, commit_ts) in schema.ranges_to_copy(&self.live_tables) {
             let txn = self.client.begin_at(commit_ts);
             let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
             while let Some(page) = scan.next_page().await.map_err(SqlError::from)? {

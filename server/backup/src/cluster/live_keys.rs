@@ -1,12 +1,13 @@
 //! Decides which keys belong to the state of a cluster that a backup restores. Pure logic, without I/O.
 //!
 //! The stores also hold temporary tables, dropped tables and indexes that await deletion, and bulk loads whose DDL has
-//! not committed. The catalog tells them apart from live data.
+//! not committed. The catalog tells them apart from live data. A table of a branch is not live while it has an origin:
+//! reading it would fill it, and its fills are not in the change feed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
-    CatalogSnapshot, TableDescriptor, database,
+    CatalogSnapshot, Database, TableDescriptor, database,
     descriptor::{TEMPORARY, record},
     error::SqlResult,
     object,
@@ -56,6 +57,8 @@ pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -
 pub(super) struct TableStorage {
     pub id: u64,
     pub indexes: BTreeSet<u32>,
+    /// For a branch: the storage ids of its tables that have an origin.
+    pub unfilled: Vec<u64>,
 }
 
 impl TableStorage {
@@ -66,13 +69,15 @@ impl TableStorage {
                 let table = record::decode(value)?;
                 Ok((!is_temporary(&table.schema)).then(|| Self::from_descriptor(&table)))
             }
-            Some(DATABASES) => Ok(Some(Self::large_objects(database::decode(value)?.large_objects))),
+            Some(DATABASES) => Ok(Some(Self::from_database(&database::decode(value)?))),
             _ => Ok(None),
         }
     }
 
-    fn large_objects(id: u64) -> Self {
-        TableStorage { id, indexes: BTreeSet::new() }
+    fn from_database(database: &Database) -> Self {
+        let origins = database.origin.iter().flat_map(|origin| &origin.tables);
+        let unfilled = origins.map(|table| table.storage_id).collect();
+        TableStorage { id: database.large_objects, indexes: BTreeSet::new(), unfilled }
     }
 
     fn from_descriptor(table: &TableDescriptor) -> Self {
@@ -80,6 +85,7 @@ impl TableStorage {
         TableStorage {
             id: table.storage_id,
             indexes: table.indexes.iter().map(|index| index.id).chain(on_expressions).collect(),
+            unfilled: Vec::new(),
         }
     }
 
@@ -93,6 +99,12 @@ impl TableStorage {
             }
         }
     }
+
+    /// Returns the storage ids that have lost their origin since the branch was stored as `before`.
+    pub(super) fn filled_since(&self, before: Option<&Self>) -> Vec<u64> {
+        let before = before.filter(|before| before.id == self.id && self.unfilled.is_empty());
+        before.map_or_else(Vec::new, |before| before.unfilled.clone())
+    }
 }
 
 /// The permanent tables and indexes of a catalog, and the large objects of its databases.
@@ -100,6 +112,8 @@ impl TableStorage {
 pub(super) struct LiveTables {
     /// The index ids of each storage id.
     indexes: BTreeMap<u64, BTreeSet<u32>>,
+    /// The storage ids that have an origin.
+    unfilled: BTreeSet<u64>,
 }
 
 impl Default for LiveTables {
@@ -107,7 +121,7 @@ impl Default for LiveTables {
     fn default() -> Self {
         let new_cluster = CatalogSnapshot::default();
         let indexes = new_cluster.databases().map(|database| (database.large_objects, BTreeSet::new())).collect();
-        LiveTables { indexes }
+        LiveTables { indexes, unfilled: BTreeSet::new() }
     }
 }
 
@@ -115,12 +129,19 @@ impl LiveTables {
     /// Adds a table. Indexes that are already known for its storage id stay.
     pub(super) fn add(&mut self, table: &TableStorage) {
         self.indexes.entry(table.id).or_default().extend(&table.indexes);
+        self.unfilled.extend(&table.unfilled);
+    }
+
+    /// Returns whether the table with this storage id has an origin.
+    pub(super) fn is_unfilled(&self, storage_id: u64) -> bool {
+        self.unfilled.contains(&storage_id)
     }
 
     /// Returns `false` if `key` is a row or an index entry, but of none of these tables and indexes.
     pub(super) fn allows_key(&self, key: &[u8]) -> bool {
         match split_prefix(key) {
             None => false,
+            Some((SQL_KEYSPACE, storage_id, ..)) if self.is_unfilled(storage_id) => false,
             Some((SQL_KEYSPACE, storage_id, index, _)) if storage_id >= FIRST_USER_TABLE => {
                 // Ids below the oids of users' objects, such as that of the rows, exist in every table.
                 self.indexes
@@ -150,6 +171,11 @@ impl LiveKeys {
         Ok(live)
     }
 
+    /// Returns the storage ids of the tables that have an origin.
+    pub(super) fn unfilled_storage(&self) -> impl Iterator<Item = u64> {
+        self.tables.unfilled.iter().copied()
+    }
+
     /// Returns `false` for the rows, index entries, statistics and large objects of what the catalog does not have.
     pub fn contains(&self, key: &[u8]) -> bool {
         match split_prefix(key) {
@@ -169,7 +195,7 @@ mod tests {
     use super::*;
 
     fn storage(id: u64, indexes: &[u32]) -> TableStorage {
-        TableStorage { id, indexes: indexes.iter().copied().collect() }
+        TableStorage { id, indexes: indexes.iter().copied().collect(), unfilled: Vec::new() }
     }
 
     #[test]
@@ -185,9 +211,11 @@ mod tests {
     fn the_data_of_dropped_objects_is_not_live() {
         let mut live = LiveKeys::default();
         live.tables.add(&storage(100, &[20_001]));
-        live.tables.add(&TableStorage::large_objects(300));
+        live.tables.add(&TableStorage { unfilled: vec![400], ..storage(300, &[]) });
+        live.tables.add(&storage(400, &[]));
         let has = |table, index| live.contains(&index_prefix(SQL_KEYSPACE, table, index));
         assert_eq!([has(100, 0), has(100, 20_001), has(100, 20_002), has(200, 0)], [true, true, false, false]);
+        assert!(!has(400, 0), "a table with an origin");
         let built_in = CatalogSnapshot::default().database("postgres").unwrap().large_objects;
         assert_eq!([built_in, 300, 301].map(|storage_id| has(storage_id, 2)), [true, true, false]);
         assert_eq!([100, 200].map(|id| live.contains(&statistics_key(SAMPLES, id))), [true, false]);

@@ -1,15 +1,15 @@
 //! Backup and restore within the cluster. The command-line tool (`crate`) reads and writes the backup's files.
 //!
 //! ```text
-//!   backup    begin: hold, timestamp, catalog, ranges ─► export of each range, run by run ─► release
+//!   backup    begin: timestamp, catalog, ranges ─► export of each range, run by run
 //!   restore   begin: the cluster must be new, DDL is refused ─► load of each run ─► finish: commit the catalog
 //! ```
 //!
 //! A run is a sorted batch of keys and values. Every step may be repeated, on any node. Rows are invisible until their
 //! catalog is written, so a restore is atomic.
 //!
-//! Two things could delete rows that a backup still needs. Garbage collection is held back by a snapshot that each node
-//! keeps open. The deletion of dropped tables is held back by a replicated [`hold`].
+//! Each node keeps the backup's snapshot open, which holds garbage collection back, also that of dropped tables. If the
+//! GC safe point passes it all the same, the stores refuse the export.
 //!
 //! With a schedule, one node takes the backups by itself ([`BackupTerm`]), and also stores the changes between them
 //! ([`ChangeLog`]). The tool applies those to a backup's runs, so the cluster restores any time in the same way.
@@ -19,14 +19,18 @@ mod fork;
 mod live_keys;
 mod restore;
 mod schedule;
+mod standby;
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    garbage, store,
+    garbage,
+    store::{self, dropped},
 };
 use futures::future::BoxFuture;
-use gateway::{Gateway, backup_hold as hold, thread::yield_now};
+use gateway::{Gateway, thread::yield_now};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
@@ -44,8 +48,11 @@ pub use self::{
         BackupStatus, BackupTerm, ScheduleClaim, backup_schedule, backup_status, check_backup_schedule,
         claim_backup_schedule, set_backup_schedule,
     },
+    standby::{apply_log_step, promote, set_standby_error, standby_state},
 };
 
+/// How long a node keeps the snapshot of a backup open without a renewal. Long enough for several failovers.
+pub(crate) const SNAPSHOT_TERM: Duration = Duration::from_secs(120);
 /// Target size of an exported run (a sorted batch of rows). The run ends with the row that reaches this size.
 const RUN_BYTES: usize = 16 << 20;
 /// Bytes read per scan request of a backup. Kept small because sessions on the same thread wait during the read.
@@ -54,8 +61,6 @@ const PAGE_BYTES: u64 = 256 << 10;
 /// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
 #[derive(Debug)]
 pub struct BackupPlan {
-    /// The id of the backup's hold: a stored record that keeps dropped tables from being deleted during the backup.
-    pub hold: u64,
     /// The timestamp of the backup's snapshot.
     pub ts: Timestamp,
     /// An id greater than all row ids and namespace ids in the snapshot.
@@ -118,12 +123,10 @@ fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     remainder
 }
 
-/// Begins a backup: takes a snapshot, and postpones the deletion of dropped tables until the backup ends. Temporary
-/// objects and dropped data are left out. Fails with 55000 during a restore.
+/// Begins a backup: takes a snapshot. Temporary objects, dropped data and the rows of unfilled branches are left
+/// out. Fails with 55000 during a restore.
 pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
     Box::pin(async move {
-        // The hold comes before the snapshot, so that no table of the snapshot is deleted in between.
-        let hold = hold::take(gateway.client()).await?;
         store::sequence::flush_all(gateway.client()).await?;
 
         let txn = gateway.client().begin().await?;
@@ -134,15 +137,16 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
 
         let live_keys = LiveKeys::of(&records)?;
-        let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage.keys());
-        let mut holes = Vec::from_iter(noted.filter(|range| !live_keys.contains(&first_index_key(range))));
+        let mut holes = Vec::from_iter(garbage::notes(&txn).await?.into_iter().map(|note| note.garbage.keys()));
+        dropped::visit(&txn, &mut |storage, _| holes.extend(storage.map(garbage::Garbage::keys))).await?;
+        holes.retain(|range| !live_keys.contains(&first_index_key(range)));
+        holes.extend(live_keys.unfilled_storage().map(store::rows_of));
         holes.push(store::temporary_storage::rows());
 
         let [statistics, tables, namespaces] = data_ranges();
         let ranges = [vec![statistics], subtract_ranges(tables, holes), vec![namespaces]].concat();
 
         Ok(BackupPlan {
-            hold,
             ts: txn.start_ts(),
             next_id: gateway.config().pd.alloc_ids(1).await?,
             catalog: records,
@@ -151,29 +155,23 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
     })
 }
 
-/// Keeps a running backup's data from being deleted for another `hold::TERM`. Fails with 55000 if the backup was
-/// not renewed in time and has lost that protection, or has begun before an unsafe recovery.
-pub fn renew_backup(gateway: &Gateway, hold: u64, ts: Timestamp) -> BoxFuture<'_, SqlResult<()>> {
+/// Keeps the snapshot of a running backup for another two minutes. Fails with 55000 if the backup has begun before an
+/// unsafe recovery.
+pub fn renew_backup(gateway: &Gateway, ts: Timestamp) -> BoxFuture<'_, SqlResult<()>> {
     Box::pin(async move {
         if ts < gateway.client().timeline_start().await? {
             let message = "the backup was interrupted by an unsafe recovery, and its snapshot is gone";
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
-        hold::renew(gateway.client(), hold).await?;
         pin_snapshot(gateway, ts);
         Ok(())
     })
 }
 
-/// Ends a backup. Removes the record `hold`, which postponed the deletion of dropped tables during the backup.
-pub fn end_backup(gateway: &Gateway, hold: u64) -> BoxFuture<'_, SqlResult<()>> {
-    Box::pin(async move { hold::release(gateway.client(), hold).await })
-}
-
-/// Keeps a snapshot at `ts` open for `hold::TERM`, which holds garbage collection back.
+/// Keeps a snapshot at `ts` open for [`SNAPSHOT_TERM`], which holds garbage collection back.
 fn pin_snapshot(gateway: &Gateway, ts: Timestamp) {
     let snapshot = gateway.client().begin_at(ts);
-    let term = gateway.config().clock.sleep(hold::TERM);
+    let term = gateway.config().clock.sleep(SNAPSHOT_TERM);
     gateway.config().spawn.spawn(Box::pin(async move {
         term.await;
         drop(snapshot);

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use catalog::{
+    database,
     descriptor::record,
     error::{SqlError, SqlResult, SqlState},
     object,
@@ -17,6 +18,7 @@ use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
     Timestamp,
     keyspace::{NAMESPACES_KEYSPACE, keyspace_range},
+    wire::StandbyState,
 };
 
 use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
@@ -31,11 +33,11 @@ enum RestoreStage {
     Finished,
 }
 
-fn wrong_state_error(message: &str) -> SqlError {
+pub(super) fn wrong_state_error(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn misplaced_keys_error() -> SqlError {
+pub(super) fn misplaced_keys_error() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a file of the backup has keys that do not belong into it")
 }
 
@@ -49,6 +51,14 @@ async fn read_stage(txn: &Txn, backup: Timestamp) -> SqlResult<RestoreStage> {
         Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(RestoreStage::Loading),
         Some(_) => Ok(RestoreStage::Finished),
     }
+}
+
+/// Returns the time of the restore that has begun and not finished, if there is one.
+pub(super) async fn unfinished_restore(txn: &Txn) -> SqlResult<Option<Timestamp>> {
+    if counter(txn, NEXT_ID).await? != Some(RESTORING) {
+        return Ok(None);
+    }
+    Ok(counter(txn, RESTORED).await?.map(Timestamp))
 }
 
 /// Returns whether the cluster has never had a table, other object, role or namespace. Only then is it certain that no
@@ -72,7 +82,11 @@ pub(super) fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
     {
         return Ok(record::encode(&table));
     }
+    with_subscription_disabled(key, value)
+}
 
+/// Returns a catalog record unchanged, unless it is that of a subscription.
+pub(super) fn with_subscription_disabled(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
     if system_table(key) == Some(store::OBJECTS) {
         let object = object::decode(value)?;
         if object.subscription().is_some() {
@@ -113,14 +127,19 @@ pub fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> BoxF
             }
         }
 
-        // Advance PD's ids to the backup's `next_id`, so that no new object gets the id of a restored one.
-        let mut count = 1;
-        while count > 0 {
-            let reached = gateway.config().pd.alloc_ids(count as u32).await? + count;
-            count = next_id.saturating_sub(reached).min(IDS_AT_ONCE);
-        }
+        advance_ids(gateway, next_id).await?;
         Ok(true)
     })
+}
+
+/// Advances PD's ids to `next_id`, so that no new object gets the id of a restored one.
+pub(super) async fn advance_ids(gateway: &Gateway, next_id: u64) -> SqlResult<()> {
+    let mut count = 1;
+    while count > 0 {
+        let reached = gateway.config().pd.alloc_ids(count as u32).await? + count;
+        count = next_id.saturating_sub(reached).min(IDS_AT_ONCE);
+    }
+    Ok(())
 }
 
 /// Splits regions at `borders`, so that the rows of a restore arrive in regions of the usual size.
@@ -148,10 +167,12 @@ pub fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> BoxF
 }
 
 /// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
+/// With `standby`, the cluster becomes one with that state. Its TTL is not paused, and so resumes at the promotion.
 pub fn finish_restore<'a>(
     gateway: &'a Gateway,
     backup: Timestamp,
     catalog: &'a SortedRun,
+    standby: Option<&'a StandbyState>,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
         let txn = gateway.client().begin().await?;
@@ -171,8 +192,19 @@ pub fn finish_restore<'a>(
             if !ranges.iter().any(|range| range.contains(key)) {
                 return Err(misplaced_keys_error());
             }
-            txn.put(key.to_vec(), restored_record(key, value)?)?;
+            let record = match standby {
+                _ if system_table(key) == Some(store::DATABASES) => {
+                    record::versioned(&database::decode(value)?.without_source())
+                }
+                Some(_) => with_subscription_disabled(key, value)?,
+                None => restored_record(key, value)?,
+            };
+            txn.put(key.to_vec(), record)?;
             txn.make_room().await?;
+        }
+
+        if let Some(state) = standby {
+            store::standby::mark(&txn, state)?;
         }
 
         // A catalog that this build cannot read must not be committed.

@@ -100,10 +100,11 @@ pub async fn backup_status(gateway: &Gateway) -> SqlResult<Option<BackupStatus>>
 }
 
 /// Checks that `schedule` may be set. Fails with 22023 for an interval out of bounds, and with 55000 during a
-/// restore.
+/// restore. Fails with 25006 on a standby.
 pub fn check_backup_schedule<'a>(gateway: &'a Gateway, schedule: &'a BackupSchedule) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
         check_intervals(schedule).map_err(|reason| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason))?;
+        gateway.check_not_standby("a backup schedule")?;
         store::check_no_restore(gateway.client()).await
     })
 }

@@ -9,7 +9,10 @@ use platform::{channels::is_tls_fault, clock::SystemClock};
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
-    wire::{ClusterStatusRequest, ClusterStatusResponse, ConfirmTimeRequest, FinalizeUpgradeRequest, StoreState},
+    wire::{
+        ClusterStatusRequest, ClusterStatusResponse, ConfirmTimeRequest, FinalizeUpgradeRequest, PurgeRequest,
+        StoreState,
+    },
 };
 use raftstore::MonotonicClock;
 use serde_json::json;
@@ -30,6 +33,13 @@ pub(super) enum ClusterCommand {
     /// Confirms that the cluster's time is right after a jump of its clocks. Rows then expire by that time. This cannot
     /// be undone, so first compare the time in `cluster status` with a clock that you trust.
     ConfirmTime,
+    /// Deletes the data of dropped and truncated tables now, to free the disks. This cannot be undone: no earlier time
+    /// of any database can be read afterwards.
+    Purge {
+        /// The maximum time to wait. The purge continues after the timeout.
+        #[arg(long, value_name = "DURATION", default_value = "5min", value_parser = parse_timeout)]
+        timeout: Duration,
+    },
     /// Ends a rolling upgrade: the cluster begins to use the new release's formats. This cannot be undone.
     FinalizeUpgrade {
         /// The maximum time to wait. The upgrade continues after the timeout.
@@ -54,6 +64,7 @@ pub(super) async fn run(
         ClusterCommand::Status => Ok(status_table(&fetch_status(client).await?).render_one(output)),
         ClusterCommand::WaitReady { timeout } => wait_ready(client, remote, *timeout, output).await,
         ClusterCommand::ConfirmTime => confirm_time(client, output).await,
+        ClusterCommand::Purge { timeout } => purge(client, *timeout, output).await,
         ClusterCommand::FinalizeUpgrade { timeout } => finalize_upgrade(client, *timeout, output).await,
     }
 }
@@ -62,6 +73,31 @@ async fn confirm_time(client: &mut Client, output: Output) -> anyhow::Result<Str
     let response = client.confirm_time(ConfirmTimeRequest {}).await.map_err(describe_status)?.into_inner();
     let mut table = Table::new(&["time", "confirmed_jump_ms"]);
     table.row(vec![json!(utc_text(response.unix_ms)), json!(response.jump_ms)]);
+    Ok(table.render_one(output))
+}
+
+async fn purge(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
+    let started = SystemClock.now();
+    let first = client.purge(PurgeRequest { until: 0 }).await.map_err(describe_status)?.into_inner();
+    let progress = crate::progress::spinner("purging");
+    loop {
+        let waits_for = match client.purge(PurgeRequest { until: first.until }).await.map(tonic::Response::into_inner) {
+            Ok(response) if response.remaining == 0 => break,
+            Ok(response) if response.services.is_empty() => {
+                format!("{} objects are left; an older transaction or a backup may need them", response.remaining)
+            }
+            Ok(response) => format!("{} objects are kept for {}", response.remaining, response.services.join(", ")),
+            Err(status) => format!("{:#}", describe_status(status)),
+        };
+        if SystemClock.now().since(started) >= timeout {
+            bail!("the purge has not ended after {} s: {waits_for}", timeout.as_secs_f64());
+        }
+        progress.set_message(waits_for);
+        SystemClock.sleep(LOOK_AGAIN_AFTER).await;
+    }
+
+    let mut table = Table::new(&["purged_until", "objects"]);
+    table.row(vec![json!(Timestamp(first.until).to_string()), json!(first.remaining)]);
     Ok(table.render_one(output))
 }
 

@@ -97,7 +97,8 @@ impl Analyzer<'_> {
                 || source.limitOffset.is_some()
                 || source.limitCount.is_some()
                 || !source.lockingClause.is_empty()
-                || source.withClause.is_some();
+                || source.withClause.is_some()
+                || self.source.insert_query.is_some();
             modify.assignments = match &source.valuesLists[..] {
                 rows if rows.is_empty() || has_clauses => self.insert_query(source, &columns)?,
                 [Some(Node::List(row))] => self.insert_row(row, &columns)?,
@@ -162,7 +163,7 @@ impl Analyzer<'_> {
 
     /// Analyses a query as the source. Its literals and parameters without a type get that of their column.
     fn insert_query(&mut self, source: &ast::SelectStmt, columns: &ColumnList<'_>) -> Result<Vec<Assignment>> {
-        let mut query = self.select_untyped(source)?;
+        let mut query = self.source.insert_query.take().map_or_else(|| self.select_untyped(source), Ok)?;
         let value = |(attnum, output): (i16, &pg::tree::Target)| match output.expr.kind {
             ExprKind::Const(_) | ExprKind::Param(_) if output.expr.ty == oid::UNKNOWN => output.expr.clone(),
             _ => source_var(attnum, &Column::of(&output.name, &output.expr)).at(output.expr.place()),

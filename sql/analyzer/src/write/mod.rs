@@ -6,6 +6,7 @@ mod conflict;
 mod insert;
 mod merge;
 mod returning;
+pub(crate) mod stored_rows;
 
 use std::sync::Arc;
 

@@ -17,6 +17,7 @@
 
 mod authority;
 mod check;
+pub mod past;
 pub mod roles;
 mod securable;
 

@@ -106,12 +106,19 @@ pub(super) struct LoadedCatalogs {
 }
 
 impl LoadedCatalogs {
-    /// Takes in an update that was committed before `at`, and that continues the versions received so far.
-    pub(super) fn receive(&self, update: &Update, at: Timestamp) {
+    /// Takes in an update that was committed before `at`, and that continues the versions received so far. Tells
+    /// `client` the origins of branches, before any session can see a new one.
+    pub(super) fn receive(&self, update: &Update, at: Timestamp, client: &kv::Client) {
         let mut change_times = self.change_times.lock();
         let mut cluster = CatalogSnapshot::clone(&self.cluster.load());
         let known_version = cluster.version;
         update.apply_to_cluster_part(&mut cluster);
+
+        let records = || update.after(known_version).flat_map(|version| &version.cluster);
+        if update.cluster.is_some() || records().any(|record| matches!(record, Record::Database(..))) {
+            let origins = cluster.unfilled_branches().flat_map(|(_, origin)| origin.of_tables());
+            client.set_origins(origins.collect(), cluster.last_filled_ts());
+        }
 
         let slots = self.slots.load();
         if update.versions.is_none() {
@@ -133,8 +140,7 @@ impl LoadedCatalogs {
         }
 
         let affects_plans = |record: &Record| !matches!(record, Record::Summary(..) | Record::MentionCount { .. });
-        let mut records = update.after(known_version).flat_map(|version| &version.cluster);
-        if update.cluster.is_some() || records.any(affects_plans) {
+        if update.cluster.is_some() || records().any(affects_plans) {
             self.cluster_changed_version.store(update.version, Ordering::SeqCst);
         }
         self.cluster.store(Arc::new(cluster));
@@ -189,6 +195,14 @@ impl LoadedCatalogs {
         snapshot.copy_cluster_part(&cluster);
         snapshot.version = cluster.version;
         Some(snapshot)
+    }
+
+    /// Returns true if `snapshot` is the newest of its database, and its last change was received by `ts`.
+    pub(super) fn is_unchanged_since(&self, snapshot: &CatalogSnapshot, ts: Timestamp) -> bool {
+        let change_times = self.change_times.lock();
+        let database = snapshot.database_id();
+        let changed_at = change_times.by_database.get(&database).copied().unwrap_or(change_times.known_from);
+        changed_at <= ts && self.version_of(database) == snapshot.version
     }
 
     /// Applies the queued changes of all databases that are not behind.

@@ -192,6 +192,15 @@ impl LeasedCatalog {
         })
     }
 
+    /// Returns the newest catalog of a database if it is sure to have been the same at `ts`.
+    pub fn unchanged_since(&self, database: u32, ts: Timestamp) -> Option<Arc<CatalogSnapshot>> {
+        // A change that is committed, but not received yet, still has its table locks. They are checked first.
+        if !self.barriers.are_none() {
+            return None;
+        }
+        self.loaded(database).filter(|catalog| self.catalogs.is_unchanged_since(catalog, ts))
+    }
+
     /// Like [`Self::load`], with the cluster's version in place of the database's. So the journal continues from it.
     pub async fn load_at_cluster_version(&self, database: u32) -> SqlResult<CatalogSnapshot> {
         if database == crate::database::NONE {
@@ -226,6 +235,19 @@ impl LeasedCatalog {
     #[inline]
     pub fn current_version(&self) -> u64 {
         self.catalogs.cluster.load().version
+    }
+    /// Returns [`CatalogSnapshot::is_standby`] of the newest cluster part.
+    #[inline]
+    pub fn is_standby(&self) -> bool {
+        self.catalogs.cluster.load().is_standby()
+    }
+    /// Receives the catalog versions up to the snapshot `ts`, even if they are not published yet. On return, the
+    /// transactions whose tables they have changed are doomed.
+    pub async fn receive_until(&self, ts: Timestamp) -> SqlResult<()> {
+        self.receive_from(&self.client.begin_at(ts)).await?;
+        // Another task may have stored the last of these versions, and still be visiting the fences.
+        drop(self.broken_commits.lock());
+        Ok(())
     }
     /// Returns the version of the newest catalog of a database that a session has open.
     #[inline]
@@ -488,7 +510,7 @@ impl LeasedCatalog {
 
         // The new versions are stored first. A statement that enters its fence too late to be doomed then finds its
         // plan stale.
-        self.catalogs.receive(update, at);
+        self.catalogs.receive(update, at, &self.client);
         if self.injected_bug.has(Planted::SkipCatalogAbort) {
             return;
         }

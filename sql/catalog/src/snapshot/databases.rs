@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use proto::Timestamp;
+
 use crate::{
     CatalogSnapshot, RelationId,
-    database::{Database, FIRST, LAST_PERMANENT_STORAGE_ID, TEMPLATE0, TEMPLATE1},
+    database::{BranchOrigin, Database, FIRST, LAST_PERMANENT_STORAGE_ID, TEMPLATE0, TEMPLATE1},
     error::{SqlError, SqlResult, SqlState},
     shared_map::SharedMap,
 };
@@ -14,11 +16,20 @@ use crate::{
 pub(crate) struct Databases {
     by_id: SharedMap<u32, Arc<Database>>,
     ids_by_name: SharedMap<Arc<str>, u32>,
+    /// The ids of the databases that have an origin.
+    unfilled_ids: SharedMap<u32, ()>,
+    /// At least the [`Database::filled_ts`] of each database.
+    last_filled_ts: u64,
 }
 
 impl Default for Databases {
     fn default() -> Self {
-        let mut databases = Databases { by_id: SharedMap::default(), ids_by_name: SharedMap::default() };
+        let mut databases = Databases {
+            by_id: SharedMap::default(),
+            ids_by_name: SharedMap::default(),
+            unfilled_ids: SharedMap::default(),
+            last_filled_ts: 0,
+        };
         for (id, name) in [(FIRST, "postgres"), (TEMPLATE1, "template1"), (TEMPLATE0, "template0")] {
             let database = Database {
                 id,
@@ -44,7 +55,13 @@ impl Databases {
             self.ids_by_name.remove(&old.name.as_str().into());
         }
 
+        self.unfilled_ids.remove(&id);
+
         let Some(database) = database else { return };
+        if database.origin.is_some() {
+            self.unfilled_ids.insert(id, ());
+        }
+        self.last_filled_ts = self.last_filled_ts.max(database.filled_ts);
         self.ids_by_name.insert(database.name.as_str().into(), id);
         self.by_id.insert(id, Arc::new(database));
     }
@@ -67,6 +84,22 @@ impl CatalogSnapshot {
     pub fn databases(&self) -> impl Iterator<Item = Database> {
         let others = self.cluster.databases.by_id.values().map(Arc::as_ref).filter(|database| database.id != FIRST);
         self.database_by_id(FIRST).into_iter().chain(others).cloned()
+    }
+
+    /// Returns the branches that this cluster has yet to fill, each with its origin.
+    pub fn unfilled_branches(&self) -> impl Iterator<Item = (&Database, &BranchOrigin)> {
+        let branches = self.cluster.databases.unfilled_ids.keys().filter_map(|id| self.database_by_id(*id));
+        branches.filter_map(|branch| Some((branch, branch.origin.as_deref().filter(|origin| !origin.is_elsewhere)?)))
+    }
+
+    /// Returns true if this snapshot's database is a branch that may still lack rows.
+    pub fn is_unfilled_branch(&self) -> bool {
+        self.cluster.databases.unfilled_ids.get(&self.database_id()).is_some()
+    }
+
+    /// Returns a timestamp after the filling of all branches that have all their rows.
+    pub(crate) fn last_filled_ts(&self) -> Timestamp {
+        Timestamp(self.cluster.databases.last_filled_ts)
     }
 
     /// Adds, replaces or removes the record of a database.

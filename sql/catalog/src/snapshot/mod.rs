@@ -73,6 +73,8 @@ pub(crate) enum Record {
         database: u32,
         count: u64,
     },
+    /// Whether the cluster is a standby.
+    StandbyMark(bool),
 }
 
 impl Record {
@@ -92,6 +94,7 @@ pub(crate) struct ClusterPart {
     roles: Arc<Roles>,
     pub databases: Databases,
     pub summaries: Summaries,
+    is_standby: bool,
 }
 
 impl CatalogSnapshot {
@@ -109,6 +112,7 @@ impl CatalogSnapshot {
             Record::MentionCount { role, database, count } => {
                 Arc::make_mut(&mut self.cluster).summaries.put_mention_count(role, database, count);
             }
+            Record::StandbyMark(is_standby) => Arc::make_mut(&mut self.cluster).is_standby = is_standby,
         }
     }
 }
@@ -436,6 +440,10 @@ impl CatalogSnapshot {
         let naming = self.directory.ids_for_key(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
         Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
+    }
+    /// Returns whether the cluster is a standby: it applies the change log of another, and its sessions only read.
+    pub fn is_standby(&self) -> bool {
+        self.cluster.is_standby
     }
     /// Returns all roles.
     pub fn roles(&self) -> &Arc<Roles> {

@@ -126,6 +126,7 @@ impl CatalogSnapshot {
             catalog_version: self.version,
             default_policy: Some((&default).into()),
             rules: rules.collect(),
+            ..wire::PlacementRules::default()
         })
     }
 }

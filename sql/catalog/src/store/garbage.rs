@@ -1,9 +1,7 @@
-//! Garbage notes: persistent records of table data and index entries that are to be deleted.
-//!
-//! A DDL transaction that drops data also writes the notes for that data.
+//! Garbage notes: persistent records of keys that no snapshot needs, and that are to be deleted.
 //!
 //! A bulk load or index build writes outside a transaction. So it writes a note first, in case it fails, and removes
-//! the note once its table or index is in the catalog.
+//! the note once its table or index is in the catalog. What is dropped after that has a [dropped note](super::dropped).
 //!
 //! The SQL node that wrote a note performs the deletion. `take_over` handles the notes of dead nodes.
 
@@ -13,13 +11,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, Job, JobKind, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use proto::{
     KeyRange,
-    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range, keyspace_range, table_range},
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_range, keyspace_range, table_range},
 };
 
 use crate::{
-    changes::CatalogChanges,
     error::SqlResult,
-    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, number, storage_key, temporary_storage},
+    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, dropped, number, storage_key, temporary_storage},
 };
 
 /// A range of keys that is no longer used.
@@ -70,9 +67,9 @@ impl Garbage {
         }
     }
 
-    /// Returns true if `txn` sees a note for these keys, which it does until they are deleted.
+    /// Returns true if `txn` sees a garbage note or a dropped note for these keys, which it does until they are deleted.
     pub async fn has_note(self, txn: &Txn) -> SqlResult<bool> {
-        Ok(txn.get(&self.record_key()).await?.is_some())
+        Ok(txn.get(&self.record_key()).await?.is_some() || dropped::note_of(txn, self).await?.is_some())
     }
 
     /// Returns true if a table that `txn` sees uses this storage id or index, so that its data must not be deleted.
@@ -80,6 +77,10 @@ impl Garbage {
         let (Garbage::Storage(storage_id) | Garbage::Index(storage_id, _)) = self else { return Ok(false) };
         let tables = super::tables_by_storage(txn, &[storage_id]).await?;
         Ok(tables.values().any(|(_, table)| self.is_part_of(table)))
+    }
+
+    async fn is_or_was_published(self, txn: &Txn) -> SqlResult<bool> {
+        Ok(self.is_published(txn).await? || dropped::are_kept(txn, &[self]).await?.contains(&true))
     }
 
     fn is_part_of(self, table: &crate::TableDescriptor) -> bool {
@@ -95,15 +96,6 @@ impl Garbage {
     }
 }
 
-/// Returns the sentinel key, by which a reader detects that a rewritten table's old data is being deleted.
-///
-/// The old data is kept for a while for older snapshots. The sentinel is deleted before it, so a reader that still
-/// finds the sentinel after its scan has missed no rows. It has the last index id, which no index gets, because no key
-/// may be a prefix of another one.
-pub fn sentinel_key(storage_id: u64) -> Bytes {
-    index_prefix(SQL_KEYSPACE, storage_id, u32::MAX)
-}
-
 /// A garbage note: a stored reminder that some table or index data has to be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GarbageRecord {
@@ -115,22 +107,6 @@ pub struct GarbageRecord {
 
 pub(crate) fn put_record(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
     Ok(txn.put(garbage.record_key(), owner.to_be_bytes().to_vec())?)
-}
-
-/// Returns the garbage of `changes` that needs a note. Temporary storage has that of its block: a second one would be
-/// taken for a block's, and delete other tables' rows.
-fn garbage_from_changes(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
-    let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
-    let indexes = changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index));
-    storage.chain(indexes).filter(|garbage| !garbage.is_temporary())
-}
-
-/// Returns the keys and values of the notes for the tables and indexes that `changes` drop. `owner` is the id of the SQL
-/// node that will delete their data. The caller must lock the keys before it writes them, because [`note`] and
-/// [`forget`] write them from other transactions.
-pub(super) fn note_records(owner: u64, changes: &CatalogChanges) -> impl Iterator<Item = (Bytes, Bytes)> {
-    let value = Bytes::copy_from_slice(&owner.to_be_bytes());
-    garbage_from_changes(changes).map(move |garbage| (garbage.record_key(), value.clone()))
 }
 
 /// Records a pending deletion for a new table or index, so that its data is cleaned up if the build fails. The build
@@ -178,29 +154,34 @@ fn decode(table: u64, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     Ok(GarbageRecord { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
 }
 
-/// Deletes the data of dropped tables and indexes that no node uses any more. Then removes the records that list this
-/// data as pending deletion. Retries until it succeeds.
+/// Deletes the keys in `batch`, which no node uses any more, unless a dropped note keeps them. Then removes their
+/// garbage notes. Retries the deletion until it succeeds; after an error nothing was deleted.
 ///
-/// The key ranges may hold Percolator commit records that are needed to resolve locks elsewhere. So this function first
-/// waits until the last commit in the ranges is `kv::COMMIT_MEMORY` old, and resolves those locks.
-pub async fn delete(client: &Client, batch: &[Garbage]) {
-    let job = delete_keys(client, batch).await;
-    while let Err(error) = job.batch(async { delete_records(&client.begin().await?, batch).await }).await {
+/// The key ranges may hold Percolator commit records that are needed to resolve locks elsewhere. So the last commit in
+/// them must be `kv::COMMIT_MEMORY` old.
+pub async fn delete(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
+    let are_kept = dropped::are_kept(&client.begin().await?, batch).await?;
+    let unused =
+        Vec::from_iter(batch.iter().zip(are_kept).filter(|(_, is_kept)| !is_kept).map(|(garbage, _)| *garbage));
+    if unused.is_empty() {
+        return Ok(());
+    }
+
+    let job = delete_keys(client, &unused).await;
+    while let Err(error) = job.batch(async { delete_records(&client.begin().await?, &unused).await }).await {
         job.retry_after(error).await;
     }
     job.succeed();
+    Ok(())
 }
 
-/// Deletes the key ranges of the dropped tables and indexes in `batch`. Returns the background job that reports the
-/// progress; the caller must end it.
-async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
+/// Resolves the locks that need the key ranges of `batch`, and deletes those ranges. Returns the background job that
+/// reports the progress; the caller must end it.
+pub(super) async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
     let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
     client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE), &job).await;
-    for (garbage, range) in batch.iter().zip(&ranges) {
-        if let Garbage::Storage(storage_id) = *garbage {
-            client.delete_range_unsafe(&KeyRange::new(sentinel_key(storage_id), range.end.clone()), &job).await;
-        }
+    for range in &ranges {
         client.delete_range_unsafe(range, &job).await;
         job.advance(1);
     }
@@ -208,7 +189,7 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
 }
 
 /// Deletes the records of the pending deletions in `batch`, and the statistics of their tables. Then commits `txn`.
-async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
+pub(super) async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
         if let Garbage::TemporaryIds(start, end) = *garbage {
             temporary_storage::delete_records(txn, start..end).await?;
@@ -229,8 +210,8 @@ async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Deletes the garbage of `orphaned_notes`, whose owners are dead. If a table or index is in the catalog after all, its
-/// pending deletion is cancelled instead. A note that has got another owner meanwhile stays.
+/// Deletes the garbage of `orphaned_notes`, whose owners are dead. If a table or index is in the catalog after all, or was
+/// until a drop, its pending deletion is cancelled instead. A note that has got another owner meanwhile stays.
 pub async fn take_over(client: &Client, orphaned_notes: &BTreeSet<GarbageRecord>) -> SqlResult<()> {
     let reader = client.begin().await?;
     for note in notes(&reader).await?.into_iter().filter(|note| orphaned_notes.contains(note)) {
@@ -245,7 +226,7 @@ pub async fn take_over(client: &Client, orphaned_notes: &BTreeSet<GarbageRecord>
         };
         let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
 
-        if exists && note.garbage.is_published(&reader).await? {
+        if exists && note.garbage.is_or_was_published(&reader).await? {
             txn.delete(key)?;
             commit(&txn).await?;
         } else if exists {

@@ -18,8 +18,8 @@ use prost::Message;
 use proto::keyspace::{SQL_KEYSPACE, split_prefix};
 
 use super::{
-    DATABASES, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLE_MENTIONS, ROLES, SEQUENCES, SUMMARIES_OF_DATABASES,
-    corrupt, id_key, number,
+    DATABASES, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLE_MENTIONS, ROLES, SEQUENCES, STANDBY_MARK,
+    SUMMARIES_OF_DATABASES, corrupt, id_key, number,
 };
 use crate::{
     CatalogSnapshot, database,
@@ -42,7 +42,7 @@ const MAX_CHANGED_TABLES: usize = 32_768;
 /// because a table's expressions may name them.
 pub(super) const DATABASE_TABLES: [u64; 4] = [OBJECTS, SEQUENCES, DESCRIPTORS, PROTECTIONS];
 /// The system tables of the cluster part, which also has the [`SHARED`] records of [`PROTECTIONS`].
-pub(super) const CLUSTER_TABLES: [u64; 4] = [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS];
+pub(super) const CLUSTER_TABLES: [u64; 5] = [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STANDBY_MARK];
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
 #[derive(Clone, PartialEq, Message)]
@@ -133,7 +133,7 @@ impl DatabaseEntry {
 }
 
 /// Splits a record's key into its system table and its numbers.
-fn split_key(key: &[u8]) -> Option<(u64, Vec<u32>)> {
+pub(super) fn split_key(key: &[u8]) -> Option<(u64, Vec<u32>)> {
     let (keyspace, table, _, rest) = split_prefix(key)?;
     let (numbers, []) = rest.as_chunks::<4>() else { return None };
     (keyspace == SQL_KEYSPACE).then(|| (table, numbers.iter().copied().map(u32::from_be_bytes).collect()))
@@ -160,6 +160,7 @@ pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> SqlResult<Record> {
             let count = value.map(|value| number(value, "a count")).transpose()?.map_or(0, u64::from_be_bytes);
             Record::MentionCount { role, database, count }
         }
+        (STANDBY_MARK, [_], _) => Record::StandbyMark(value.is_some()),
         _ => return Err(bad_key()),
     })
 }

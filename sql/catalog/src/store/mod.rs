@@ -4,17 +4,17 @@
 //!   table 1  descriptors    database ‖ oid     → descriptor (record.rs)
 //!   table 2  names          only locked
 //!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
-//!   table 4  garbage        storage id u64     → gateway id              dropped rows, see `garbage`
+//!   table 4  garbage        storage id u64     → gateway id              unfinished loads, see `garbage`
 //!   table 5  sequences      database ‖ oid     → descriptor (record.rs)
 //!   table 6  values         value id u64       → called u8 ‖ last i64    see `sequence`
-//!   table 7  dropped        storage id u64 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
+//!   table 7  garbage        storage id u64 ‖ index id u32 → gateway id   unfinished indexes, see `garbage`
 //!   table 8  advisory       lock name          → holders                 see `gateway::advisory`
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
 //!   table 10 table locks    database ‖ oid     → holders                 see `gateway::table_locks`
 //!   table 11 objects        database ‖ oid     → descriptor (object.rs)  views, types, functions …
 //!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or the cluster's settings
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
-//!   table 14 backup holds   id u64             → last renewal            see `gateway::backup_hold`
+//!   table 14 dropped notes                                               see `dropped`
 //!   table 15 statistics     storage id u64     → counts, a sample        see `table::statistics`
 //!   table 16 journal        slot u32           → a version's records     see `journal`
 //!   table 17 decoding notes                                              see `decoding_notes`
@@ -23,6 +23,8 @@
 //!   table 21 backup schedule                                             see `backup::cluster`
 //!   table 24 prepared transactions                                       see `prepared`
 //!   table 25 detached fork                                               see `backup::cluster`
+//!   table 26 standby's state, table 44 its mark                          see `standby`
+//!   table 27 branch fills   branch id u64      → its gateway, position   see `branch_fills`
 //!   table 40 databases      database           → its name and options    see `database`
 //!   table 41 summaries      database           → its TTL, placement …    see `summary`
 //!   table 42 role mentions  role ‖ database    → number of objects       see `summary`
@@ -33,15 +35,19 @@
 //! that it changes, but several may create indexes on one table. Such changes are merged; other conflicts fail with 40001.
 //! Ids are allocated in a separate transaction, and are not reused if the DDL rolls back.
 
+pub mod branch_fills;
 pub mod decoding_notes;
+pub mod dropped;
 pub mod garbage;
 pub mod ids;
 pub mod journal;
 mod loading;
 pub mod past;
 pub mod prepared;
+pub mod replay;
 pub mod sequence;
 pub(crate) mod session_ref;
+pub mod standby;
 pub mod storage_ids;
 pub mod temporary_storage;
 mod writing;
@@ -83,8 +89,7 @@ pub(crate) const DROPPED_INDEXES: u64 = 7;
 pub const OBJECTS: u64 = 11;
 pub(crate) const ROLES: u64 = 12;
 pub(crate) const PROTECTIONS: u64 = 13;
-/// The id of the internal table that registers running backups.
-pub const BACKUP_HOLDS: u64 = 14;
+const DROPPED: u64 = 14;
 /// The id of the internal table that stores the planner statistics of user tables.
 pub const STATISTICS: u64 = 15;
 pub(crate) const JOURNAL: u64 = 16;
@@ -102,11 +107,14 @@ pub const BACKUP_SCHEDULE: u64 = 21;
 pub const PREPARED_TRANSACTIONS: u64 = 24;
 /// The id of the internal table in which a fork records that it has stopped its original's jobs.
 pub const DETACHED_FORK: u64 = 25;
+const STANDBY_STATE: u64 = 26;
+const BRANCH_FILLS: u64 = 27;
 /// The id of the internal table that stores the records of databases.
 pub const DATABASES: u64 = 40;
 const SUMMARIES_OF_DATABASES: u64 = 41;
 const ROLE_MENTIONS: u64 = 42;
 const STORAGE_OWNERS: u64 = 43;
+const STANDBY_MARK: u64 = 44;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u64; 12] = [
     DESCRIPTORS,

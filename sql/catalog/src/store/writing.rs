@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv::{Client, OnLocked, RowLock, RowLockMode, Txn};
+use proto::Timestamp;
 
 use super::{
     CATALOG_VERSION, DATABASES, DESCRIPTORS, OBJECT_STATISTICS, OBJECTS, PARTITIONED_ROWS, ROLE_MENTIONS,
-    SEQUENCE_VALUES, SEQUENCES, STORAGE_OWNERS, SUMMARIES_OF_DATABASES, catch_up, decode_version, garbage, id_key,
+    SEQUENCE_VALUES, SEQUENCES, STORAGE_OWNERS, SUMMARIES_OF_DATABASES, catch_up, decode_version, dropped, id_key,
     journal::{self, DatabaseEntry, RecordWrite, Version},
     loading, protection_key, record_key, role_key, set_counter, statistics_key, storage_key, version_key,
 };
@@ -36,20 +37,20 @@ const BATCH_BYTES: usize = 4 << 20;
 /// ends.
 ///
 /// - `known_catalog` is a recent committed catalog of the database that is changed.
-/// - `owner` is the id of the SQL node that will delete the data of dropped tables and indexes.
 /// - `locks` is a session and a list of tables. The commit releases that session's locks on those tables.
 ///
 /// Fails with 40001 if another transaction has changed the same objects, with 42P07 if a name is taken, and
 /// with 54000 if a definition has more than 8,000,000 bytes.
 pub async fn write(
     (client, txn): (&Client, &Txn),
-    owner: u64,
     known_catalog: &CatalogSnapshot,
     changes: &CatalogChanges,
     locks: Option<(SessionId, Vec<RelationId>)>,
 ) -> SqlResult<Version> {
+    let seen_ts = if changes.drops_anything() { client.timestamp().await? } else { Timestamp::ZERO };
+
     // The known catalog is usually the newest, and then one round trip locks all keys of a small change.
-    let mut commit = CatalogCommit::new(known_catalog.clone(), changes, owner);
+    let mut commit = CatalogCommit::new(known_catalog.clone(), changes, seen_ts);
     let (session, tables) = locks.unwrap_or_default();
     let mut keys = vec![version_key()];
     keys.extend(tables.iter().map(|table| holders_key(*table)));
@@ -71,7 +72,7 @@ pub async fn write(
         if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
-        commit = CatalogCommit::new(catalog, changes, owner);
+        commit = CatalogCommit::new(catalog, changes, seen_ts);
     }
     commit.changes.check_conflicts(&commit.old, &commit.new)?;
 
@@ -115,7 +116,8 @@ struct CatalogCommit {
 }
 
 impl CatalogCommit {
-    fn new(old: CatalogSnapshot, original_changes: &CatalogChanges, owner: u64) -> Self {
+    /// `seen_ts` is a current timestamp, for the notes of what the changes drop.
+    fn new(old: CatalogSnapshot, original_changes: &CatalogChanges, seen_ts: Timestamp) -> Self {
         let mut changes = original_changes.clone();
         changes.rebase(&old);
         let new = changes.applied_to(&old);
@@ -126,7 +128,9 @@ impl CatalogCommit {
             writes: BTreeMap::new(),
             cluster_writes: Vec::new(),
             entries: Vec::new(),
-            changes_placement: old.roles().placement != new.roles().placement,
+            // The retention, a system setting, goes to PD with the placement rules.
+            changes_placement: old.roles().placement != new.roles().placement
+                || old.roles().system_settings != new.roles().system_settings,
         };
 
         commit.add_cluster_records(&changes);
@@ -144,7 +148,8 @@ impl CatalogCommit {
         }
 
         commit.writes.extend(changes.ended_values.iter().map(|id| (storage_key(SEQUENCE_VALUES, *id), None)));
-        commit.writes.extend(garbage::note_records(owner, &changes).map(|(key, note)| (key, Some(note))));
+        let notes = dropped::note_records((&old, &new), &changes, seen_ts);
+        commit.writes.extend(notes.into_iter().map(|(key, note)| (key, Some(note))));
         commit.changes = changes;
         commit
     }

@@ -256,11 +256,12 @@ fn library_config(node_count: usize) -> DistributedConfig {
 async fn place(view: &ClusterView, scan: &RegionScan, nodes: &[Node], options: Options) -> Option<RegionScan> {
     let origin =
         scan.origin.as_ref().filter(|origin| origin.points.is_none() && origin.rows_read >= options.least_rows)?;
-    if !scan.txn.can_delegate_scans() || scan.shape.limit.is_some() {
+    let rows = KeyForm::primary(&origin.table).range();
+    if !scan.txn.can_delegate_scans(&rows) || scan.shape.limit.is_some() {
         return None;
     }
 
-    let leaders = view.leaders(&KeyForm::primary(&origin.table).range()).await;
+    let leaders = view.leaders(&rows).await;
     let count_up_to = |key: &[u8]| leaders.partition_point(|(start, _)| **start <= *key);
     let ranges = scan.parts.iter().flat_map(|part| {
         let later = leaders[count_up_to(&part.range.start)..].iter().map(|(start, _)| start);

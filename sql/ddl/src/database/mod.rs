@@ -53,6 +53,7 @@ pub async fn run(
                 comment: None,
                 locale: locale.stored().into_iter().collect(),
                 large_objects: gateway.new_storage_ids(1).await?,
+                ..Database::default()
             };
             pending.protect(&Securable::database(&database), Protection { owner, ..Protection::default() });
             pending.put_database(database);

@@ -174,7 +174,6 @@ pub async fn rewrite(
     let storage_id = gateway.draw_storage_id(&pending.catalog, &old.schema).await?;
     rewrite.new.reset_storage(storage_id);
     rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
-    pending.copied.push(old.storage_id);
     for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| source.gives_new_values()) {
         rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
     }

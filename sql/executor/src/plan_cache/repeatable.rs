@@ -21,6 +21,7 @@ const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "pg_event_trigger_*",
     "pg_export_snapshot",
     "pg_indexes_size",
+    "pg_last_xact_replay_timestamp",
     "pg_notify",
     "pg_postmaster_start_time",
     "pg_relation_size",

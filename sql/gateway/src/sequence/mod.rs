@@ -271,7 +271,7 @@ impl Sequences {
             let LockOwner { txn, fence, tables } = {
                 let owner = self.lock_owner.lock();
                 let Some(owner) = owner.as_ref() else { return Ok(Arc::clone(sequence)) };
-                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == FenceOutcome::Yes
+                if owner.fence.enter(&[(sequence.id, mode)], 0, || 0) == FenceOutcome::Yes
                     && let Some(catalog) = owner.tables.catalog()
                 {
                     return match catalog.sequence(sequence.id) {

@@ -299,6 +299,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_indexes_size",
     "pg_is_in_recovery",
     "pg_is_other_temp_schema",
+    "pg_last_xact_replay_timestamp",
     "pg_logical_emit_message",
     "pg_my_temp_schema",
     "pg_notify",

@@ -17,7 +17,10 @@ use catalog::{
     types::{PgType, values},
 };
 use copy_format::CopyStatement;
-use pg::authority::{Authority, RelationUse};
+use pg::{
+    ast::Node,
+    authority::{Authority, RelationUse},
+};
 use scalar::StatementInputs;
 use sqlparser::ast::Statement;
 use syntax::{Command, parse_one};
@@ -108,8 +111,19 @@ impl StatementPlanner {
             Command::Control(statement) => Ok(StatementPlan::from_kind(PlanKind::Control(Arc::clone(statement)))),
             Command::Execute(execute) => Ok(StatementPlan::from_kind(PlanKind::Execute(Arc::clone(execute)))),
             Command::AsOf(time, command, text) => {
-                let plan = self.plan(text, command, catalog, options)?;
-                Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..plan })
+                // `catalog` is the present one. What reads the past is analysed when that has been loaded.
+                let kind = match &**command {
+                    Command::Sql(_, parsed) | Command::Rows(Some(parsed)) => match parsed.node() {
+                        Node::InsertStmt(_) => PlanKind::InsertAsOf(Arc::clone(parsed)),
+                        _ => PlanKind::Query(Arc::default()),
+                    },
+                    Command::CreateAs(create) => PlanKind::CreateAs(Arc::clone(create)),
+                    other => self.plan(text, other, catalog, options)?.kind,
+                };
+                Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..StatementPlan::from_kind(kind) })
+            }
+            Command::OverStoredRows(parsed, rows) => {
+                plan_for_executor(QueryStatement::over_stored_rows(parsed, rows, catalog, options)?, catalog)
             }
             Command::Rows(Some(parsed)) => self.analyze_parsed(sql, parsed, catalog, options),
             Command::Rows(None) => self.analyze(sql, catalog, options),

@@ -25,7 +25,7 @@ use crate::{
 
 pub use cache::CacheScope;
 pub use dispatch::StatementPlanner;
-pub use query_statement::QueryStatement;
+pub use query_statement::{QueryStatement, declared_parameters};
 
 /// How a statement is run.
 #[derive(Clone, Debug)]
@@ -45,6 +45,8 @@ pub enum PlanKind {
     Define(&'static str),
     /// A CREATE TABLE AS statement, which creates a table and fills it from a query.
     CreateAs(Arc<analyzer::ddl::CreateTableAs>),
+    /// An INSERT whose query reads AS OF SYSTEM TIME.
+    InsertAsOf(Arc<pg::ParsedStatement>),
     /// A COPY FROM STDIN or COPY TO STDOUT statement.
     Copy(Arc<CopyStatement>),
     /// A DECLARE statement, which opens a cursor.
@@ -229,6 +231,11 @@ impl StatementPlan {
             actor: catalog.searched().actor,
             ..StatementPlan::from_kind(PlanKind::Query(Arc::new(statement)))
         })
+    }
+
+    /// Returns whether the statement is a query with its own AS OF SYSTEM TIME.
+    pub fn is_query_as_of(&self) -> bool {
+        self.as_of.is_some() && matches!(self.kind, PlanKind::Key(_) | PlanKind::Query(_))
     }
 
     /// Returns the queries that the executor runs for the statement.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use analyzer::Lookups;
+use analyzer::{Analyzer, Lookups, Parameters, StoredRows};
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
@@ -13,6 +13,7 @@ use catalog::{
 use executor::plan_cache::{CachedQuery, ValidCatalog};
 use pg::{Kind, Value, WriteKind};
 
+use super::PlanOptions;
 use crate::field::Field;
 
 /// A client's statement after analysis, ready to be planned and run by the executor.
@@ -36,6 +37,8 @@ pub struct QueryStatement {
     pub locks: Vec<(u32, Mode)>,
     /// The warnings that the analysis has raised. Their positions are byte offsets in the statement's text.
     pub notices: Vec<pg::Error>,
+    /// The rows that the statement reads in place of its query.
+    pub stored_rows: Option<Arc<StoredRows>>,
     /// What the analysis has looked up in the catalog.
     pub(super) catalog_lookups: Lookups,
     last_validated_catalog: ValidCatalog,
@@ -49,6 +52,12 @@ fn not_a_query_error() -> SqlError {
 fn parse_single_statement(sql: &str) -> SqlResult<pg::ParsedStatement> {
     let mut statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     statements.pop().filter(|_| statements.is_empty()).ok_or_else(not_a_query_error)
+}
+
+/// Returns the analyser's form of the parameter types that a client has specified. 0 asks it to infer a type.
+pub fn declared_parameters(declared: &[PgType]) -> Parameters {
+    let oid = |pg_type: &PgType| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() };
+    Parameters { types: declared.iter().map(oid).collect(), is_open: true }
 }
 
 impl QueryStatement {
@@ -72,9 +81,7 @@ impl QueryStatement {
         session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let located = |error| SqlError::located(error, sql);
-        // To the analyser, the oid 0 means a parameter whose type it must infer.
-        let declared =
-            Vec::from_iter(declared.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
+        let declared = declared_parameters(declared).types;
         let names: Arc<dyn pg::Catalog> = Arc::<CatalogSnapshot>::clone(catalog);
 
         let analysis = match parsed.kind() {
@@ -86,9 +93,33 @@ impl QueryStatement {
             Kind::Rows => analyzer::analyze(parsed, &names, &declared, true, session_snapshot),
             _ => return Err(not_a_query_error()),
         };
-        let analyzer::Analysis { statements, main, parameter_types: types, copy_error, notices, lookups } =
-            analysis.map_err(located)?;
+        Self::of_analysis(analysis.map_err(located)?, parsed, sql, catalog)
+    }
 
+    /// Analyses a query or an INSERT that reads `rows` in place of its query.
+    pub(super) fn over_stored_rows(
+        parsed: &pg::ParsedStatement,
+        rows: &Arc<StoredRows>,
+        catalog: &Arc<CatalogSnapshot>,
+        PlanOptions { declared, session_snapshot }: PlanOptions<'_>,
+    ) -> SqlResult<Self> {
+        let sql = parsed.source().0;
+        let names = catalog.shared();
+        let mut analyzer = Analyzer::new(&names, session_snapshot).with_parameters(declared_parameters(declared));
+
+        let query = analyzer.over_stored_rows(parsed.node(), &rows.columns);
+        let analysis =
+            query.and_then(|query| analyzer.compile(query)).map_err(|error| SqlError::located(error, sql))?;
+        Ok(QueryStatement { stored_rows: Some(Arc::clone(rows)), ..Self::of_analysis(analysis, parsed, sql, catalog)? })
+    }
+
+    fn of_analysis(
+        analysis: analyzer::Analysis,
+        parsed: &pg::ParsedStatement,
+        sql: &str,
+        catalog: &Arc<CatalogSnapshot>,
+    ) -> SqlResult<Self> {
+        let analyzer::Analysis { statements, main, parameter_types: types, copy_error, notices, lookups } = analysis;
         let write_kind = parsed.write_kind();
         let no_copy = copy_error.map(SqlError::from);
         let tag = parsed.is_call().then_some("CALL");
@@ -126,7 +157,12 @@ impl QueryStatement {
 
     /// Converts the bound parameter values from `Datum` to the executor's `Value` type.
     pub fn parameters(&self, params: &[Datum]) -> SqlResult<Vec<Value>> {
-        params.iter().zip(&self.parameter_types).map(|(datum, to)| values::value(datum, to.plain())).collect()
+        Self::values_of(params, &self.parameter_types)
+    }
+
+    /// Like [`Self::parameters`], for parameters of these `types`.
+    pub fn values_of(params: &[Datum], types: &[PgType]) -> SqlResult<Vec<Value>> {
+        params.iter().zip(types).map(|(datum, to)| values::value(datum, to.plain())).collect()
     }
 
     /// Whether an analysis against `catalog` would give the same statement.

@@ -219,6 +219,9 @@ impl SessionView<'_> {
         {
             return self.catalog_as_seen_by_session(Arc::clone(&pending.catalog));
         }
+        if let Some(past) = self.transaction.as_of_catalog() {
+            return self.catalog_as_seen_by_session(Arc::clone(past.visible()));
+        }
         let base = self.catalog.of(self.backend.database.id);
         self.catalog_as_seen_by_session(self.name_resolution.committed_catalog(base))
     }
@@ -248,7 +251,10 @@ impl SessionView<'_> {
         let mut settings = self.settings.clone();
         let (read_only, deferrable) = match &self.transaction.state {
             TransactionState::Open(open) => (open.read_only, open.deferrable),
-            _ => (settings.parsed.default_read_only, settings.parsed.default_deferrable),
+            _ => (
+                settings.parsed.default_read_only || settings.parsed.in_hot_standby,
+                settings.parsed.default_deferrable,
+            ),
         };
 
         let on_or_off = |is_on| if is_on { "on" } else { "off" };

@@ -343,7 +343,7 @@ async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published
     let mut table = catalog::TableDescriptor::clone(catalog.tables().next().expect("the table"));
     (table.columns[0].name, table.version) = ("renamed".to_owned(), table.version + 1);
     let changes = catalog::changes::CatalogChanges { put: vec![table.into()], ..Default::default() };
-    store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+    store::write((&local.client, &txn), &catalog, &changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
 
     let counted = run(&mut session, "BEGIN; LOCK t; SELECT count(renamed) FROM t").await;

@@ -66,7 +66,7 @@ impl Database {
         table.expression_indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
         table.version += 1;
         let changes = CatalogChanges { put: vec![table.into()], ..Default::default() };
-        store::write((&self.local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+        store::write((&self.local.client, &txn), &catalog, &changes, None).await.expect("the change fits");
         store::commit(&txn).await.expect("the change is committed");
         self.run("BEGIN; LOCK t; COMMIT").await;
     }
@@ -232,7 +232,7 @@ async fn reindex_rewrites_a_table_whose_keys_have_another_collator_version() {
         table.annotate(kind, table.indexes[0].id, Some("icu4x-1.0.0".into()));
         table.version += 1;
         let changes = CatalogChanges { put: vec![table.into()], ..Default::default() };
-        store::write((&database.local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+        store::write((&database.local.client, &txn), &catalog, &changes, None).await.expect("the change fits");
         store::commit(&txn).await.expect("the change is committed");
         database.run("BEGIN; LOCK t; COMMIT").await;
 

@@ -37,7 +37,7 @@ async fn damaged_database() -> (kv::local::LocalKv, LocalSession) {
         changes.base.namesakes.insert(object.id);
         changes.put_objects.push(Arc::new(damaged));
     }
-    store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+    store::write((&local.client, &txn), &catalog, &changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
 
     // A strong lock brings the gateway's catalog up to date.

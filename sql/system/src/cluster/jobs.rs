@@ -1,5 +1,7 @@
 //! The rows of the system table `flaredb.jobs`.
 
+use std::collections::BTreeMap;
+
 use catalog::{
     CatalogSnapshot, Table,
     error::SqlResult,
@@ -7,7 +9,10 @@ use catalog::{
     system_table::{SystemTable, text},
     types::Datum,
 };
-use proto::wire::{JobKind, JobState, JobStatus, ListJobsRequest, gateway_request::Body};
+use proto::{
+    keyspace::{SQL_KEYSPACE, table_prefix},
+    wire::{JobKind, JobState, JobStatus, ListJobsRequest, gateway_request::Body},
+};
 use table::codec::key_text::HIDDEN;
 
 use super::{
@@ -22,18 +27,28 @@ pub(super) async fn add_job_rows(
     client: &kv::Client,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<()> {
+    // The key of a branch's job is the prefix of its unique id.
+    let branches = catalog.databases().filter(|database| database.origin.is_some() || database.filled_ts != 0);
+    let branches =
+        BTreeMap::from_iter(branches.map(|branch| (table_prefix(SQL_KEYSPACE, branch.unique_id()), branch.name)));
+
     for gateway in client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await? {
         for status in &gateway.jobs {
             let table = table_containing_key(catalog, &status.key);
             let sees_errors =
                 catalog.is_superuser() || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));
-            add_job_row(rows, status, table, sees_errors);
+            add_job_row(rows, status, (table, branches.get(&status.key)), sees_errors);
         }
     }
     Ok(())
 }
 
-fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_errors: bool) {
+fn add_job_row(
+    rows: &mut SystemTable,
+    job: &JobStatus,
+    (table, branch): (Option<&Table>, Option<&String>),
+    sees_errors: bool,
+) {
     let (kind, unit) = match job.kind() {
         JobKind::DroppedData => ("space reclamation", "ranges"),
         JobKind::OldVersions => ("old versions", "regions"),
@@ -44,6 +59,7 @@ fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, s
         JobKind::IndexBuild => ("index build", "rows"),
         JobKind::TableRewrite => ("table rewrite", "rows"),
         JobKind::ExpiredRows => ("expired rows", "rows"),
+        JobKind::BranchFill => ("branch filling", "keys"),
     };
     let state = match job.state() {
         JobState::Queued => "queued",
@@ -69,5 +85,6 @@ fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, s
         ("last_error", if job.last_error.is_empty() { Datum::Null } else { text(last_error) }),
         ("started", timestamp_datum(job.started_us)),
         ("finished", timestamp_datum(job.finished_us)),
+        ("branch", branch.map_or(Datum::Null, text)),
     ]);
 }

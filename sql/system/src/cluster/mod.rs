@@ -13,12 +13,15 @@
 //!   flaredb.statement_plans    a row for each recent plan of such a statement
 //!   flaredb.stashed_advice     a row for each entry of an advice stash, and one for each empty stash
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
+//!   flaredb.dropped        a row for each dropped, truncated or rewritten object that the past still has
 //!   flaredb.subscriptions  a row for each subscription of the database: state, position, lag and last error
+//!   flaredb.standby        one row on a standby: the time of its source that it has reached, its lag and its error
 //!   flaredb.namespace_grants   a row for each role with privileges on a namespace of the public KV service
 //! ```
 //!
 //! The rows of these views are fetched when a statement runs. They are not part of a catalog snapshot.
 
+mod dropped;
 mod jobs;
 pub mod lock_waits;
 mod locks;

@@ -86,6 +86,8 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
+        View::Standby => add_standby_row(&mut rows, client).await?,
+        View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
@@ -97,6 +99,20 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         }
     }
     Ok(rows)
+}
+
+/// Adds the row of `flaredb.standby`, if the cluster is a standby.
+async fn add_standby_row(rows: &mut SystemTable, client: &kv::Client) -> Result<(), SqlError> {
+    let Some(status) = catalog::store::standby::status(client).await? else { return Ok(()) };
+    let state = &status.state;
+    rows.push(&[
+        ("source_cluster", Datum::text(format!("{:016x}", state.source_cluster))),
+        ("replayed_timestamp", Datum::text(proto::Timestamp(state.position).to_string())),
+        ("replayed_time", sessions::timestamp_datum(state.position_unix_ms.saturating_mul(1000))),
+        ("lag_ms", int_datum(status.lag.as_millis() as u64)),
+        ("error", if state.error.is_empty() { Datum::Null } else { Datum::text(state.error.clone()) }),
+    ]);
+    Ok(())
 }
 
 /// Adds the rows of a view of sessions or of their locks.

@@ -658,6 +658,11 @@ impl Statistics {
         loop {
             futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.analyze_requested.notified())).await;
             let missing = std::mem::take(&mut *self.tables_without_stats.lock());
+            // A standby gets its statistics from its source.
+            if catalog.is_standby() {
+                continue;
+            }
+
             let mut candidates = missing.clone();
             let uses = catalog.uses();
             for current in catalog.loaded_databases() {

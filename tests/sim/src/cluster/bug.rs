@@ -169,6 +169,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::FollowerAfterLoad),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::LockWithoutFill),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipLeaderFloor),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustSpeculativeRead),

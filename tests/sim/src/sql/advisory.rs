@@ -151,7 +151,7 @@ impl SessionActions for AdvisoryLocks {
         }
     }
 
-    fn border(rng: &mut ChaCha8Rng) -> Bytes {
+    fn border(&self, rng: &mut ChaCha8Rng) -> Bytes {
         let name = Name::One(rng.random_range(0..NAMES));
         if rng.random() { name.queue(catalog::database::FIRST) } else { name.holders(catalog::database::FIRST) }
     }

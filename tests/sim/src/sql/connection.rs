@@ -30,12 +30,13 @@ impl Answer {
     }
 }
 
-/// A workload's SQL client for one node (gateway), with at most one connection. A clone gets its own connection.
+/// A workload's SQL client for one node (gateway), with at most one connection per database. A clone gets its own.
 pub struct SqlClient {
     sql_node: Arc<SqlNode>,
     client: kv::Client,
     world: World,
-    connection: Option<Box<Connection>>,
+    /// By the name of the database.
+    connections: BTreeMap<String, Box<Connection>>,
 }
 
 impl Clone for SqlClient {
@@ -47,7 +48,7 @@ impl Clone for SqlClient {
 impl SqlClient {
     /// A client that has not connected yet.
     pub fn new(sql_node: Arc<SqlNode>, client: kv::Client, world: World) -> Self {
-        SqlClient { sql_node, client, world, connection: None }
+        SqlClient { sql_node, client, world, connections: BTreeMap::new() }
     }
 
     /// Returns the simulation that the client runs in.
@@ -70,22 +71,28 @@ impl SqlClient {
         &self.client
     }
 
-    /// Closes the session. The next use reconnects.
+    /// Closes the sessions. The next use reconnects.
     pub fn hang_up(&mut self) {
-        self.connection = None;
+        self.connections.clear();
     }
 
-    /// Returns the connection, and connects first if there is none.
+    /// Returns the connection to the database `postgres`, and connects first if there is none.
     pub fn connection(&mut self) -> Result<&mut Connection, SqlError> {
-        if self.connection.is_none() {
-            let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
+        self.connection_to("postgres")
+    }
+
+    /// Returns the connection to `database`, and connects first if there is none.
+    pub fn connection_to(&mut self, database: &str) -> Result<&mut Connection, SqlError> {
+        if !self.connections.contains_key(database) {
+            let startup = Startup { user: "postgres".into(), database: database.into(), ..Startup::default() };
             let session = self.sql_node.connect_local(startup)?;
             let client = self.client.clone();
             let world = self.world.clone();
             let prepared = BTreeMap::new();
-            self.connection = Some(Box::new(Connection { session, client, world, prepared, had_warning: false }));
+            let connection = Connection { session, client, world, prepared, had_warning: false };
+            self.connections.insert(database.to_owned(), Box::new(connection));
         }
-        Ok(self.connection.as_mut().expect("made just now"))
+        Ok(self.connections.get_mut(database).expect("made just now"))
     }
 }
 

@@ -120,7 +120,7 @@ impl SessionActions for LargeWriteWorkload {
         if error.is_retryable() { "writes in conflict" } else { "writes refused" }
     }
 
-    fn border(rng: &mut ChaCha8Rng) -> Bytes {
+    fn border(&self, rng: &mut ChaCha8Rng) -> Bytes {
         super::row_key(super::FIRST_STORAGE_ID + rng.random_range(0..3), rng.random_range(0..LOTS))
     }
 

@@ -220,7 +220,7 @@ impl<const IS_SERIALIZABLE: bool> SessionActions for Lists<IS_SERIALIZABLE> {
         }
     }
 
-    fn border(rng: &mut ChaCha8Rng) -> Bytes {
+    fn border(&self, rng: &mut ChaCha8Rng) -> Bytes {
         super::row_key(FIRST_STORAGE_ID + rng.random_range(0..3), rng.random_range(0..4 * LISTS_IN_USE) as i64)
     }
 

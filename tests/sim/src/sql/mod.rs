@@ -13,6 +13,7 @@
 
 mod accounts;
 mod advisory;
+mod branches;
 mod connection;
 mod deferred_constraints;
 mod exclusion;
@@ -47,6 +48,7 @@ use crate::{
 };
 
 pub use advisory::AdvisoryLocks;
+pub use branches::BranchWorkload;
 pub use connection::{Answer, Connection, SqlClient};
 pub use deferred_constraints::DeferredConstraintWorkload;
 pub use exclusion::ExclusionWorkload;
@@ -73,6 +75,8 @@ const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
 /// The number of keys from which a block sends sorted writes, with [`Gateways::EarlyFlush`].
 const EARLY_FLUSH_KEYS: usize = 32;
+/// The number of keys that a branch copies at a first touch. It is so small that a few hundred rows take many fills.
+const KEYS_PER_FILL: usize = 16;
 /// The working memory for a node's sorts, joins and aggregates, in bytes. It is so small that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
 /// The storage id of a run's first table.
@@ -114,7 +118,7 @@ impl Application for Gateways {
     type Client = SqlClient;
 
     fn client_config(&self, rng: &mut dyn RngCore) -> kv::ClientConfig {
-        let mut patient = kv::ClientConfig::default();
+        let mut patient = kv::ClientConfig { keys_per_fill: KEYS_PER_FILL, ..kv::ClientConfig::default() };
         if *self == Gateways::EarlyFlush && rng.random_bool(0.5) {
             patient.flush_keys = EARLY_FLUSH_KEYS;
         }

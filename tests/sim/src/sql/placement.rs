@@ -155,7 +155,7 @@ async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<()
     let mut roles = (**catalog.roles()).clone();
     roles.placement = policy.parameters().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let changes = CatalogChanges { roles: Some(Arc::new(roles)), ..CatalogChanges::default() };
-    store::write((client.kv(), &txn), client.gateway().id(), &catalog, &changes, None).await?;
+    store::write((client.kv(), &txn), &catalog, &changes, None).await?;
     txn.commit(kv::CommitOptions::default()).await?;
     Ok(())
 }

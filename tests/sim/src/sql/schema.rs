@@ -7,13 +7,16 @@
 //! - Nothing commits in either table while they are locked.
 //! - Once all SQL nodes have acknowledged that the tables were cleared, no insert goes into the old tables, and no read
 //!   sees their rows (`check::cleared`).
+//! - The old tables' keys are deleted once their retention has passed. So is the garbage of failed bulk loads, even if
+//!   the gateway that began them has died.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlState},
-    garbage,
+    error::{SqlError, SqlResult, SqlState},
+    garbage::{self, Garbage},
+    store::dropped::{self, DroppedNote},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -34,7 +37,7 @@ const THINK_MAX: Duration = Duration::from_millis(400);
 /// A read of the journal table (the record of all inserts) covers only this many of the latest elements. That is about
 /// the number inserted while one node is cut off by `Fault::Exile`.
 const JOURNAL_READ: u64 = 600;
-/// A generous time limit for cleaning up the data of dropped tables that a crashed SQL node left behind.
+/// A generous time limit for deleting dropped tables, and the garbage that a crashed SQL node left behind.
 const GARBAGE_GOES: Duration = Duration::from_secs(300);
 /// The pause between two checks whether the data of dropped tables has been deleted.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
@@ -294,6 +297,12 @@ impl Schema {
     }
 
     async fn run_random_operation(&self, client: &mut SqlClient, environment: &mut SessionEnvironment) {
+        if environment.rng.random_bool(0.01)
+            && let Err(error) = abandon_load(Arc::clone(client.gateway())).await
+        {
+            count_failure(&environment.world, &error, "a bulk load");
+        }
+
         let Ok(connection) = client.connection() else { return };
         match environment.rng.random_range(0..20) {
             0 => {
@@ -308,8 +317,48 @@ impl Schema {
     }
 }
 
-/// Waits until the data of dropped tables that crashed SQL nodes left behind has been deleted. If that takes too long,
-/// returns a description of what is left.
+/// Leaves a garbage note for `gateway` to delete, as a bulk load does whose transaction fails.
+async fn abandon_load(gateway: Arc<gateway::Gateway>) -> SqlResult<()> {
+    let storage_id = gateway.new_storage_ids(1).await?;
+    let noted = gateway.note_garbage(Garbage::Storage(storage_id)).await;
+    gateway.collect(vec![storage_id]);
+    noted
+}
+
+/// Waits until all that was dropped or truncated so far has been deleted. If that takes too long, or a key outlives its
+/// note, returns a description of what is left.
+async fn wait_for_dropped_deletion(client: &mut SqlClient, world: &World) -> SqlResult<Option<String>> {
+    let kv_client = client.kv().clone();
+    let txn = kv_client.begin().await?;
+    let until = txn.start_ts();
+    let mut storage = Vec::<Garbage>::new();
+    dropped::visit(&txn, &mut |kept: Option<Garbage>, _: DroppedNote| storage.extend(kept)).await?;
+    // An open transaction would hold the GC safe point back.
+    drop(txn);
+
+    let deadline = world.now() + GARBAGE_GOES;
+    loop {
+        let left = dropped::expired_notes(&kv_client.begin().await?, until).await?;
+        match left.first() {
+            None => break,
+            Some(key) if world.now() > deadline => return Ok(Some(format!("nobody deletes the dropped note {key:?}"))),
+            Some(_) => {}
+        }
+        world.sleep(Owner::Harness, LOOK_PAUSE).await;
+    }
+
+    for kept in storage {
+        let key_count = client.connection()?.left_in(kept.keys()).await?;
+        if key_count > 0 {
+            return Ok(Some(format!("{kept:?} has {key_count} keys, but no dropped note")));
+        }
+        world.count("dropped tables found empty", 1);
+    }
+    Ok(None)
+}
+
+/// Waits until the garbage that crashed SQL nodes left behind has been deleted. If that takes too long, returns a
+/// description of what is left.
 async fn wait_for_garbage_deletion(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
     let deadline = world.now() + GARBAGE_GOES;
     loop {
@@ -377,6 +426,10 @@ impl Workload<SqlClient> for Schema {
         Box::pin(async move {
             let connection = client.connection().map_err(|error| error.to_string())?;
             self.observe(connection, &world, false).await.ok_or("the tables do not answer")?;
+            let dropped = wait_for_dropped_deletion(&mut client, &world).await.map_err(|error| error.to_string())?;
+            if let Some(left) = dropped {
+                return Ok(Err(left));
+            }
             if let Some(left) = wait_for_garbage_deletion(client.kv(), &world).await? {
                 return Ok(Err(left));
             }

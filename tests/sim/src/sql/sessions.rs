@@ -40,7 +40,7 @@ pub trait SessionActions: Default + Send + Sync + 'static {
     fn refusal(error: &SqlError) -> &'static str;
 
     /// Draws a key at which a region may be split.
-    fn border(rng: &mut ChaCha8Rng) -> Bytes {
+    fn border(&self, rng: &mut ChaCha8Rng) -> Bytes {
         super::random_split_key(rng)
     }
 
@@ -90,7 +90,7 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
     }
 
     fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        Some(D::border(rng))
+        Some(self.actions.border(rng))
     }
 
     fn stop(&self) {

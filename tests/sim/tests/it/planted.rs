@@ -396,6 +396,13 @@ mod gateways {
     }
 
     #[test]
+    fn locking_a_row_that_a_branch_has_not_filled_is_found() {
+        must_be_found_by(Kind::Branch, 5, Bug::Kv(Kv::LockWithoutFill), |reason| {
+            reason.contains("wrong result in branch") || reason.contains("foreign key")
+        });
+    }
+
+    #[test]
     fn trusting_a_followers_row_is_found() {
         must_be_found(Kind::SqlBank, 20, Bug::Kv(Kv::TrustSpeculativeRead));
     }

@@ -444,9 +444,33 @@ fn everybody_sees_the_old_tables_or_the_new_ones() {
             "schema changes",
             "refused for a change of the schema",
             "ranges deleted",
+            "dropped tables found empty",
             "looks at garbage of gateways that are gone",
         ],
     );
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn a_branch_equals_an_eager_copy() {
+    let required = [
+        "crashes",
+        "partitions",
+        "splits",
+        "merges",
+        "versions collected",
+        "branches of a busy parent",
+        "rows written in the parent",
+        "rows written in unfilled branches",
+        "rows written in filled branches",
+        "rows read in branches",
+        "branches read nearby",
+        "reports on branches",
+        "violations refused in branches",
+        "safe points of branches awaited",
+        "databases judged",
+    ];
+    suite_of(Kind::Branch, seeds(), &required);
 }
 
 #[cfg(feature = "sql")]

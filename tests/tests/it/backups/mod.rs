@@ -1,6 +1,8 @@
 //! Backups and restores.
 
 mod backup;
+mod branches;
 mod degraded;
 pub(crate) mod point_in_time;
 mod restore_database;
+mod standby;

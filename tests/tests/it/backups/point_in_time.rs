@@ -62,7 +62,7 @@ pub(crate) async fn next_restorable_time(node: &Node) -> String {
 }
 
 /// Returns the paths of the files in a folder of `place`, oldest first.
-fn files(place: &Path, folder: &str) -> Vec<String> {
+pub(super) fn files(place: &Path, folder: &str) -> Vec<String> {
     let names = fs::read_dir(place.join(folder)).unwrap().map(|entry| entry.unwrap().file_name());
     let mut paths = Vec::from_iter(names.map(|name| format!("{folder}/{}", name.display())));
     // A file has `#` in its name while it is being written.

@@ -293,6 +293,7 @@ async fn sql_makes_room_when_all_disks_are_full() {
 
     // The stores recover at 576 MiB, which only the space of the truncated rows can bring about.
     fill_disks(&cluster, &disks, 565, "1").await;
+    cluster.nodes()[0].ctl(&["cluster", "purge", "--timeout", "60s"]).expect("a purge needs no room");
     wait::until("writes go on", SETTLED_LIMIT, || async {
         client.batch_execute("INSERT INTO large VALUES (1, '') ON CONFLICT DO NOTHING").await?;
         Ok(())

@@ -1,5 +1,5 @@
-//! Copies a database into a new one: for CREATE DATABASE … TEMPLATE (PostgreSQL manual, 23.3), and for the restore of
-//! one database from a backup.
+//! Copies a database into a new one: for CREATE DATABASE … TEMPLATE (PostgreSQL manual, 23.3), for a branch, and for the
+//! restore of one database from a backup.
 //!
 //! ```text
 //!   the original's descriptors ──► new storage ids, roles by name (`roles`) ──► the pending schema change
@@ -10,10 +10,12 @@
 //! So the new database appears in one commit, and a failure leaves nothing behind.
 //!
 //! The copy has the oids of its original, so no definition is analysed and no row is decoded: keys only get another
-//! prefix. The exception is a backup's table whose values mean something else in this cluster (`foreign_values`).
+//! prefix. The exception is a backup's table whose values mean something else in this cluster (`foreign_values`). A
+//! branch leaves the keys of its large tables for later (`origins`).
 
 mod foreign_values;
 mod loader;
+mod origins;
 mod records;
 mod roles;
 
@@ -37,7 +39,7 @@ use gateway::{Gateway, backend::Backend};
 use kv::{SortedRun, SortedRunBuilder, Txn};
 use pg::ObjectKind;
 use proto::{
-    KeyRange,
+    KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, TABLE_PREFIX_LEN, TOAST_INDEX, split_prefix, table_prefix},
 };
 
@@ -51,6 +53,8 @@ pub use self::records::{RecordCursor, RecordSource, Records};
 pub enum SourceKind {
     /// It is a database of this cluster, which no session may be using.
     Template,
+    /// It is a database of this cluster at a past timestamp.
+    Branch(Timestamp),
     /// It is in a backup, possibly of another cluster.
     Backup,
 }
@@ -62,7 +66,7 @@ pub struct SourceDatabase<'a> {
     pub catalog: &'a CatalogSnapshot,
     /// The database, as that catalog has it.
     pub database: &'a Database,
-    /// Whether it is a template or in a backup.
+    /// Where it is.
     pub kind: SourceKind,
 }
 
@@ -72,6 +76,8 @@ struct TableCopy {
     new: Table,
     /// The storage id under which the original's keys are loaded. It is that of `new`, unless the rows are converted.
     loaded_storage_id: u64,
+    /// Whether the keys are left to the fills of a branch.
+    has_origin: bool,
 }
 
 /// Where the records of one key range of the original go.
@@ -111,7 +117,11 @@ pub async fn copy(
     (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
     new: &Database,
 ) -> SqlResult<Vec<String>> {
-    if original.kind == SourceKind::Backup {
+    let is_backup = original.kind == SourceKind::Backup;
+    if is_backup || (original.kind == SourceKind::Template && original.database.lacks_source()) {
+        original.database.check_filled("copy")?;
+    }
+    if is_backup {
         store::ids::skip_past(gateway.client(), original.catalog).await?;
     }
 
@@ -130,14 +140,19 @@ pub async fn copy(
 
     job.copy_descriptors().await?;
     job.copy_protections().await?;
-    if original.kind == SourceKind::Backup {
-        job.copy_properties();
-        job.set_foreign_values_aside().await?;
+    match original.kind {
+        SourceKind::Template => {}
+        SourceKind::Branch(ts) => job.choose_origins(ts).await?,
+        SourceKind::Backup => {
+            job.copy_properties();
+            job.set_foreign_values_aside().await?;
+        }
     }
 
     job.copy_records(records).await?;
     match original.kind {
         SourceKind::Template => job.check_rows_kept().await?,
+        SourceKind::Branch(ts) => job.store_origins(ts).await?,
         SourceKind::Backup => job.convert_foreign_values().await?,
     }
 
@@ -209,12 +224,17 @@ impl DatabaseCopy<'_> {
         let first_sequence = first_table + tables.len() as u64;
         for (old, storage_id) in tables.into_iter().zip(first_table..) {
             old.check_collator_versions()?;
-            let paused = old.with_ttl_paused().filter(|_| self.source.kind == SourceKind::Backup);
+            let paused = old.with_ttl_paused().filter(|_| self.source.kind != SourceKind::Template);
             let mut new = paused.unwrap_or_else(|| TableDescriptor::clone(old));
             new.storage_id = storage_id;
             new.annotate(AnnotationKind::Origin, WHOLE, None);
             new.annotate(AnnotationKind::Truncation, WHOLE, None);
-            self.tables.push(TableCopy { old: Arc::clone(old), new: Arc::new(new), loaded_storage_id: storage_id });
+            self.tables.push(TableCopy {
+                old: Arc::clone(old),
+                new: Arc::new(new),
+                loaded_storage_id: storage_id,
+                has_origin: false,
+            });
         }
 
         for (old, value_id) in sequences.into_iter().zip(first_sequence..) {
@@ -232,7 +252,7 @@ impl DatabaseCopy<'_> {
         // A template passes on only its default privileges, which are stored with the database's own ACL.
         let of_database = match kind {
             SourceKind::Backup => Protection::clone(&of_database),
-            SourceKind::Template => Protection {
+            SourceKind::Template | SourceKind::Branch(_) => Protection {
                 defaults: of_database.defaults.clone(),
                 ..Protection::clone(&self.pending.catalog.protection(&securable))
             },
@@ -305,7 +325,7 @@ impl DatabaseCopy<'_> {
             all.push(record_of_oid(OBJECT_STATISTICS, object.id));
         }
 
-        for (at, TableCopy { old, new, .. }) in self.tables.iter().enumerate() {
+        for (at, TableCopy { old, new, has_origin, .. }) in self.tables.iter().enumerate() {
             for index in [SUMMARIES, COLUMN_STATISTICS] {
                 all.push(record(statistics_key(index, old.storage_id), statistics_key(index, new.storage_id)));
             }
@@ -313,7 +333,9 @@ impl DatabaseCopy<'_> {
                 all.push(record_of_oid(PARTITIONED_ROWS, old.id));
             }
             all.push((record_range(statistics_key(SAMPLES, old.storage_id)), Destination::Sample(at)));
-            all.push((store::rows_of(old.storage_id), Destination::Table(at)));
+            if !has_origin {
+                all.push((store::rows_of(old.storage_id), Destination::Table(at)));
+            }
         }
 
         all.sort_by(|(a, _), (b, _)| a.start.cmp(&b.start));
@@ -393,8 +415,7 @@ impl DatabaseCopy<'_> {
         Ok(record::versioned(&metadata))
     }
 
-    /// Fails with 40001 if a table of the template has changed. The keys of a dropped table or index are deleted under
-    /// all snapshots, though only after this gateway has learned of the drop.
+    /// Fails with 40001 if a table of the template has changed, as only a session that must not be there can do.
     async fn check_rows_kept(&self) -> SqlResult<()> {
         let newest = self.gateway.database_catalog(self.source.database.id).await?;
         let is_kept = |old: &Table| newest.by_id(old.id).is_some_and(|table| table.version == old.version);

@@ -1,7 +1,7 @@
 //! Finds the roles of a copied database in this cluster, by their names.
 //!
-//! A backup may mention a role that does not exist here. That role is created, without a login or any other attribute.
-//! Giving its objects to a superuser instead would make its SECURITY DEFINER functions and its views run as one.
+//! A backup or the past may mention a role that does not exist now. That role is created, without a login or any other
+//! attribute. Giving its objects to a superuser instead would make its SECURITY DEFINER functions and its views run as one.
 
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
@@ -29,9 +29,17 @@ pub(super) struct RoleMapping<'a> {
 impl<'a> RoleMapping<'a> {
     pub fn new(original: &'a Roles, current: Arc<Roles>, kind: SourceKind) -> Self {
         let mut moved_roles = BTreeMap::new();
-        if kind == SourceKind::Backup {
-            let oids = original.iter().map(|role| (role.oid, current.named(&role.name).map(|namesake| namesake.oid)));
-            moved_roles.extend(oids.filter(|(old, new)| Some(*old) != *new));
+        let with_namesake = |role: &Role| (role.oid, current.named(&role.name).map(|namesake| namesake.oid));
+        match kind {
+            SourceKind::Template => {}
+            SourceKind::Branch(_) => {
+                let dropped = original.iter().filter(|role| current.by_oid(role.oid).is_none());
+                moved_roles.extend(dropped.map(|role| (role.oid, None)));
+            }
+            SourceKind::Backup => {
+                let oids = original.iter().map(|role| with_namesake(role));
+                moved_roles.extend(oids.filter(|(old, new)| Some(*old) != *new));
+            }
         }
         RoleMapping { source_roles: original, moved_roles, created: Vec::new() }
     }
@@ -91,10 +99,20 @@ impl<'a> RoleMapping<'a> {
         })
     }
 
-    /// Creates the original's roles with these oids, as part of the schema change `pending`.
+    /// Creates the original's roles with these oids, as part of the schema change `pending`. A role whose name is in use
+    /// becomes its namesake. Fails with 42501 for anybody but a superuser.
     pub async fn create(&mut self, gateway: &Gateway, pending: &mut PendingDdl, missing: Vec<u32>) -> SqlResult<()> {
         for original in missing {
             let name = self.source_roles.name_of(original);
+            if !pending.catalog.is_superuser() {
+                let message = format!("permission denied to copy the privileges of the dropped role \"{name}\"");
+                return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+            }
+            if let Some(namesake) = pending.catalog.roles().named(&name) {
+                self.moved_roles.insert(original, Some(namesake.oid));
+                continue;
+            }
+
             let mut roles = Roles::clone(pending.catalog.roles());
             let oid = crate::access::role::new_role_oid(gateway, &pending.catalog).await?;
             roles.put(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });

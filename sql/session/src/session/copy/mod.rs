@@ -629,7 +629,7 @@ impl Session {
 /// resolve the tables again.
 async fn try_lock_copy_tables(access: &mut TransactionAccess<'_>, tables: &[(u32, Mode)]) -> SqlResult<bool> {
     let snapshot = access.snapshot();
-    match access.transaction.try_fast_path_lock(tables, &snapshot, access.transaction.is_as_of(), access.catalog)? {
+    match access.transaction.try_fast_path_lock(tables, &snapshot, access.catalog)? {
         FenceOutcome::Yes => Ok(true),
         FenceOutcome::Blocked(table, mode) => {
             access.take_snapshot_before_lock_wait().await?;

@@ -132,9 +132,6 @@ async fn attach_staged_table_to_transaction(
             // Point the table's descriptor to the staged rows, as a schema change that commits with the transaction.
             let mut pending = PendingDdl::new(&catalog);
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_table));
-            if staged.staging_table.origin() == table.origin() {
-                pending.copied.push(table.storage_id);
-            }
 
             let txn = access.kv_txn_for_locks().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {

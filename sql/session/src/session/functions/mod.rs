@@ -73,6 +73,7 @@ impl Session {
 
         match name {
             "pg_notify" => {
+                self.gateway.check_not_standby("NOTIFY")?;
                 let argument = |at: usize| text_argument(arguments, at).unwrap_or_default();
                 self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void_datum())
@@ -132,7 +133,11 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
             access.transaction.routines.eval_table_rewrite_function(name)
         }
-        "pg_logical_emit_message" => Box::pin(emit_logical_message(access, arguments)).await,
+        "pg_logical_emit_message" => {
+            access.gateway.check_not_standby("pg_logical_emit_message()")?;
+            Box::pin(emit_logical_message(access, arguments)).await
+        }
+        "pg_last_xact_replay_timestamp" => Box::pin(last_replay_time(access.gateway)).await,
         "pg_export_snapshot" => access.export_snapshot().await.map(Datum::text),
         _ if large_objects::is_lo_function(name) => {
             Box::pin(large_objects::eval_large_object_function(access, name, arguments)).await
@@ -217,6 +222,12 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
     view.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     Ok(Datum::Bool(false))
+}
+
+/// Returns the time of its source that a standby has reached; NULL if the cluster has never been one.
+async fn last_replay_time(gateway: &Gateway) -> SqlResult<Datum> {
+    let state = catalog::store::standby::read_state(&gateway.client().begin().await?).await?;
+    Ok(state.map_or(Datum::Null, |state| Datum::TimestampTz(state.position_unix_ms.saturating_mul(1000) as i64)))
 }
 
 /// Returns the last value that a sequence has issued; NULL before the first one.

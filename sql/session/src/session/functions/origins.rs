@@ -94,6 +94,9 @@ pub(crate) async fn eval_origin_function(
         .map(|(oid, _)| oid);
     let oid = oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{operation}")))?;
     check_execute_privilege(&access.snapshot(), oid)?;
+    if matches!(operation, "session_setup" | "advance") {
+        access.gateway.check_not_standby(&format!("pg_replication_origin_{operation}()"))?;
+    }
 
     let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
     let client = access.gateway.client().clone();

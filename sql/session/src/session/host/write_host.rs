@@ -86,9 +86,8 @@ impl WriteBackend for SessionHost<'_> {
         let sql = self.scope.query.map_or("", |query| query.text());
 
         // Try without waiting first, which spares blocking the thread.
-        let reads_past = false;
         if !tables.is_empty()
-            && session.transaction.try_fast_path_lock(tables, &session.snapshot(), reads_past, &session.catalog)?
+            && session.transaction.try_fast_path_lock(tables, &session.snapshot(), &session.catalog)?
                 != FenceOutcome::Yes
         {
             thread::block_on(Box::pin(session.transaction().lock_tables_mid_statement(tables, sql)))??;

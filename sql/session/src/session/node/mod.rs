@@ -71,11 +71,9 @@ impl SqlNode {
     }
 }
 
-/// The node's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
+/// The node's periodic maintenance loop. It deletes the temporary tables and garbage that dead gateways have
 /// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
 async fn maintenance_loop(node: Weak<SqlNode>) {
-    // `postponed` is the state that one sweep of garbage passes on to the next.
-    let mut postponed = None;
     while let Some(live_node) = node.upgrade() {
         if let Err(error) = live_node.drop_orphaned_temp_objects().await {
             tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
@@ -96,7 +94,10 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
         {
             tracing::warn!(%error, "the records of ended prepared transactions were not deleted yet");
         }
-        if let Err(error) = live_node.gateway.sweep_garbage(&mut postponed).await {
+        if let Err(error) = live_node.gateway.release_branches().await {
+            tracing::warn!(%error, "the snapshots of filled or dropped branches were not released yet");
+        }
+        if let Err(error) = live_node.gateway.sweep_garbage().await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }
     }

@@ -25,7 +25,12 @@ impl Session {
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
         self.check_room_to_prepare(sql)?;
         self.await_database().await?;
-        let outcome = self.preparer().prepare(sql, param_oids).and_then(|prepared| {
+        let prepared = self.preparer().prepare(sql, param_oids);
+        let prepared = match prepared {
+            Ok(prepared) if prepared.plan.as_of.is_some() => self.describe_as_of(prepared).await,
+            other => other,
+        };
+        let outcome = prepared.and_then(|prepared| {
             self.prepared_statements.add(name, prepared, || StatementOrCursorMetadata::new(sql, false, &self.gateway))
         });
         self.abort_on_error(outcome)

@@ -11,7 +11,7 @@ pub(super) mod portal;
 pub(super) mod portals;
 pub(super) mod prepared_statements;
 mod preparer;
-mod revalidate;
+pub(super) mod revalidate;
 pub(super) mod simple;
 mod statement_log;
 pub(super) mod step;

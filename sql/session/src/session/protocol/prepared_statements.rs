@@ -73,6 +73,7 @@ impl PreparedStatements {
         let of_rows = |changes_rows| if changes_rows { LogClass::Mod } else { LogClass::All };
         match &prepared.plan.kind {
             PlanKind::Key(_) | PlanKind::Query(_) => of_rows(prepared.plan.changes_rows()),
+            PlanKind::InsertAsOf(_) => LogClass::Mod,
             PlanKind::Copy(copy) => of_rows(copy.what.from),
             PlanKind::Define(_) | PlanKind::CreateAs(_) => LogClass::Ddl,
             PlanKind::Utility => prepared.utility.as_ref().map_or(LogClass::Ddl, |utility| utility.log_class()),

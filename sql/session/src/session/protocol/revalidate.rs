@@ -24,14 +24,27 @@ use crate::{
     session::StatementPreparer,
 };
 
-/// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE.
+/// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE. A query AS OF
+/// SYSTEM TIME has no catalog at Bind, and so takes the path when it starts.
 fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
     match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
-        Some(bound_path) if !bound_path.has_same_path(catalog.searched()) => {
+        Some(bound_path) if portal.plan.as_of.is_none() && !bound_path.has_same_path(catalog.searched()) => {
             Arc::new(catalog.seen_from(SearchPathAndRole { actor: catalog.searched().actor, ..bound_path.clone() }))
         }
         _ => Arc::clone(catalog),
     }
+}
+
+/// Returns a statement's text and command without its clause AS OF SYSTEM TIME.
+pub(crate) fn without_as_of(prepared: &PreparedStatement) -> (&str, &Command) {
+    match &prepared.command {
+        Command::AsOf(_, command, text) => (text, command),
+        command => (&prepared.sql, command),
+    }
+}
+
+fn has_same_path(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> bool {
+    prepared.analysis.as_ref().is_some_and(|analysis| analysis.catalog.searched().has_same_path(catalog.searched()))
 }
 
 /// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
@@ -62,20 +75,22 @@ impl StatementPreparer<'_> {
     /// Fails with 26000 if there is none.
     pub(crate) fn lookup_and_revalidate(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
         let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement_error(name))?);
-        if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
+        if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) || prepared.plan.as_of.is_some() {
             return Ok(prepared);
         }
 
         let snapshot = self.access.snapshot();
-        match &prepared.analysis {
-            Some(analysis) if analysis.catalog.searched().has_same_path(snapshot.searched()) => Ok(prepared),
-            _ => self.access.transaction.check_not_failed().and_then(|()| self.replan(&prepared, snapshot)),
+        if has_same_path(&prepared, &snapshot) {
+            return Ok(prepared);
         }
+        self.access.transaction.check_not_failed()?;
+        self.replan(&prepared, snapshot)
     }
 
     /// Replans the portal's statement if its plan is not valid for `snapshot` and its user.
     fn revalidate_portal(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
-        if portal.plan.is_valid(snapshot) {
+        if portal.plan.is_valid(snapshot) && (portal.plan.as_of.is_none() || has_same_path(&portal.prepared, snapshot))
+        {
             return Ok(());
         }
         if portal.prepared.unparsed {
@@ -105,7 +120,7 @@ impl StatementPreparer<'_> {
             return self.replan_for_executor(portal, catalog);
         }
 
-        let Some(open) = self.access.transaction.as_open_mut().filter(|_| portal.plan.as_of.is_none()) else {
+        let Some(open) = self.access.transaction.as_open_mut() else {
             return Ok(());
         };
         let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
@@ -125,7 +140,7 @@ impl StatementPreparer<'_> {
     pub(crate) fn replan_for_executor(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let prepared = &portal.prepared;
         let catalog = portal_catalog(portal, catalog);
-        let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
+        let (sql, _) = without_as_of(prepared);
 
         let options = PlanOptions {
             declared: &prepared.declared,
@@ -162,7 +177,7 @@ impl StatementPreparer<'_> {
         // Keep the first analysis while it is valid, so that names and literals keep their meaning.
         let is_valid =
             |analysis: &Arc<Analysis>| renamed_sql.is_some() || !snapshot.invalidates(&analysis.catalog, &dependencies);
-        let valid_analysis = prepared.analysis.clone().filter(is_valid);
+        let valid_analysis = prepared.analysis.clone().filter(|_| prepared.plan.as_of.is_none()).filter(is_valid);
         let analysis = valid_analysis.unwrap_or_else(|| {
             Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: Arc::new(current_session.clone()) })
         });
@@ -174,9 +189,10 @@ impl StatementPreparer<'_> {
         let session_snapshot =
             pg::SessionSnapshot { user: current_session.user, ..(*analysis.session_snapshot).clone() };
         let options = PlanOptions { declared: &prepared.declared, session_snapshot: &session_snapshot };
+        let (sql, command) = without_as_of(prepared);
         let plan = match &renamed_sql {
             Some(sql) => self.node.planner.analyze(sql, &catalog, options),
-            None => self.node.planner.plan(&prepared.sql, &prepared.command, &catalog, options),
+            None => self.node.planner.plan(sql, command, &catalog, options),
         };
         let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;
 
@@ -184,7 +200,7 @@ impl StatementPreparer<'_> {
             return Err(SqlError::result_type_changed());
         }
 
-        let plan = Arc::new(StatementPlan { version, ..plan });
+        let plan = Arc::new(StatementPlan { version, as_of: prepared.plan.as_of.clone(), ..plan });
         let replanned =
             Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
         self.statements.replace(prepared, &replanned);
@@ -207,9 +223,7 @@ impl StatementPreparer<'_> {
             plan.target().table.check_populated()?;
         }
 
-        let past = portal.plan.as_of.is_some() || self.access.transaction.is_as_of();
-        let outcome =
-            self.access.transaction.try_fast_path_lock(portal.plan.locks(), &catalog, past, self.access.catalog)?;
+        let outcome = self.access.transaction.try_fast_path_lock(portal.plan.locks(), &catalog, self.access.catalog)?;
         Ok((catalog, outcome))
     }
 }

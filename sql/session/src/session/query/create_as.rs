@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use analyzer::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
+use analyzer::{
+    StoredRows,
+    ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName},
+};
 use catalog::{
     access::{Class, Securable},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -15,6 +18,7 @@ use syntax::{Command, parse_one};
 
 use super::execute_arguments::Arguments;
 use super::explain::force_executor_plan;
+use crate::plan::StatementPlan;
 use crate::session::{
     Session, TransactionAccess,
     protocol::portal::{Portal, PreparedStatement, RunningStatement},
@@ -37,7 +41,7 @@ impl Session {
     pub(crate) fn run_create_table_as<'a>(
         &'a mut self,
         create: &'a CreateTableAs,
-        types: &'a [PgType],
+        plan: Arc<StatementPlan>,
         params: &'a [Datum],
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
@@ -50,7 +54,11 @@ impl Session {
             let outcome = if is_execute && self.should_skip_existing_table(&create.table)? {
                 CreateAsOutcome::Nothing
             } else {
-                let (create, types, arguments) = self.inline_prepared_query(create, types, params).await?;
+                let (create, types, mut arguments) =
+                    self.inline_prepared_query(create, &plan.param_types, params).await?;
+                if plan.as_of.is_some() {
+                    arguments.stored_rows = Some(self.read_past_for_table(&create, &plan, params).await?);
+                }
                 let is_view = false;
                 self.create_and_fill_table(&create, &types, arguments, is_view).await?
             };
@@ -76,13 +84,14 @@ impl Session {
         arguments: Arguments,
         is_view: bool,
     ) -> SqlResult<CreateAsOutcome> {
-        let Some(name) = self.create_result_table(create, types, is_view).await? else {
+        let Some(name) = self.create_result_table(create, types, arguments.stored_rows.as_ref(), is_view).await? else {
             return Ok(CreateAsOutcome::Nothing);
         };
 
         let saved_protection = grant_owner_write_privileges(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
             let (text, insert) = build_fill_insert(create, &name)?;
+            let insert = over_stored_rows(insert, arguments.stored_rows.as_ref());
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, arguments).await?)
         } else {
             CreateAsOutcome::Empty
@@ -138,9 +147,10 @@ impl Session {
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
+        stored_rows: Option<&Arc<StoredRows>>,
         is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
-        let query = Box::pin(self.analyze_and_lock_query(create, types)).await?;
+        let query = Box::pin(self.analyze_and_lock_query(create, types, stored_rows)).await?;
         let mut table = CreateTable { columns: result_column_definitions(create, &query)?, ..create.table.clone() };
         let (mut name, exists) = self.view().resolve_new_relation_name(&table)?;
         let final_name = &create.table.name.name;
@@ -171,13 +181,15 @@ impl Session {
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
+        stored_rows: Option<&Arc<StoredRows>>,
     ) -> SqlResult<PreparedStatement> {
         let offset = create.query_at as u32;
         let command = parse_one(&create.query).map_err(|error| error.shifted(offset))?;
+        let command = over_stored_rows(force_executor_plan(&command), stored_rows);
         loop {
             let catalog = self.snapshot();
             let sql = create.query.clone();
-            let query = self.preparer().analyze_and_plan_command(sql, force_executor_plan(&command), types.to_vec());
+            let query = self.preparer().analyze_and_plan_command(sql, command.clone(), types.to_vec());
             let query = query.map_err(|error| error.shifted(offset))?;
 
             let locks = Vec::from_iter(query.plan.queries().iter().flat_map(|part| part.locks.iter().copied()));
@@ -228,6 +240,14 @@ impl Session {
         let prepared = self.preparer().analyze_and_plan_command(text, insert, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), arguments.values);
         self.start_portal_with_read_view(&mut portal, false, arguments.view).await?.inserted_row_count()
+    }
+}
+
+/// Makes a query or an INSERT read `stored_rows`, if given, in place of its query.
+fn over_stored_rows(command: Command, stored_rows: Option<&Arc<StoredRows>>) -> Command {
+    match (command, stored_rows) {
+        (Command::Rows(Some(parsed)), Some(rows)) => Command::OverStoredRows(parsed, Arc::clone(rows)),
+        (command, _) => command,
     }
 }
 

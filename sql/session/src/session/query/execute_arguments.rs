@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use analyzer::{Analyzer, Coercion, ExpressionScope, Place};
+use analyzer::{Analyzer, Coercion, ExpressionScope, Place, StoredRows};
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
@@ -33,12 +33,14 @@ pub(crate) struct Arguments {
     /// If computing the values may have written rows: the transaction as it was before. The statement must not see
     /// them.
     pub view: Option<kv::Txn>,
+    /// The rows of the statement's query, if that has read them AS OF SYSTEM TIME.
+    pub stored_rows: Option<Arc<StoredRows>>,
 }
 
 impl Arguments {
     /// Wraps values that have been computed without a write.
     pub fn of(values: &[Datum]) -> Self {
-        Arguments { values: values.to_vec(), view: None }
+        Arguments { values: values.to_vec(), ..Arguments::default() }
     }
 }
 
@@ -142,7 +144,7 @@ impl Session {
             // There is only one row, so ask for no more.
             Ok(false)
         })?;
-        Ok(Arguments { values: datums, view })
+        Ok(Arguments { values: datums, view, stored_rows: None })
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
@@ -164,7 +166,7 @@ impl Session {
         }
 
         let arguments = match self.eval_literal_arguments(execute, types)? {
-            Some(values) => Arguments { values, view: None },
+            Some(values) => Arguments { values, ..Arguments::default() },
             None => self.eval_arguments(execute, types).boxed().await?,
         };
         Ok((prepared, arguments))

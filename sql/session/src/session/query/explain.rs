@@ -147,7 +147,7 @@ impl Session {
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         self.preparer().queue_analysis_notices(&prepared, inner.at);
 
-        let Arguments { values: params, mut view } = arguments;
+        let Arguments { values: params, mut view, .. } = arguments;
         let portal = match &inner.command {
             Command::Execute(execute) => {
                 let bound = self.bind_execute_arguments(execute).await.map_err(|error| error.shifted(inner.at));
@@ -195,7 +195,7 @@ impl Session {
             return self.explain_inner_statement(&inner, &types, arguments, explain.options).await;
         }
 
-        let name = self.create_result_table(&create, &types, is_view).await;
+        let name = self.create_result_table(&create, &types, None, is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
             let (sql, command) = build_fill_insert(&create, &name)?;
@@ -232,9 +232,6 @@ impl Session {
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
             PlanKind::Query(statement) => {
-                if let Some(as_of_time) = plan.as_of.as_ref().filter(|_| options.analyze) {
-                    self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
-                }
                 let parameters = statement.parameters(&portal.params)?;
                 // Rules can make several queries of one statement. Only the first has been planned yet.
                 let reports = statement

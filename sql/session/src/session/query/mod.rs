@@ -9,6 +9,7 @@ pub(super) mod counted_run;
 pub(super) mod create_as;
 pub(super) mod execute_arguments;
 mod explain;
+mod past_source;
 pub(super) mod query_portal;
 pub(super) mod run;
 mod speculation;

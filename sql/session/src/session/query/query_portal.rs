@@ -366,6 +366,7 @@ impl Session {
                 view: view.take(),
                 demand,
                 may_commit: single && statement.tag.is_some(),
+                scope: statement.stored_rows.as_ref().map(|rows| rows.scope()).unwrap_or_default(),
                 ..QueryOptions::default()
             };
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;

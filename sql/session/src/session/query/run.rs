@@ -184,8 +184,9 @@ impl Session {
                     Box::pin(self.run_schema_change(SchemaStatement::Define(sql, tag), single)).await
                 }
                 PlanKind::CreateAs(create) => {
-                    self.run_create_table_as(&create, &portal.plan.param_types, &portal.params, single).await
+                    self.run_create_table_as(&create, Arc::clone(&portal.plan), &portal.params, single).await
                 }
+                PlanKind::InsertAsOf(insert) => Box::pin(self.run_insert_as_of(insert, portal, single)).await,
                 PlanKind::Copy(copy) => self.start_copy(&copy, single).await,
                 PlanKind::Declare(declare) => {
                     let types = portal.plan.param_types.clone();
@@ -321,9 +322,6 @@ impl Session {
             run.record_plan_for_stats(&plan, bound.plan.as_ref());
         }
 
-        if let Some(as_of_time) = &plan.as_of {
-            self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
-        }
         if self.settings.parsed.reads_nearest {
             self.transaction().begin_follower_read(&plan, single).await?;
         }
@@ -360,8 +358,10 @@ impl Session {
         };
 
         running.is_autocommit = single;
-        // An autocommit statement that has nothing left to read commits before the client sees any result.
-        if single && !running.is_still_reading_tables() && self.transaction.as_open_mut().is_some() {
+        // An autocommit statement that has nothing left to read commits before the client sees any result. Rows of the
+        // past still need its types to be sent.
+        let is_complete = single && !running.is_still_reading_tables() && plan.as_of.is_none();
+        if is_complete && self.transaction.as_open_mut().is_some() {
             self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
         }
@@ -431,7 +431,9 @@ impl Session {
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.transaction().check_key_plan_access_mode(plan)?;
-        let reads_newest = single && plan.as_of.is_none() && !self.ensure_open_transaction()?.past_read.reads_nearest;
+        // On a standby the newest rows may be ahead of this node's catalog.
+        let reads_newest =
+            single && !self.settings.parsed.in_hot_standby && !self.ensure_open_transaction()?.past_read.reads_nearest;
         if reads_newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
             return Ok(running);
         }
@@ -473,6 +475,10 @@ impl Session {
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
     pub(crate) async fn lock_tables_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+        if let Some(as_of_time) = portal.plan.as_of.as_ref().filter(|_| portal.plan.is_query_as_of()) {
+            self.transaction().begin_as_of_query(as_of_time).await?;
+        }
+
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
         // locks, which could block those writers and cause a deadlock.
         if !portal.plan.tables.is_empty()
@@ -491,12 +497,7 @@ impl Session {
                 thread::enter().await?;
                 bound = self.plan_for_parameters(&statement, portal)?;
                 if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
-                    outcome = self.transaction.try_fast_path_lock(
-                        &plan.locks,
-                        &catalog,
-                        portal.plan.as_of.is_some() || self.transaction.is_as_of(),
-                        &self.catalog,
-                    )?;
+                    outcome = self.transaction.try_fast_path_lock(&plan.locks, &catalog, &self.catalog)?;
                 }
             }
 
@@ -751,7 +752,9 @@ impl Session {
         }
 
         // An autocommit SELECT commits here, after its last row. A write has already committed before sending rows.
-        if single && matches!(self.transaction.state, TransactionState::Open(_)) {
+        // The statements after a query AS OF SYSTEM TIME get a new transaction.
+        let is_last = single || portal.plan.is_query_as_of();
+        if is_last && matches!(self.transaction.state, TransactionState::Open(_)) {
             self.commit().await?;
         }
 
@@ -805,8 +808,9 @@ fn run_key_plan<'a>(
         let now_us = access.get_or_begin_transaction()?.now_us;
         let settings = access.view().format_settings_at_time(now_us);
 
-        let may_read_newest =
-            !access.get_or_begin_transaction()?.isolation.keeps_snapshot() && !reader.main().is_historical();
+        let may_read_newest = !access.get_or_begin_transaction()?.isolation.keeps_snapshot()
+            && !reader.main().is_historical()
+            && !access.settings.parsed.in_hot_standby;
         let work = ExecutionState {
             reader,
             may_read_newest,

@@ -25,17 +25,22 @@ impl Session {
         bound: &BoundPlan,
         single: bool,
     ) -> Option<u64> {
+        // On a standby each read needs a snapshot, at which the catalog is checked.
+        if self.settings.parsed.in_hot_standby {
+            return None;
+        }
+
         // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes without
         // uncommitted DDL, and reads of current data in a block. A read that has its snapshot takes one round anyway.
         let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
-        let is_current_read =
-            open.explicit && !open.past_read.reads_nearest && !portal.is_paged && portal.plan.as_of.is_none();
+        let is_current_read = open.explicit && !open.past_read.reads_nearest && !portal.is_paged;
         let keeps_snapshot = open.isolation.keeps_snapshot();
         if open.pending.is_some() || !(portal.plan.writes || (is_current_read && !keeps_snapshot)) {
             return None;
         }
 
-        let catalog = self.snapshot();
+        // The reads of a speculation pass no gate that would fill a branch.
+        let catalog = Some(self.snapshot()).filter(|catalog| !catalog.is_unfilled_branch())?;
         let client = self.gateway.client();
         let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
         match (&portal.plan.kind, portal.plan.queries()) {

@@ -57,9 +57,16 @@ impl SettingsEditor<'_> {
         Ok(())
     }
 
-    /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
+    /// Applies the values of ALTER SYSTEM and `in_hot_standby` to the session, if they have changed since its last
+    /// statement.
     pub(crate) fn reload_system_settings(&mut self) {
-        if let Some(changes) = self.settings.apply_alter_system_values(self.catalog.current().roles()) {
+        let cluster = self.catalog.current();
+        if cluster.is_standby() != self.settings.parsed.in_hot_standby {
+            let change = self.settings.set_in_hot_standby(cluster.is_standby());
+            self.outbox.add_parameter_changes(Vec::from_iter(change));
+        }
+
+        if let Some(changes) = self.settings.apply_alter_system_values(cluster.roles()) {
             self.outbox.add_parameter_changes(changes);
             // The search path may have changed.
             self.name_resolution.schema_changes += 1;

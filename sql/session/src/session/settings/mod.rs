@@ -244,6 +244,8 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
     define_setting(TRACE_SAMPLE_RATE_SETTING, "0", SettingKind::Fraction, false),
     define_setting(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
+    define_setting(gateway::past::RETENTION, "-1", SettingKind::Fixed, false),
+    define_setting(gateway::branches::FILL_DELAY, gateway::branches::DEFAULT_FILL_DELAY, SettingKind::Fixed, false),
     system::define_cron_setting(pg::extensions::pg_cron::DATABASE_NAME),
     system::define_cron_setting(pg::extensions::pg_cron::ENABLE_SUPERUSER_JOBS),
     system::define_cron_setting(pg::extensions::pg_cron::LAUNCH_ACTIVE_JOBS),
@@ -384,6 +386,8 @@ pub(super) struct ParsedSettings {
     pub session_timeouts: SessionTimeouts,
     pub default_isolation: Isolation,
     pub default_read_only: bool,
+    /// Whether the cluster was a standby when the statement began.
+    pub in_hot_standby: bool,
     pub default_deferrable: bool,
     /// Whether read-only statements and transactions read from the nearest replica, at a snapshot a few seconds old.
     pub reads_nearest: bool,
@@ -540,6 +544,7 @@ impl Default for Settings {
             session_timeouts: SessionTimeouts::default(),
             default_isolation: Isolation::ReadCommitted,
             default_read_only: false,
+            in_hot_standby: false,
             default_deferrable: false,
             reads_nearest: false,
             columnar: ColumnarMode::Auto,
@@ -972,6 +977,14 @@ impl Settings {
         self.set_builtin_value(POSITIONS["lc_ctype"], locale.ctype);
     }
 
+    /// Makes `in_hot_standby` say whether the cluster is a standby, also after RESET ALL. Returns the change.
+    pub(super) fn set_in_hot_standby(&mut self, is_standby: bool) -> Option<(String, String)> {
+        let at = POSITIONS["in_hot_standby"];
+        let value = if is_standby { "on" } else { "off" };
+        Arc::make_mut(&mut self.reset_values).builtin[at] = value.to_owned();
+        self.set_builtin_value(at, value.to_owned())
+    }
+
     /// Stores the valid value of the built-in setting at this index of [`BUILTIN_SETTINGS`], and updates what is
     /// derived from it. Returns the change if ParameterStatus reports this setting.
     fn set_builtin_value(&mut self, at: usize, value: String) -> Option<(String, String)> {
@@ -1016,6 +1029,7 @@ impl Settings {
             }
             "default_transaction_deferrable" => self.parsed.default_deferrable = value == "on",
             "default_transaction_read_only" => self.parsed.default_read_only = value == "on",
+            "in_hot_standby" => self.parsed.in_hot_standby = value == "on",
             COLUMNAR_SETTING => self.parsed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
             "plan_cache_mode" => {
                 self.parsed.plan_cache_mode = match value {

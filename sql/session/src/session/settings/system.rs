@@ -4,8 +4,13 @@ use std::sync::Arc;
 
 use catalog::{
     Roles,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     snapshot::placement,
+};
+use gateway::{
+    branches::FILL_DELAY,
+    past::{MIN_RETENTION_MS, RETENTION},
+    setting_units::duration,
 };
 use pg::extensions::pg_cron;
 use replication::slots::KEEP_TIME;
@@ -31,12 +36,21 @@ fn cron_setting_kind(name: &str) -> Option<SettingKind> {
     })
 }
 
+/// Returns a value of `flaredb.gc_retention` as SHOW prints it. Fails with 22023 unless it is -1 or at least a second.
+fn canonical_retention(value: &str) -> SqlResult<String> {
+    if duration(value).is_some_and(|ms| ms < MIN_RETENTION_MS) {
+        let message = format!("invalid value for parameter \"{RETENTION}\": \"{value}\"");
+        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("The least retention is 1s."));
+    }
+    canonical_duration_or_off(RETENTION, value)
+}
+
 impl SettingDefinition {
     /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no
     /// effect, nor those that belong to one transaction or to one client's byte stream.
     fn allows_alter_system(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
-            || [KEEP_TIME, MAX_PREPARED_XACTS_SETTING].contains(&self.name)
+            || [KEEP_TIME, RETENTION, FILL_DELAY, MAX_PREPARED_XACTS_SETTING].contains(&self.name)
             || cron_setting_kind(self.name).is_some();
         is_settable && !NO_EFFECT_SETTINGS.contains(&self.name) && !is_transaction_mode_setting(self.name)
     }
@@ -65,7 +79,8 @@ impl AlterSystemAssignment {
         };
 
         let checked = |value: &str| match row.name {
-            KEEP_TIME => canonical_duration_or_off(row.name, value),
+            RETENTION => canonical_retention(value),
+            KEEP_TIME | FILL_DELAY => canonical_duration_or_off(row.name, value),
             name if let Some(kind) = cron_setting_kind(name) => {
                 Settings::default().canonical_value(&super::define_setting(name, row.default, kind, false), value)
             }

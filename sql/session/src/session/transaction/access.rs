@@ -37,6 +37,31 @@ impl TransactionAccess<'_> {
 
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
     pub async fn txn(&mut self) -> SqlResult<Txn> {
+        let txn = self.txn_at_statement_snapshot().await?;
+        if self.settings.parsed.in_hot_standby && !self.transaction.is_as_of() {
+            Box::pin(self.check_catalog_at_snapshot(&txn)).await?;
+        }
+        Ok(txn)
+    }
+
+    /// Takes the snapshot of `txn`, and brings this node's catalog up to it. Fails with 40001 if a table that the
+    /// transaction uses has changed by then.
+    ///
+    /// A standby needs this, because it commits changes of the schema with the rows that follow them, and takes no
+    /// table locks for that.
+    async fn check_catalog_at_snapshot(&mut self, txn: &Txn) -> SqlResult<()> {
+        let catalog = self.catalog;
+        let receiving = async {
+            let snapshot = txn.read_ts().await?;
+            catalog.receive_until(snapshot).await
+        };
+        self.guard().run(receiving).await?;
+
+        self.load_database_if_behind().await?;
+        self.transaction.fence.check()
+    }
+
+    async fn txn_at_statement_snapshot(&mut self) -> SqlResult<Txn> {
         if self.get_or_begin_transaction()?.needs_safe_snapshot() {
             return self.take_safe_snapshot().await;
         }
@@ -219,8 +244,12 @@ impl TransactionAccess<'_> {
     pub(super) async fn discard_rows_of_dropped_tables(&mut self, txn: &Txn, pending: &PendingDdl) -> SqlResult<()> {
         for &storage_id in &pending.discarded {
             let keys = store::rows_of(storage_id);
-            if ChangeRecorder::of(txn).is_some() && !garbage::Garbage::Storage(storage_id).is_temporary() {
+            let storage = garbage::Garbage::Storage(storage_id);
+            if let Some(recorder) = ChangeRecorder::of(txn).filter(|_| !storage.is_temporary()) {
                 // Logical decoding has the rows in notes, but reads their long values from the storage.
+                if recorder.has_noted_long_values() {
+                    store::dropped::note(txn, storage, txn.start_ts())?;
+                }
                 let chunks = index_range(SQL_KEYSPACE, storage_id, TOAST_INDEX);
                 txn.discard_private_writes(&KeyRange::new(keys.start.clone(), chunks.start));
                 txn.discard_private_writes(&KeyRange::new(chunks.end, keys.end.clone()));
@@ -230,14 +259,19 @@ impl TransactionAccess<'_> {
 
             // Spilled rows commit all the same. The cleanup record keeps a crash from leaving any key behind forever.
             if txn.may_have_written(&keys) {
-                self.gateway.note_garbage(garbage::Garbage::Storage(storage_id)).await?;
+                self.gateway.note_garbage(storage).await?;
             }
         }
         Ok(())
     }
 
-    /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
+    /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog. A transaction AS OF
+    /// SYSTEM TIME takes over the newest privileges instead.
     pub(crate) fn rebase_schema_changes(&mut self) {
+        if self.transaction.is_as_of() {
+            return self.follow_privileges();
+        }
+
         let current = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
         if let TransactionState::Open(open) = &mut self.transaction.state
             && let Some(pending) = &mut open.pending

@@ -1,5 +1,7 @@
 //! Enforces READ ONLY transactions (PostgreSQL manual, SET TRANSACTION). Every kind of statement that writes calls
 //! [`TransactionAccess::check_access_mode`] first. Temporary tables and temporary sequences stay writable.
+//!
+//! On a standby every transaction is read-only, and nothing stays writable.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
@@ -14,17 +16,18 @@ use crate::{
 impl TransactionAccess<'_> {
     /// Checks that the transaction's access mode allows a statement. In a read-only transaction, calls `forbidden`, and
     /// fails with 25006 if that returns a command name. The argument of `forbidden` is `false` when reading a past
-    /// snapshot, where not even temporary tables may be written.
+    /// snapshot and on a standby, where not even temporary tables may be written.
     ///
     /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
     fn check_access_mode(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
+        let is_standby = self.settings.parsed.in_hot_standby;
         let open = self.get_or_begin_transaction()?;
-        let read_only = open.read_only;
+        let read_only = open.read_only || is_standby;
         let is_current = open.past_read.catalog.is_none() && !open.past_read.reads_nearest;
 
         self.backend.sequences.set_read_only(read_only);
         self.backend.sequences.set_lock_timeout(self.settings.parsed.lock_timeout);
-        if read_only && let Some(command) = forbidden(is_current) {
+        if read_only && let Some(command) = forbidden(is_current && !is_standby) {
             return Err(SqlError::read_only(command));
         }
         Ok(())
@@ -35,7 +38,7 @@ impl TransactionAccess<'_> {
         self.check_access_mode(|is_current| (!is_temporary || !is_current).then_some(command))
     }
 
-    /// Fails with 25006 in an AS OF SYSTEM TIME transaction, which can write nothing at all.
+    /// Fails with 25006 in an AS OF SYSTEM TIME transaction and on a standby, which can write nothing at all.
     pub(crate) fn check_not_as_of(&mut self, command: &'static str) -> SqlResult<()> {
         self.check_access_mode(|is_current| (!is_current).then_some(command))
     }
@@ -82,8 +85,13 @@ impl TransactionAccess<'_> {
     }
 
     /// Makes the open transaction READ ONLY or READ WRITE. Switching to READ WRITE fails with 25001 after the first
-    /// query or a savepoint.
+    /// query or a savepoint, and with 0A000 on a standby.
     pub(crate) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
+        if !read_only && self.settings.parsed.in_hot_standby {
+            let message = "cannot set transaction read-write mode during recovery";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+
         let open = self.get_or_begin_transaction()?;
         let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         if open.read_only && !read_only {

@@ -1,57 +1,103 @@
 //! Reading the past: AS OF SYSTEM TIME, and reads from the nearest replica.
 //!
-//! Such a transaction is read-only, has one snapshot, and holds back garbage collection. Rows are decoded with the
-//! current table definitions, so it is an error to read a table whose definition has changed since the snapshot. To
-//! detect such changes, the catalog as of the snapshot is loaded too, unless this node knows that there were none.
+//! Such a transaction is read-only, has one snapshot, and holds back garbage collection. AS OF SYSTEM TIME also brings
+//! the catalog of its time ([`PastCatalog`]), which is loaded unless this node knows that nothing has changed since.
 //!
 //! With `flaredb.read_from = 'nearest'`, a read-only statement or transaction uses a snapshot a few seconds old, which
 //! followers can serve. If a table's definition may have changed since then, it reads current data from the leaders.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use catalog::{
     CatalogSnapshot,
+    access::past::PastCatalog,
     error::{SqlError, SqlResult, SqlState},
-    store,
+    store::{self, dropped},
     table_locks::Mode,
+    user_types,
 };
 use futures::future::BoxFuture;
 use proto::{Timestamp, clock_history::ClockHistory};
 use syntax::{AsOfTime, NEARBY, PastTime};
-use table::write::Isolation;
+use table::{old_snapshot::OldSnapshot, write::Isolation};
 
-use super::{Transaction, TransactionState};
-use crate::{plan::StatementPlan, session::TransactionAccess};
+use super::{OpenTransaction, Transaction, TransactionState};
+use crate::{
+    plan::StatementPlan,
+    session::{Session, TransactionAccess},
+};
 
 /// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
 /// timestamp, and so adds to the read's staleness.
 const MAX_CACHED_TIMESTAMP_AGE: Duration = Duration::from_secs(1);
 
+/// Fails with 0A000 if one of the tables is temporary. Their rows are deleted without regard to the past.
+pub(super) fn check_not_temporary(tables: &[(u32, Mode)], catalog: &CatalogSnapshot) -> SqlResult<()> {
+    if tables.iter().filter_map(|(id, _)| catalog.by_id(*id)).any(|table| table.is_temporary()) {
+        return Err(SqlError::unsupported("AS OF SYSTEM TIME on a temporary table"));
+    }
+    Ok(())
+}
+
 impl Transaction {
-    fn as_of_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
+    /// Returns the catalog of the open transaction, if that reads AS OF SYSTEM TIME.
+    #[inline]
+    pub(crate) fn as_of_catalog(&self) -> Option<&PastCatalog> {
         match &self.state {
-            TransactionState::Open(open) => open.past_read.catalog.as_ref(),
+            TransactionState::Open(open) => open.past_read.catalog.as_deref(),
             _ => None,
         }
     }
 
     /// Returns whether the open transaction reads AS OF SYSTEM TIME.
+    #[inline]
     pub(crate) fn is_as_of(&self) -> bool {
         self.as_of_catalog().is_some()
     }
+}
 
-    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
-    pub(crate) fn check_as_of_schema(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
-        let Some(past) = self.as_of_catalog() else { return Ok(()) };
-        for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
-            if past.by_id(table.id).is_none_or(|past_table| past_table.version != table.version) {
-                let message =
-                    format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
-                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_detail("Old rows are read only if the table has had the same form since."));
+/// A session's transaction, set aside while a part of a statement reads the past.
+#[must_use]
+pub(crate) struct SuspendedTransaction {
+    state: TransactionState,
+    snapshot_catalog: Option<Arc<CatalogSnapshot>>,
+    old_snapshots: BTreeMap<u64, Option<Arc<OldSnapshot>>>,
+    types: Option<Arc<CatalogSnapshot>>,
+}
+
+impl Session {
+    /// Sets the transaction aside, and begins one at `as_of_time`. Unless this fails, [`Self::leave_past`] must follow.
+    pub(crate) async fn enter_past(&mut self, as_of_time: &AsOfTime) -> SqlResult<SuspendedTransaction> {
+        self.transaction.check_not_failed()?;
+        let past =
+            OpenTransaction::new(self.transaction.in_block(), self.view().transaction_start_us(), &self.settings);
+        let suspended = SuspendedTransaction {
+            state: std::mem::replace(&mut self.transaction.state, TransactionState::Open(Box::new(past))),
+            snapshot_catalog: self.transaction.snapshot_catalog.take(),
+            old_snapshots: std::mem::take(&mut self.transaction.old_snapshots),
+            types: user_types::replace_own(None),
+        };
+
+        match self.transaction().begin_as_of(as_of_time).await {
+            Ok(()) => Ok(suspended),
+            Err(error) => {
+                self.leave_past(suspended);
+                Err(error)
             }
         }
-        Ok(())
+    }
+
+    /// Ends the transaction of [`Self::enter_past`], and undoes its changes of settings.
+    pub(crate) fn leave_past(&mut self, suspended: SuspendedTransaction) {
+        if let Some(settings) = self.transaction.as_open_mut().and_then(|past| past.settings.take()) {
+            let changes = self.settings.restore(&settings.rolled_back);
+            self.outbox.add_parameter_changes(changes);
+        }
+
+        self.transaction.state = suspended.state;
+        self.transaction.snapshot_catalog = suspended.snapshot_catalog;
+        self.transaction.old_snapshots = suspended.old_snapshots;
+        user_types::replace_own(suspended.types);
     }
 }
 
@@ -64,7 +110,7 @@ impl TransactionAccess<'_> {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
-            if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
+            if plan.writes || plan.volatile || plan.tables.is_empty() {
                 return Ok(());
             }
             // Only a read-only transaction that has not begun to read or to change the schema can move to an older
@@ -94,63 +140,89 @@ impl TransactionAccess<'_> {
         })
     }
 
-    /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
+    /// Begins the read-only transaction of a query with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
     /// transaction block.
-    pub(crate) fn begin_as_of_statement<'a>(
-        &'a mut self,
-        as_of_time: &'a AsOfTime,
-        plan: &'a StatementPlan,
-    ) -> BoxFuture<'a, SqlResult<()>> {
+    pub(crate) fn begin_as_of_query<'a>(&'a mut self, as_of_time: &'a AsOfTime) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
             if self.transaction.in_block() {
-                let message = "AS OF SYSTEM TIME of a statement in a transaction block";
+                let message = "AS OF SYSTEM TIME of a query in a transaction block";
                 return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
             }
-            self.begin_as_of(as_of_time, Some(&plan.tables_with_descendants())).await
+            self.begin_as_of(as_of_time).await
         })
     }
 
-    /// Begins a read-only transaction at `as_of_time`. `tables` are the tables that it will read, if known. If none of
-    /// their definitions has changed since `as_of_time`, the catalog of that time need not be loaded.
-    pub(crate) async fn begin_as_of(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
-        let settings = self.settings.format.clone();
-        let client = self.gateway.client().clone();
+    /// Begins a read-only transaction at `as_of_time`. Fails with 72000 if that is too long ago.
+    pub(crate) async fn begin_as_of(&mut self, as_of_time: &AsOfTime) -> SqlResult<()> {
         let open = self.get_or_begin_transaction()?;
         if open.txn.is_some() || open.pending.is_some() {
             let message = "AS OF SYSTEM TIME must be said before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
 
-        let catalog = self.snapshot();
-        let begin = async {
-            let time = as_of_time.parse(&settings)?;
-            let history = match time {
-                PastTime::UnixMs(_) => client.pd().cluster_time().await?.1,
-                PastTime::Timestamp(_) | PastTime::Ago(_) => ClockHistory::default(),
-            };
-            let read_ts = as_of_time.resolve(time, client.timestamp().await?, &history)?;
-            let txn = client.begin_near(read_ts);
-
-            let is_unchanged = tables.is_some_and(|tables| catalog.same_since(tables, read_ts));
-            let past = if is_unchanged { None } else { Some(store::load_past(&txn, &catalog).await?) };
-            let past = past.map(Arc::new);
-
-            // Make the type cache know the types that were dropped since then. Load the current catalog last, so that
-            // types that still exist keep their current definition.
-            if let Some(past) = &past {
-                catalog::user_types::learn(past);
-                catalog::user_types::learn(&catalog);
-            }
-            Ok((txn, past))
-        };
-        let (txn, past) = self.guard().run(begin).await?;
+        let read_ts = self.resolve_as_of(as_of_time).await?;
+        let txn = self.gateway.client().begin_near(read_ts);
+        let past = self.load_past_catalog(&txn).await?;
+        user_types::replace_own(Some(Arc::clone(past.visible())));
 
         let open = self.get_or_begin_transaction()?;
         open.txn = Some(txn);
         open.past_read.reads_nearest = true;
-        open.past_read.catalog = past;
+        open.past_read.catalog = Some(Box::new(past));
         open.read_only = true;
         open.isolation = Isolation::RepeatableRead;
         Ok(())
+    }
+
+    /// Returns the timestamp that a clause means now. Fails with 22023 or 22007 if it is no time of the past.
+    pub(crate) async fn resolve_as_of(&mut self, as_of_time: &AsOfTime) -> SqlResult<Timestamp> {
+        let time = as_of_time.parse(&self.settings.format)?;
+        let client = self.gateway.client();
+        let resolve = async {
+            let history = match time {
+                PastTime::UnixMs(_) => client.pd().cluster_time().await?.1,
+                PastTime::Timestamp(_) | PastTime::Ago(_) => ClockHistory::default(),
+            };
+            as_of_time.resolve(time, client.timestamp().await?, &history)
+        };
+        self.guard().run(resolve).await
+    }
+
+    async fn load_past_catalog(&mut self, txn: &kv::Txn) -> SqlResult<PastCatalog> {
+        let (catalog, client, database) = (self.catalog, self.gateway.client(), self.backend.database.id);
+        let load = async {
+            let read_ts = txn.read_ts().await?;
+            catalog.held().await?;
+            // On a standby no table lock announces a change that this node has yet to receive.
+            if catalog.is_standby() {
+                catalog.receive_until(read_ts).await?;
+            }
+            if let Some(present) = catalog.unchanged_since(database, read_ts) {
+                return Ok(PastCatalog::unchanged(present));
+            }
+
+            let present = catalog.load(database).await?;
+            let stored = store::load_past(txn, &present).await?;
+            let has_drops = stored.tables().map(|table| table.id).any(|id| !present.has(id))
+                || stored.sequences().any(|sequence| !present.has(sequence.id))
+                || stored.objects().any(|object| !present.has(object.id));
+            let last_owners = match has_drops {
+                true => dropped::last_owners(&client.begin().await?, database).await?,
+                false => BTreeMap::new(),
+            };
+            Ok(PastCatalog::new(stored, last_owners, &present))
+        };
+        self.guard().run(Box::pin(load)).await
+    }
+
+    /// Gives the catalog of a transaction AS OF SYSTEM TIME the newest privileges.
+    pub(super) fn follow_privileges(&mut self) {
+        let present = self.catalog.of(self.backend.database.id);
+        if let Some(past) = self.transaction.as_open_mut().and_then(|open| open.past_read.catalog.as_mut())
+            && past.visible().version != present.version
+        {
+            past.follow(&present);
+            user_types::replace_own(Some(Arc::clone(past.visible())));
+        }
     }
 }

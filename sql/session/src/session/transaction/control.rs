@@ -132,7 +132,7 @@ impl Session {
 
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
-            let outcome = self.transaction().begin_as_of(as_of_time, None).await;
+            let outcome = self.transaction().begin_as_of(as_of_time).await;
             // A BEGIN that fails must not leave a transaction block open.
             if outcome.is_err() && was_idle {
                 self.rollback();

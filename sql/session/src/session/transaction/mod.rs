@@ -25,6 +25,7 @@ use std::{
 
 use catalog::{
     CatalogSnapshot, LeasedCatalog, SchemaFence,
+    access::past::PastCatalog,
     error::{Severity, SqlError, SqlResult, SqlState},
     garbage,
     journal::Version,
@@ -112,13 +113,34 @@ pub struct OpenTransaction {
 /// How a transaction reads a past snapshot. The default reads the present.
 #[derive(Default)]
 pub struct PastRead {
-    /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
-    pub catalog: Option<Arc<CatalogSnapshot>>,
+    /// For AS OF SYSTEM TIME: the catalog of that time.
+    pub catalog: Option<Box<PastCatalog>>,
     /// Whether the transaction reads a past snapshot from the nearest replicas.
     pub reads_nearest: bool,
 }
 
 impl OpenTransaction {
+    /// Creates a transaction with the default modes.
+    fn new(explicit: bool, now_us: i64, settings: &Settings) -> Self {
+        OpenTransaction {
+            explicit,
+            txn: None,
+            first_snapshot: FirstSnapshot::AtBegin,
+            now_us,
+            pending: None,
+            read_only: settings.parsed.default_read_only || settings.parsed.in_hot_standby,
+            deferrable: settings.parsed.default_deferrable,
+            past_read: PastRead::default(),
+            isolation: settings.parsed.default_isolation,
+            savepoints: Vec::new(),
+            large_objects: Default::default(),
+            staged: None,
+            settings: None,
+            deferred: Arc::default(),
+            locator_keys: OnceLock::new(),
+        }
+    }
+
     /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
     /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
@@ -331,24 +353,8 @@ impl Transaction {
         self.check_not_failed()?;
 
         if matches!(self.state, TransactionState::Idle) {
-            let open = OpenTransaction {
-                explicit,
-                txn: None,
-                first_snapshot: FirstSnapshot::AtBegin,
-                now_us: self.message_us.take().unwrap_or_else(|| clock::now_us(&settings.format)),
-                pending: None,
-                read_only: settings.parsed.default_read_only,
-                deferrable: settings.parsed.default_deferrable,
-                past_read: PastRead::default(),
-                isolation: settings.parsed.default_isolation,
-                savepoints: Vec::new(),
-                large_objects: Default::default(),
-                staged: None,
-                settings: None,
-                deferred: Arc::default(),
-                locator_keys: OnceLock::new(),
-            };
-            self.state = TransactionState::Open(Box::new(open));
+            let now_us = self.message_us.take().unwrap_or_else(|| clock::now_us(&settings.format));
+            self.state = TransactionState::Open(Box::new(OpenTransaction::new(explicit, now_us, settings)));
             self.update_timeout_timer(settings, gateway, backend);
         }
         self.as_open_mut().ok_or_else(failed_txn_error)
@@ -561,6 +567,9 @@ impl Session {
         };
 
         let mut pending = open.pending.take().map(Arc::unwrap_or_clone);
+        if let Some(pending) = &mut pending {
+            pending.changes.user = pending.catalog.roles().name_of(self.settings.session_roles().session_user);
+        }
         let explicit = open.explicit;
         // Schema changes need a KV transaction, even if no statement has begun one.
         let txn = match (&open.txn, &pending) {
@@ -793,6 +802,12 @@ impl TransactionAccess<'_> {
             Box::pin(self.discard_rows_of_dropped_tables(txn, pending)).await.inspect_err(|_| txn.rollback())?;
         }
 
+        // The transaction may have begun before the restore that has made this cluster a standby.
+        if self.catalog.is_standby() && txn.write_count() > 0 {
+            txn.rollback();
+            return Err(SqlError::during_recovery("COMMIT"));
+        }
+
         // The catalog is written in the same KV transaction as the rows, so both commit or neither does.
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
@@ -802,11 +817,6 @@ impl TransactionAccess<'_> {
             let write_catalog = async {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;
-                }
-                // The old rows of a rewritten table stay for older snapshots. A sentinel key lets their readers notice
-                // when the deletion begins.
-                for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
-                    txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
                 }
                 gateway.write_catalog(txn, changes, Some(tables.held())).await
             };
@@ -830,10 +840,13 @@ impl TransactionAccess<'_> {
         }
 
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
-        // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
+        // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD. The same holds for the
+        // time at which a dropped note says that its object still existed.
         let is_filled = |id: &u64| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let depends_on_rows = pending.is_some_and(|pending| {
-            !pending.changes.base.expected.is_empty() || pending.unpublished.iter().any(is_filled)
+            !pending.changes.base.expected.is_empty()
+                || pending.changes.drops_anything()
+                || pending.unpublished.iter().any(is_filled)
         });
         let floor = if explicit || depends_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
 
@@ -885,21 +898,21 @@ async fn wait_for_publication(
     false
 }
 
-/// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
+/// Publishes a committed schema change to all gateways, and settles its garbage.
 async fn publish_schema_change(gateway: Arc<Gateway>, version: Version, pending: PendingDdl) -> SqlResult<()> {
-    // After an error a gateway may still use the old catalog, so the dropped data must stay for now.
+    // After an error a gateway may still write to a discarded index, so its entries must stay for now.
     gateway.publish(version).await?;
     settle_garbage(&gateway, pending);
     Ok(())
 }
 
-/// Schedules the deletion of the data that a committed schema change has dropped, and keeps what it has loaded.
+/// Schedules the deletion of the data that a committed schema change has loaded in vain, and keeps the rest.
 fn settle_garbage(gateway: &Arc<Gateway>, pending: PendingDdl) {
-    // Older snapshots may still read the storage that a rewrite has copied from.
-    let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
-    gateway.collect_after_snapshots(copied);
-    gateway.collect([unread, pending.discarded].concat());
-    gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
+    gateway.collect(pending.discarded);
+    // A dropped index of a temporary table has no dropped note, and no past.
+    let mut indexes = pending.changes.dropped_indexes;
+    indexes.retain(|(storage_id, _)| store::temporary_storage::is_temporary_storage(*storage_id));
+    gateway.collect_indexes([indexes, pending.discarded_indexes].concat());
 
     // The new tables and indexes are in the catalog now, so they are no longer potential garbage.
     gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);

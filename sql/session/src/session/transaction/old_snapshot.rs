@@ -38,16 +38,13 @@ impl Transaction {
 
 impl TransactionAccess<'_> {
     /// Makes sure that `reader` can read these tables even if they were rewritten or truncated after its snapshot, or
-    /// fails with 40001. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed since.
+    /// fails with 40001.
     pub async fn make_readable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
-        if tables.is_empty() {
+        if tables.is_empty() || self.transaction.is_as_of() {
             return Ok(());
         }
 
         let catalog = self.snapshot();
-        if self.transaction.is_as_of() {
-            return self.transaction.check_as_of_schema(tables, &catalog);
-        }
 
         // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };

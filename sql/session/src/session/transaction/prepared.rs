@@ -95,6 +95,7 @@ impl Session {
 
     /// Does what precedes a commit, stores the open transaction as prepared under `gid`, and leaves the session idle.
     async fn prepare_open_transaction(&mut self, gid: &str) -> SqlResult<()> {
+        self.gateway.check_not_standby(PREPARE_TAG)?;
         self.ensure_open_transaction()?;
         self.check_deferred_constraints(PREPARE_TAG, true).await?;
         let limit = self.check_preparable(gid)?;

@@ -32,6 +32,7 @@ pub(crate) fn is_retry_safe_command(kind: &PlanKind) -> bool {
     match kind {
         PlanKind::Empty | PlanKind::Utility | PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
         PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Declare(_) | PlanKind::Explain(_) => true,
+        PlanKind::InsertAsOf(_) => true,
         PlanKind::Control(statement) => match &**statement {
             ControlStatement::Transaction(TransactionControl::Modes(modes)) => modes.scope != ModeScope::Begin,
             ControlStatement::Transaction(control) => matches!(control, TransactionControl::ImportSnapshot(_)),

@@ -20,7 +20,7 @@ use gateway::{
     thread,
 };
 
-use super::{Transaction, TransactionState};
+use super::{Transaction, TransactionState, as_of::check_not_temporary};
 use crate::session::{
     TransactionAccess,
     protocol::portal::{PreparedStatement, RunningStatement},
@@ -112,7 +112,6 @@ impl Transaction {
         &self,
         tables: &[(u32, Mode)],
         snapshot: &CatalogSnapshot,
-        past: bool,
         catalog: &LeasedCatalog,
     ) -> SqlResult<FenceOutcome> {
         // With uncommitted DDL, compare the committed catalog version on which that DDL builds.
@@ -123,8 +122,11 @@ impl Transaction {
             _ => snapshot.version,
         };
 
+        // No schema change can affect the past, so reading it takes no locks.
+        let tables = if self.is_as_of() { check_not_temporary(tables, snapshot).map(|()| &[][..])? } else { tables };
+
         // The fence records which tables the transaction uses. It reports a conflicting lock or an outdated plan.
-        let outcome = self.fence.enter(tables, past, planned_version, || catalog.version_of(self.fence.database()));
+        let outcome = self.fence.enter(tables, planned_version, || catalog.version_of(self.fence.database()));
         self.fence.check()?;
         Ok(outcome)
     }
@@ -163,6 +165,9 @@ impl TransactionAccess<'_> {
         }
 
         let mode = Mode::ALL[lock.mode];
+        if mode > Mode::RowExclusive {
+            self.gateway.check_not_standby("LOCK TABLE")?;
+        }
         let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.table_lock_request(sql) };
         for target in &lock.tables {
             // Wait for a valid lease on the catalog, without which names could resolve against an outdated schema.
@@ -375,7 +380,7 @@ impl TransactionAccess<'_> {
         lock_request: &TableLockRequest,
     ) -> SqlResult<()> {
         // The last two arguments are catalog versions for detecting a stale plan. There is no plan here, so pass 0.
-        while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
+        while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], 0, || 0) {
             if !self.wait_for_table_lock(table, mode, lock_request).await? {
                 return Err(not_available(name));
             }
@@ -413,7 +418,7 @@ impl TransactionAccess<'_> {
         catalog: &CatalogSnapshot,
         sql: &str,
     ) -> SqlResult<bool> {
-        match self.transaction.try_fast_path_lock(tables, catalog, self.transaction.is_as_of(), self.catalog)? {
+        match self.transaction.try_fast_path_lock(tables, catalog, self.catalog)? {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
                 let lock_request = self.settings.table_lock_request(sql);
@@ -458,8 +463,7 @@ impl TransactionAccess<'_> {
             }
 
             // Try without waiting first, which spares blocking the thread.
-            let is_past = self.transaction.is_as_of();
-            if self.transaction.try_fast_path_lock(locks, &catalog, is_past, self.catalog)? == FenceOutcome::Yes {
+            if self.transaction.try_fast_path_lock(locks, &catalog, self.catalog)? == FenceOutcome::Yes {
                 return Ok(true);
             }
             if thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))?? {

@@ -51,6 +51,7 @@ impl Session {
             }
             ControlStatement::Notify { channel, payload } => {
                 self.ensure_open_transaction()?;
+                self.gateway.check_not_standby("NOTIFY")?;
                 self.backend.pending.lock().notify(channel, payload)?;
                 "NOTIFY"
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use analyzer::ddl::DatabaseStatement;
 use catalog::{
+    CatalogSnapshot, Database,
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
     store::prepared::PreparedRecord,
@@ -68,7 +69,14 @@ impl UtilityStatement for DatabaseStatement {
                 | DatabaseStatement::Comment { .. } => {}
             }
 
+            let drops_branch = matches!(self, DatabaseStatement::Drop { name, .. }
+                if session.snapshot().database(name).is_ok_and(|database| database.origin.is_some()));
             session.run_schema_change(SchemaStatement::Database(self), single).await?;
+
+            // If this fails, a periodic job releases the branch's snapshot.
+            if drops_branch && let Err(error) = session.gateway.release_branches().await {
+                tracing::debug!(%error, "the snapshot of a dropped branch was not released yet");
+            }
             Ok(RunningStatement::new_completed(tag))
         })
     }
@@ -84,9 +92,8 @@ impl Session {
         template: Option<&str>,
     ) -> SqlResult<()> {
         let template = database::template(&self.snapshot(), template)?;
-        if !template.is_template && self.snapshot().check_owner(&Securable::database(&template)).is_err() {
-            return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
-        }
+        let owner = self.snapshot().protection(&Securable::database(&template)).owner;
+        check_may_copy(&self.snapshot(), &template, owner)?;
 
         self.run_ddl_uncommitted(SchemaStatement::Database(statement), true).await?;
 
@@ -109,6 +116,14 @@ impl Session {
         let original = SourceDatabase { catalog: &catalog, database: &template, kind: SourceKind::Template };
         Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
+}
+
+/// Fails with 42501 unless `template` is marked as one, or the user of `catalog` acts as its `owner`.
+pub(super) fn check_may_copy(catalog: &CatalogSnapshot, template: &Database, owner: u32) -> SqlResult<()> {
+    if template.is_template || catalog.acts_as(catalog.user(), owner) {
+        return Ok(());
+    }
+    Err(denied(format!("permission denied to copy database \"{}\"", template.name)))
 }
 
 /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `DISCONNECT_TIMEOUT`.

@@ -1,7 +1,9 @@
 //! The way in for every statement: parses it, and picks its implementation by the subject of its parse tree.
 
+use std::sync::Arc;
+
 use analyzer::ddl::{
-    DropOfNothing, EventTriggerStatement, PublicationStatement, SubscriptionStatement, Utility,
+    DatabaseStatement, DropOfNothing, EventTriggerStatement, PublicationStatement, SubscriptionStatement, Utility,
     access::AccessStatement, object::AlterDomain,
 };
 use catalog::error::{SqlError, SqlResult, SqlState};
@@ -11,11 +13,11 @@ use pg::{
     maintenance::{Maintenance, Reindex},
     settings::{SetStatement, loaded_file},
 };
-use syntax::{Command, namespace_grant, parse_one, split_points};
+use syntax::{AsOfTime, Command, namespace_grant, parse_one, split_points};
 
 use super::{
-    ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::StatementWithSql, into_utility_statement,
-    load::LoadStatement, materialized::CreateMaterializedView,
+    ClassifiedStatement, UtilityStatement, branch::CreateBranch, cron::CreatePgCron, ddl::StatementWithSql,
+    into_utility_statement, load::LoadStatement, materialized::CreateMaterializedView,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
 
@@ -64,10 +66,32 @@ impl Session {
 pub(crate) fn parse_and_classify(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     match parse_one(sql) {
         Ok(Command::Utility(parsed)) => classify_utility(&parsed, sql, database),
+        Ok(Command::AsOf(ref time, ref command, ref text)) if let Command::Utility(parsed) = &**command => {
+            classify_as_of(parsed, Arc::clone(time), Arc::clone(text), database)
+        }
         Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR => {
             classify_flaredb_statement(sql, database)?.ok_or(error)
         }
         other => other.map(ClassifiedStatement::Command),
+    }
+}
+
+/// Classifies CREATE DATABASE or CREATE TABLE AS with AS OF SYSTEM TIME. `text` is the statement without the clause.
+fn classify_as_of(
+    parsed: &ParsedStatement,
+    time: Arc<AsOfTime>,
+    text: Arc<str>,
+    database: &str,
+) -> SqlResult<ClassifiedStatement> {
+    if let Some(create) = DatabaseStatement::of(parsed).map_err(|error| SqlError::located(error, &text))? {
+        return Ok(ClassifiedStatement::Utility(into_utility_statement(CreateBranch { create, time })));
+    }
+
+    match classify_ddl(parsed, &text, database)? {
+        ClassifiedStatement::Command(create) => {
+            Ok(ClassifiedStatement::Command(Command::AsOf(time, create.into(), text)))
+        }
+        ClassifiedStatement::Utility(_) => Err(SqlError::unsupported("AS OF SYSTEM TIME in this statement")),
     }
 }
 
@@ -91,9 +115,7 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
         Subject::Set => SetStatement::of(parsed).map(|set| set.map(into_utility_statement)),
         Subject::Access => AccessStatement::of(parsed).map(|access| access.map(into_utility_statement)),
         Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(into_utility_statement)),
-        Subject::Database => {
-            analyzer::ddl::DatabaseStatement::of(parsed).map(|statement| statement.map(into_utility_statement))
-        }
+        Subject::Database => DatabaseStatement::of(parsed).map(|statement| statement.map(into_utility_statement)),
         Subject::Role => {
             analyzer::ddl::RoleStatement::of(parsed).map(|statement| statement.map(into_utility_statement))
         }

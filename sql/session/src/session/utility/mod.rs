@@ -2,6 +2,7 @@
 //! file here and an arm in [`dispatch`].
 
 mod access;
+mod branch;
 pub(super) mod command;
 pub(super) mod control;
 mod cron;

@@ -167,8 +167,13 @@ impl SlotAccess {
     }
 
     fn check_new_slot(&self, name: &str, plugin: &str) -> SqlResult<()> {
+        self.gateway.check_not_standby("CREATE_REPLICATION_SLOT")?;
         self.check_slot_privilege()?;
         check_name(name)?;
+        // The rows that fill a branch pass no change feed.
+        if let Some(database) = self.catalog.current().database_by_id(self.backend.database.id) {
+            database.check_filled("create a replication slot in")?;
+        }
         if plugin != PLUGIN {
             let hint = format!("The only output plugin is {PLUGIN}.");
             return Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).with_hint(hint));

@@ -1,5 +1,9 @@
 //! Tests of AS OF SYSTEM TIME (reads at a past timestamp), over a local kv layer.
 
+mod branches;
+mod privileges;
+mod undo;
+
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -36,6 +40,32 @@ async fn run(session: &mut LocalSession, statements: &[&str]) {
 
 async fn state(session: &mut LocalSession, sql: &str) -> SqlState {
     rows(session, sql).await.map(|rows| panic!("{sql}: {rows:?}")).unwrap_err().sqlstate
+}
+
+/// Plays a script. A line is a Query message, optionally with ` => ` and its rows, joined by `,`, or its SQLSTATE after
+/// `!`. The line `mark` notes the time for `AS OF THEN`.
+async fn play(local: &kv::local::LocalKv, session: &mut LocalSession, script: &str) {
+    let mut clause = String::new();
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        if line == "mark" {
+            clause = format!("AS OF SYSTEM TIME {}", local.client.timestamp().await.unwrap());
+            continue;
+        }
+
+        let (sql, expected) = line.split_once(" => ").map_or((line, None), |(sql, rows)| (sql, Some(rows)));
+        match (rows(session, &sql.replace("AS OF THEN", &clause)).await, expected) {
+            (Ok(_), None) => {}
+            (Ok(rows), Some(expected)) => assert_eq!(rows.join(","), expected, "{sql}"),
+            (Err(error), _) => assert_eq!(Some(&*format!("!{}", error.sqlstate.0)), expected, "{sql}: {error:?}"),
+        }
+    }
+}
+
+/// Plays a script in one session of a new node.
+async fn play_alone(script: &str) {
+    let local = local();
+    let node = node(&local).await;
+    play(&local, &mut connect(&node), script).await;
 }
 
 /// Repeats `sql` until it fails with 72000 (snapshot too old). That takes a while, because the store caches the GC safe
@@ -107,10 +137,8 @@ async fn what_cannot_be_is_refused() {
 
     let at = |ts| format!("select * from t as of system time {ts}");
     assert_eq!(rows(&mut s, &at(made)).await.unwrap(), ["1"]);
-    // A read fails at a time before the table was created, or before its last TRUNCATE.
-    assert_eq!(state(&mut s, &at(before)).await, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    assert_eq!(state(&mut s, &at(before)).await, SqlState::UNDEFINED_TABLE);
     run(&mut s, &["truncate t"]).await;
-    assert_eq!(state(&mut s, &at(made)).await, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
 
     assert_eq!(
         state(&mut s, "select * from t as of system time '2999-01-01'").await,

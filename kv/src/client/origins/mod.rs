@@ -1,0 +1,259 @@
+//! Origins: a table begins as a copy of another one at a past timestamp, and gets its keys when they are first touched.
+//! The tables of a branch have them.
+//!
+//! ```text
+//!   request ─► are its keys known to be filled? ── yes ──► the leader
+//!                  │ no                                        ▲
+//!                  └─► scan the source at T ─► load the keys at T under the table's own prefix
+//! ```
+//!
+//! This *gate* stands before each request by keys ([`Client::fill_for_request`]), and cuts each scan off at the end of
+//! its filled part ([`Client::fill_for_scans`]). Stores know nothing of origins.
+//!
+//! A fill needs no lock. Two fills write the same versions, and the table's own writes lie above T. A filled span stays
+//! filled, so each client remembers its own in memory (`unfilled`), and may forget them.
+//!
+//! Whoever sets an origin must hold the GC safe point at or below T, until all spans are filled. Then no delete marker
+//! is collected before a late fill has arrived. Stores refuse a fill below the safe point, so it brings no row back.
+//!
+//! A fill writes below timestamps that followers already serve. So a table with an origin is read from leaders only,
+//! and so is every snapshot from before the end of the last fill. A speculation reads further tables at the leaders, by
+//! rules that pass no gate, so the caller must not begin one where it could meet an origin.
+
+mod unfilled;
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{SQL_KEYSPACE, TABLE_PREFIX_LEN, table_prefix},
+    wire::kv_request::Body,
+};
+use tokio::sync::OnceCell;
+
+use self::unfilled::{FillPlan, UnfilledKeys};
+use super::{Client, SpanOptions};
+use crate::{Error, SortedRunBuilder, packed::iter_packed_rows, planted::Planted};
+
+/// The least number of keys that each span of a fill gets.
+const MIN_KEYS_PER_SPAN: usize = 16;
+
+/// Where the keys of a table come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The storage id of the table that is copied. It has no origin itself.
+    pub source: u64,
+    /// The ids of the indexes that are copied, including that of the rows.
+    pub indexes: Vec<u32>,
+    /// The snapshot that is copied.
+    pub ts: Timestamp,
+}
+
+/// How much of a gap a fill copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FillSize {
+    /// Enough for a short statement, and for the next ones near it.
+    Short,
+    /// As much as one request reads, about 1 MiB.
+    Bulk,
+}
+
+/// What a client knows about origins.
+#[derive(Default)]
+pub(super) struct Origins {
+    /// Whether any table has an origin. Without one, no request takes the lock of `unfilled`.
+    exist: AtomicBool,
+    /// A timestamp after the last fill of each table that once had an origin.
+    fills_ended_at: AtomicU64,
+    unfilled: RwLock<UnfilledKeys>,
+    /// The start of the cluster's timeline, which changes only while all nodes are stopped.
+    timeline_start: OnceCell<Timestamp>,
+}
+
+/// Returns a key, or the bound of a span, under another table's prefix.
+fn with_prefix(key: &[u8], prefix: &[u8]) -> Vec<u8> {
+    [prefix, key.get(TABLE_PREFIX_LEN..).unwrap_or_default()].concat()
+}
+
+fn span_with_prefix(span: &KeyRange, prefix: &[u8]) -> KeyRange {
+    KeyRange::new(with_prefix(&span.start, prefix), with_prefix(&span.end, prefix))
+}
+
+/// Returns the keys that a request reads, locks or writes by name.
+fn named_keys(body: &Body) -> Vec<&[u8]> {
+    match body {
+        Body::Get(get) => get.keys.iter().map(|key| &key[..]).collect(),
+        Body::LockRows(lock) => lock.keys.iter().map(|key| &key[..]).collect(),
+        Body::Prewrite(prewrite) => {
+            let sorted_keys = prewrite.sorted.iter().flat_map(|sorted| iter_packed_rows(&sorted.rows));
+            prewrite.mutations.iter().map(|write| &write.key[..]).chain(sorted_keys.map(|(key, _)| key)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+impl Client {
+    /// Replaces the origins of all tables, by storage id. Call it before any transaction uses a table with a new origin.
+    /// An origin may go once its table is filled, or nobody reads it any more. `fills_ended_at` is a timestamp that PD
+    /// has issued after the last fill of each table whose origin has gone.
+    pub fn set_origins(&self, origins: BTreeMap<u64, Origin>, fills_ended_at: Timestamp) {
+        let state = &self.inner.origins;
+        state.fills_ended_at.fetch_max(fills_ended_at.0, Ordering::SeqCst);
+
+        let mut unfilled = state.unfilled.write();
+        state.exist.store(!origins.is_empty(), Ordering::SeqCst);
+        unfilled.set_origins(origins);
+    }
+
+    /// Returns whether any table has an origin.
+    #[inline]
+    pub(super) fn has_origins(&self) -> bool {
+        self.inner.origins.exist.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether the table of `key` has an origin.
+    #[inline]
+    pub fn has_origin(&self, key: &[u8]) -> bool {
+        self.has_origins() && self.inner.origins.unfilled.read().origin_of(key).is_some()
+    }
+
+    /// Returns whether a table in `range` has an origin.
+    #[inline]
+    pub fn has_origin_in(&self, range: &KeyRange) -> bool {
+        self.has_origins() && self.inner.origins.unfilled.read().has_origin_in(range)
+    }
+
+    /// Returns whether a replica that has all commits up to `ts` may still lack one of `keys`.
+    #[inline]
+    pub(super) fn may_lack_fills_of_keys(&self, keys: &[Bytes], ts: Timestamp) -> bool {
+        (self.has_origins() && keys.iter().any(|key| self.has_origin(key))) || self.precedes_a_fill(ts)
+    }
+
+    /// Like [`Client::may_lack_fills_of_keys`], for the keys in `range`.
+    #[inline]
+    pub(super) fn may_lack_fills_in(&self, range: &KeyRange, ts: Timestamp) -> bool {
+        self.has_origin_in(range) || self.precedes_a_fill(ts)
+    }
+
+    /// Call it after looking for an origin, because the timestamp is raised before the origin goes.
+    #[inline]
+    fn precedes_a_fill(&self, ts: Timestamp) -> bool {
+        ts.0 < self.inner.origins.fills_ended_at.load(Ordering::SeqCst)
+    }
+
+    /// Fills the keys that `body` reads, locks or writes by name.
+    pub(super) fn fill_for_request<'a>(&'a self, body: &'a Body) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if matches!(body, Body::LockRows(_)) && self.has_planted_bug(Planted::LockWithoutFill) {
+                return Ok(());
+            }
+
+            let keys = named_keys(body);
+            let reverse = false;
+            loop {
+                let plan = self.inner.origins.unfilled.read().plan_fill(keys.iter().copied(), reverse);
+                let Some(plan) = plan else { return Ok(()) };
+                self.fill(plan, reverse, FillSize::Short).await?;
+            }
+        })
+    }
+
+    /// Fills the keys with which scans of `spans` begin. Returns the part of each span that may be scanned now, which
+    /// is empty only if the span is.
+    pub(super) fn fill_for_scans<'a>(
+        &'a self,
+        spans: &'a [KeyRange],
+        reverse: bool,
+        size: FillSize,
+    ) -> BoxFuture<'a, Result<Vec<KeyRange>, Error>> {
+        Box::pin(async move {
+            loop {
+                let plan = {
+                    let unfilled = self.inner.origins.unfilled.read();
+                    let open_spans = spans.iter().filter(|span| unfilled.has_gap_in(span));
+                    let positions = open_spans.map(|span| if reverse { &span.end[..] } else { &span.start[..] });
+                    match unfilled.plan_fill(positions, reverse) {
+                        Some(plan) => plan,
+                        None => return Ok(spans.iter().map(|span| unfilled.filled_prefix(span, reverse)).collect()),
+                    }
+                };
+                self.fill(plan, reverse, size).await?;
+            }
+        })
+    }
+
+    /// Fills about 1 MiB of the first gap in `range`. Returns the key up to which `range` is filled now, and the number
+    /// of keys that were copied. Returns `None` if `range` has no gap.
+    ///
+    /// Fails with [`Error::SnapshotTooOld`] if the origin's snapshot is gone.
+    pub async fn fill_first_gap(&self, range: &KeyRange) -> Result<Option<(Bytes, usize)>, Error> {
+        let reverse = false;
+        let plan = {
+            let unfilled = self.inner.origins.unfilled.read();
+            let gap = unfilled.first_gap_in(range);
+            gap.and_then(|gap| unfilled.plan_fill([&gap.start[..]].into_iter(), reverse))
+        };
+        let Some(plan) = plan else { return Ok(None) };
+
+        let key_count = self.fill(plan, reverse, FillSize::Bulk).await?;
+        Ok(Some((self.inner.origins.unfilled.read().filled_prefix(range, reverse).end, key_count)))
+    }
+
+    /// Fills all of `range`.
+    pub(super) async fn fill_range(&self, range: &KeyRange) -> Result<(), Error> {
+        while self.fill_first_gap(range).await?.is_some() {}
+        Ok(())
+    }
+
+    /// Copies the first keys of the plan's spans, and returns their number.
+    fn fill(&self, plan: FillPlan, reverse: bool, size: FillSize) -> BoxFuture<'_, Result<usize, Error>> {
+        Box::pin(async move {
+            let limit = match size {
+                FillSize::Short => (self.inner.config.keys_per_fill / plan.spans.len()).max(MIN_KEYS_PER_SPAN),
+                FillSize::Bulk => 0,
+            };
+            match self.copy_first_pages(&plan, SpanOptions { limit, reverse }).await {
+                // Another client has filled the table meanwhile, and released the snapshot.
+                Err(Error::SnapshotTooOld { .. }) if !self.has_origin(&plan.spans[0].start) => Ok(0),
+                outcome => outcome,
+            }
+        })
+    }
+
+    async fn copy_first_pages(&self, plan: &FillPlan, options: SpanOptions) -> Result<usize, Error> {
+        let FillPlan { origin: Origin { source, ts, .. }, spans } = plan;
+        // After an unsafe recovery, the snapshot may differ from the one that earlier fills have read.
+        let timeline_start = *self.inner.origins.timeline_start.get_or_try_init(|| self.timeline_start()).await?;
+        if *ts < timeline_start {
+            return Err(Error::SnapshotTooOld { ts: *ts, safe_point: timeline_start });
+        }
+
+        let source_prefix = table_prefix(SQL_KEYSPACE, *source);
+        let source_spans = Vec::from_iter(spans.iter().map(|span| span_with_prefix(span, &source_prefix)));
+        let pages = self.begin_at(*ts).scan_spans(&source_spans, options).await?;
+
+        let own_prefix = &spans[0].start[..TABLE_PREFIX_LEN];
+        let mut rows = SortedRunBuilder::default();
+        let mut key_count = 0;
+        let mut filled_spans = Vec::new();
+        for (span, page) in source_spans.iter().zip(&pages) {
+            for (key, value) in page.rows.iter() {
+                rows.push(&with_prefix(key, own_prefix), value);
+                key_count += 1;
+            }
+            filled_spans
+                .extend(page.scanned_range(span, options.reverse).map(|span| span_with_prefix(&span, own_prefix)));
+        }
+
+        let distinct = false;
+        self.load(*ts, rows.sort()?, distinct).await?;
+        self.inner.origins.unfilled.write().mark_filled(&filled_spans);
+        Ok(key_count)
+    }
+}

@@ -1,0 +1,187 @@
+//! The keys of tables with an origin that this client has not seen filled. Pure logic, without I/O.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proto::{
+    KeyRange,
+    keyspace::{SQL_KEYSPACE, index_range, split_prefix, split_table_prefix, table_range},
+};
+
+use super::Origin;
+use crate::feed::range_set::RangeSet;
+
+/// The number of gaps beyond which the filled spans between them are forgotten. A forgotten span is filled again.
+const MAX_GAPS: usize = 100_000;
+/// The most spans that one fill reads.
+const MAX_SPANS_PER_FILL: usize = 1024;
+
+/// What one fill copies: the first keys of some spans of one table.
+#[derive(Debug, PartialEq)]
+pub(super) struct FillPlan {
+    pub origin: Origin,
+    /// Disjoint spans of the table that has the origin.
+    pub spans: Vec<KeyRange>,
+}
+
+/// The tables with an origin, and their gaps: the spans that may still lack the origin's keys.
+#[derive(Default)]
+pub(super) struct UnfilledKeys {
+    /// By storage id.
+    origins: BTreeMap<u64, Origin>,
+    /// No gap crosses the border of a table.
+    gaps: RangeSet,
+}
+
+impl UnfilledKeys {
+    /// Replaces the origins. What is known about the tables that stay is kept.
+    pub(super) fn set_origins(&mut self, origins: BTreeMap<u64, Origin>) {
+        for table in self.origins.keys().filter(|table| !origins.contains_key(table)) {
+            self.gaps.remove(&table_range(SQL_KEYSPACE, *table));
+        }
+        for (table, origin) in origins.iter().filter(|(table, _)| !self.origins.contains_key(table)) {
+            for index in &origin.indexes {
+                self.gaps.insert(index_range(SQL_KEYSPACE, *table, *index));
+            }
+        }
+        self.origins = origins;
+    }
+
+    /// Returns the origin of the table that `key` belongs to.
+    pub(super) fn origin_of(&self, key: &[u8]) -> Option<&Origin> {
+        let (keyspace, table, _) = split_table_prefix(key)?;
+        self.origins.get(&table).filter(|_| keyspace == SQL_KEYSPACE)
+    }
+
+    /// Returns whether a table in `range` has an origin.
+    pub(super) fn has_origin_in(&self, range: &KeyRange) -> bool {
+        let first_table = match split_table_prefix(&range.start) {
+            Some((SQL_KEYSPACE, table, _)) => table,
+            _ => 0,
+        };
+        let next_table = self.origins.range(first_table..).next();
+        next_table.is_some_and(|(table, _)| table_range(SQL_KEYSPACE, *table).intersect(range).is_some())
+    }
+
+    /// Returns whether `range` has a gap.
+    pub(super) fn has_gap_in(&self, range: &KeyRange) -> bool {
+        self.gaps.overlaps(range)
+    }
+
+    /// Returns the first gap in `range`.
+    pub(super) fn first_gap_in(&self, range: &KeyRange) -> Option<KeyRange> {
+        self.gaps.intersection_with(range).next()
+    }
+
+    /// Returns the part of `span` that a scan passes before it meets a gap. It is empty if the scan begins in one.
+    pub(super) fn filled_prefix(&self, span: &KeyRange, reverse: bool) -> KeyRange {
+        let gap = if reverse { self.gaps.last_intersection_with(span) } else { self.first_gap_in(span) };
+        match gap {
+            None => span.clone(),
+            Some(gap) if reverse => KeyRange::new(gap.end, span.end.clone()),
+            Some(gap) => KeyRange::new(span.start.clone(), gap.start),
+        }
+    }
+
+    /// Plans the next fill for scans that begin at `positions`: from there on, or in `reverse` just before. Returns
+    /// `None` if none of them begins in a gap. A span ends where the next one begins, so that no key is copied twice.
+    pub(super) fn plan_fill<'k>(&self, positions: impl Iterator<Item = &'k [u8]>, reverse: bool) -> Option<FillPlan> {
+        let rest_of_gap = |position: &[u8]| {
+            let gap = if reverse { self.gaps.member_before(position) } else { self.gaps.member_at(position) }?;
+            let position = Bytes::copy_from_slice(position);
+            Some(if reverse { KeyRange::new(gap.start, position) } else { KeyRange::new(position, gap.end) })
+        };
+        let mut spans = Vec::from_iter(positions.filter_map(rest_of_gap).take(MAX_SPANS_PER_FILL));
+
+        let origin = self.origin_of(&spans.first()?.start)?.clone();
+        let table = split_table_prefix(&spans[0].start)?.1;
+        spans.retain(|span| table_range(SQL_KEYSPACE, table).covers(span));
+        spans.sort_by(|a, b| (&a.start, &a.end).cmp(&(&b.start, &b.end)));
+        spans.dedup();
+
+        // Spans of one gap share their far end. Each is cut off at the position of its neighbour in scan order.
+        let whole_spans = spans.clone();
+        for (at, pair) in whole_spans.windows(2).enumerate() {
+            if reverse && pair[0].start == pair[1].start {
+                spans[at + 1].start = pair[0].end.clone();
+            } else if !reverse && pair[0].end == pair[1].end {
+                spans[at].end = pair[1].start.clone();
+            }
+        }
+        Some(FillPlan { origin, spans })
+    }
+
+    /// Records that the stores have all keys of `spans`, which lie in one table.
+    pub(super) fn mark_filled(&mut self, spans: &[KeyRange]) {
+        if self.gaps.len() > MAX_GAPS {
+            for (keyspace, table, index, _) in spans.iter().filter_map(|span| split_prefix(&span.start)) {
+                self.gaps.merge_ranges_within(&index_range(keyspace, table, index));
+            }
+        }
+
+        for span in spans {
+            self.gaps.remove(span);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::{Timestamp, keyspace::index_prefix};
+
+    use super::*;
+
+    fn key(table: u64, rest: &str) -> Bytes {
+        [&index_prefix(SQL_KEYSPACE, table, 0)[..], rest.as_bytes()].concat().into()
+    }
+
+    fn span(start: &str, end: &str) -> KeyRange {
+        KeyRange::new(key(200, start), key(200, end))
+    }
+
+    fn origins(tables: &[u64]) -> BTreeMap<u64, Origin> {
+        tables
+            .iter()
+            .map(|table| (*table, Origin { source: table - 100, indexes: vec![0], ts: Timestamp(7) }))
+            .collect()
+    }
+
+    /// Returns tables 200 and 201, of which the first is filled from `k` to `p` and from `x` on.
+    fn partly_filled() -> UnfilledKeys {
+        let mut unfilled = UnfilledKeys::default();
+        unfilled.set_origins(origins(&[200, 201]));
+        unfilled.mark_filled(&[span("k", "p"), KeyRange::new(key(200, "x"), table_range(SQL_KEYSPACE, 200).end)]);
+        unfilled
+    }
+
+    #[test]
+    fn a_fill_has_disjoint_spans_of_one_table() {
+        let unfilled = partly_filled();
+        let positions = [key(200, "e"), key(201, "a"), key(200, "b"), key(200, "k"), key(200, "e"), key(200, "p")];
+        let spans = |reverse| unfilled.plan_fill(positions.iter().map(|key| &key[..]), reverse).unwrap().spans;
+
+        assert_eq!(spans(false), [span("b", "e"), span("e", "k"), span("p", "x")]);
+        assert_eq!(spans(true), [span("", "b"), span("b", "e"), span("e", "k")]);
+        assert_eq!(unfilled.plan_fill([&key(200, "m")[..], &key(199, "a")].into_iter(), false), None);
+    }
+
+    #[test]
+    fn a_scan_stops_at_the_next_gap() {
+        let unfilled = partly_filled();
+        assert_eq!(unfilled.filled_prefix(&span("l", "z"), false), span("l", "p"));
+        assert_eq!(unfilled.filled_prefix(&span("a", "z"), true), span("x", "z"));
+        assert_eq!(unfilled.filled_prefix(&span("l", "m"), true), span("l", "m"));
+        assert!(unfilled.filled_prefix(&span("a", "z"), false).is_empty());
+    }
+
+    #[test]
+    fn a_table_keeps_its_filled_spans_until_its_origin_goes() {
+        let mut unfilled = partly_filled();
+        unfilled.set_origins(origins(&[200]));
+        assert!(unfilled.has_gap_in(&span("a", "b")) && !unfilled.has_gap_in(&span("k", "p")));
+        assert!(unfilled.has_origin_in(&span("k", "p")) && unfilled.has_origin_in(&KeyRange::default()));
+
+        let others = KeyRange::new(key(201, ""), Bytes::new());
+        assert!(!unfilled.has_gap_in(&others) && !unfilled.has_origin_in(&others));
+    }
+}

@@ -1,0 +1,164 @@
+//! The node's side of a standby, a cluster that applies the change log of another, its source.
+//!
+//! ```text
+//!   restore, which marks the cluster ─► step ─► step ─► … ─► promotion
+//! ```
+//!
+//! A *step* is one transaction with the net changes between two timestamps of the source. So every snapshot of the
+//! standby equals the source at one timestamp. Each step and the promotion read and write the standby's state
+//! (`catalog::store::standby`). Therefore a repeated step, a second follower, and a step after the promotion all fail.
+
+use bytes::Bytes;
+use catalog::{
+    database,
+    envelope::versioned,
+    error::{SqlError, SqlResult},
+    store::{
+        self, DATABASES,
+        replay::{KeyChange, Replay},
+        standby,
+    },
+};
+use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
+use gateway::Gateway;
+use kv::{CommitOptions, CommitTsFloor, Txn};
+use proto::{
+    Timestamp,
+    wire::{GetStandbyResponse, LoggedChange, StandbyState},
+};
+
+use super::{
+    catalog_ranges, data_ranges,
+    live_keys::system_table,
+    permanent_catalog,
+    restore::{advance_ids, misplaced_keys_error, unfinished_restore, with_subscription_disabled, wrong_state_error},
+};
+
+/// Returns the standby's state, or else the time of a restore that has not finished.
+pub fn standby_state(gateway: &Gateway) -> BoxFuture<'_, SqlResult<GetStandbyResponse>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        let state = standby::read_state(&txn).await?;
+        let restore_ts = if state.is_none() { unfinished_restore(&txn).await? } else { None };
+        Ok(GetStandbyResponse { state, unfinished_restore_ts: restore_ts.map_or(0, |ts| ts.0) })
+    })
+}
+
+/// Returns the state that `txn` sees. Fails with 55000 if the cluster has never been a standby.
+async fn require_state(txn: &Txn) -> SqlResult<StandbyState> {
+    standby::read_state(txn).await?.ok_or_else(|| {
+        wrong_state_error("the cluster is not a standby")
+            .with_hint("Make a new cluster one with `flaredb restore --follow`.")
+    })
+}
+
+async fn commit(txn: &Txn) -> SqlResult<()> {
+    txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+    Ok(())
+}
+
+/// Returns the value that a standby stores for a key of its source's catalog; `None` for a temporary object.
+fn standby_value(key: &[u8], value: &[u8]) -> SqlResult<Option<Bytes>> {
+    if permanent_catalog([(key, value)].into_iter())?.first_key().is_none() {
+        return Ok(None);
+    }
+    if system_table(key) == Some(DATABASES) {
+        return Ok(Some(versioned(&database::decode(value)?.without_source())));
+    }
+    with_subscription_disabled(key, value).map(Some)
+}
+
+/// Divides changes into those of the catalog and the others. Fails with XX001 for a key that no backup holds.
+fn split_page(page: Vec<LoggedChange>) -> SqlResult<(Vec<KeyChange>, Vec<KeyChange>)> {
+    let catalog_ranges = Vec::from_iter(catalog_ranges());
+    let data_ranges = data_ranges();
+
+    let mut records = Vec::new();
+    let mut rows = Vec::new();
+    for LoggedChange { key, value, .. } in page {
+        if data_ranges.iter().any(|range| range.contains(&key)) {
+            rows.push((key, value));
+        } else if catalog_ranges.iter().any(|range| range.contains(&key)) {
+            let value = value.map_or(Ok(None), |value| standby_value(&key, &value))?;
+            records.push((key, value));
+        } else {
+            return Err(misplaced_keys_error());
+        }
+    }
+    Ok((records, rows))
+}
+
+/// Brings the standby from the source's timestamp `since` to the state `next`, in one transaction. `pages` has the
+/// newest change of each key, those of the catalog first.
+///
+/// Fails with 40001 if the standby is no longer at `since` or was promoted, with 55000 if the cluster is no standby of
+/// that source, and with XX001 if a change is damaged.
+pub fn apply_log_step<'a>(
+    gateway: &'a Gateway,
+    since: Timestamp,
+    next: StandbyState,
+    mut pages: BoxStream<'a, SqlResult<Vec<LoggedChange>>>,
+) -> BoxFuture<'a, SqlResult<()>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        let state = require_state(&txn).await?;
+        if state.source_cluster != next.source_cluster || next.position <= since.0 || next.is_promoted {
+            return Err(wrong_state_error("the changes do not continue the log of this standby's source"));
+        }
+        if state.is_promoted || state.position != since.0 {
+            return Err(SqlError::serialization("Another command has advanced or promoted the standby."));
+        }
+
+        let mut replay = Replay::default();
+        while let Some(page) = pages.try_next().await? {
+            let (records, rows) = split_page(page)?;
+            replay.write_catalog(&txn, records).await?;
+            replay.write_rows(&txn, rows).await?;
+        }
+
+        // The state and the catalog version come last, so that a promotion need not wait for the locks of a long step.
+        let version = replay.finish(&txn).await?;
+        standby::write_state(&txn, &next)?;
+        commit(&txn).await?;
+
+        match version {
+            Some(version) => gateway.publish(version).await,
+            None => Ok(()),
+        }
+    })
+}
+
+/// Stores why the follower has stopped, until the next step. Fails with 55000 if the cluster has never been a standby.
+pub fn set_standby_error(gateway: &Gateway, error: String) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        let state = require_state(&txn).await?;
+        if !state.is_promoted {
+            standby::write_state(&txn, &StandbyState { error, ..state })?;
+        }
+        commit(&txn).await
+    })
+}
+
+/// Makes the standby writable, unless it is already, and returns its last state. Fails with 55000 if the cluster has
+/// never been a standby, and with 40001 if a step has committed meanwhile.
+pub fn promote(gateway: &Gateway) -> BoxFuture<'_, SqlResult<StandbyState>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        let state = require_state(&txn).await?;
+        if state.is_promoted {
+            // The node that has committed the promotion may have failed before it was published.
+            let version = store::version(&txn).await?;
+            gateway.publish(version.into()).await?;
+            return Ok(state);
+        }
+
+        advance_ids(gateway, state.next_id).await?;
+        let version = standby::promote(&txn, &state).await?;
+        commit(&txn).await?;
+        tracing::warn!(position = state.position, "this standby is promoted");
+
+        gateway.publish(version).await?;
+        Ok(state)
+    })
+}

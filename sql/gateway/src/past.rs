@@ -1,0 +1,91 @@
+//! The cluster's past: how long it is kept, and the deletion of dropped data once it has expired.
+//!
+//! ```text
+//!   the GC safe point advances ─► find the dropped notes below it ─► publish the catalog ─► delete keys and notes
+//! ```
+//!
+//! Every gateway runs this sweep, and keeps no state but the last safe point. Row locks on the notes divide the work.
+
+use std::{sync::Weak, time::Duration};
+
+use catalog::{
+    Roles,
+    error::SqlResult,
+    store::{self, dropped},
+};
+use proto::Timestamp;
+
+use crate::{Gateway, config::GatewayConfig, garbage::BATCH_MAX, setting_units::duration};
+
+/// The setting for how long old versions and dropped data stay. -1 leaves that to the flag `--gc-retention`.
+pub const RETENTION: &str = "flaredb.gc_retention";
+/// The least value of [`RETENTION`], in ms.
+pub const MIN_RETENTION_MS: u64 = 1_000;
+/// How often a gateway asks PD for the GC safe point.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Returns the cluster's value of [`RETENTION`] in ms, if it has one.
+pub(crate) fn retention_ms(roles: &Roles) -> Option<u64> {
+    duration(roles.system_settings.get(RETENTION)?)
+}
+
+/// What stands between a purge and its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeProgress {
+    /// The number of tables, indexes and other objects that are still to be deleted.
+    pub remaining: usize,
+    /// The names of the service safe points that hold the purge back.
+    pub services: Vec<String>,
+}
+
+/// Deletes dropped data whenever the GC safe point has passed its drop. Ends when the gateway is dropped.
+pub(crate) async fn sweep_forever(gateway: Weak<Gateway>, config: GatewayConfig) {
+    let mut swept_until = Timestamp::ZERO;
+    loop {
+        config.clock.sleep(POLL_INTERVAL).await;
+        let Some(gateway) = gateway.upgrade() else { return };
+        match gateway.sweep_dropped(swept_until).await {
+            Ok(until) => swept_until = until,
+            Err(error) => tracing::debug!(%error, "dropped data was not deleted yet"),
+        }
+    }
+}
+
+impl Gateway {
+    /// Deletes what was dropped up to the GC safe point, unless that is still `swept_until`. Returns the timestamp up to
+    /// which nothing is left.
+    async fn sweep_dropped(&self, swept_until: Timestamp) -> SqlResult<Timestamp> {
+        let client = self.client();
+        let safe_point = Timestamp(client.gc_status().await?.collect_below);
+        if safe_point <= swept_until {
+            return Ok(swept_until);
+        }
+
+        let txn = client.begin().await?;
+        let notes = dropped::expired_notes(&txn, safe_point).await?;
+        if notes.is_empty() {
+            return Ok(safe_point);
+        }
+
+        // A gateway may have died between a drop and its publication. Others would then still use the data.
+        self.publish(store::version(&txn).await?.into()).await?;
+        drop(txn);
+
+        let mut is_complete = true;
+        for batch in notes.chunks(BATCH_MAX) {
+            is_complete &= dropped::delete_expired(client, batch, safe_point).await?;
+        }
+        Ok(if is_complete { safe_point } else { swept_until })
+    }
+
+    /// Gives up the cluster's past before `until`, so that what was dropped by then is deleted within seconds. Call it
+    /// again until nothing remains, because a new PD does not know of the purge.
+    pub async fn purge(&self, until: Timestamp) -> SqlResult<PurgeProgress> {
+        let client = self.client();
+        client.purge(until).await?;
+
+        let remaining = dropped::expired_notes(&client.begin().await?, until).await?.len();
+        let points = client.service_safe_points().await?.into_iter().filter(|point| point.ts < until.0);
+        Ok(PurgeProgress { remaining, services: points.map(|point| point.service).collect() })
+    }
+}

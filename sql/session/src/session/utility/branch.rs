@@ -1,0 +1,160 @@
+//! `CREATE DATABASE … TEMPLATE … AS OF SYSTEM TIME`, which creates a branch.
+//!
+//! The template is the database that had the name at that time. It is read at that snapshot, so it may be busy, renamed
+//! or dropped. A superuser gets an exact copy. Anybody else gets today's privileges on the objects of other owners, as
+//! in a query of the past.
+
+use std::sync::Arc;
+
+use analyzer::ddl::DatabaseStatement;
+use catalog::{
+    CatalogSnapshot, Database,
+    access::{Securable, past::with_privileges_of},
+    error::{SqlError, SqlResult, SqlState},
+    garbage::Garbage,
+    role::POSTGRES,
+    store::{self, dropped},
+};
+use ddl::{
+    access::authorize,
+    database::{
+        self,
+        database_copy::{SourceDatabase, SourceKind},
+    },
+};
+use futures::{FutureExt, future::BoxFuture};
+use gateway::Gateway;
+use kv::Txn;
+use proto::Timestamp;
+use syntax::AsOfTime;
+
+use super::{UtilityStatement, command::SchemaStatement, database::check_may_copy};
+use crate::session::{LocalSession, Session, node::SqlNode, protocol::portal::RunningStatement};
+
+const TAG: &str = "CREATE DATABASE";
+
+/// A CREATE DATABASE statement with AS OF SYSTEM TIME.
+#[derive(Debug)]
+pub(super) struct CreateBranch {
+    pub create: DatabaseStatement,
+    pub time: Arc<AsOfTime>,
+}
+
+impl UtilityStatement for CreateBranch {
+    fn has_steps(&self) -> bool {
+        true
+    }
+
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            if !single {
+                let message = format!("{TAG} cannot run inside a transaction block");
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            authorize::database(&session.snapshot(), &self.create)?;
+
+            let mut create = self.create.clone();
+            let DatabaseStatement::Create { name, template, locale, .. } = &mut create else {
+                return Err(SqlError::internal("a branch is made by another statement"));
+            };
+            if **locale != Default::default() {
+                return Err(SqlError::unsupported("a branch with a locale of its own"));
+            }
+
+            // The database begins empty, and the copy fills it in the same transaction.
+            let (name, template) = (name.clone(), template.replace("template0".to_owned()));
+            let ts = session.transaction().resolve_as_of(&self.time).await?;
+            let mut records = session.gateway.client().begin_at(ts);
+            let (gateway, present) = (Arc::clone(&session.gateway), session.snapshot());
+            let reading = read_template(&gateway, &present, &records, template.as_deref());
+            let (catalog, database) = session.guard().run(reading.boxed()).await?;
+
+            session.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
+            let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
+            session.copy_database(&name, original, &mut records).boxed().await?;
+            Ok(RunningStatement::new_completed(TAG))
+        })
+    }
+}
+
+/// Returns the catalog and the record of the template `name` at the snapshot of `past`, as the user of `present` may
+/// copy them. Fails with 3D000 if there was no such database, and with 55000 if it is a branch that lacks rows.
+async fn read_template(
+    gateway: &Gateway,
+    present: &CatalogSnapshot,
+    past: &Txn,
+    name: Option<&str>,
+) -> SqlResult<(CatalogSnapshot, Database)> {
+    let cluster = store::load_past(past, &present.empty_database(catalog::database::NONE)).await?;
+    let template = database::template(&cluster, name)?;
+    let catalog = store::load(past, template.id).await?;
+
+    let last_catalog = last_catalog_of(gateway, &template).await?;
+    let last_record = last_catalog.database_by_id(template.id).unwrap_or(&template);
+    let last_owner = last_catalog.protection(&Securable::database(last_record)).owner;
+    check_may_copy(present, last_record, last_owner)?;
+    if template.origin.is_some() {
+        last_record.check_filled("branch from")?;
+    }
+    if present.is_superuser() {
+        return Ok((catalog, template));
+    }
+
+    let last_owners = dropped::last_owners(&gateway.client().begin().await?, template.id).await?;
+    let is_own = |owner| present.acts_as(present.user(), owner);
+    let mut restricted = with_privileges_of(&catalog, &last_catalog, &last_owners, &is_own);
+    restricted.set_roles(Arc::clone(catalog.roles()));
+    Ok((restricted, template))
+}
+
+/// Returns the newest catalog of a database, or the one just before it was dropped.
+async fn last_catalog_of(gateway: &Gateway, database: &Database) -> SqlResult<CatalogSnapshot> {
+    let now = gateway.client().begin().await?;
+    if let Some(note) = dropped::note_of(&now, Garbage::Storage(database.large_objects)).await? {
+        return store::load(&gateway.client().begin_at(Timestamp(note.seen_ts)), database.id).await;
+    }
+
+    let known_catalog = gateway.database_catalog(database.id).await?;
+    if known_catalog.database_by_id(database.id).is_none_or(|today| today.unique_id() != database.unique_id()) {
+        return Err(SqlError::serialization("The template database was dropped while it was copied."));
+    }
+    Ok(Arc::unwrap_or_clone(known_catalog))
+}
+
+impl SqlNode {
+    /// Drops the branches that a restore has brought without their rows. Returns their names.
+    pub fn drop_branches_without_source(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<Vec<String>>> {
+        Box::pin(async move {
+            let mut session = LocalSession::new(self.superuser_session(POSTGRES)?);
+            let outcome = session.call_session_method(|session| session.drop_branches_without_source().boxed()).await;
+            session.close().await;
+            outcome
+        })
+    }
+}
+
+impl Session {
+    async fn drop_branches_without_source(&mut self) -> SqlResult<Vec<String>> {
+        let cluster = self.catalog.current();
+        let branches = cluster.databases().filter(|database| database.lacks_source());
+        let names = Vec::from_iter(branches.map(|branch| branch.name.clone()));
+        if names.is_empty() {
+            return Ok(names);
+        }
+
+        self.catalog.held().await?;
+        self.await_database().await?;
+        self.begin_statement("flaredb restore")?;
+        self.ensure_open_transaction()?.read_only = false;
+        for name in &names {
+            let alter =
+                DatabaseStatement::Alter { name: name.clone(), is_template: Some(false), connection_limit: None };
+            let drop = DatabaseStatement::Drop { name: name.clone(), if_exists: true, force: false };
+            for statement in [alter, drop] {
+                self.run_schema_change(SchemaStatement::Database(&statement), false).boxed().await?;
+            }
+        }
+        self.commit().await?;
+        Ok(names)
+    }
+}
