@@ -176,7 +176,13 @@ impl SequenceAllocator {
             draw = Some(self.allocate_block(block));
             count = block.count;
         }
-        Some(SequenceState { last_value: self.current_value.last, is_called: self.current_value.called, count, draw })
+        Some(SequenceState {
+            last_value: self.current_value.last,
+            is_called: self.current_value.called,
+            count,
+            draw,
+            stored_ts: self.stored_value_commit_ts.0,
+        })
     }
 
     /// Hands out `block`, the next values of the reserve.

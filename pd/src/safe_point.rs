@@ -152,6 +152,8 @@ impl SafePoint {
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
         let next = next.min(subtract_ms(at, rules.retention_ms));
+        // A purge that had to wait leaves what has happened since.
+        let next = next.min(subtract_ms(at, self.rules().retention_ms).max(self.purge_until));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
         debug_assert!(next <= at, "the safe point never passes PD's time");
         (next > self.grant.refuse_below).then_some(next)
@@ -236,9 +238,12 @@ mod tests {
         assert_eq!(pd.next(20_000, of(20_000), &[A]), Some(ts(420_000)));
 
         pd.purge(of(10_000));
+        assert_eq!(pd.next(20_000, of(20_000), &[A]), Some(of(10_000)), "later changes stay");
+        pd.purge(of(14_000));
         assert_eq!(pd.next(20_000, of(20_000), &[A]), Some(of(12_000)));
-        pd.chosen(of(12_000), 20_000);
-        pd.cleared(of(12_000));
+        pd.report(A, 20_000, of(20_000), report(0, 0));
+        pd.chosen(of(14_000), 20_000);
+        pd.cleared(of(14_000));
 
         pd.report(A, 400_000, of(400_000), report(0, 0));
         assert_eq!(pd.next(400_000, of(400_000), &[A]), None, "the retention holds again");

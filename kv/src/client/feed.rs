@@ -237,7 +237,7 @@ impl ChangeIntervalReader {
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
     async fn reject_future_end_ts(&self) -> Result<(), Error> {
         let until = self.remaining_query.until_commit_ts;
-        let recent = self.client.inner.last_pd_timestamp.lock().0;
+        let recent = self.client.inner.last_replies.pd_timestamp.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         if until > now {
             return Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}")));

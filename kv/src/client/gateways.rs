@@ -52,13 +52,13 @@ impl Client {
         let requested_at = self.inner.clock.now();
         let stores = self.inner.pd.stores().await?.into_iter();
         let stores = Vec::from_iter(stores.filter_map(|StoreStatus { store, .. }| Some(StoreId(store?.id))));
-        *self.inner.cached_store_ids.lock() = Some((stores.clone(), requested_at));
+        *self.inner.last_replies.store_ids.lock() = Some((stores.clone(), requested_at));
         Ok(stores)
     }
 
     /// Returns the ids of the cluster's stores, from a list that is at most `age` old.
     pub(super) async fn cached_store_ids(&self, age: Duration) -> Result<Vec<StoreId>, Error> {
-        let known_stores = self.inner.cached_store_ids.lock().clone();
+        let known_stores = self.inner.last_replies.store_ids.lock().clone();
         match known_stores.filter(|(_, fetched_at)| self.inner.clock.now().since(*fetched_at) < age) {
             Some((stores, _)) => Ok(stores),
             None => self.store_ids().await,

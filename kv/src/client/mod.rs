@@ -176,15 +176,23 @@ struct SharedClientState {
     lock_heartbeat: LockHeartbeat,
     active_timestamps: Arc<ActiveTimestamps>,
     serializable_conflicts: Arc<ConflictTracker>,
-    /// The newest timestamp from PD, and when it was requested.
-    last_pd_timestamp: Mutex<(Timestamp, Instant)>,
+    last_replies: LastReplies,
     store_reports: StoreReports,
-    /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
-    cached_store_ids: Mutex<Option<(Vec<StoreId>, Instant)>>,
     contended_rows: ContendedRows,
     origins: origins::Origins,
     maintenance_job_scheduler: Arc<JobScheduler>,
     config: ClientConfig,
+}
+
+/// What the client remembers of the newest replies to its requests.
+#[derive(Default)]
+struct LastReplies {
+    /// The newest timestamp from PD, and when it was requested.
+    pd_timestamp: Mutex<(Timestamp, Instant)>,
+    /// The ids of the cluster's stores, and the time at which they were requested from PD.
+    store_ids: Mutex<Option<(Vec<StoreId>, Instant)>>,
+    /// The newest commit timestamp of a sequence's reserve from which values were drawn.
+    sequence_ts: Mutex<Timestamp>,
 }
 
 /// The part of a requested key range that lies in one region, with that region and its leader.
@@ -223,9 +231,8 @@ impl Client {
             lock_heartbeat: LockHeartbeat::default(),
             active_timestamps: Arc::default(),
             serializable_conflicts: Arc::default(),
-            last_pd_timestamp: Mutex::default(),
+            last_replies: LastReplies::default(),
             store_reports: StoreReports::default(),
-            cached_store_ids: Mutex::default(),
             contended_rows: ContendedRows::default(),
             origins: origins::Origins::default(),
             config,
@@ -387,7 +394,7 @@ impl Client {
         let requested_at = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
 
-        let mut recent = self.inner.last_pd_timestamp.lock();
+        let mut recent = self.inner.last_replies.pd_timestamp.lock();
         // After a restart, the first timestamp tells the conflict tracker how recent its forgotten reads can be.
         if recent.0 == Timestamp::ZERO {
             self.inner.serializable_conflicts.record_first_ts_since_start(ts);

@@ -27,7 +27,11 @@ impl Client {
                 };
 
                 match response.error.map(KeyErrorClass::from) {
-                    None => return Ok(response.state),
+                    None => {
+                        let mut sequence_ts = self.inner.last_replies.sequence_ts.lock();
+                        sequence_ts.0 = sequence_ts.0.max(response.state.as_ref().map_or(0, |state| state.stored_ts));
+                        return Ok(response.state);
+                    }
                     // A read waits for the lock's transaction, or resolves the lock.
                     Some(KeyErrorClass::Locked(_)) => drop(Box::pin(self.read_latest(&request.key, None)).await?),
                     Some(KeyErrorClass::Error(

@@ -13,8 +13,16 @@ use crate::Error;
 
 impl Client {
     /// Returns the approximate bytes of one replica of `range`, including old versions and locks. `range` must not be
-    /// empty.
-    pub async fn size(&self, mut range: KeyRange) -> Result<u64, Error> {
+    /// empty. A table with an origin counts as at least as large as its source.
+    pub async fn size(&self, range: KeyRange) -> Result<u64, Error> {
+        let mut missing_bytes = 0;
+        for (own, source) in self.source_ranges(&range) {
+            missing_bytes += self.stored_size(source).await?.saturating_sub(self.stored_size(own).await?);
+        }
+        Ok(self.stored_size(range).await? + missing_bytes)
+    }
+
+    async fn stored_size(&self, mut range: KeyRange) -> Result<u64, Error> {
         let mut total = 0;
         loop {
             let (part, bytes) = self.size_in_first_region(&range).await?;

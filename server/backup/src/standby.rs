@@ -205,6 +205,8 @@ impl<'a> Follower<'a> {
             next_id: point.next_id(),
             ..StandbyState::default()
         };
+        self.state.position = state.position;
+        self.renew_marker().await;
         restore_as(self.nodes, &point, Some(state)).await?;
 
         let is_standby = get_standby(self.nodes).await?.1.state.is_some();

@@ -63,6 +63,18 @@ impl Metadata {
         self.acl.clone().unwrap_or_else(|| default_acl(Class::LargeObject, self.owner))
     }
 
+    /// Returns this past version of an object with the privileges of `today`. A deleted object is left to its owner.
+    /// One with another owner is left to superusers, because it may be a new object with the same oid.
+    #[must_use]
+    pub fn with_privileges_of(self, today: Option<Metadata>) -> Self {
+        let acl = match today {
+            None => None,
+            Some(today) if today.owner == self.owner => today.acl,
+            Some(_) => Some(Acl::default()),
+        };
+        Metadata { acl, ..self }
+    }
+
     /// Returns whether the current user has all of these privileges on the object.
     pub fn allows(&self, catalog: &CatalogSnapshot, privileges: Privileges) -> bool {
         let held_privileges =

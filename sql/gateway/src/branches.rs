@@ -59,7 +59,8 @@ fn fill_delay(roles: &Roles) -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
-fn service_name(branch: u64) -> String {
+/// Returns the name of the service safe point of the branch with this unique id.
+pub(crate) fn service_name(branch: u64) -> String {
     format!("{SERVICE_PREFIX}{branch}")
 }
 

@@ -32,31 +32,31 @@ use proto::wire::StoreState;
 
 use crate::{Gateway, config::GatewayConfig, temporary::TemporaryStorage};
 
-/// The delay before the keys of a dropped table or index are deleted. For up to [`kv::COMMIT_MEMORY`], a KV client may
+/// The delay before the keys of an abandoned table or index are deleted. For up to [`kv::COMMIT_MEMORY`], a KV client may
 /// still read them to find out whether its commit succeeded. Three seconds are added for clock drift and slow requests.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
 /// The pause before a deletion that could not begin is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// How often a gateway looks for dropped tables and indexes that a dead gateway did not get to delete.
+/// How often a gateway looks for abandoned tables and indexes that a dead gateway did not get to delete.
 pub const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of key ranges deleted in one batch. They share one scan for leftover transaction locks.
 pub(crate) const BATCH_MAX: usize = 256;
-/// Deletions of dropped tables and indexes are batched together if they fall due within this time of the earliest.
+/// Deletions are batched together if they fall due within this time of the earliest.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// The queue of dropped or abandoned tables and indexes whose keys this gateway must delete.
+/// The queue of temporary or abandoned tables and indexes whose keys this gateway must delete.
 #[derive(Default)]
 pub struct GarbageQueue {
     /// The tables and indexes being bulk-loaded by DDL that has neither committed nor rolled back yet.
     pub unpublished: BTreeSet<Garbage>,
-    /// The dropped tables and indexes, oldest first, each with the earliest time at which it may be deleted.
+    /// The tables and indexes, oldest first, each with the earliest time at which it may be deleted.
     entries: VecDeque<(kv::Instant, Garbage)>,
     has_worker: bool,
     pub(crate) temporary: TemporaryStorage,
 }
 
 impl GarbageQueue {
-    /// Queues dropped tables and indexes for deletion at the time `due`. Returns `true` if the caller must start the
+    /// Queues tables and indexes for deletion at the time `due`. Returns `true` if the caller must start the
     /// background task that deletes them.
     fn push(&mut self, all: Vec<Garbage>, due: kv::Instant) -> bool {
         self.entries.extend(all.into_iter().map(|garbage| (due, garbage)));

@@ -15,7 +15,7 @@ use catalog::{
 };
 use proto::Timestamp;
 
-use crate::{Gateway, config::GatewayConfig, garbage::BATCH_MAX, setting_units::duration};
+use crate::{Gateway, branches::service_name, config::GatewayConfig, garbage::BATCH_MAX, setting_units::duration};
 
 /// The setting for how long old versions and dropped data stay. -1 leaves that to the flag `--gc-retention`.
 pub const RETENTION: &str = "flaredb.gc_retention";
@@ -34,7 +34,7 @@ pub(crate) fn retention_ms(roles: &Roles) -> Option<u64> {
 pub struct PurgeProgress {
     /// The number of tables, indexes and other objects that are still to be deleted.
     pub remaining: usize,
-    /// The names of the service safe points that hold the purge back.
+    /// The branches and other services whose safe points hold the purge back.
     pub services: Vec<String>,
 }
 
@@ -86,6 +86,11 @@ impl Gateway {
 
         let remaining = dropped::expired_notes(&client.begin().await?, until).await?.len();
         let points = client.service_safe_points().await?.into_iter().filter(|point| point.ts < until.0);
-        Ok(PurgeProgress { remaining, services: points.map(|point| point.service).collect() })
+        let cluster = self.known_catalog();
+        let describe = |service: String| {
+            let branch = cluster.unfilled_branches().find(|(branch, _)| service_name(branch.unique_id()) == service);
+            branch.map_or(service, |(branch, _)| format!("the branch {}", branch.name))
+        };
+        Ok(PurgeProgress { remaining, services: points.map(|point| describe(point.service)).collect() })
     }
 }

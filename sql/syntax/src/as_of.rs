@@ -42,11 +42,17 @@ pub enum AsOfTime {
 const KEYWORDS: [u16; 4] = [token::AS, token::OF, token::SYSTEM_P, token::TIME];
 
 /// Returns the time of a statement's clause, and the text with blanks in place of the clause. Returns `None` if there is
-/// no clause outside parentheses. Fails with 42601 without a time, and with 0A000 for a parameter.
+/// no clause. Fails with 42601 in parentheses and without a time, and with 0A000 for a parameter.
 pub(crate) fn take_clause(sql: &str) -> SqlResult<Option<(AsOfTime, String)>> {
     let tokens = tokenize(sql);
     let begins_clause = |rest: &[Token<'_>]| rest.iter().take(KEYWORDS.len()).map(|token| token.kind).eq(KEYWORDS);
-    let Some(at) = find_clause(&tokens, begins_clause) else { return Ok(None) };
+    let Some(at) = find_clause(&tokens, begins_clause) else {
+        if (0..tokens.len()).any(|at| begins_clause(&tokens[at..])) {
+            return Err(SqlError::syntax("syntax error: AS OF SYSTEM TIME cannot stand in parentheses")
+                .with_hint("Say it for the whole statement, or with BEGIN for the whole transaction."));
+        }
+        return Ok(None);
+    };
 
     let (time, end) = parse_time(sql, &tokens[at + KEYWORDS.len()..])?;
     Ok(Some((time, blank_out(sql, tokens[at].start..end))))

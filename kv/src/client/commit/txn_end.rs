@@ -171,6 +171,8 @@ impl Txn {
             // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
             // commit.
             let has_locked_newer_row = max_locked_commit_ts > start_snapshot;
+            // So does a newer reserve of a sequence. A snapshot with a drawn value but without it would repeat the value.
+            let may_precede_reserve = *client.inner.last_replies.sequence_ts.lock() > start_snapshot;
             // Leases spare the commit a check of its row locks after the prewrites.
             let uses_leases = client.can_use_lock_leases(&unwritten_locks);
             // Reads need a timestamp for their validation. The leases might not outlast a later request for it.
@@ -179,6 +181,7 @@ impl Txn {
                 || lacks_validation_ts
                 || needs_new_ts
                 || has_locked_newer_row
+                || may_precede_reserve
                 || reads.forbids_earlier_serial_order();
 
             // A lease is at least one round trip old. It must last for one more, or for two if PD is asked first.

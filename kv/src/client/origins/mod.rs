@@ -129,6 +129,15 @@ impl Client {
         self.has_origins() && self.inner.origins.unfilled.read().has_origin_in(range)
     }
 
+    /// Returns the parts of `range` that have an origin, each with the same keys of its source.
+    pub(super) fn source_ranges(&self, range: &KeyRange) -> Vec<(KeyRange, KeyRange)> {
+        let with_source = |(own, source): (KeyRange, u64)| {
+            let source_range = span_with_prefix(&own, &table_prefix(SQL_KEYSPACE, source));
+            (own, source_range)
+        };
+        self.inner.origins.unfilled.read().indexes_in(range).map(with_source).collect()
+    }
+
     /// Returns whether a replica that has all commits up to `ts` may still lack one of `keys`.
     #[inline]
     pub(super) fn may_lack_fills_of_keys(&self, keys: &[Bytes], ts: Timestamp) -> bool {
@@ -141,7 +150,8 @@ impl Client {
         self.has_origin_in(range) || self.precedes_a_fill(ts)
     }
 
-    /// Call it after looking for an origin, because the timestamp is raised before the origin goes.
+    /// Returns whether the snapshot `ts` is older than the end of some table's filling. Call it after looking for an
+    /// origin, because that timestamp is raised before the origin goes.
     #[inline]
     fn precedes_a_fill(&self, ts: Timestamp) -> bool {
         ts.0 < self.inner.origins.fills_ended_at.load(Ordering::SeqCst)
@@ -154,10 +164,15 @@ impl Client {
                 return Ok(());
             }
 
-            let keys = named_keys(body);
+            let mut keys = named_keys(body);
             let reverse = false;
             loop {
-                let plan = self.inner.origins.unfilled.read().plan_fill(keys.iter().copied(), reverse);
+                let plan = {
+                    let unfilled = self.inner.origins.unfilled.read();
+                    // The client may forget a fill, so the request remembers its own progress.
+                    keys.retain(|key| unfilled.is_in_gap(key));
+                    unfilled.plan_fill(keys.iter().copied(), reverse)
+                };
                 let Some(plan) = plan else { return Ok(()) };
                 self.fill(plan, reverse, FillSize::Short).await?;
             }
@@ -173,16 +188,19 @@ impl Client {
         size: FillSize,
     ) -> BoxFuture<'a, Result<Vec<KeyRange>, Error>> {
         Box::pin(async move {
+            let mut filled_parts = spans.to_vec();
+            let mut waiting = Vec::from_iter(0..spans.len());
             loop {
                 let plan = {
                     let unfilled = self.inner.origins.unfilled.read();
-                    let open_spans = spans.iter().filter(|span| unfilled.has_gap_in(span));
-                    let positions = open_spans.map(|span| if reverse { &span.end[..] } else { &span.start[..] });
-                    match unfilled.plan_fill(positions, reverse) {
-                        Some(plan) => plan,
-                        None => return Ok(spans.iter().map(|span| unfilled.filled_prefix(span, reverse)).collect()),
-                    }
+                    waiting.retain(|at| {
+                        filled_parts[*at] = unfilled.filled_prefix(&spans[*at], reverse);
+                        filled_parts[*at].is_empty() && unfilled.has_gap_in(&spans[*at])
+                    });
+                    let position = |at: &usize| if reverse { &spans[*at].end[..] } else { &spans[*at].start[..] };
+                    unfilled.plan_fill(waiting.iter().map(position), reverse)
                 };
+                let Some(plan) = plan else { return Ok(filled_parts) };
                 self.fill(plan, reverse, size).await?;
             }
         })

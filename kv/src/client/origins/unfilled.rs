@@ -63,6 +63,19 @@ impl UnfilledKeys {
         next_table.is_some_and(|(table, _)| table_range(SQL_KEYSPACE, *table).intersect(range).is_some())
     }
 
+    /// Returns the part in `range` of each index with an origin, and the storage id of its source.
+    pub(super) fn indexes_in(&self, range: &KeyRange) -> impl Iterator<Item = (KeyRange, u64)> {
+        self.origins.iter().flat_map(move |(table, origin)| {
+            let indexes = origin.indexes.iter().map(|index| index_range(SQL_KEYSPACE, *table, *index));
+            indexes.filter_map(move |keys| Some((keys.intersect(range)?, origin.source)))
+        })
+    }
+
+    /// Returns whether `key` lies in a gap.
+    pub(super) fn is_in_gap(&self, key: &[u8]) -> bool {
+        self.gaps.member_at(key).is_some()
+    }
+
     /// Returns whether `range` has a gap.
     pub(super) fn has_gap_in(&self, range: &KeyRange) -> bool {
         self.gaps.overlaps(range)

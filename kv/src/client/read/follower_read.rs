@@ -40,7 +40,7 @@ impl Client {
 
     /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
     pub async fn recent_timestamp(&self, age: Duration) -> Result<Timestamp, Error> {
-        let (ts, requested_at) = *self.inner.last_pd_timestamp.lock();
+        let (ts, requested_at) = *self.inner.last_replies.pd_timestamp.lock();
         if ts != Timestamp::ZERO && self.inner.clock.now().since(requested_at) < age {
             return Ok(ts);
         }

@@ -143,7 +143,7 @@ impl Drop for TrackedReads {
             let ReadSet { snapshot, phase, .. } = *self.read_set.lock();
             // A writer counts at the latest timestamp at which it can have committed, and a reader at its snapshot.
             let position = if phase == OpenTxnPhase::Committing {
-                let last_timestamp = self.client.inner.last_pd_timestamp.lock().0;
+                let last_timestamp = self.client.inner.last_replies.pd_timestamp.lock().0;
                 commit_ts_upper_bound(last_timestamp)
             } else {
                 snapshot

@@ -146,12 +146,10 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         let [statistics, tables, namespaces] = data_ranges();
         let ranges = [vec![statistics], subtract_ranges(tables, holes), vec![namespaces]].concat();
 
-        Ok(BackupPlan {
-            ts: txn.start_ts(),
-            next_id: gateway.config().pd.alloc_ids(1).await?,
-            catalog: records,
-            ranges,
-        })
+        // The rows of a standby have ids from its source's PD.
+        let source_next_id = store::standby::read_state(&txn).await?.map_or(0, |state| state.next_id);
+        let next_id = gateway.config().pd.alloc_ids(1).await?.max(source_next_id);
+        Ok(BackupPlan { ts: txn.start_ts(), next_id, catalog: records, ranges })
     })
 }
 

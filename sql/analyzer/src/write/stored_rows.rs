@@ -13,7 +13,7 @@ use pg::{
     tree::{self, CastForm, Column, CteRef, Expr, ExprKind, FromItem, Query, Relation, Target, Var},
 };
 
-use crate::{Analyzer, Coercion};
+use crate::{Analyzer, Coercion, syntax::nodes};
 
 /// The result of a query, for a later statement to read in its place.
 #[derive(Clone, Debug)]
@@ -91,7 +91,28 @@ impl Analyzer<'_> {
         let Node::InsertStmt(insert) = statement else { return Ok(query) };
 
         self.source.insert_query = Some(query);
-        self.statement(&Node::InsertStmt(Box::new(InsertStmt { withClause: None, ..InsertStmt::clone(insert) })))
+        let without_with = InsertStmt { withClause: None, ..InsertStmt::clone(insert) };
+        let query = self.statement(&Node::InsertStmt(Box::new(without_with)))?;
+        self.check_no_namesake_of_cte(insert, &query).map(|()| query)
+    }
+
+    /// Fails with 0A000 if a subquery in ON CONFLICT or RETURNING has found a table by the name of a WITH query.
+    fn check_no_namesake_of_cte(&self, insert: &InsertStmt, query: &Query) -> Result<()> {
+        let ctes = insert.withClause.iter().flat_map(|with| nodes(&with.ctes));
+        let names = Vec::from_iter(ctes.filter_map(|cte| match cte {
+            Node::CommonTableExpr(cte) => cte.ctename.as_deref(),
+            _ => None,
+        }));
+
+        let mut oids = Vec::new();
+        tree::visit_queries(query, &mut |part| {
+            oids.extend(part.relations.iter().filter(|_| part.modify.is_none()).map(|relation| relation.oid));
+        });
+        if oids.into_iter().filter_map(|oid| self.catalog.relation(oid)).any(|table| names.contains(&&*table.name)) {
+            let message = "a WITH query of the past in ON CONFLICT or RETURNING is not supported";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
     }
 
     fn scan_of_stored_rows(&mut self, columns: &[StoredColumn]) -> Result<Query> {

@@ -7,15 +7,17 @@
 //! |---|---|
 //! | is still the same | whoever may today, under today's policies |
 //! | was dropped, moved to another schema, or is a view or function with another definition | its last owner |
+//! | is built on such a view or function, or is SECURITY DEFINER and might use one | its last owner |
+//! | is one of these views or functions, and had another owner | superusers; it runs as its past owner |
 //! | is a table that has lost columns | as today, but those columns only its owner |
-//! | has policies that do not fit its past columns | its owner, unless they bind the owner too |
+//! | has policies that do not fit its past columns, or other grants and fewer partitions | its owner, unless they bind the owner too |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use pg::oids::is_user_defined;
+use pg::{ObjectKind, oids::is_user_defined};
 
 use super::{Class, Securable};
 use crate::{
@@ -69,7 +71,7 @@ pub fn with_privileges_of(
     last_owners: &BTreeMap<u32, u32>,
     is_trusted: &dyn Fn(u32) -> bool,
 ) -> CatalogSnapshot {
-    let mut merge = PrivilegeMerge { past, present, result: past.clone() };
+    let mut merge = PrivilegeMerge { past, present, replaced_code: replaced_code(past, present), result: past.clone() };
     merge.result.copy_cluster_part(present);
     merge.result.version = present.version;
     merge.result.private = true;
@@ -96,6 +98,37 @@ pub fn with_privileges_of(
     merge.result
 }
 
+/// Returns the ids of the views and functions of `past` that may do something else than in `present`.
+fn replaced_code(past: &CatalogSnapshot, present: &CatalogSnapshot) -> BTreeSet<u32> {
+    let code = || past.of_kind(ObjectKind::View).chain(past.of_kind(ObjectKind::Function));
+    let is_replaced = |old: &&Object| {
+        let definition = (&old.statements, &old.tables, &old.objects);
+        present.object(old.id).is_none_or(|new| (&new.statements, &new.tables, &new.objects) != definition)
+    };
+    let mut next = Vec::from_iter(code().filter(is_replaced).map(|object| object.id));
+
+    // The catalog does not know what the text of a function's body uses.
+    if !next.is_empty() {
+        let is_definer =
+            |id: &u32| pg::Catalog::function(past, *id).is_some_and(|function| function.options.is_security_definer);
+        next.extend(code().map(|object| object.id).filter(is_definer));
+    }
+
+    let mut replaced = BTreeSet::new();
+    while let Some(id) = next.pop() {
+        if replaced.insert(id) {
+            let users = past.users_of(id).filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Function));
+            next.extend(users.map(|user| user.id));
+        }
+    }
+    replaced
+}
+
+/// Returns the record of an object that only superusers may use.
+fn without_privileges(owner: u32) -> Protection {
+    Protection { owner, acl: Some(Acl::default()), ..Protection::default() }
+}
+
 /// Returns the record of an object that only its owner may use.
 fn owner_only(class: Class, owner: u32) -> Protection {
     Protection { owner, acl: Some(Acl::of(owner, &[(owner, super::all_privileges(class))])), ..Protection::default() }
@@ -120,6 +153,8 @@ fn narrow_to_columns(protection: &mut Protection, columns: &[u32]) {
 struct PrivilegeMerge<'a> {
     past: &'a CatalogSnapshot,
     present: &'a CatalogSnapshot,
+    /// See [`replaced_code`].
+    replaced_code: BTreeSet<u32>,
     result: CatalogSnapshot,
 }
 
@@ -131,7 +166,10 @@ impl PrivilegeMerge<'_> {
             return;
         }
 
+        let past_owner = self.past.protection(object).owner;
         let protection = match (self.past.by_id(object.oid), successor) {
+            // A definition must never run as a role that has not owned it.
+            _ if past_owner != last_owner && self.replaced_code.contains(&object.oid) => without_privileges(past_owner),
             (_, Some(successor)) if !self.is_same(object, &successor) => self.without_grants(&successor),
             (Some(table), Some(successor)) => self.protection_of_table(table, &successor),
             (None, Some(successor)) => Protection::clone(&self.present.protection(&successor)),
@@ -143,12 +181,8 @@ impl PrivilegeMerge<'_> {
     /// Returns whether today's grants on `successor` were meant for the past `object`.
     fn is_same(&self, object: &Securable, successor: &Securable) -> bool {
         let schema_oid = |catalog, object: &Securable| Some(oids::schema_of(catalog, object.schema.as_ref()?));
-        let is_code = matches!(object.class, Class::View | Class::Function | Class::Procedure | Class::Aggregate);
-        let code = |catalog: &CatalogSnapshot| {
-            let object = catalog.object(object.oid).filter(|_| is_code)?;
-            Some((object.statements.clone(), object.tables.clone(), object.objects.clone()))
-        };
-        schema_oid(self.past, object) == schema_oid(self.present, successor) && code(self.past) == code(self.present)
+        schema_oid(self.past, object) == schema_oid(self.present, successor)
+            && !self.replaced_code.contains(&object.oid)
     }
 
     /// Returns the record that leaves an object to its owner; to nobody, if policies bind the owner.
@@ -156,14 +190,16 @@ impl PrivilegeMerge<'_> {
         let today = self.present.protection(successor);
         let has_row_security = self.present.by_id(successor.oid).is_some_and(|table| table.family.row_security);
         if has_row_security && today.binds_owner {
-            return Protection { owner: today.owner, acl: Some(Acl::default()), ..Protection::default() };
+            return without_privileges(today.owner);
         }
         owner_only(successor.class, today.owner)
     }
 
     fn protection_of_table(&self, table: &Table, successor: &Securable) -> Protection {
         let mut protection = Protection::clone(&self.present.protection(successor));
-        if !self.conditions(&protection.policies).all(|condition| self.fits_the_past(condition)) {
+        let has_foreign_policy = !self.conditions(&protection.policies).all(|condition| self.fits_the_past(condition));
+        let has_new_grants = self.past.protection(successor).acls().ne(protection.acls());
+        if has_foreign_policy || (has_new_grants && self.has_lost_children(table)) {
             return self.without_grants(successor);
         }
 
@@ -176,6 +212,12 @@ impl PrivilegeMerge<'_> {
             narrow_to_columns(&mut protection, &kept);
         }
         protection
+    }
+
+    /// Returns whether a scan of the table had rows that are dropped or part of another table today.
+    fn has_lost_children(&self, table: &Table) -> bool {
+        let todays_ids = BTreeSet::from_iter(self.present.descendants(table.id).into_iter().map(|child| child.id));
+        self.past.descendants(table.id).iter().any(|child| !todays_ids.contains(&child.id))
     }
 
     /// Returns the objects that hold the conditions of today's `policies`.

@@ -139,6 +139,11 @@ impl Protection {
     }
 
     /// Returns the object's ACL and the ACLs of its columns.
+    pub fn acls(&self) -> impl Iterator<Item = &Acl> {
+        self.acl.iter().chain(self.columns.values())
+    }
+
+    /// Like [`Self::acls`], for changing them.
     pub fn acls_mut(&mut self) -> impl Iterator<Item = &mut Acl> {
         self.acl.iter_mut().chain(self.columns.values_mut())
     }

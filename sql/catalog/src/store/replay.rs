@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     TableDescriptor,
-    error::SqlResult,
+    error::{SqlError, SqlResult},
     role::protection::SHARED,
     snapshot::{Change, Record},
 };
@@ -219,6 +219,15 @@ impl Replay {
     pub async fn finish(self, txn: &Txn) -> SqlResult<Option<Version>> {
         if self.cluster_writes.is_empty() && self.databases.is_empty() {
             return Ok(None);
+        }
+
+        // The source uses an index's oid again once it has deleted the old entries. The standby may still have them.
+        for index in
+            self.used_storage.difference(&self.former_storage).filter(|range| matches!(range, Garbage::Index(..)))
+        {
+            if dropped::note_of(txn, *index).await?.is_some() {
+                return Err(SqlError::serialization("The entries of a dropped index must expire first."));
+            }
         }
 
         let unused = BTreeSet::from_iter(self.former_storage.difference(&self.used_storage).copied());

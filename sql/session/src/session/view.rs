@@ -220,7 +220,9 @@ impl SessionView<'_> {
             return self.catalog_as_seen_by_session(Arc::clone(&pending.catalog));
         }
         if let Some(past) = self.transaction.as_of_catalog() {
-            return self.catalog_as_seen_by_session(Arc::clone(past.visible()));
+            // The temporary tables cannot be read, but still hide their namesakes.
+            return self
+                .catalog_as_seen_by_session(self.name_resolution.temporary_layer.over(Arc::clone(past.visible())));
         }
         let base = self.catalog.of(self.backend.database.id);
         self.catalog_as_seen_by_session(self.name_resolution.committed_catalog(base))

@@ -395,7 +395,8 @@ impl DatabaseCopy<'_> {
                 self.txn.put(statistics_key(SAMPLES, storage_id), moved_sample(value, storage_id)?)?;
             }
             Destination::LargeObjects => {
-                let value = if large_object::is_metadata_key(key) { self.copy_metadata(&value).await? } else { value };
+                let value =
+                    if large_object::is_metadata_key(key) { self.copy_metadata(key, &value).await? } else { value };
                 self.txn.put(moved_key(key, self.new_database.large_objects), value)?;
             }
         }
@@ -403,8 +404,13 @@ impl DatabaseCopy<'_> {
     }
 
     /// Returns the stored metadata of a large object with the roles of this cluster.
-    async fn copy_metadata(&mut self, stored: &[u8]) -> SqlResult<Bytes> {
+    async fn copy_metadata(&mut self, key: &[u8], stored: &[u8]) -> SqlResult<Bytes> {
         let mut metadata: Metadata = record::record_of(stored)?;
+        if matches!(self.source.kind, SourceKind::Branch(_)) && !self.pending.catalog.is_superuser() {
+            let today = self.txn.get(key).await?.map(|stored| record::record_of(&stored)).transpose()?;
+            metadata = metadata.with_privileges_of(today);
+        }
+
         let missing = self.roles.missing(|role| metadata.mentions(role));
         self.roles.create(self.gateway, self.pending, missing).await?;
 

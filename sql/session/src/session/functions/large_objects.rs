@@ -221,21 +221,13 @@ async fn metadata_if_permitted(
     oid: u32,
     privileges: Privileges,
 ) -> SqlResult<Metadata> {
-    let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-    let catalog = access.snapshot();
-    let is_allowed = if access.settings.is_on("lo_compat_privileges") {
-        true
-    } else if access.transaction.is_as_of() {
-        // Today's privileges decide. An object that was deleted since has none, and is left to its owner.
+    let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+    if access.transaction.is_as_of() {
         let present = LargeObjects::new(access.gateway.client().begin().await?, access.backend.database.large_objects);
-        match present.metadata(oid).await? {
-            Some(today) if today.owner == metadata.owner => today.allows(&catalog, privileges),
-            Some(today) => catalog.acts_as(catalog.user(), metadata.owner) && today.allows(&catalog, privileges),
-            None => catalog.acts_as(catalog.user(), metadata.owner),
-        }
-    } else {
-        metadata.allows(&catalog, privileges)
-    };
+        metadata = metadata.with_privileges_of(present.metadata(oid).await?);
+    }
+
+    let is_allowed = access.settings.is_on("lo_compat_privileges") || metadata.allows(&access.snapshot(), privileges);
     if !is_allowed {
         return Err(denied(format!("permission denied for large object {oid}")));
     }

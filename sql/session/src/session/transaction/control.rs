@@ -94,6 +94,9 @@ impl Session {
             open.isolation = modes.isolation;
             open.read_only = modes.read_only;
             open.deferrable = modes.deferrable;
+            if let Some(ts) = modes.as_of {
+                Box::pin(self.transaction().begin_as_of(&AsOfTime::Number(ts.to_string()))).await?;
+            }
         }
         Ok(())
     }

@@ -232,6 +232,8 @@ pub(super) struct TransactionModes {
     pub isolation: Isolation,
     pub read_only: bool,
     pub deferrable: bool,
+    /// The snapshot of AS OF SYSTEM TIME.
+    pub as_of: Option<Timestamp>,
 }
 
 pub(super) struct Transaction {
@@ -375,6 +377,7 @@ impl Transaction {
                 isolation: open.isolation,
                 read_only: open.read_only,
                 deferrable: open.deferrable,
+                as_of: open.txn.as_ref().filter(|_| self.is_as_of()).and_then(Txn::read_ts_taken),
             }),
             TransactionState::Failed { modes, .. } => Some(*modes),
             TransactionState::Idle => None,

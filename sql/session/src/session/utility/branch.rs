@@ -94,7 +94,11 @@ async fn read_template(
     let last_owner = last_catalog.protection(&Securable::database(last_record)).owner;
     check_may_copy(present, last_record, last_owner)?;
     if template.origin.is_some() {
-        last_record.check_filled("branch from")?;
+        let is_dropped = present.database_by_id(template.id).is_none();
+        last_record.check_filled("branch from").map_err(|error| match is_dropped {
+            true => error.with_hint("It was dropped before it had all its rows. Make a new branch of its template."),
+            false => error,
+        })?;
     }
     if present.is_superuser() {
         return Ok((catalog, template));
@@ -109,6 +113,7 @@ async fn read_template(
 
 /// Returns the newest catalog of a database, or the one just before it was dropped.
 async fn last_catalog_of(gateway: &Gateway, database: &Database) -> SqlResult<CatalogSnapshot> {
+    // Every database has a storage for large objects, whose note stands for the database.
     let now = gateway.client().begin().await?;
     if let Some(note) = dropped::note_of(&now, Garbage::Storage(database.large_objects)).await? {
         return store::load(&gateway.client().begin_at(Timestamp(note.seen_ts)), database.id).await;
@@ -155,6 +160,8 @@ impl Session {
             }
         }
         self.commit().await?;
+
+        tracing::warn!(?names, "branches that were not filled yet are left out");
         Ok(names)
     }
 }

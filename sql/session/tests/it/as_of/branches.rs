@@ -35,7 +35,8 @@ async fn neither_side_sees_the_changes_of_the_other() {
     play(&local, &mut parent, branching).await;
 
     let mut branch = connect_to(&node, "b");
-    let changes = "insert into customers (name) values ('c2999') => !23505
+    let changes = "select pg_relation_size('customers') > 0 => t
+        insert into customers (name) values ('c2999') => !23505
         insert into customers (name) values ('new') returning id > 3000 => t
         insert into orders values (0, 2500, 'mine')
         delete from customers where id = 2000

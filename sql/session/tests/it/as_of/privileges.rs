@@ -76,3 +76,45 @@ async fn a_large_object_is_read_with_todays_grants() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_replaced_definition_is_not_reached_through_another_object() {
+    play_alone(
+        "create role bob
+        create role mallory
+        create table secret as select 1 as k
+        create view below as select k from secret
+        create view above as select k from below
+        create function peek() returns int security definer language plpgsql as 'begin return (table below); end'
+        create function planted() returns text security definer return current_user
+        alter function planted owner to mallory
+        grant select on above to bob
+        mark
+        create or replace view below as select k from secret where false
+        create or replace function planted() returns text security definer return 'reviewed'
+        alter function planted owner to postgres
+        select planted() AS OF THEN => mallory
+        set role bob
+        select * from above AS OF THEN => !42501
+        select peek() AS OF THEN => !42501",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_later_grant_opens_no_dropped_partition() {
+    play_alone(
+        "create role early
+        create role late
+        create table t (k int) partition by list (k)
+        create table t1 partition of t for values in (1)
+        insert into t values (1)
+        grant select on t to early
+        mark
+        drop table t1
+        set role early; select * from t AS OF THEN => 1
+        reset role; grant select on t to late
+        set role late; select * from t AS OF THEN => !42501",
+    )
+    .await;
+}

@@ -25,6 +25,7 @@ async fn altered_truncated_and_dropped_tables_are_read_as_they_were() {
         select * from t AS OF THEN where k = 1 => 1|sad|a|10
         begin AS OF THEN
         select relname from pg_class where relnamespace = 'public'::regnamespace order by 1 => by_n,t,t_pkey,v
+        commit and chain
         select enum_range(null::mood) => {sad,glad}
         commit
         select 'sad'::mood => !42704
@@ -139,4 +140,18 @@ async fn parse_describes_the_past() {
         session.sync().await.unwrap();
     }
     play(&local, &mut session, "select * from copy, u => 1|2020-02-02|1|t").await;
+}
+
+#[tokio::test]
+async fn no_name_finds_another_object_than_in_the_present() {
+    play_alone(
+        "create table t as select 1 as k
+        create table old (k int)
+        mark
+        with old as (table t) insert into t select * from old AS OF THEN returning (table old) => !0A000
+        create temp table t (k int)
+        select * from t AS OF THEN => !0A000
+        select * from public.t AS OF THEN => 1",
+    )
+    .await;
 }
