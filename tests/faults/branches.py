@@ -22,7 +22,7 @@ from tests.harness.arguments import positive
 from tests.harness.checks import Checks, in_background, wait_for
 
 NODES = 3
-# A table of up to 5,000 rows would be copied at once.
+# A table of up to 1,000 keys would be copied at once.
 CUSTOMERS, PURCHASES = 12_000, 24_000
 LONG_VALUE = "(SELECT string_agg(md5(({n} + part)::text), '') FROM generate_series(1, 600) part)"
 ARCHIVE_ROWS = "INSERT INTO archive SELECT n, md5((n + {n})::text) FROM generate_series(1, 8000) n"

@@ -100,6 +100,11 @@ def run(
     return Result(tps=tps, cpu_us=cpu * 1e6 / transactions)
 
 
+def repeat(system: System, script: str, mode: str, transactions: int) -> None:
+    """Runs a built-in script so many times on one connection, always with the same random numbers."""
+    _run(system, "-n", "-b", script, "-M", mode, "-t", str(transactions), "--random-seed=1")
+
+
 def connection_seconds(system: System, clients: int) -> float:
     """How long pgbench needs to connect so many clients."""
     out = _run(system, "-n", "-S", *_client_flags(clients), "-t", "1")

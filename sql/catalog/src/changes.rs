@@ -55,8 +55,6 @@ pub struct CatalogChanges {
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
     pub ended_values: Vec<u64>,
-    /// The name of the session user, for the notes of what is dropped.
-    pub user: String,
     /// What the transaction saw when it made the changes.
     pub base: ChangeBase,
 }
@@ -65,6 +63,8 @@ pub struct CatalogChanges {
 /// conflicts.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeBase {
+    /// The name of the session user, for the notes of what is dropped.
+    pub user: String,
     /// The ids of the objects that are allowed to [share a name](CatalogSnapshot::namesakes) with a new object, such as
     /// existing overloads of a function. Any other object of that name makes the commit fail.
     pub namesakes: BTreeSet<u32>,

@@ -356,6 +356,7 @@ mod tests {
         assert_eq!(fence.enter(&both, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));
         assert_eq!(fence.place(), 1);
 
+        fence.hold(100, Mode::AccessShare);
         assert_eq!(fence.against(TABLE, strong, OTHER).map(|used| used.pid), Some(1));
         assert!(
             fence.against(TABLE, strong, ME).is_none()

@@ -143,7 +143,7 @@ pub(super) fn note_records(
         schema: object.schema.clone(),
         name: object.name.clone(),
         owner: old.protection(object).owner,
-        user: changes.user.clone(),
+        user: changes.base.user.clone(),
     };
     let mut notes = Vec::new();
 

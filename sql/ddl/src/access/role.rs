@@ -104,7 +104,11 @@ pub async fn run(
         RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
         RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
             set_system_setting(&catalog, &mut roles, name, value.as_deref())?;
-            "ALTER SYSTEM"
+            // A setting needs no random secret for logins, so a simulation that changes one still repeats.
+            if roles.has_changed_since(&before) {
+                pending.put_roles(roles);
+            }
+            return Ok(("ALTER SYSTEM", notices));
         }
         RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
             grant_on_namespaces(&catalog, &mut roles, *grants, *select, *update, namespaces, grantees)?

@@ -292,6 +292,8 @@ async fn a_build_that_ends_early_leaves_nothing() {
     run(&mut maker, "SET statement_timeout = '20ms'").await.expect("a setting");
     let late = run(&mut maker, "CREATE INDEX t_s ON t (s)").await.expect_err("it takes longer");
     assert!(late.to_string().contains("statement timeout"), "{late}");
+    // The entries of the dropped invalid index stay for as long as the past does.
+    local.pd.set_safe_point(local.client.timestamp().await.expect("a timestamp"));
     until("the entries are gone", async || entries(&local, storage_id).await == 0).await;
 
     run(&mut maker, "SET statement_timeout = 0").await.expect("a setting");

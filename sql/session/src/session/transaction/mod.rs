@@ -571,7 +571,7 @@ impl Session {
 
         let mut pending = open.pending.take().map(Arc::unwrap_or_clone);
         if let Some(pending) = &mut pending {
-            pending.changes.user = pending.catalog.roles().name_of(self.settings.session_roles().session_user);
+            pending.changes.base.user = pending.catalog.roles().name_of(self.settings.session_roles().session_user);
         }
         let explicit = open.explicit;
         // Schema changes need a KV transaction, even if no statement has begun one.
