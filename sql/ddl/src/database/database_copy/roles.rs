@@ -29,7 +29,6 @@ pub(super) struct RoleMapping<'a> {
 impl<'a> RoleMapping<'a> {
     pub fn new(original: &'a Roles, current: Arc<Roles>, kind: SourceKind) -> Self {
         let mut moved_roles = BTreeMap::new();
-        let with_namesake = |role: &Role| (role.oid, current.named(&role.name).map(|namesake| namesake.oid));
         match kind {
             SourceKind::Template => {}
             SourceKind::Branch(_) => {
@@ -37,7 +36,8 @@ impl<'a> RoleMapping<'a> {
                 moved_roles.extend(dropped.map(|role| (role.oid, None)));
             }
             SourceKind::Backup => {
-                let oids = original.iter().map(|role| with_namesake(role));
+                let oids =
+                    original.iter().map(|role| (role.oid, current.named(&role.name).map(|namesake| namesake.oid)));
                 moved_roles.extend(oids.filter(|(old, new)| Some(*old) != *new));
             }
         }
