@@ -38,8 +38,7 @@ const RECORD_EQUAL_OPERATOR: u32 = 2988;
 const RECORD_EQUAL_FUNCTION: u32 = 2981;
 
 /// The functions in FROM whose rows are those of a system view, and the name of that view.
-const FUNCTION_VIEWS: [(&str, &str); 2] =
-    [("pg_show_all_settings", "pg_settings"), ("pg_available_extension_versions", "pg_available_extension_versions")];
+const FUNCTION_VIEWS: [(&str, &str); 1] = [("pg_show_all_settings", "pg_settings")];
 
 /// Gives each reference to a WITH query a copy of its body. `outer` has the items of WITH of the queries around this
 /// one, outermost first, each under the name that its references have.

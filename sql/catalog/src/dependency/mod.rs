@@ -47,6 +47,12 @@ pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<
             rows.add(address, DependencyKind::Extension, [Address::new(PG_EXTENSION, extension.id)]);
         }
     }
+    for extension in catalog.of_kind(pg::ObjectKind::Extension) {
+        let members = extension.script_members().filter(|id| ids.contains(id) && catalog.has(*id));
+        for address in members.flat_map(|id| catalog.addresses(id).unwrap_or_default()) {
+            rows.add(address, DependencyKind::Extension, [Address::new(PG_EXTENSION, extension.id)]);
+        }
+    }
     rows.0.into_iter().collect()
 }
 
@@ -169,6 +175,7 @@ impl<'a> Graph<'a> {
             let members = catalog.directory.ids_for_key(DirectoryKey::OfExtension(address.oid));
             ids.extend(members.chain(catalog.of_kind(pg::ObjectKind::Extension).map(|extension| extension.id)));
             ids.extend(catalog.cron_members().into_iter().map(|(id, _)| id));
+            ids.extend(catalog.object(address.oid).into_iter().flat_map(|extension| extension.script_members()));
         }
 
         ids.retain(|id| self.loaded_ids.insert(*id));

@@ -27,6 +27,8 @@ pub(super) fn add_dependencies<'a>(
                 let required =
                     pg::extensions::named(&object.name).and_then(|extension| catalog.extension(extension.requires?));
                 rows.add(address(object), Normal, required.map(address));
+                let names = object.script_extension().into_iter().flat_map(|extension| &extension.requires);
+                rows.add(address(object), Normal, names.filter_map(|name| catalog.extension(name)).map(address));
                 rows.add(address(object), Normal, [schema_address(catalog, &object.schema)]);
             }
             _ if let Some(address) = object.own_address() => add_referenced(rows, catalog, object, address),

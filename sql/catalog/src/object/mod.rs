@@ -16,7 +16,7 @@ use pg::{
 };
 use prost::Message;
 
-use self::properties::{EventTrigger, Properties, Publication, PublishedTable};
+use self::properties::{EventTrigger, Properties, Publication, PublishedTable, ScriptExtension};
 use crate::{
     envelope::{corruption_error, record_of, versioned},
     error::SqlResult,
@@ -115,6 +115,15 @@ impl ObjectDescriptor {
     pub fn event_trigger(&self) -> Option<&EventTrigger> {
         if let Some(Properties::EventTrigger(event_trigger)) = &self.properties { Some(event_trigger) } else { None }
     }
+    /// Returns the fields of an extension that is not built in; `None` for any other object.
+    pub fn script_extension(&self) -> Option<&ScriptExtension> {
+        if let Some(Properties::ScriptExtension(extension)) = &self.properties { Some(extension) } else { None }
+    }
+    /// Returns the ids of the members of an extension that is not built in. It has none while one of its scripts runs.
+    pub fn script_members(&self) -> impl Iterator<Item = u32> {
+        let extension = self.script_extension().filter(|extension| extension.running.is_none());
+        extension.into_iter().flat_map(|extension| &extension.members).map(|member| member.id)
+    }
     /// Creates version 1 of the [record of the initial schema](Self::is_initial_schema). An empty `name` means that the
     /// schema is dropped.
     pub fn initial_schema(id: u32, name: &str) -> Self {
@@ -189,7 +198,7 @@ struct ObjectRecord {
     rule_of: Option<u32>,
     #[prost(uint32, optional, tag = "12")]
     extension: Option<u32>,
-    #[prost(oneof = "Properties", tags = "20, 21, 22, 38")]
+    #[prost(oneof = "Properties", tags = "20, 21, 22, 38, 39")]
     properties: Option<Properties>,
     #[prost(message, repeated, tag = "13")]
     parts: Vec<parts::PartRecord>,

@@ -1,5 +1,5 @@
 //! The stored fields of the objects that have no [SQL definition](pg::ObjectKind::has_sql_definition): publications,
-//! their tables, subscriptions, and event triggers.
+//! their tables, subscriptions, event triggers, and extensions that are installed from scripts.
 //!
 //! A descriptor's `tables` and `objects` hold what such an object refers to:
 //!
@@ -10,6 +10,8 @@
 //! | `EventTrigger` | | the function | |
 
 use prost::{Message, Oneof};
+
+use crate::role::acl::Acl;
 
 /// The fields that only one kind of object has.
 #[derive(Clone, PartialEq, Eq, Oneof)]
@@ -26,6 +28,9 @@ pub enum Properties {
     /// The fields of a subscription.
     #[prost(message, tag = "38")]
     Subscription(Subscription),
+    /// The fields of an extension that is not built in.
+    #[prost(message, tag = "39")]
+    ScriptExtension(ScriptExtension),
 }
 
 impl Properties {
@@ -35,7 +40,7 @@ impl Properties {
             Properties::Publication(publication) => &publication.comment,
             Properties::EventTrigger(trigger) => &trigger.comment,
             Properties::Subscription(subscription) => &subscription.comment,
-            Properties::PublishedTable(_) => "",
+            Properties::PublishedTable(_) | Properties::ScriptExtension(_) => "",
         }
     }
 }
@@ -149,4 +154,64 @@ pub struct EventTrigger {
     /// The text of COMMENT ON; empty if there is none.
     #[prost(string, tag = "4")]
     pub comment: String,
+}
+
+/// An extension that was installed from [its own files](crate::snapshot::extension_files).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ScriptExtension {
+    /// The installed version.
+    #[prost(string, tag = "1")]
+    pub version: String,
+    /// The parameter `relocatable` of the control file.
+    #[prost(bool, tag = "2")]
+    pub relocatable: bool,
+    /// The names of the extensions that it requires.
+    #[prost(string, repeated, tag = "3")]
+    pub requires: Vec<String>,
+    /// What its scripts have created.
+    #[prost(message, repeated, tag = "4")]
+    pub members: Vec<Member>,
+    /// The members whose contents pg_dump writes.
+    #[prost(message, repeated, tag = "5")]
+    pub dumped: Vec<DumpedRelation>,
+    /// The script that runs. No committed descriptor has one.
+    #[prost(message, optional, tag = "6")]
+    pub running: Option<RunningScript>,
+}
+
+impl ScriptExtension {
+    /// Returns whether a finished script has created the table, sequence or object with this id.
+    pub fn has_member(&self, id: u32) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+}
+
+/// A table, sequence or object that belongs to an extension.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Member {
+    /// The id of the descriptor.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The privileges at the end of the script that has created it (`pg_init_privs`); `None` for the default ones.
+    #[prost(message, optional, tag = "2")]
+    pub initial_acl: Option<Acl>,
+}
+
+/// An element of `pg_extension.extconfig`, with that of `extcondition`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DumpedRelation {
+    /// The id of the table or sequence.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The WHERE clause that selects the rows; empty for all.
+    #[prost(string, tag = "2")]
+    pub condition: String,
+}
+
+/// What tells the objects that a running script creates from the others of its transaction.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RunningScript {
+    /// The ids of the descriptors that the transaction had written before the script began.
+    #[prost(uint32, repeated, tag = "1")]
+    pub earlier_ids: Vec<u32>,
 }

@@ -205,6 +205,17 @@ pub struct AdviceStash {
     pub advice: BTreeMap<i64, String>,
 }
 
+/// A control file or a script of an [extension that is written in SQL](crate::snapshot::extension_files).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ExtensionFile {
+    /// The file's name, without a folder.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The file's text, in UTF-8.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub contents: Bytes,
+}
+
 /// All roles, their memberships, and the cluster-wide settings. A copy shares the records of its original.
 #[derive(Clone, Default)]
 pub struct Roles {
@@ -221,6 +232,8 @@ pub struct Roles {
     pub namespace_grants: Vec<NamespaceGrant>,
     /// The stashes of `pg_stash_advice`, in creation order.
     pub advice_stashes: Vec<AdviceStash>,
+    /// The files of the extensions that superusers have installed.
+    pub extension_files: Vec<ExtensionFile>,
     records: RoleRecords,
 }
 

@@ -14,8 +14,8 @@ use pg::authority::RoleNames;
 use prost::Message;
 
 use super::{
-    AdviceStash, MONITOR, Membership, NamespaceGrant, POSTGRES, POSTGRES_OID, PREDEFINED, READ_ALL_SETTINGS,
-    READ_ALL_STATS, Role, Roles, STAT_SCAN_TABLES, SettingDefault,
+    AdviceStash, ExtensionFile, MONITOR, Membership, NamespaceGrant, POSTGRES, POSTGRES_OID, PREDEFINED,
+    READ_ALL_SETTINGS, READ_ALL_STATS, Role, Roles, STAT_SCAN_TABLES, SettingDefault,
 };
 use crate::{
     envelope::versioned,
@@ -95,6 +95,8 @@ pub(crate) struct RoleRecord {
     namespace_grants: Vec<NamespaceGrant>,
     #[prost(message, repeated, tag = "10")]
     advice_stashes: Vec<AdviceStash>,
+    #[prost(message, repeated, tag = "15")]
+    extension_files: Vec<ExtensionFile>,
 }
 
 /// Omits the secret, which must not appear in logs.
@@ -386,6 +388,7 @@ impl Roles {
             system_settings: self.system_settings.clone(),
             namespace_grants: self.namespace_grants.clone(),
             advice_stashes: self.advice_stashes.clone(),
+            extension_files: self.extension_files.clone(),
             ..RoleRecord::default()
         }
     }
@@ -403,6 +406,7 @@ impl Roles {
         self.system_settings = settings.system_settings;
         self.namespace_grants = settings.namespace_grants;
         self.advice_stashes = settings.advice_stashes;
+        self.extension_files = settings.extension_files;
     }
 
     /// Returns the encoded records that turn `committed` into these roles. `None` deletes a record.

@@ -5,6 +5,7 @@ pub(crate) mod callees;
 mod databases;
 pub mod directory;
 mod extension;
+pub mod extension_files;
 mod invalidation;
 mod kind_generations;
 pub mod links;

@@ -18,16 +18,13 @@ use pg::{
     ObjectKind, ParsedStatement,
     ast::Node,
     catalog::{Catalog, Definition, PartOids, Row, with_current},
-    extensions::{CreateExtension, Extension, Statement, pg_cron},
+    extensions::{CreateExtension, Extension, Statement, available::LANGUAGE, pg_cron},
 };
 
 use crate::{
     PendingDdl,
     expressions::{Dependents, unwritable},
 };
-
-/// The name of the extension that is preinstalled in every database.
-const LANGUAGE: &str = "plpgsql";
 
 /// Runs CREATE, ALTER or COMMENT ON EXTENSION, adding its catalog changes to `pending`. Returns notices for the client.
 pub async fn run(
@@ -57,16 +54,15 @@ fn notice(state: SqlState, message: String) -> SqlError {
 }
 
 /// Looks up an installed extension. Fails with 42704 if there is none of that name, and 42501 unless the user owns it.
-pub(crate) fn find_installed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
+/// Also returns its built-in definition, if it has one.
+pub(crate) fn find_installed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, Option<&'static Extension>)> {
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
-    let found = catalog.extension(name).cloned();
-    let found = found.and_then(|object| Some((object, pg::extensions::named(name)?)));
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
-    let (object, extension) = found.ok_or_else(missing)?;
+    let object = catalog.extension(name).cloned().ok_or_else(missing)?;
     Securable::object(&object).iter().try_for_each(|extension| catalog.check_owner(extension))?;
-    Ok((object, extension))
+    Ok((object, pg::extensions::named(name)))
 }
 
 fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> {
@@ -82,7 +78,7 @@ fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> 
 }
 
 /// Returns the schema for a new extension's members. Fails with 3F000 if there is none.
-fn target_schema(
+pub fn target_schema(
     catalog: &catalog::CatalogSnapshot,
     create: &CreateExtension,
     session_snapshot: &pg::SessionSnapshot,
@@ -150,7 +146,8 @@ async fn create(
         let known_names: Vec<&str> = pg::extensions::ALL.iter().map(|extension| extension.name).collect();
         let message = format!("extension \"{name}\" is not available");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-            .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known_names.join(", "))));
+            .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known_names.join(", ")))
+            .with_hint("A superuser installs the files of others with flaredb.install_extension_file."));
     };
     check_version(extension, create.version.as_deref())?;
 
@@ -196,6 +193,9 @@ async fn update(
     version: Option<&str>,
 ) -> SqlResult<Vec<SqlError>> {
     let (object, extension) = find_installed(&pending.catalog, name)?;
+    let unavailable =
+        || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"));
+    let extension = extension.ok_or_else(unavailable)?;
     check_version(extension, version)?;
 
     let mut missing = extension.statements()?;
@@ -228,7 +228,10 @@ fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<(
 
     let refusal =
         || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" does not support SET SCHEMA"));
-    if !extension.is_relocatable() {
+    if object.script_extension().is_some_and(|installed| installed.relocatable) {
+        return Err(SqlError::unsupported("SET SCHEMA for an extension that is not built in"));
+    }
+    if !extension.is_some_and(Extension::is_relocatable) {
         return Err(refusal());
     }
     if !before.has_schema(schema) {

@@ -9,9 +9,10 @@
 mod dependents;
 pub mod domain;
 pub mod event_trigger;
-pub(crate) mod extension;
+pub mod extension;
 pub(crate) mod relation;
 pub(crate) mod schema;
+pub mod script_extension;
 pub mod sequence;
 pub mod stored_type;
 pub(crate) mod support;

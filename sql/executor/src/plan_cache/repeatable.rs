@@ -20,6 +20,7 @@ const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "pg_drop_advice_stash",
     "pg_event_trigger_*",
     "pg_export_snapshot",
+    "pg_extension_config_dump",
     "pg_indexes_size",
     "pg_last_xact_replay_timestamp",
     "pg_notify",
@@ -41,6 +42,7 @@ const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "txid_*",
     pg::LISTENING_CHANNEL,
     pg::check_table::NAME,
+    pg::extensions::available::INSTALL_FILE,
 ];
 
 /// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.

@@ -11,6 +11,7 @@
 //! To add an extension, write these two files and add a line to [`ALL`]. A function that the script declares but that
 //! has no implementation here fails with 0A000.
 
+pub mod available;
 pub mod base_type;
 mod btree_gin;
 mod btree_gist;
@@ -39,7 +40,7 @@ use std::{
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_sql::nodes::{AlterExtensionStmt, CommentStmt, DefElem, DropBehavior, Node, ObjectType};
-use rupg_types::{Array, Record, Value, oid};
+use rupg_types::{Array, Value};
 
 use self::base_type::BaseType;
 use crate::{
@@ -147,18 +148,6 @@ pub fn default_setting(name: &str) -> Option<&'static str> {
 /// Returns the name and the default of each setting of the extensions.
 pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
     ALL.iter().flat_map(|extension| extension.settings).copied()
-}
-
-/// Rows of `pg_available_extensions()`: name, version, comment.
-pub(crate) fn available_extension_rows() -> Vec<Value> {
-    let types = vec![oid::NAME, oid::TEXT, oid::TEXT];
-    let extensions = ALL.iter().map(|extension| (extension.name, extension.version, extension.comment));
-    let rows = extensions.chain([("plpgsql", "1.0", "PL/pgSQL procedural language")]);
-    let row = |(name, version, comment)| {
-        let values = [name, version, comment].map(Value::text);
-        Value::Record(Box::new(Record::new(types.clone(), values.to_vec())))
-    };
-    rows.map(row).collect()
 }
 
 /// A statement about an extension.

@@ -138,7 +138,9 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (6362, Implementation::SessionCalled(super::statistics::restore_relation_stats)),
     (6363, Implementation::SessionCalled(super::statistics::restore_attribute_stats)),
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
-    (3082, Implementation::Set(|_| Ok(extensions::available_extension_rows()))),
+    (3082, Implementation::SessionSet(extensions::available::extensions)),
+    (3083, Implementation::SessionSet(extensions::available::versions)),
+    (16_101, Implementation::SessionCalled(extensions::available::install_file)),
     (domains::CHECK_FUNCTION, Implementation::Called(domains::check)),
     // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
     (3782, Implementation::SessionRecords),
@@ -279,6 +281,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_drop_replication_slot",
     "pg_event_trigger_table_rewrite_*",
     "pg_export_snapshot",
+    "pg_extension_config_dump",
     "pg_filenode_relation",
     "pg_function_is_visible",
     "pg_get_constraintdef",

@@ -4,6 +4,7 @@
 mod as_of;
 mod databases;
 mod extended;
+mod extension_scripts;
 mod foreign_keys;
 mod functions;
 mod indexes;

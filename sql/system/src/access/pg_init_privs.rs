@@ -1,4 +1,4 @@
-//! `pg_init_privs`: the initial privileges in a new database, which pg_dump does not dump.
+//! `pg_init_privs`: the initial privileges in a new database and of the members of extensions, which pg_dump does not dump.
 
 use catalog::{
     CatalogSnapshot,
@@ -7,7 +7,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, int4, oid, text},
 };
-use pg::catalog::PG_NAMESPACE;
+use pg::{ObjectKind, Value, catalog::PG_NAMESPACE};
 
 use super::privileges;
 
@@ -28,6 +28,18 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("privtype", text("i")),
             ("initprivs", text(privileges)),
         ]);
+    }
+
+    let extensions = snapshot.of_kind(ObjectKind::Extension).filter_map(|object| object.script_extension());
+    for member in extensions.flat_map(|extension| &extension.members).filter(|member| snapshot.has(member.id)) {
+        let Some(mut acl) = member.initial_acl.clone() else { continue };
+        let exists = |role: u32| role == catalog::role::acl::PUBLIC || snapshot.roles().by_oid(role).is_some();
+        acl.items.retain(|item| exists(item.grantee) && exists(item.grantor));
+        for address in snapshot.addresses(member.id)? {
+            let shown = privileges::shown(snapshot, Some(&acl));
+            let kind = Value::Char(b'e');
+            rows.extend(vec![vec![Value::Oid(address.oid), Value::Oid(address.class), Value::Int4(0), kind, shown]]);
+        }
     }
     Ok(rows)
 }

@@ -11,6 +11,12 @@ use pg::extensions::pg_cron;
 
 use super::user_objects;
 
+/// Returns the text form of an array with these elements.
+fn array_text(elements: impl Iterator<Item = String>) -> String {
+    let quoted = elements.map(|element| format!("\"{}\"", element.replace('\\', "\\\\").replace('"', "\\\"")));
+    format!("{{{}}}", Vec::from_iter(quoted).join(","))
+}
+
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_extension");
     rows.push(&[
@@ -33,6 +39,19 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("extrelocatable", truth(available.is_some_and(pg::extensions::Extension::is_relocatable))),
             ("extversion", text(version)),
         ]);
+
+        if let Some(installed) = extension.script_extension() {
+            rows.amend(&[("extrelocatable", truth(installed.relocatable)), ("extversion", text(&installed.version))]);
+            if !installed.dumped.is_empty() {
+                rows.amend(&[
+                    ("extconfig", text(array_text(installed.dumped.iter().map(|relation| relation.id.to_string())))),
+                    (
+                        "extcondition",
+                        text(array_text(installed.dumped.iter().map(|relation| relation.condition.clone()))),
+                    ),
+                ]);
+            }
+        }
 
         if extension.name == pg_cron::NAME {
             let dumped =

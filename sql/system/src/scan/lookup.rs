@@ -205,6 +205,7 @@ impl Finder<'_> {
         }
         if kind == Some(ObjectKind::Extension) {
             ids.extend(snapshot.ids_in_extension(owner));
+            ids.extend(snapshot.object(owner).into_iter().flat_map(|extension| extension.script_members()));
             ids.extend(snapshot.of_kind(ObjectKind::Extension).map(|extension| extension.id));
             ids.extend(snapshot.cron_members().into_iter().map(|(id, _)| id));
         }

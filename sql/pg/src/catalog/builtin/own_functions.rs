@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::oid::{
-    ANY, ANYARRAY, ANYCOMPATIBLE, ANYELEMENT, BOOL, BYTEA, INT4, OID, RECORD, REGCLASS, TEXT, TEXT_ARRAY,
+    ANY, ANYARRAY, ANYCOMPATIBLE, ANYELEMENT, BOOL, BYTEA, INT4, OID, RECORD, REGCLASS, TEXT, TEXT_ARRAY, VOID,
 };
 
 use crate::{
@@ -93,6 +93,12 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
                 argmodes: Some(b"iooo"),
                 argnames: Some(&["relation", "kind", "object", "detail"]),
                 ..information_schema_function(16_100, "check_table", &[REGCLASS], RECORD)
+            },
+            ProcRow {
+                namespace: FLAREDB,
+                volatile: b'v',
+                argnames: Some(&["name", "contents"]),
+                ..internal(16_101, "install_extension_file", &[TEXT, TEXT], VOID)
             },
             ProcRow {
                 retset: true,

@@ -5,10 +5,8 @@ CREATE VIEW pg_available_extensions AS
     FROM pg_available_extensions() a LEFT JOIN pg_extension e ON e.extname = a.name;
 
 CREATE VIEW pg_available_extension_versions AS
-    SELECT a.name, a.default_version AS version, e.oid IS NOT NULL AS installed, true AS superuser, a.name <> 'pg_cron' AS trusted,
-           a.name NOT IN ('plpgsql', 'pg_cron') AS relocatable, CASE WHEN a.name IN ('plpgsql', 'pg_cron') THEN 'pg_catalog'::name END AS schema,
-           CASE a.name WHEN 'earthdistance' THEN '{cube}'::name[] END AS requires, a.comment
-    FROM pg_available_extensions() a LEFT JOIN pg_extension e ON e.extname = a.name;
+    SELECT a.name, a.version, e.oid IS NOT NULL AS installed, a.superuser, a.trusted, a.relocatable, a.schema, a.requires, a.comment
+    FROM pg_available_extension_versions() a LEFT JOIN pg_extension e ON e.extname = a.name AND e.extversion = a.version;
 
 CREATE VIEW pg_timezone_names AS
     SELECT name, abbrev, utc_offset, is_dst FROM pg_timezone_names();

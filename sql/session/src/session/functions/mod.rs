@@ -4,6 +4,7 @@
 
 mod advice_stash;
 pub(super) mod cumulative_statistics;
+mod extension_files;
 mod integrity;
 pub(super) mod large_objects;
 pub(super) mod origins;
@@ -82,6 +83,9 @@ impl Session {
             "pg_create_advice_stash" | "pg_drop_advice_stash" | "pg_set_stashed_advice" => {
                 Box::pin(self.change_advice_stash(name, arguments)).await.map(|()| void_datum())
             }
+            pg::extensions::available::INSTALL_FILE => {
+                Box::pin(self.install_extension_file(arguments)).await.map(|()| void_datum())
+            }
             "set_config" => set_config(&mut self.settings_editor(), arguments),
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void_datum())
@@ -90,6 +94,7 @@ impl Session {
                 Box::pin(self.transaction().slot_access().eval_scalar_function(name, arguments)).await
             }
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
+            "pg_extension_config_dump" => Box::pin(self.mark_dumped_relation(arguments)).await.map(|()| void_datum()),
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             _ => call_strict_function(&mut self.transaction(), name, arguments).await,
         }

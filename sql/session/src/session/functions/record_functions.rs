@@ -7,7 +7,7 @@ use catalog::{
     large_object,
     role::acl,
 };
-use pg::{Rows, Value};
+use pg::{Rows, Value, extensions::available};
 use system::{
     object_address::{self, PG_LARGEOBJECT},
     objects::pg_publication,
@@ -98,6 +98,8 @@ impl SessionHost<'_> {
             "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
             "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),
             pg::statistics::CHECK_TARGET => check_restore_stats_target(&catalog, arguments).map(|()| Rows::new()),
+            available::EXTENSIONS => super::extension_files::extension_rows(&catalog),
+            available::VERSIONS => super::extension_files::version_rows(&catalog),
             "pg_get_acl" => Ok(vec![vec![system::access::privilege_inquiry::acl_of(&catalog, arguments)?]]),
             "pg_get_object_address" => {
                 let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;

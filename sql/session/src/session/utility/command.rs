@@ -19,7 +19,7 @@ use ddl::{
     database,
     drop::Request,
     locks,
-    object::{self, domain, sequence, stored_type::AlterStoredType},
+    object::{self, domain, script_extension, sequence, stored_type::AlterStoredType},
     partition,
     replication::publication,
     table::{alter_table, materialized, rewrite::LateLock, truncate},
@@ -57,6 +57,8 @@ pub enum SchemaStatement<'a> {
     /// A statement about a subscription, with the ids of the local tables that its publications include, if it has
     /// asked the publisher for them.
     Subscription(&'a analyzer::ddl::SubscriptionStatement, Option<&'a [u32]>),
+    /// A change for an extension that is not built in.
+    Extension(script_extension::Change<'a>),
     /// A DROP of entities that are already resolved and authorized.
     Drop(&'a Request),
 }
@@ -83,7 +85,7 @@ impl SchemaStatement<'_> {
             Self::Database(statement) => authorize::database(catalog, statement),
             // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
-            Self::Publication(_) | Self::EventTrigger(_) | Self::Subscription(..) => Ok(()),
+            Self::Publication(_) | Self::EventTrigger(_) | Self::Subscription(..) | Self::Extension(_) => Ok(()),
         }
     }
 
@@ -100,9 +102,12 @@ impl SchemaStatement<'_> {
                 Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
             }
             Self::Define(sql, _) => locks::of_definition(sql, catalog, session),
-            Self::Access(_) | Self::EventTrigger(_) | Self::Subscription(..) | Self::Role(_) | Self::Database(_) => {
-                Vec::new()
-            }
+            Self::Extension(_)
+            | Self::Access(_)
+            | Self::EventTrigger(_)
+            | Self::Subscription(..)
+            | Self::Role(_)
+            | Self::Database(_) => Vec::new(),
         }
     }
 }
@@ -347,6 +352,9 @@ impl Session {
             SchemaStatement::EventTrigger(statement) => {
                 return ddl::object::event_trigger::run(&gateway, pending, statement).await;
             }
+            SchemaStatement::Extension(change) => {
+                return script_extension::run(&gateway, pending, change).await.map(|()| "ALTER EXTENSION");
+            }
             SchemaStatement::Subscription(statement, tables) => {
                 return apply_subscription_change(&mut self.transaction(), pending, statement, tables).await;
             }
@@ -473,6 +481,7 @@ impl TransactionAccess<'_> {
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
             | SchemaStatement::EventTrigger(_)
+            | SchemaStatement::Extension(_)
             | SchemaStatement::Subscription(..)
             | SchemaStatement::Role(_)
             | SchemaStatement::Database(_) => return Ok(()),

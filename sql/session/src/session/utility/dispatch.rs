@@ -17,7 +17,8 @@ use syntax::{AsOfTime, Command, namespace_grant, parse_one, split_points};
 
 use super::{
     ClassifiedStatement, UtilityStatement, branch::CreateBranch, cron::CreatePgCron, ddl::StatementWithSql,
-    into_utility_statement, load::LoadStatement, materialized::CreateMaterializedView,
+    extension_script::ExtensionScripts, into_utility_statement, load::LoadStatement,
+    materialized::CreateMaterializedView,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
 
@@ -147,6 +148,9 @@ fn classify_ddl(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResul
     Ok(ClassifiedStatement::Utility(match utility {
         Some(Utility::Define(_)) if CreatePgCron::matches_statement(parsed) => {
             into_utility_statement(CreatePgCron(sql.to_owned()))
+        }
+        Some(Utility::Define(_)) if let Some(scripts) = ExtensionScripts::of(parsed, sql) => {
+            into_utility_statement(scripts)
         }
         Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
         Some(Utility::CreateTableAs(create)) => {

@@ -12,6 +12,7 @@ mod ddl;
 mod dispatch;
 mod dry_run;
 pub(super) mod event_triggers;
+mod extension_script;
 mod load;
 mod maintenance;
 mod materialized;

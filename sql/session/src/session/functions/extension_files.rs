@@ -1,0 +1,66 @@
+//! The functions about extensions that are installed from their own files. Each change is a schema change in the
+//! caller's transaction.
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    types::Datum,
+};
+use ddl::object::script_extension::Change;
+use pg::{Rows, Value, extensions::available};
+
+use super::text_argument;
+use crate::session::{Session, utility::command::SchemaStatement};
+
+fn optional_text(text: Option<&str>) -> Value {
+    text.map_or(Value::Null, |text| Value::Text(text.to_owned()))
+}
+
+/// Returns the rows of `pg_available_extensions()` for the stored files.
+pub(super) fn extension_rows(catalog: &CatalogSnapshot) -> SqlResult<Rows> {
+    let mut rows = Rows::new();
+    for package in catalog.extension_packages()? {
+        let texts =
+            [Some(package.name), package.control.default_version.as_deref(), package.control.comment.as_deref()];
+        rows.push(texts.map(optional_text).to_vec());
+    }
+    Ok(rows)
+}
+
+/// Returns the rows of `pg_available_extension_versions()` for the stored files.
+pub(super) fn version_rows(catalog: &CatalogSnapshot) -> SqlResult<Rows> {
+    let mut rows = Rows::new();
+    for package in catalog.extension_packages()? {
+        let control = &package.control;
+        let requires = Vec::from_iter(control.requires.iter().map(String::as_str));
+        for version in package.versions() {
+            rows.push(vec![
+                optional_text(Some(package.name)),
+                optional_text(Some(version)),
+                Value::Bool(control.superuser),
+                Value::Bool(control.trusted),
+                Value::Bool(control.relocatable),
+                optional_text(control.schema.as_deref()),
+                available::required_names(&requires),
+                optional_text(control.comment.as_deref()),
+            ]);
+        }
+    }
+    Ok(rows)
+}
+
+impl Session {
+    /// Runs `flaredb.install_extension_file`. Fails with 22004 if the name is NULL.
+    pub(super) async fn install_extension_file(&mut self, arguments: &[Datum]) -> SqlResult<()> {
+        let null_error = || SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "the name of the file must not be null");
+        let change = Change::File(text_argument(arguments, 0).ok_or_else(null_error)?, text_argument(arguments, 1));
+        self.run_schema_change(SchemaStatement::Extension(change), false).await.map(drop)
+    }
+
+    /// Runs `pg_extension_config_dump`.
+    pub(super) async fn mark_dumped_relation(&mut self, arguments: &[Datum]) -> SqlResult<()> {
+        let id = arguments.first().and_then(Datum::as_i64).unwrap_or_default() as u32;
+        let change = Change::DumpRelation(id, text_argument(arguments, 1).unwrap_or_default());
+        self.run_schema_change(SchemaStatement::Extension(change), false).await.map(drop)
+    }
+}
