@@ -1,4 +1,4 @@
-//! `pg_init_privs`: the initial privileges in a new database and of the members of extensions, which pg_dump does not dump.
+//! `pg_init_privs`: the initial privileges of schemas and of the members of extensions, which pg_dump does not dump.
 
 use catalog::{
     CatalogSnapshot,

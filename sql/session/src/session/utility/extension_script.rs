@@ -285,7 +285,7 @@ impl Session {
         Ok(())
     }
 
-    /// Runs a query, a write, CALL or DO in the executor, and discards the rows. Must be called on the session's thread.
+    /// Runs a query, a write, CALL or DO in the executor, and discards the rows. Needs the session's thread.
     fn run_script_query(&mut self, text: &str) -> SqlResult<()> {
         'analysis: loop {
             let command = ClassifiedStatement::Command(Command::Rows(None));
