@@ -86,7 +86,10 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
     let oid = definer.id;
     let mut definition = Definition::new(definer.id);
     let rules = collation::Collation::new(oid, &locale)?;
-    if !definer.is_loading() && definer.catalog().collation_named(namespace, name).is_some() {
+    if !definer.is_loading()
+        && let Some(existing) = definer.catalog().collation_named(namespace, name)
+    {
+        definer.existing = Some((existing.oid, name.to_owned()));
         let error = duplicate(format!("collation \"{name}\" already exists"));
         return definer.skip_if(create.if_not_exists, error).map(|()| Definition::default());
     }

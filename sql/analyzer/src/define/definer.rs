@@ -54,6 +54,8 @@ pub(crate) struct Definer<'a> {
     pub others: Vec<Definition>,
     /// The oid of the row that an ALTER names, as an object may have several types or operators.
     pub target: u32,
+    /// The oid and the name of the object that CREATE … IF NOT EXISTS has found.
+    pub existing: Option<(u32, String)>,
 }
 
 impl<'a> Definer<'a> {
@@ -63,7 +65,7 @@ impl<'a> Definer<'a> {
         id: u32,
         stored: Option<&'a StoredObject<'a>>,
     ) -> Self {
-        Definer { analyzer, id, stored, parsed, others: Vec::new(), target: 0 }
+        Definer { analyzer, id, stored, parsed, others: Vec::new(), target: 0, existing: None }
     }
 
     pub(crate) fn catalog(&self) -> &'a Arc<dyn Catalog> {

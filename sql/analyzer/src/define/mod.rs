@@ -68,6 +68,8 @@ pub struct Outcome {
     pub definitions: Vec<Definition>,
     /// The notices and warnings for the client.
     pub notices: Vec<Error>,
+    /// The oid and the name of the object that CREATE … IF NOT EXISTS has found.
+    pub existing: Option<(u32, String)>,
 }
 
 /// Reads the stored statements of an object.
@@ -134,7 +136,7 @@ pub fn run(
     if definition.id != 0 {
         definitions.push(definition);
     }
-    Ok(Outcome { definitions, notices: definer.analyzer.take_notices() })
+    Ok(Outcome { definitions, notices: definer.analyzer.take_notices(), existing: definer.existing.take() })
 }
 
 /// Returns the oids of the relations that the CREATE of a view, rule, trigger, statistics object or function names, in

@@ -36,7 +36,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateSchemaStmt) -> Re
     let name = definer.stored.map(|stored| stored.schema).or(create.schemaname.as_deref()).unwrap_or_default();
     if !definer.is_loading() {
         check_not_reserved(name)?;
-        if definer.catalog().schema_named(name).is_some() {
+        if let Some(existing) = definer.catalog().schema_named(name) {
+            definer.existing = Some((existing.oid, name.to_owned()));
             return definer.skip_if(create.if_not_exists, duplicate_schema(name)).map(|()| Definition::default());
         }
     }

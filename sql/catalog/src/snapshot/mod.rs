@@ -740,7 +740,7 @@ impl CatalogSnapshot {
 
     /// Returns the ids of the tables, sequences and views with this name, and of the tables with an index of this name.
     /// A valid catalog has at most one.
-    pub(crate) fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
+    pub fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
         self.ids_named(schema, name).filter(move |id| {
             self.by_id(*id).is_some_and(|table| {
                 table.schema == schema && table.relation_names().any(|relation_name| relation_name == name)

@@ -115,7 +115,11 @@ pub(crate) async fn apply(
     let old = pending.catalog.shared();
     let sql = parsed.source().0;
     let outcome = with_current(&old, || define::run(&old, session, parsed, id));
-    let define::Outcome { definitions, mut notices } = outcome.map_err(|error| SqlError::located(error, sql))?;
+    let define::Outcome { definitions, mut notices, existing } =
+        outcome.map_err(|error| SqlError::located(error, sql))?;
+    if let Some((oid, name)) = existing {
+        script_extension::check_member(pending, oid, &name)?;
+    }
 
     let new = overlay(&old, &definitions);
     let mut objects = Vec::new();
@@ -129,6 +133,13 @@ pub(crate) async fn apply(
 
         let mut stored = stored_form(definition, if parsed.renames() { &old } else { &new }, &new)?;
         authorize::definition(&before, definition, &stored.object)?;
+        // A CREATE changes an existing function, aggregate or view only with OR REPLACE.
+        if matches!(parsed.node(), Node::CreateFunctionStmt(_) | Node::DefineStmt(_) | Node::ViewStmt(_))
+            && let Some(replaced) = before.object(definition.id)
+            && matches!(replaced.kind, ObjectKind::Function | ObjectKind::View)
+        {
+            script_extension::check_member(pending, replaced.id, &replaced.name)?;
+        }
         draw_oids(gateway, &before, &mut stored.object.parts).await?;
         objects.push(match before.object(definition.id) {
             Some(object) => altered(&before, object, stored, parsed, session)?,

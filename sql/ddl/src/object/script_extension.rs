@@ -21,7 +21,7 @@ use catalog::{
 use gateway::Gateway;
 use pg::{ObjectKind, extensions::available};
 
-use crate::PendingDdl;
+use crate::{PendingDdl, access::grant::first_acl};
 
 /// The most bytes that all files may take, because each change of the cluster's settings stores them again.
 const MAX_FILE_BYTES: usize = 2 << 20;
@@ -67,6 +67,7 @@ pub async fn run(gateway: &Gateway, pending: &mut PendingDdl, change: Change<'_>
         }
         Change::BeginScript(name, version, control) => {
             let (object, _) = super::extension::find_installed(&catalog, name)?;
+            pending.require(control.requires.iter().filter_map(|required| Some(catalog.extension(required)?.id)));
             let extension = ScriptExtension {
                 version: version.to_owned(),
                 relocatable: control.relocatable,
@@ -174,12 +175,23 @@ pub fn is_script_running(catalog: &CatalogSnapshot) -> bool {
     running_script(catalog).is_some()
 }
 
-fn not_a_member(name: &str, extension: &str) -> SqlError {
-    let message = format!("\"{name}\" is not a member of extension \"{extension}\"");
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+/// Fails with 55000 if a script runs and the object `id` is no member of its extension. A script must not adopt such an
+/// object, because its owner could change it later.
+pub(crate) fn check_member(pending: &PendingDdl, id: u32, name: &str) -> SqlResult<()> {
+    let Some((object, extension, earlier_ids)) = running_script(&pending.catalog) else { return Ok(()) };
+    if extension.has_member(id) || (pending.has_created(id) && !earlier_ids.contains(&id)) {
+        return Ok(());
+    }
+    let message = format!("\"{name}\" is not a member of extension \"{}\"", object.name);
+    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
 }
 
-/// Fails with 55000 if the script has changed a function or a view that is no member. Its owner could change it again.
+/// Like `check_member`, for the relation with this name, which IF NOT EXISTS has found.
+pub fn check_member_relation(pending: &PendingDdl, schema: &str, name: &str) -> SqlResult<()> {
+    pending.catalog.relations_named(schema, name).try_for_each(|id| check_member(pending, id, name))
+}
+
+/// Makes what the running script has created members of its extension.
 fn end_script(pending: &mut PendingDdl) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let (object, old, earlier_ids) = running_script(&catalog).ok_or_else(|| SqlError::internal("no script runs"))?;
@@ -190,13 +202,13 @@ fn end_script(pending: &mut PendingDdl) -> SqlResult<()> {
     for id in written_ids(pending).into_iter().filter(|id| !earlier_ids.contains(id) && can_be_member(&catalog, *id)) {
         if pending.has_created(id) {
             let securable = catalog.securable(id).filter(|found: &Securable| found.oid == id);
-            let initial_acl = securable.and_then(|found| catalog.protection(&found).acl.clone());
+            // pg_dump leaves out the initial privileges, and a restore does not repeat ALTER DEFAULT PRIVILEGES in time.
+            let initial_acl = securable.and_then(|found| {
+                let protection = catalog.protection(&found);
+                let first = first_acl(&catalog, found.class, found.schema.as_deref(), protection.owner);
+                protection.acl.clone().filter(|acl| first.as_ref() != Some(acl))
+            });
             extension.members.push(Member { id, initial_acl });
-        } else if let Some(other) = catalog.object(id)
-            && matches!(other.kind, ObjectKind::Function | ObjectKind::View)
-            && !old.has_member(id)
-        {
-            return Err(not_a_member(&other.name, &object.name));
         }
     }
 
@@ -207,16 +219,13 @@ fn end_script(pending: &mut PendingDdl) -> SqlResult<()> {
 /// Fails with 0A000 outside of a script, and with 55000 unless the relation is a member of the script's extension.
 fn dump_relation(pending: &mut PendingDdl, id: u32, condition: &str) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let Some((object, old, earlier_ids)) = running_script(&catalog) else {
+    let Some((object, old, _)) = running_script(&catalog) else {
         let message = "pg_extension_config_dump() can only be called from an SQL script executed by CREATE EXTENSION";
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     };
     let missing = || SqlError::new(SqlState::UNDEFINED_TABLE, format!("OID {id} does not refer to a table"));
     let relation = catalog.securable(id).ok_or_else(missing)?;
-    let is_new = pending.has_created(id) && !earlier_ids.contains(&id);
-    if !is_new && !old.has_member(id) {
-        return Err(not_a_member(&relation.name, &object.name));
-    }
+    check_member(pending, id, &relation.name)?;
 
     let mut extension = old.clone();
     let dumped = DumpedRelation { id, condition: condition.to_owned() };

@@ -14,6 +14,7 @@ use catalog::{
 };
 use gateway::Gateway;
 
+use super::script_extension::check_member_relation;
 use crate::{PendingDdl, type_name};
 
 /// Runs CREATE SEQUENCE. Returns a notice if IF NOT EXISTS skips the statement.
@@ -29,6 +30,7 @@ pub async fn create(
         if !statement.if_not_exists {
             return Err(duplicate);
         }
+        check_member_relation(pending, &schema, &name.name)?;
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }

@@ -23,6 +23,7 @@ use crate::{
     PendingDdl,
     constraint::{check, foreign_key},
     index::{self, UniqueClause},
+    object::script_extension::check_member_relation,
 };
 
 /// An optional NOTICE message for the client.
@@ -44,6 +45,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         if !create.if_not_exists {
             return Err(duplicate);
         }
+        check_member_relation(pending, &schema, &name.name)?;
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }

@@ -100,3 +100,89 @@ async fn a_script_takes_over_no_function_and_needs_a_superuser() {
     assert_eq!(error_of(session, "CREATE EXTENSION a").await, "42501");
     assert_eq!(error_of(session, "SELECT flaredb.install_extension_file('a.control', NULL)").await, "42501");
 }
+
+#[tokio::test]
+async fn a_script_adopts_only_members() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    run(session, "PREPARE one AS SELECT 1").await;
+    for create in [
+        "CREATE TABLE IF NOT EXISTS t ()",
+        "CREATE TABLE IF NOT EXISTS filled AS SELECT 1",
+        "CREATE TABLE IF NOT EXISTS executed AS EXECUTE one",
+        "CREATE SEQUENCE IF NOT EXISTS q",
+        "CREATE SCHEMA IF NOT EXISTS s",
+        "CREATE COLLATION IF NOT EXISTS c (locale = 'C')",
+        "CREATE OR REPLACE VIEW v AS SELECT 1",
+        "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+    ] {
+        store(session, "a--1.sql", &format!("{create}; {create}")).await;
+        store(session, "a--1--2.sql", create).await;
+        run(session, "CREATE EXTENSION a; ALTER EXTENSION a UPDATE TO '2'").await;
+        run(session, "DROP EXTENSION a").await;
+
+        run(session, &format!("BEGIN; {create}")).await;
+        assert_eq!(error_of(session, "CREATE EXTENSION a").await, "55000", "{create}");
+        run(session, "ROLLBACK").await;
+        run(session, create).await;
+        assert_eq!(error_of(session, "CREATE EXTENSION a").await, "55000", "{create}");
+    }
+}
+
+#[tokio::test]
+async fn an_update_renames_a_column_that_a_users_view_reads() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    store(session, "a--1.sql", "CREATE TABLE t (x int); INSERT INTO t VALUES (7)").await;
+    store(session, "a--1--2.sql", "ALTER TABLE t RENAME x TO y").await;
+    run(session, "CREATE EXTENSION a").await;
+    run(session, "CREATE VIEW mine AS SELECT x::text FROM t").await;
+    run(session, "ALTER EXTENSION a UPDATE TO '2'").await;
+    assert_eq!(run(session, "SELECT x FROM mine").await, ["7"]);
+}
+
+#[tokio::test]
+async fn default_privileges_are_no_initial_privileges() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    store(session, "a--1.sql", "CREATE TABLE plain (); CREATE TABLE granted (); GRANT INSERT ON granted TO PUBLIC")
+        .await;
+    run(session, "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC").await;
+    run(session, "CREATE EXTENSION a").await;
+    let privileges = "SELECT objoid::regclass::text FROM pg_init_privs WHERE privtype = 'e'";
+    assert_eq!(run(session, privileges).await, ["granted"]);
+}
+
+#[tokio::test]
+async fn a_local_search_path_ends_with_its_script() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    for (script, path) in [("", "public"), ("SET search_path = chosen;", "chosen")] {
+        store(session, "a--1.sql", &format!("{script} SET LOCAL search_path = leaked")).await;
+        run(session, "BEGIN; SET LOCAL search_path = public; CREATE EXTENSION a").await;
+        assert_eq!(run(session, "SELECT current_setting('search_path')").await, [path]);
+        run(session, "ROLLBACK").await;
+    }
+}
+
+#[tokio::test]
+async fn a_required_extension_must_last_until_the_commit() {
+    let local = local();
+    let node = node(&local).await;
+    let (session, other) = (&mut connect(&node), &mut connect(&node));
+    store(session, "a.control", "default_version = 1\nrequires = citext").await;
+    store(session, "a--1.sql", "SELECT 1").await;
+    run(session, "CREATE EXTENSION citext").await;
+    run(session, "BEGIN; CREATE EXTENSION a").await;
+    run(other, "DROP EXTENSION citext").await;
+    error_of(session, "COMMIT").await;
+    assert!(run(other, "SELECT extname::text FROM pg_extension WHERE extname = 'a'").await.is_empty());
+}

@@ -12,7 +12,7 @@ use catalog::{
     role::{acl, protection::Protection},
     types::{Datum, PgType},
 };
-use ddl::{table::materialized::Change, type_name};
+use ddl::{object::script_extension::check_member_relation, table::materialized::Change, type_name};
 use futures::future::BoxFuture;
 use syntax::{Command, parse_one};
 
@@ -115,6 +115,10 @@ impl Session {
         let message = format!("relation \"{}\" already exists", name.name);
         if !table.if_not_exists {
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+        }
+
+        if let Some(pending) = self.transaction.as_open_mut().and_then(|open| open.pending.as_deref()) {
+            check_member_relation(pending, name.schema.as_deref().unwrap_or_default(), &name.name)?;
         }
 
         let notice = SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, format!("{message}, skipping"));

@@ -450,6 +450,13 @@ impl StoredValues {
 pub struct Values(Arc<StoredValues>);
 
 impl Values {
+    /// Returns the value of a built-in setting; `None` for any other name.
+    pub fn builtin_value(&self, name: &str) -> Option<&str> {
+        let Ok(SettingLocation::BuiltIn(at)) = find_setting_storage(name) else { return None };
+        let value: &str = &self.0.builtin[at];
+        Some(value)
+    }
+
     /// Applies RESET ALL: restores the values with which the session began, except for the user and the role.
     pub fn reset_all(&mut self, settings: &Settings) {
         let old = std::mem::replace(&mut self.0, Arc::clone(&settings.reset_values));

@@ -264,7 +264,7 @@ impl Session {
             {
                 let old = self.settings.show(name)?.to_owned();
                 self.settings_editor().apply_setting(name, Some(value), is_local)?;
-                replaced.push((name, old, self.settings.show(name)?.to_owned()));
+                replaced.push((name, old, self.setting_after_commit(name)));
             }
 
             for text in split_script(&sql)? {
@@ -274,15 +274,19 @@ impl Session {
                 result.map_err(|error| error.in_query(&text))?;
             }
 
-            // As in PostgreSQL, a value that the script has set stays.
-            for (name, old, during_script) in replaced {
-                if self.settings.show(name)? == during_script {
-                    self.settings_editor().apply_setting(name, Some(&old), is_local)?;
-                }
+            // As in PostgreSQL, the value of a plain SET stays, and that of SET LOCAL does not.
+            for (name, old, lasting) in replaced {
+                let set = self.setting_after_commit(name).filter(|value| Some(value) != lasting.as_ref());
+                self.settings_editor().apply_setting(name, Some(&set.unwrap_or(old)), is_local)?;
             }
             self.change_extension(Change::EndScript).await?;
         }
         Ok(())
+    }
+
+    /// Returns the value that a built-in setting will have after COMMIT; `None` if the transaction has changed no setting.
+    fn setting_after_commit(&mut self, name: &str) -> Option<String> {
+        self.transaction.as_open_mut()?.settings.as_ref()?.committed.builtin_value(name).map(str::to_owned)
     }
 
     /// Runs a query, a write, CALL or DO in the executor, and discards the rows. Needs the session's thread.
