@@ -1,13 +1,22 @@
-//! Logs: structured lines on standard error.
+//! Logs: structured lines on standard error, and the audit log.
 
-use std::io::IsTerminal;
+use std::{
+    fs::{File, OpenOptions},
+    io::{self, IsTerminal, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use gateway::backend::SQL_LOG;
+use gateway::{
+    audit_log::{AUDIT_LOG, note_write_failure},
+    backend::SQL_LOG,
+};
 use platform::telemetry;
 use server::diagnostics::RecentLog;
-use tracing_subscriber::{EnvFilter, Layer, fmt, layer::SubscriberExt, util::SubscriberInitExt};
+use tracing_subscriber::{EnvFilter, Layer, filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 /// Flags of every command that runs a node.
 #[derive(Args, Clone, Debug)]
@@ -18,6 +27,9 @@ pub struct LogOptions {
     /// The format of log lines.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
+    /// Appends the audit log to this file instead of standard error. The SQL setting pgaudit.log chooses the statements.
+    #[arg(long, value_name = "FILE")]
+    pub audit_log: Option<PathBuf>,
     /// Sends traces to this OpenTelemetry collector over OTLP/gRPC. The SQL setting flaredb.trace_sample_rate chooses the statements.
     #[arg(long, value_name = "http://HOST:PORT")]
     pub otlp_endpoint: Option<String>,
@@ -32,12 +44,44 @@ pub enum LogFormat {
     Json,
 }
 
+/// Where audit lines go: a file, or else standard error.
+#[derive(Clone)]
+struct AuditWriter(Option<Arc<File>>);
+
+impl AuditWriter {
+    fn open(path: Option<&Path>) -> anyhow::Result<Self> {
+        let Some(path) = path else { return Ok(AuditWriter(None)) };
+        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+        let file = file.with_context(|| format!("--audit-log {}", path.display()))?;
+        Ok(AuditWriter(Some(Arc::new(file))))
+    }
+}
+
+impl Write for AuditWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let written = match self.0.as_deref() {
+            Some(mut file) => file.write_all(line),
+            None => io::stderr().write_all(line),
+        };
+        if written.is_err() {
+            note_write_failure();
+        }
+        written.map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Installs the global logger. It fails if called twice in a process.
 pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&options.log).with_context(|| format!("--log {:?}", options.log))?;
     // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
     let filter =
         if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
+    // Audit lines have a layer of their own, which no filter turns off.
+    let filter = filter.add_directive(format!("{AUDIT_LOG}=off").parse()?);
 
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     let lines = match options.log_format {
@@ -45,6 +89,12 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
         LogFormat::Json => lines.json().boxed(),
     };
     let mut layers = vec![lines.and_then(RecentLog).with_filter(filter).boxed()];
+
+    let writer = AuditWriter::open(options.audit_log.as_deref())?;
+    let audit = fmt::layer().json().flatten_event(true).with_current_span(false).with_span_list(false);
+    let audit = audit.with_writer(move || writer.clone());
+    layers.push(audit.with_filter(Targets::new().with_target(AUDIT_LOG, tracing::Level::INFO)).boxed());
+
     if let Some(endpoint) = &options.otlp_endpoint {
         layers.push(telemetry::layer(endpoint)?.boxed());
     }

@@ -16,6 +16,7 @@
 //! returns either a response or an error that says whether the request may have been sent.
 
 mod apply_log;
+mod audit;
 mod backup;
 mod call_streams;
 pub mod client;

@@ -15,9 +15,11 @@ use platform::{
 };
 use tokio::{net::TcpListener, sync::watch};
 use tonic::{service::interceptor::InterceptedService, transport::Server};
+use tower::util::MapRequestLayer;
 use web_console::wire::samples_server::SamplesServer;
 
 use super::{
+    audit,
     incoming::{RequireRole, admitted},
     query_tasks::QueryTasks,
     services::Services,
@@ -73,9 +75,15 @@ pub async fn serve(
     let query_tasks = QueryTasks { service: engine.worker().into_worker_server(), engine };
     let connections =
         admitted(listener, tls, services.node.clone(), services.sql_listener.clone(), services.tasks.clone());
+    let sql_listener = services.sql_listener.clone();
+    let audit_layer = MapRequestLayer::new(move |request: axum::http::Request<tonic::body::Body>| {
+        audit::log_call(&request, sql_listener.gateway());
+        request
+    });
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
 
     Server::builder()
+        .layer(audit_layer)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -337,6 +337,11 @@ impl Backend {
         self.client.system_user.as_deref()
     }
 
+    /// Returns the client's ADDRESS:PORT; empty if it is unknown.
+    pub fn client_address(&self) -> &str {
+        &self.client.address
+    }
+
     /// Returns whether the session runs FlareDB's own statements, and none of a user.
     pub fn is_internal(&self) -> bool {
         self.client.is_internal

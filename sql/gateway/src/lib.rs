@@ -18,6 +18,7 @@
 //! Not here: statements, plans and sessions (`session`).
 
 pub mod advisory;
+pub mod audit_log;
 pub mod backend;
 pub mod branches;
 pub mod cancel;

@@ -38,4 +38,5 @@ pub use session::{
     CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession, RowBatch,
     RowShape, Session, SessionEvaluator, SessionHost, SessionLog, SessionView, SettingsEditor, SqlNode,
     StatementDescription, Step, StreamMessage, TransactionAccess, TransactionStatus, WalSender, asks_for_replication,
+    is_audited_in_cluster,
 };

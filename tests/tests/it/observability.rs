@@ -202,3 +202,28 @@ async fn a_debug_bundle_names_a_dead_node_and_holds_no_rows_or_secrets() {
     }
     assert_eq!(logs, 2);
 }
+
+#[tokio::test]
+async fn the_audit_log_has_each_action_once_and_no_password() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let admin = node.connect().await.unwrap();
+    rows(&admin, "CREATE TABLE t (k int); CREATE SEQUENCE attempts; CREATE USER ann").await;
+    rows(&admin, "ALTER SYSTEM SET pgaudit.log = 'all'").await;
+    logged(node, &[r#""event":"setting""#, "pgaudit.log"]).await;
+
+    let conflict = "IF nextval('attempts') = 1 THEN RAISE serialization_failure; END IF";
+    rows(&admin, &format!("CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS $$BEGIN {conflict}; RETURN 1; END$$"))
+        .await;
+    rows(&admin, "INSERT INTO t SELECT f()").await;
+
+    let ann = connect(&node.connection().replace("user=postgres", "user=ann")).await.unwrap();
+    assert_eq!(refusal(&ann, "SET pgaudit.log = 'none'").await, "42501");
+    logged(node, &[r#""event":"refusal""#, r#""user":"ann""#]).await;
+
+    node.set_password("ann", "pencil").unwrap();
+    logged(node, &[r#""event":"call""#, "SetPassword"]).await;
+    let log = node.log();
+    assert_eq!(log.matches(r#""class":"WRITE""#).count(), 1, "{log}");
+    assert!(!log.contains("pencil") && !log.contains("SCRAM-SHA-256$"), "{log}");
+}

@@ -91,6 +91,7 @@ impl Nodes {
         arguments.push(self.data_dir.join(format!("node{}", index + 1)).into());
         arguments.extend(flags.map(OsString::from));
         arguments.extend(flight.map(|address| format!("--flight-listen={address}").into()));
+        arguments.extend(self.log.audit_log.iter().map(|path| format!("--audit-log={}", path.display()).into()));
         arguments.extend(self.log.otlp_endpoint.iter().map(|endpoint| format!("--otlp-endpoint={endpoint}").into()));
 
         let process = ChildProcess::spawn(arguments, &self.log_file(index))?;

@@ -47,8 +47,10 @@
 //! | `copy` | COPY, and bulk loads |
 //! | `host` | what the executor and running functions ask of the session |
 //! | `functions` | built-in functions that need the session |
+//! | `audit` | the audit log |
 //! | `walsender` | replication connections and slots |
 
+mod audit;
 mod copy;
 mod cursor;
 mod functions;
@@ -76,6 +78,7 @@ use proto::wire::SessionState;
 use table::counters::Counter;
 
 use self::{
+    audit::AuditTrail,
     copy::CopyIn,
     parts::StatementPreparer,
     protocol::{
@@ -96,7 +99,10 @@ pub use self::{
         function_call::FunctionCall,
         step::{CopyFormat, RowBatch, RowShape, Step},
     },
-    settings::{connection_settings::ConnectionSettings, start_options::asks_for_replication},
+    settings::{
+        audit_settings::is_audited_in_cluster, connection_settings::ConnectionSettings,
+        start_options::asks_for_replication,
+    },
     walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender},
 };
 
@@ -155,6 +161,7 @@ pub struct Session {
     outbox: Outbox,
     statement_deadline: Option<Instant>,
     name_resolution: NameResolution,
+    audit: AuditTrail,
 }
 
 // The explicit impl saves compile time, like those of `SqlNode`.
@@ -176,6 +183,7 @@ const _: () = {
             outbox,
             statement_deadline: deadline,
             name_resolution,
+            audit,
         } = value;
         (
             node,
@@ -192,6 +200,7 @@ const _: () = {
             outbox,
             deadline,
             name_resolution,
+            audit,
         )
     }
 
@@ -227,6 +236,7 @@ impl Session {
             outbox: Outbox::default(),
             statement_deadline: None,
             name_resolution: NameResolution::default(),
+            audit: AuditTrail::default(),
         };
 
         // `statement_timestamp()` and `clock_timestamp()` find their clock in the format settings.
@@ -343,6 +353,7 @@ impl Session {
 
         // The statement has ended: reset its accounting, and show the new state in `pg_stat_activity`.
         thread::note_ready_for_query();
+        self.audit.rest();
         self.backend.cancel.memory().end_statement();
         self.backend.rests(state, self.gateway.now_us());
         status
@@ -411,9 +422,12 @@ impl Session {
         })
     }
 
-    /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
-    /// session, for the client or for a function.
+    /// Counts a deadlock in `pg_stat_database`, if `error` reports one, and audits a refusal. Call it once for each
+    /// error that leaves the session, for the client or for a function.
     pub fn count_error(&self, error: &SqlError) {
+        if self.is_audited() {
+            self.audit_refusal(error);
+        }
         if error.is_new_deadlock {
             self.transaction.cumulative.counters.count_event(Counter::Deadlocks);
         }

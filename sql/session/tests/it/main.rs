@@ -2,6 +2,7 @@
 //! query engine.
 
 mod as_of;
+mod audit;
 mod databases;
 mod extended;
 mod foreign_keys;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use pg::{CallScope, Value, ast::Node};
 use table::{expression::Expression, spill::RowStore};
 
-use crate::session::{Session, SessionView, query::QueryOptions};
+use crate::session::{Session, SessionView, audit::AuditAs, query::QueryOptions};
 
 /// A COPY FROM that runs as one INSERT in the executor, with the rows that it has received so far.
 pub(crate) struct CopyInsert {
@@ -135,8 +135,8 @@ impl CopyInsert {
         }
 
         let received_rows = self.rows.len() as u64 - self.on_error_skipped_count.unwrap_or(0);
-        let options =
-            QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
+        let scope = CallScope::of_copy(Arc::new(Mutex::new(self.rows)));
+        let options = QueryOptions { scope, audit_as: AuditAs::Logged, ..QueryOptions::default() };
         let count = session.start_query(&query, Vec::new(), options).and_then(|mut running| {
             running.fetch_rows(session, |_, _| Ok(true))?;
             // AFTER triggers see the final progress.

@@ -486,6 +486,9 @@ impl Session {
         // Names are resolved in the cached catalog, so wait until its lease is valid.
         self.catalog.held().await?;
         let (table, snapshot) = resolve_and_lock_target(&mut self.transaction(), named, &copy.what.columns).await?;
+        if self.is_audited() {
+            self.audit_copy_from(&table, &snapshot)?;
+        }
         self.transaction().txn().await?;
         self.transaction().admit_write("COPY FROM", table.is_temporary())?;
 

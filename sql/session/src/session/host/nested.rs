@@ -27,6 +27,7 @@ use crate::{
     plan::StatementPlan,
     session::{
         Session,
+        audit::AuditAs,
         query::{QueryOptions, RunningQuery},
         transaction::savepoint::exception_block_savepoint_name,
     },
@@ -112,7 +113,15 @@ impl SessionHost<'_> {
         let steering = Some(session.settings.steering_for(plans.query.catalog().roles(), query_id)?);
         let reader = self.reader_for_nested_query(session, &plans.query, scope)?;
         let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
-        Ok(QueryOptions { reader, scope: scope.of_statement(), plan_cache_mode, steering, ..QueryOptions::default() })
+        let audit_as = if session.is_audited() { AuditAs::Nested(statement.text.clone()) } else { AuditAs::Query };
+        Ok(QueryOptions {
+            reader,
+            scope: scope.of_statement(),
+            plan_cache_mode,
+            steering,
+            audit_as,
+            ..QueryOptions::default()
+        })
     }
 
     /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.

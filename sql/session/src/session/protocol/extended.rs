@@ -110,6 +110,7 @@ impl Session {
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
             self.log().log_statement(&portal);
+            self.audit.begin_statement();
             portal.is_paged = true;
             portal.starts_at_bind = true;
             portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
@@ -225,6 +226,7 @@ impl Session {
 
         if matches!(portal.progress, PortalState::New) {
             self.log().log_statement(&portal);
+            self.audit.begin_statement();
             portal.is_paged = max_rows > 0;
             portal.savepoints = self.transaction.savepoint_count();
             // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.

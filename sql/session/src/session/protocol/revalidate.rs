@@ -109,9 +109,17 @@ impl StatementPreparer<'_> {
     /// - it is a read whose consumer takes Arrow batches, which the columnar engine may supply,
     /// - the portal is started at Bind ([`Portal::starts_at_bind`]), or
     /// - there is advice for the statement, or a setting disables the plan's kind of scan.
+    ///
+    /// The audit log needs the executor too if grants on columns may select its lines: a key plan asks for whole rows.
     fn replan_if_fast_path_unusable(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
         if portal.starts_at_bind || (portal.result_form != PortalResultDelivery::Rows && !plan.writes()) {
+            return self.replan_for_executor(portal, catalog);
+        }
+
+        if self.access.settings.parsed.log.audit.has_role
+            && !catalog.protection(&catalog::access::Securable::table(&plan.target().table)).columns.is_empty()
+        {
             return self.replan_for_executor(portal, catalog);
         }
 

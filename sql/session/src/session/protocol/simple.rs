@@ -137,6 +137,7 @@ impl Session {
 
             if matches!(portal.progress, PortalState::New) {
                 self.log().log_statement(&portal);
+                self.audit.begin_statement();
                 let running = match self.start_portal(&mut portal, queue.has_one_statement).await {
                     // As in PostgreSQL, a query that fails while computing rows sends its RowDescription first.
                     Err(error)

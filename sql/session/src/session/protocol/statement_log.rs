@@ -11,7 +11,7 @@ use syntax::split;
 
 use super::portal::Portal;
 use crate::session::{
-    SessionLog,
+    SessionLog, audit,
     settings::{Settings, log_settings::LogClass},
 };
 
@@ -24,8 +24,9 @@ macro_rules! sql_log {
 }
 
 impl SessionLog<'_> {
-    /// Logs the login for `log_connections`. `transport` is "TLS" or "plain".
+    /// Logs the login for `log_connections` and in the audit log. `transport` is "TLS" or "plain".
     pub fn connection(&self, client: &str, transport: &str) {
+        audit::log_connection(self.backend, self.settings, transport);
         if !matches!(self.settings.show("log_connections"), Ok("" | "off")) {
             let application_name = self.settings.show("application_name").unwrap_or_default();
             sql_log!(self, client, transport, application_name, "connection authorized");

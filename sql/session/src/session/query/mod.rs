@@ -36,6 +36,7 @@ use table::reader::Reader;
 
 use super::{
     Session,
+    audit::AuditAs,
     host::{HostScope, SessionHost},
     transaction::serializable::add_enums_to_read_set,
 };
@@ -66,6 +67,8 @@ pub(super) struct QueryOptions {
     /// The settings and advice for a statement of a client or a function, which may have stashed advice. `None` for
     /// those of the session.
     pub steering: Option<Steering>,
+    /// How the audit log shows the query.
+    pub audit_as: AuditAs,
 }
 
 /// A query that has started. After an error it must be dropped.
@@ -322,6 +325,10 @@ impl Session {
             Some(plan) => plan,
             None => self.plan_and_lock_partitions(&mut query, &parameters, &options)?,
         };
+
+        if self.is_audited() {
+            self.audit_query(&query, &options.audit_as)?;
+        }
 
         self.transaction().check_query_access_mode(&query)?;
         self.transaction.routines.check_rewrite_trigger_query(&query, &plan.plan)?;

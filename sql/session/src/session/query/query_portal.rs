@@ -24,6 +24,7 @@ use crate::{
     plan::QueryStatement,
     session::{
         RowBatch, RowShape, Session, TransactionAccess,
+        audit::AuditAs,
         cursor::scroll::CursorRows,
         host::HostScope,
         protocol::{
@@ -367,6 +368,7 @@ impl Session {
                 demand,
                 may_commit: single && statement.tag.is_some(),
                 scope: statement.stored_rows.as_ref().map(|rows| rows.scope()).unwrap_or_default(),
+                audit_as: AuditAs::Logged,
                 ..QueryOptions::default()
             };
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;

@@ -71,6 +71,7 @@ impl Session {
         // Show the statement in `pg_stat_activity`.
         self.backend.runs(sql, self.gateway.now_us(), self.settings.parsed.log.lock_waits_after);
 
+        self.audit.begin_message();
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.has_lasting_effect = false;
@@ -112,8 +113,15 @@ impl Session {
             return self.run_query_or_dml(portal, last, view).await;
         }
 
-        // A command of several steps that is its own transaction runs again after a conflict.
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
+        if self.is_audited()
+            && let Err(error) = self.audit_command(&portal.prepared.sql, &portal.plan.kind)
+        {
+            self.abort_after_error(single);
+            return Err(error);
+        }
+
+        // A command of several steps that is its own transaction runs again after a conflict.
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
         let checkpoint = (single && has_steps).then(|| Box::new(self.take_retry_checkpoint()));
@@ -237,6 +245,10 @@ impl Session {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
 
+            if self.is_audited() {
+                self.audit_command(text, &prepared.plan.kind)?;
+            }
+
             // If a rollback does not undo the command, the client's statement can no longer be retried.
             self.transaction.has_lasting_effect |= !is_repeatable;
             let is_autocommit = false;
@@ -317,6 +329,10 @@ impl Session {
         if let Some(view) = view {
             bound = self.apply_read_view(portal, bound, view)?;
         }
+        if self.is_audited() {
+            self.audit_portal(portal)?;
+        }
+
         let plan = Arc::clone(&portal.plan);
         if let Some(run) = &mut portal.counted_run {
             run.record_plan_for_stats(&plan, bound.plan.as_ref());

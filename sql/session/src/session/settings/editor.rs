@@ -8,10 +8,10 @@ use pg::settings::{SetStatement, parse_bool};
 
 use super::{
     SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
-    descriptions::guc_flags_of, identity::resolve_text_search_config, ignored_setting_default, start_options,
-    values::parse_seed,
+    audit_settings::is_audit_setting, descriptions::guc_flags_of, identity::resolve_text_search_config,
+    ignored_setting_default, start_options, values::parse_seed,
 };
-use crate::session::{SettingsEditor, functions::is_transaction_mode_setting, transaction};
+use crate::session::{SettingsEditor, audit, functions::is_transaction_mode_setting, transaction};
 
 impl SettingsEditor<'_> {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
@@ -44,6 +44,9 @@ impl SettingsEditor<'_> {
         for (name, value) in start_options::startup_settings(&startup.parameters)? {
             self.view().check_setting_privilege(&name, self.settings.session_roles().user)?;
             self.apply_setting(&name, Some(&value), is_local)?;
+            if is_audit_setting(&name) {
+                audit::log_setting_change(self.backend, self.settings, &name, Some(&value));
+            }
             sources.insert(name.to_lowercase(), "client");
         }
 
@@ -125,6 +128,9 @@ impl SettingsEditor<'_> {
             _ => None,
         };
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
+        if is_audit_setting(name) {
+            audit::log_setting_change(self.backend, self.settings, name, value);
+        }
 
         if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED_SETTING)) {
             self.transaction.set_random_seed(parse_seed(value)?)?;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::audit_settings::AuditSettings;
+
 /// The fraction of statements that are traced, 0 to 1.
 pub(crate) const TRACE_SAMPLE_RATE_SETTING: &str = "flaredb.trace_sample_rate";
 
@@ -49,6 +51,7 @@ pub(crate) struct LogSettings {
     /// Maximum number of bytes logged of each parameter value; `None` means no limit.
     pub parameter_max_length: Option<usize>,
     pub trace_sample_rate: f64,
+    pub audit: AuditSettings,
 }
 
 impl LogSettings {
@@ -67,6 +70,7 @@ impl LogSettings {
             lock_waits_after: duration("deadlock_timeout").filter(|_| show("log_lock_waits") == "on"),
             parameter_max_length: parse_bytes(show("log_parameter_max_length")),
             trace_sample_rate: show(TRACE_SAMPLE_RATE_SETTING).parse().unwrap_or(0.0),
+            audit: AuditSettings::parse(&show),
         }
     }
 }

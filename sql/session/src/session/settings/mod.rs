@@ -1,6 +1,7 @@
 //! A session's settings: SET, SHOW and RESET, and the changes that ParameterStatus reports to the client. Pure logic,
 //! without I/O.
 
+pub(super) mod audit_settings;
 pub(super) mod connection_settings;
 mod derived;
 pub(super) mod descriptions;
@@ -242,6 +243,15 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("log_parameter_max_length", "-1", SettingKind::BytesOrUnlimited, false),
     define_setting("log_replication_commands", "off", BOOLEAN_SETTING_KIND, false),
     define_setting("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
+    define_setting(audit_settings::CLASSES_SETTING, "none", SettingKind::AnyOf(audit_settings::CLASS_WORDS), false),
+    define_setting("pgaudit.log_catalog", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_client", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_level", "log", SettingKind::OneOf(audit_settings::LEVELS), false),
+    define_setting("pgaudit.log_parameter", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_relation", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_statement", "on", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_statement_once", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting(audit_settings::AUDIT_ROLE_SETTING, "", SettingKind::Free, false),
     define_setting(TRACE_SAMPLE_RATE_SETTING, "0", SettingKind::Fraction, false),
     define_setting(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
     define_setting(gateway::past::RETENTION, "-1", SettingKind::Fixed, false),
@@ -1055,7 +1065,7 @@ impl Settings {
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             steering::PLAN_ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),
             name if let Some(method) = PlanMethod::of_setting(name) => self.steering.set_enabled(method, value == "on"),
-            name if log_settings::LOG_SETTING_NAMES.contains(&name) => {
+            name if log_settings::LOG_SETTING_NAMES.contains(&name) || audit_settings::is_audit_setting(name) => {
                 self.parsed.log = LogSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
             }
             name if connection_settings::CONNECTION_SETTING_NAMES.contains(&name) => {

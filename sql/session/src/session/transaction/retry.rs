@@ -22,6 +22,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session,
+        audit::AuditPosition,
         protocol::portal::{CursorHoldState, Portal},
         settings::Values,
     },
@@ -53,6 +54,7 @@ pub(crate) struct RetryCheckpoint {
     settings: Values,
     sequence_currvals: CurrentValues,
     unnamed_cursor_count: u64,
+    audit_position: AuditPosition,
 }
 
 impl Transaction {
@@ -82,6 +84,7 @@ impl Session {
             settings,
             transaction,
             outbox,
+            audit,
             // A change of these is a lasting effect, except for the cursors that a rollback closes.
             prepared_statements: _,
             portals: _,
@@ -113,6 +116,7 @@ impl Session {
             settings: settings.values(),
             sequence_currvals: backend.sequences.current_values(),
             unnamed_cursor_count: *unnamed_cursors,
+            audit_position: audit.position,
         }
     }
 
@@ -120,6 +124,7 @@ impl Session {
     pub(crate) fn roll_back_for_retry(&mut self, checkpoint: &RetryCheckpoint) {
         let RetryCheckpoint {
             notice_counts: _,
+            audit_position: _,
             parameter_status_count: changes,
             settings,
             sequence_currvals: sequences,
@@ -134,11 +139,12 @@ impl Session {
         self.transaction.routines.unnamed_cursors = *unnamed_cursors;
     }
 
-    /// Drops the notices that were raised since `checkpoint`.
+    /// Drops the notices that were raised since `checkpoint`, and keeps the audit log from repeating its lines.
     pub(crate) fn discard_notices_since(&mut self, checkpoint: &RetryCheckpoint) {
         let (command_notices, function_notices) = checkpoint.notice_counts;
         self.outbox.truncate_notices(command_notices);
         self.backend.truncate_notices(function_notices);
+        self.audit.position = checkpoint.audit_position;
     }
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.

@@ -23,7 +23,7 @@ mod temporary;
 
 use std::{fmt, sync::Arc};
 
-use analyzer::ddl::{SetConstraints, object::AlterDomain};
+use analyzer::ddl::{RoleStatement, SetConstraints, object::AlterDomain};
 use catalog::{error::SqlResult, snapshot::placement};
 use futures::future::BoxFuture;
 use pg::settings::{Assignment, SetStatement};
@@ -32,9 +32,11 @@ use syntax::{Command, SplitStatement};
 use self::command::SchemaStatement;
 pub(super) use self::dispatch::parse_and_classify;
 use super::{
-    Session,
+    Session, audit,
     protocol::portal::RunningStatement,
-    settings::{AlterSystemAssignment, ROLE_SETTING, SEED_SETTING, log_settings::LogClass},
+    settings::{
+        AlterSystemAssignment, ROLE_SETTING, SEED_SETTING, audit_settings::is_audit_setting, log_settings::LogClass,
+    },
 };
 use crate::session::settings::identity;
 
@@ -97,7 +99,7 @@ impl UtilityStatement for SplitStatement {
     }
 }
 
-impl UtilityStatement for analyzer::ddl::RoleStatement {
+impl UtilityStatement for RoleStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             // Validate the value of ALTER ROLE or ALTER DATABASE … SET. The setting `role` is only checked at login,
@@ -118,11 +120,29 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
                     identity::resolve_text_search_config(&session.snapshot(), value)?;
                 }
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
-                return session.run_schema_change(SchemaStatement::Role(&checked), single).await;
+                return session.run_role_statement(&checked, single).await;
             }
 
-            session.run_schema_change(SchemaStatement::Role(self), single).await
+            session.run_role_statement(self, single).await
         })
+    }
+}
+
+impl Session {
+    /// Runs a checked statement about roles or stored settings, and logs it if it may have changed an audit setting.
+    async fn run_role_statement(&mut self, statement: &RoleStatement, single: bool) -> SqlResult<RunningStatement> {
+        let running = self.run_schema_change(SchemaStatement::Role(statement), single).await?;
+
+        let (name, value) = match statement {
+            RoleStatement::Set { assignment, .. } => (assignment.name.as_deref(), assignment.value.as_deref()),
+            RoleStatement::SystemSetting { name, value } => (Some(name.as_str()), value.as_deref()),
+            RoleStatement::ResetSystemSettings => (None, None),
+            _ => return Ok(running),
+        };
+        if name.is_none_or(is_audit_setting) {
+            audit::log_setting_change(&self.backend, &self.settings, name.unwrap_or("all"), value);
+        }
+        Ok(running)
     }
 }
 

@@ -25,6 +25,7 @@ use crate::{
     field::Field,
     session::{
         RowBatch, RowShape, Session, SessionView, TransactionAccess,
+        settings::audit_settings::AuditClass,
         transaction::{OpenTransaction, snapshots},
     },
 };
@@ -63,8 +64,22 @@ impl Session {
 
             let command = command?;
             self.transaction.check_not_failed()?;
+            if self.is_audited() {
+                let (class, tag, slot) = audited_fields(&command);
+                self.audit_replication_command(text, class, tag, slot)?;
+            }
             run_replication_command(&mut self.transaction(), command).await.map(Some)
         })
+    }
+}
+
+/// Returns a command's class in the audit log, its tag and its slot.
+fn audited_fields(command: &ReplicationCommand) -> (AuditClass, &'static str, Option<&str>) {
+    match command {
+        ReplicationCommand::IdentifySystem => (AuditClass::Misc, "IDENTIFY_SYSTEM", None),
+        ReplicationCommand::CreateSlot(slot) => (AuditClass::Ddl, "CREATE_REPLICATION_SLOT", Some(slot.name.as_str())),
+        ReplicationCommand::DropSlot { slot, .. } => (AuditClass::Ddl, "DROP_REPLICATION_SLOT", Some(slot.as_str())),
+        ReplicationCommand::Start { slot, .. } => (AuditClass::Read, "START_REPLICATION", Some(slot.as_str())),
     }
 }
 

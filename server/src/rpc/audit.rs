@@ -1,0 +1,55 @@
+//! The audit lines of the gRPC port: administrators' calls that change or export something, and the public KV service.
+
+use std::sync::Arc;
+
+use axum::http::Request;
+use gateway::{Gateway, audit_log::AUDIT_LOG};
+use platform::tls::certificate::{CertificateRole, Subject};
+
+/// The administrators' calls that only report, or that repeat while a logged call's work goes on.
+const UNLOGGED_CALLS: [&str; 16] = [
+    "ClusterStatus",
+    "ListStores",
+    "ListRegions",
+    "FindRegion",
+    "ListOperators",
+    "FindTable",
+    "DescribeKeys",
+    "VerifyRegion",
+    "CheckTables",
+    "GetBackupSchedule",
+    "RenewBackup",
+    "Activity",
+    "RestoreRows",
+    "GetStandby",
+    "ApplyLog",
+    "SetStandbyError",
+];
+
+/// The calls of the public KV service that change nothing.
+const KV_READS: [&str; 3] = ["ListNamespaces", "Read", "List"];
+
+/// Logs a call before it is served or refused. Its message is not read, so a line has no password and no key.
+pub(super) fn log_call<B>(request: &Request<B>, gateway: Option<&Arc<Gateway>>) {
+    let call = request.uri().path().strip_prefix("/flaredb.v1.").and_then(|path| path.split_once('/'));
+    let Some((service, method)) = call else { return };
+    let (required_role, is_selected) = match service {
+        "Admin" | "Integrity" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
+        "PublicKv" => {
+            let is_write = !KV_READS.contains(&method);
+            let catalog = gateway.map(|gateway| gateway.known_catalog());
+            (
+                CertificateRole::Client,
+                catalog.is_some_and(|catalog| session::is_audited_in_cluster(catalog.roles(), is_write)),
+            )
+        }
+        _ => return,
+    };
+
+    let caller = request.extensions().get::<Arc<Subject>>();
+    let admitted = caller.is_some_and(|caller| caller.role >= required_role);
+    if is_selected || !admitted {
+        let user = caller.map(|caller| caller.name.as_str());
+        tracing::info!(target: AUDIT_LOG, event = "call", user, service, method, admitted);
+    }
+}

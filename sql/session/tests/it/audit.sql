@@ -1,0 +1,68 @@
+SET pgaudit.log_client = on --
+SET pgaudit.log_catalog = off --
+SET pgaudit.log_relation = on --
+SET pgaudit.log = 'all, -misc_set' --
+CREATE TABLE account (id int PRIMARY KEY, name text, secret text) -- SESSION,DDL,CREATE TABLE,TABLE,public.account
+CREATE TABLE history (id int, note text) -- SESSION,DDL,CREATE TABLE,TABLE,public.history
+CREATE INDEX history_id ON history (id) -- SESSION,DDL,CREATE INDEX,INDEX,public.history_id
+CREATE VIEW names AS SELECT id, name FROM account -- SESSION,DDL,CREATE VIEW,VIEW,public.names
+CREATE SEQUENCE numbers -- SESSION,DDL,CREATE SEQUENCE,SEQUENCE,public.numbers
+ALTER TABLE history ADD COLUMN extra int -- SESSION,DDL,ALTER TABLE,TABLE,public.history
+COMMENT ON TABLE history IS 'old' -- SESSION,DDL,COMMENT,TABLE,public.history
+INSERT INTO account VALUES (1, 'a', 'x') -- SESSION,WRITE,INSERT,TABLE,public.account
+INSERT INTO account VALUES (2, 'b', 'y') -- SESSION,WRITE,INSERT,TABLE,public.account
+SELECT name FROM account WHERE id = 1 -- SESSION,READ,SELECT,TABLE,public.account
+SELECT name FROM account WHERE id = 2 -- SESSION,READ,SELECT,TABLE,public.account
+SELECT name FROM account WHERE id = 2 FOR UPDATE -- SESSION,READ,SELECT,TABLE,public.account
+UPDATE account SET name = 'c' WHERE id = 1 -- SESSION,WRITE,UPDATE,TABLE,public.account
+DELETE FROM account WHERE id = 2 -- SESSION,WRITE,DELETE,TABLE,public.account
+SELECT 1 -- SESSION,READ,SELECT,,
+SELECT count(*) FROM pg_class --
+SELECT * FROM account JOIN history USING (id) -- SESSION,READ,SELECT,TABLE,public.account | SESSION,READ,SELECT,TABLE,public.history
+SELECT * FROM names -- SESSION,READ,SELECT,TABLE,public.account | SESSION,READ,SELECT,VIEW,public.names
+INSERT INTO history SELECT id, name FROM account -- SESSION,READ,SELECT,TABLE,public.account | SESSION,WRITE,INSERT,TABLE,public.history
+WITH gone AS (DELETE FROM history RETURNING id) SELECT count(*) FROM gone -- SESSION,WRITE,DELETE,TABLE,public.history
+MERGE INTO history USING account ON history.id = account.id WHEN NOT MATCHED THEN INSERT VALUES (account.id) -- SESSION,READ,SELECT,TABLE,public.account | SESSION,WRITE,INSERT,TABLE,public.history
+COPY account TO STDOUT -- SESSION,READ,SELECT,TABLE,public.account
+COPY (SELECT id FROM history) TO STDOUT -- SESSION,READ,COPY,, | SESSION,READ,SELECT,TABLE,public.history
+PREPARE one AS SELECT name FROM account WHERE id = $1 -- SESSION,READ,PREPARE,,
+EXECUTE one(1) -- SESSION,MISC,EXECUTE,, | SESSION,READ,SELECT,TABLE,public.account
+PREPARE two AS DELETE FROM history WHERE id = $1 -- SESSION,WRITE,PREPARE,,
+EXECUTE two(7) -- SESSION,MISC,EXECUTE,, | SESSION,WRITE,DELETE,TABLE,public.history
+DEALLOCATE one -- SESSION,MISC,DEALLOCATE,,
+EXPLAIN ANALYZE DELETE FROM history -- SESSION,WRITE,DELETE,TABLE,public.history | SESSION,WRITE,EXPLAIN,,
+BEGIN -- SESSION,MISC,BEGIN,,
+DECLARE c CURSOR FOR SELECT * FROM account -- SESSION,READ,DECLARE CURSOR,, | SESSION,READ,SELECT,TABLE,public.account
+FETCH c -- SESSION,MISC,FETCH,,
+CLOSE c -- SESSION,MISC,CLOSE CURSOR,,
+SAVEPOINT s -- SESSION,MISC,SAVEPOINT,,
+LOCK TABLE history -- SESSION,MISC,LOCK TABLE,,
+COMMIT -- SESSION,MISC,COMMIT,,
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO history VALUES (NEW.id); RETURN NEW; END' -- SESSION,DDL,CREATE FUNCTION,FUNCTION,public.note()
+CREATE TRIGGER noted AFTER INSERT ON account FOR EACH ROW EXECUTE FUNCTION note() -- SESSION,DDL,CREATE TRIGGER,TRIGGER,noted on public.account
+INSERT INTO account VALUES (3, 'd', 'z') -- SESSION,WRITE,INSERT,TABLE,public.account | SESSION,WRITE,INSERT,TABLE,public.history
+CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM history); END' -- SESSION,DDL,CREATE FUNCTION,FUNCTION,public.total()
+SELECT total() -- SESSION,FUNCTION,EXECUTE,FUNCTION,public.total | SESSION,READ,SELECT,, | SESSION,READ,SELECT,TABLE,public.history
+CREATE PROCEDURE wipe() LANGUAGE plpgsql AS 'BEGIN DELETE FROM history; END' -- SESSION,DDL,CREATE PROCEDURE,PROCEDURE,public.wipe()
+CALL wipe() -- SESSION,FUNCTION,EXECUTE,FUNCTION,public.wipe | SESSION,MISC,CALL,, | SESSION,WRITE,DELETE,TABLE,public.history
+DO 'BEGIN EXECUTE ''TRUNCATE history''; END' -- SESSION,FUNCTION,DO,, | SESSION,WRITE,TRUNCATE TABLE,,
+CREATE TABLE kept (id int) -- SESSION,DDL,CREATE TABLE,TABLE,public.kept
+DROP TABLE kept -- SESSION,DDL,DROP TABLE,TABLE,public.kept
+VACUUM history -- SESSION,MISC,VACUUM,,
+ANALYZE history -- SESSION,MISC,ANALYZE,,
+REINDEX TABLE history -- SESSION,MISC,REINDEX,,
+SHOW work_mem -- SESSION,MISC,SHOW,,
+CREATE ROLE auditor PASSWORD 'hidden' -- SESSION,ROLE,CREATE ROLE,,
+ALTER ROLE auditor NOLOGIN -- SESSION,ROLE,ALTER ROLE,,
+GRANT SELECT (secret), DELETE ON account TO auditor -- SESSION,ROLE,GRANT,TABLE,
+REVOKE DELETE ON account FROM auditor -- SESSION,ROLE,REVOKE,TABLE,
+GRANT INSERT ON history TO auditor -- SESSION,ROLE,GRANT,TABLE,
+SET pgaudit.log_relation = off --
+SELECT * FROM account JOIN history USING (id) -- SESSION,READ,SELECT,,
+SET pgaudit.log = 'none' --
+SET pgaudit.role = 'auditor' --
+SELECT name FROM account WHERE id = 1 --
+SELECT secret FROM account WHERE id = 1 -- OBJECT,READ,SELECT,TABLE,public.account
+SELECT count(*) FROM account -- OBJECT,READ,SELECT,TABLE,public.account
+UPDATE account SET name = 'e' WHERE secret = 'x' -- OBJECT,WRITE,UPDATE,TABLE,public.account
+INSERT INTO account VALUES (4, 'f', 'w') -- OBJECT,WRITE,INSERT,TABLE,public.history
