@@ -24,6 +24,7 @@ pub mod pg_cron;
 mod pg_stash_advice;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
+mod pgaudit;
 mod pgcrypto;
 pub mod postgis;
 pub mod unaccent;
@@ -79,7 +80,7 @@ pub struct Extension {
 }
 
 /// All available extensions, sorted by name.
-pub static ALL: [Extension; 17] = [
+pub static ALL: [Extension; 18] = [
     btree_gin::EXTENSION,
     btree_gist::EXTENSION,
     citext::EXTENSION,
@@ -92,6 +93,7 @@ pub static ALL: [Extension; 17] = [
     pg_stash_advice::EXTENSION,
     pg_stat_statements::EXTENSION,
     pg_trgm::EXTENSION,
+    pgaudit::EXTENSION,
     pgcrypto::EXTENSION,
     postgis::EXTENSION,
     unaccent::EXTENSION,

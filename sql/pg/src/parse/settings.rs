@@ -15,10 +15,11 @@ pub const NAME_LISTS: [&str; 6] = [
     "unix_socket_directories",
 ];
 /// The other settings for which SET takes several values.
-const OTHER_LISTS: [&str; 7] = [
+const OTHER_LISTS: [&str; 8] = [
     "datestyle",
     "listen_addresses",
     "log_destination",
+    "pgaudit.log",
     "plpgsql.extra_errors",
     "plpgsql.extra_warnings",
     "synchronous_standby_names",
