@@ -18,11 +18,12 @@ use gateway::{
     Gateway,
     login::{LoginRequest, RequiredCredential},
 };
-use kv::{Clock, MonotonicClock};
+use kv::MonotonicClock;
 use platform::clock::SystemClock;
 use serde::Deserialize;
 use serde_json::json;
 use session::SqlNode;
+use sql_port::authenticator::Refusal;
 use uuid::Uuid;
 use web_console::{logins::Secrets, security::RequestHead};
 
@@ -190,10 +191,10 @@ async fn authenticate(console: &Console, peer: &Peer, credentials: Credentials) 
 
     let sql_node = sql_node(console)?;
     let gateway = sql_node.gateway();
-    let proof = gateway.proof(&login_request(&user, &database, peer)).await?;
-    if !matches!(proof, RequiredCredential::None | RequiredCredential::Certificate) {
-        check_password(console, peer, &user, password, proof.clone()).await?;
-    }
+    let request = login_request(&user, &database, peer);
+    let proof = gateway.proof(&request).await?;
+    let authenticator = console.host.sql_listener.authenticator();
+    authenticator.check_password(&request, &proof, password, &console.password_checks).await.map_err(refusal_error)?;
 
     // Opening a session checks LOGIN, CONNECT and the connection limits.
     let identity = SessionIdentity { user: user.clone(), database: database.clone(), address: peer.address };
@@ -204,25 +205,11 @@ async fn authenticate(console: &Console, peer: &Peer, credentials: Credentials) 
     Ok(Login { user, role_oid, database, required_credential: proof })
 }
 
-async fn check_password(
-    console: &Console,
-    peer: &Peer,
-    user: &str,
-    password: String,
-    required: RequiredCredential,
-) -> Result<(), ApiError> {
-    let is_right = sql_port::password::matches(&console.password_checks, user, password, required).await;
-
-    let wait =
-        console.host.sql_listener.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
-    let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
-    SystemClock.sleep(wait.ok_or_else(too_many)?).await;
-
-    if !is_right {
-        let message = format!("password authentication failed for user \"{user}\"");
-        return Err(SqlError::new(SqlState::INVALID_PASSWORD, message).into());
+fn refusal_error(refusal: Refusal) -> ApiError {
+    match refusal {
+        Refusal::Throttled => ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later"),
+        Refusal::Failed(error) => error.into(),
     }
-    Ok(())
 }
 
 /// `POST /api/logout`: ends the login and deletes the session cookie.

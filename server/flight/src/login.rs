@@ -17,7 +17,7 @@ use gateway::{
 use hyper::{HeaderMap, header::AUTHORIZATION};
 use kv::Clock;
 use platform::{clock::SystemClock, preauth_limit::PreauthPermit};
-use sql_port::{login::throttle_attempt, password, startup::starting_up};
+use sql_port::startup::starting_up;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -36,7 +36,8 @@ pub(super) struct Login {
     session: Arc<SessionHandle>,
     database: String,
     has_tls: bool,
-    has_password: bool,
+    /// What the login rules asked of the client.
+    credential: RequiredCredential,
 }
 
 impl Drop for Login {
@@ -84,6 +85,14 @@ fn is_password(required: &RequiredCredential) -> bool {
     matches!(required, RequiredCredential::Password(_) | RequiredCredential::Md5Password(_))
 }
 
+/// Returns whether a login that has proved `proved` lacks a secret that `required` asks for.
+fn lacks_secret(proved: &RequiredCredential, required: &RequiredCredential) -> bool {
+    match required {
+        RequiredCredential::External(_) => proved != required,
+        _ => is_password(required) && !is_password(proved),
+    }
+}
+
 impl Client {
     /// Returns the session of a call's token. Fails with 28000 if there is none, or if this connection has less
     /// protection than the login had, or needs a password that the login did not give.
@@ -101,7 +110,7 @@ impl Client {
         }
 
         let required = self.required_credential(&login.session.user, &login.database).await?;
-        if is_password(&required) && !login.has_password {
+        if lacks_secret(&login.credential, &required) {
             return Err(refusal("this connection needs a password: log in again"));
         }
 
@@ -146,9 +155,12 @@ impl Client {
     /// Returns what the login rules ask of this connection. Fails if they refuse it.
     async fn required_credential(&self, user: &str, database: &str) -> SqlResult<RequiredCredential> {
         let sql_node = self.port.sql_listener.sql_node.get().ok_or_else(starting_up)?;
+        sql_node.gateway().proof(&self.login_request(user, database)).await
+    }
+
+    fn login_request<'a>(&'a self, user: &'a str, database: &'a str) -> LoginRequest<'a> {
         let address = self.permit.address.ip();
-        let certificate = self.certificate.as_deref();
-        sql_node.gateway().proof(&LoginRequest { user, database, address, tls: self.has_tls, certificate }).await
+        LoginRequest { user, database, address, tls: self.has_tls, certificate: self.certificate.as_deref() }
     }
 
     /// Authenticates the client and opens a session. Returns its token. Fails like a login on the SQL port.
@@ -164,21 +176,12 @@ impl Client {
         let database = database.unwrap_or_else(|| user.clone());
         let sql_node = listener.sql_node.get().ok_or_else(starting_up)?;
 
-        let required = self.required_credential(&user, &database).await?;
-        let has_password = is_password(&required);
-        let system_user = match &required {
-            RequiredCredential::None => None,
-            RequiredCredential::Certificate => Some(format!("cert:CN={user}")),
-            RequiredCredential::Password(_) | RequiredCredential::Md5Password(_) => {
-                let is_right = password::matches(&self.port.password_checks, &user, password, required).await;
-                throttle_attempt(listener.throttle(), address.ip(), &user, is_right).await?;
-                if !is_right {
-                    let message = format!("password authentication failed for user \"{user}\"");
-                    return Err(SqlError::new(SqlState::INVALID_PASSWORD, message));
-                }
-                Some(format!("password:{user}"))
-            }
-        };
+        let credential = self.required_credential(&user, &database).await?;
+        let request = self.login_request(&user, &database);
+        let system_user = listener
+            .authenticator()
+            .check_password(&request, &credential, password, &self.port.password_checks)
+            .await?;
 
         let slot = listener.claim_session(sql_node.gateway(), &user)?;
         let startup = Startup {
@@ -196,7 +199,7 @@ impl Client {
         let token = Uuid::new_v4().simple().to_string();
         let port = Arc::clone(&self.port);
         let has_tls = self.has_tls;
-        let login = Arc::new(Login { port, token: token.clone(), session, database, has_tls, has_password });
+        let login = Arc::new(Login { port, token: token.clone(), session, database, has_tls, credential });
         self.port.logins.lock().insert(token.clone(), Arc::downgrade(&login));
         self.attach(login);
 

@@ -18,6 +18,7 @@
 //!
 //! Executing statements, encoding values (`catalog::types`) and managing roles are left to the SQL crates.
 
+pub mod authenticator;
 pub mod backend;
 mod connection;
 pub mod guard;
@@ -25,7 +26,8 @@ mod keepalive;
 pub mod listener;
 pub mod login;
 pub mod long_message;
-pub mod password;
+mod oauth_bearer;
+mod password;
 mod recode;
 pub mod relay;
 pub mod socket;

@@ -16,7 +16,6 @@ use catalog::error::{SqlError, SqlState};
 use futures::FutureExt;
 use gateway::{
     Gateway,
-    login::throttle::Throttle,
     thread::{Admission, SessionThread, ThreadControl},
 };
 use parking_lot::Mutex;
@@ -36,6 +35,7 @@ use tokio::{
 };
 
 use super::{
+    authenticator::Authenticator,
     connection::Connection,
     keepalive::Keepalive,
     login::{self, Caller},
@@ -109,7 +109,7 @@ pub struct SqlListener {
     config: ListenerConfig,
     pub(crate) large_message_memory: MessageBudget,
     pub(crate) session_permits: Arc<Semaphore>,
-    login_throttle: Mutex<Throttle>,
+    authenticator: Authenticator,
     phase: watch::Sender<Phase>,
     pub(crate) tasks: Tasks,
     counters: Counters,
@@ -159,7 +159,7 @@ impl SqlListener {
             relay: SessionRelay::default(),
             large_message_memory: MessageBudget::new(config.message_bytes),
             session_permits: Arc::new(Semaphore::new(config.max_connections)),
-            login_throttle: Mutex::default(),
+            authenticator: Authenticator::default(),
             phase: watch::Sender::new(Phase::Serving),
             tasks: Tasks::default(),
             counters: Counters::default(),
@@ -255,9 +255,9 @@ impl SqlListener {
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
-    /// Returns the rate limiter for failed logins, which the SQL port and the web console share.
-    pub fn throttle(&self) -> &Mutex<Throttle> {
-        &self.login_throttle
+    /// Returns the checker of passwords and tokens, which all ports share.
+    pub fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
     }
     /// The number of open sessions.
     pub fn open_sessions(&self) -> usize {
@@ -382,7 +382,7 @@ impl SqlListener {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
-            let system_user = login::authenticate(gateway, &self.login_throttle, &hello, wire, caller).await?;
+            let system_user = login::authenticate(gateway, &self.authenticator, &hello, wire, caller).await?;
             Ok::<_, StartupFailure>((hello, sql_node, system_user))
         });
         let identified =

@@ -3,7 +3,8 @@
 //! ```text
 //!  user ── Gateway::proof ─┬─ RequiredCredential::None ──────────────────────────────────────▶ welcome
 //!                          ├─ RequiredCredential::Password ── SCRAM-SHA-256, -PLUS over TLS ─▶ welcome, or 28P01
-//!                          └─ RequiredCredential::Md5Password ── MD5 challenge ──────────────▶ welcome, or 28P01
+//!                          ├─ RequiredCredential::Md5Password ── MD5 challenge ──────────────▶ welcome, or 28P01
+//!                          └─ RequiredCredential::External ── OAUTHBEARER, or a password ────▶ welcome, or 28000
 //! ```
 //!
 //! The server stores a [`Verifier`], never the password, and the SCRAM exchange reveals neither. Over TLS, channel
@@ -14,10 +15,11 @@
 use catalog::error::{SqlError, SqlState};
 use gateway::{
     Gateway,
-    login::{LoginRequest, RequiredCredential, Verifier, throttle::Throttle},
+    login::{
+        ExternalCredential, LoginRequest, RequiredCredential, Verifier,
+        provider::{OAuth, Provider},
+    },
 };
-use kv::{Clock, MonotonicClock};
-use parking_lot::Mutex;
 use pgwire::{
     api::auth::sasl::{
         SCRAM_SHA_256_METHOD, SCRAM_SHA_256_PLUS_METHOD,
@@ -29,13 +31,15 @@ use pgwire::{
         startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily, Startup},
     },
 };
-use platform::{clock::SystemClock, preauth_limit::PreauthPermit};
+use platform::preauth_limit::PreauthPermit;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
 };
 
 use super::{
+    authenticator::{Authenticator, certificate_identity, check_password_transport, not_confirmed, wrong_password},
+    oauth_bearer,
     startup::{self, StartupFailure},
     wire::MessageStream,
 };
@@ -62,7 +66,7 @@ fn scram_secret(verifier: Verifier) -> ScramSecret {
 /// on a protocol violation.
 pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
-    throttle: &Mutex<Throttle>,
+    authenticator: &Authenticator,
     hello: &Startup,
     wire: &mut MessageStream<S>,
     caller: &Caller,
@@ -74,20 +78,20 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
         LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
     let verifier = match gateway.proof(&applicant).await? {
         RequiredCredential::None => return Ok(None),
-        RequiredCredential::Certificate => return Ok(Some(format!("cert:CN={user}"))),
+        RequiredCredential::Certificate => return Ok(certificate_identity(&applicant)),
+        RequiredCredential::External(external) => {
+            return authenticate_externally(authenticator, &applicant, &external, wire).await.map(Some);
+        }
         RequiredCredential::Password(verifier) => verifier,
         RequiredCredential::Md5Password(hash) => {
             let salt = uuid::Uuid::new_v4().as_bytes()[..4].to_vec();
             wire.say().message(Authentication::MD5Password(salt.clone()));
-            let answer = read_auth_response(wire)
-                .await?
-                .into_password()
-                .map_err(|_| protocol_violation("malformed password message"))?;
+            let answer = read_password(wire).await?;
 
-            let is_right = hash.accepts(&salt, &answer.password);
-            throttle_attempt(throttle, address, user, is_right).await?;
+            let is_right = hash.accepts(&salt, &answer);
+            authenticator.record_attempt(address, user, is_right).await.map_err(SqlError::from)?;
             if !is_right {
-                return Err(wrong_password(user));
+                return Err(wrong_password(user).into());
             }
             return Ok(Some(format!("md5:{user}")));
         }
@@ -109,35 +113,77 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     wire.say().message(Authentication::SASLContinue(challenge.into()));
     let last = read_auth_response(wire).await?.into_sasl_response().map_err(malformed_message_error)?;
     let verdict = pending.on_client_final_message(&last.data);
-    throttle_attempt(throttle, address, user, verdict.is_ok()).await?;
+    authenticator.record_attempt(address, user, verdict.is_ok()).await.map_err(SqlError::from)?;
     let signature = verdict.map_err(|error| match error {
-        PgWireError::InvalidPassword(_) => wrong_password(user),
+        PgWireError::InvalidPassword(_) => StartupFailure::from(wrong_password(user)),
         other => malformed_message_error(other),
     })?;
     wire.say().message(Authentication::SASLFinal(signature.into()));
     Ok(Some(format!("scram-sha-256:{user}")))
 }
 
-/// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.
-pub async fn throttle_attempt(
-    throttle: &Mutex<Throttle>,
-    address: std::net::IpAddr,
-    user: &str,
-    is_right: bool,
-) -> Result<(), SqlError> {
-    let wait = throttle.lock().attempt(SystemClock.now(), address, user, is_right);
-    let too_many =
-        || SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "too many failed logins, try again later");
-    let wait = wait.ok_or_else(too_many)?;
-    if !wait.is_zero() {
-        SystemClock.sleep(wait).await;
-    }
-    Ok(())
+/// Asks for a token or a directory's password, and returns the client's SYSTEM_USER. Only one mechanism is offered,
+/// because libpq never tries a second one, and some drivers fail on a list with OAUTHBEARER.
+async fn authenticate_externally<S: AsyncRead + AsyncWrite + Unpin>(
+    authenticator: &Authenticator,
+    applicant: &LoginRequest<'_>,
+    external: &ExternalCredential,
+    wire: &mut MessageStream<S>,
+) -> Result<String, StartupFailure> {
+    let options = match &external.provider {
+        Provider::OAuth(options) if !options.token_as_password => options,
+        provider => {
+            check_password_transport(provider, applicant)?;
+            wire.say().message(Authentication::CleartextPassword);
+            let password = read_password(wire).await?;
+            let verdict = authenticator.check_external(applicant, external, &password).await;
+            return verdict.map_err(|refusal| StartupFailure::from(SqlError::from(refusal)));
+        }
+    };
+
+    let token = read_bearer_token(wire).await?;
+    // A client without a token only asks for the issuer, which is no failed attempt.
+    let error = if token.is_empty() {
+        not_confirmed(&external.provider, applicant.user)
+    } else {
+        match authenticator.check_external(applicant, external, &token).await {
+            Ok(system_user) => return Ok(system_user),
+            Err(refusal) => SqlError::from(refusal),
+        }
+    };
+
+    send_issuer(wire, options).await?;
+    Err(error.into())
 }
 
-fn wrong_password(user: &str) -> StartupFailure {
-    let message = format!("password authentication failed for user \"{user}\"");
-    StartupFailure::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
+async fn read_bearer_token<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut MessageStream<S>,
+) -> Result<String, StartupFailure> {
+    let malformed = || protocol_violation("malformed OAUTHBEARER message");
+    wire.say().message(Authentication::SASL(vec![oauth_bearer::MECHANISM.to_owned()]));
+    let first = read_auth_response(wire).await?.into_sasl_initial_response().map_err(|_| malformed())?;
+    if first.auth_method != oauth_bearer::MECHANISM {
+        return Err(protocol_violation("client selected an invalid SASL authentication mechanism"));
+    }
+
+    let data = first.data.unwrap_or_default();
+    oauth_bearer::parse_token(&data).map(str::to_owned).ok_or_else(malformed)
+}
+
+/// Tells the client where to get a token, and reads its acknowledgement.
+async fn send_issuer<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut MessageStream<S>,
+    options: &OAuth,
+) -> Result<(), StartupFailure> {
+    wire.say().message(Authentication::SASLContinue(oauth_bearer::error_response(options).into()));
+    read_auth_response(wire).await.map(drop)
+}
+
+async fn read_password<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut MessageStream<S>,
+) -> Result<String, StartupFailure> {
+    let message = read_auth_response(wire).await?.into_password();
+    message.map(|message| message.password).map_err(|_| protocol_violation("malformed password message"))
 }
 
 /// Reads the client's next SASL or password message. Refuses any other unread, since the client is unauthenticated.

@@ -19,6 +19,7 @@ pub async fn matches(permits: &Arc<Semaphore>, user: &str, password: String, req
     let name = user.to_owned();
     let check = move || match required {
         RequiredCredential::None | RequiredCredential::Certificate => true,
+        RequiredCredential::External(_) => false,
         RequiredCredential::Password(verifier) => matches_verifier(&password, &verifier),
         RequiredCredential::Md5Password(hash) => hash.matches(&password, &name),
     };

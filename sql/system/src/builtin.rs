@@ -12,7 +12,6 @@ const EMPTY: &[&str] = &[
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
     "pg_foreign_table",
-    "pg_ident_file_mappings",
     "pg_parameter_acl",
     "pg_seclabel",
     "pg_shseclabel",

@@ -1,6 +1,8 @@
 //! Fuzzes the parsing of login rules and password verifiers, which a login reads from the catalog.
 #![no_main]
 
+#[path = "../../../sql/gateway/src/login/provider.rs"]
+mod provider;
 #[path = "../../../sql/gateway/src/login/rules.rs"]
 mod rules;
 #[path = "../../../sql/gateway/src/login/verifier.rs"]

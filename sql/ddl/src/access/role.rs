@@ -17,7 +17,7 @@ use catalog::{
 };
 use gateway::{
     Gateway,
-    login::{Md5Hash, Verifier, parse_rules},
+    login::{Md5Hash, Verifier, parse_rules, parse_user_maps, user_maps::USER_MAPS_SETTING},
 };
 use pg::settings::Assignment;
 use postgres_protocol::password::scram_sha_256;
@@ -178,6 +178,10 @@ fn grant_initial_memberships(
 /// superuser.
 fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
     deny_unless_superuser(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    if name == USER_MAPS_SETTING {
+        value.map(parse_user_maps).transpose()?;
+    }
+
     match value {
         Some(value) => roles.system_settings.insert(name.to_owned(), value.to_owned()),
         None => roles.system_settings.remove(name),
@@ -197,7 +201,8 @@ fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&s
 /// Runs ALTER SYSTEM RESET ALL, and returns the command tag. Fails with 42501 unless the user is a superuser.
 fn reset_system_settings(catalog: &CatalogSnapshot, roles: &mut Roles) -> SqlResult<&'static str> {
     deny_unless_superuser(catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
-    roles.system_settings.clear();
+    // The user maps stay, like the login rules that refer to them.
+    roles.system_settings.retain(|name, _| name == USER_MAPS_SETTING);
     roles.placement.clear();
     Ok("ALTER SYSTEM")
 }

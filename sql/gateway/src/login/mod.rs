@@ -11,12 +11,21 @@
 //! An unknown role, an expired password and a role without a password all get a mock SCRAM exchange that cannot
 //! succeed, so the exchange does not reveal which roles exist. Roles and rules are part of the catalog, and a gateway
 //! without a catalog lease admits no client.
+//!
+//! The methods `oauth` and `ldap` leave the check to a [`provider`]. For `oauth` and `cert`, the [`user_maps`] of
+//! `ALTER SYSTEM SET ident` say which identity may use which role. No login creates a role.
 
+pub mod provider;
 pub mod rules;
 pub mod throttle;
+pub mod user_maps;
 mod verifier;
 
-use self::rules::{BadRule, ClientCert, Method, Rule};
+use self::{
+    provider::{BIND_PASSWORD_OPTION, Provider},
+    rules::{BadRule, ClientCert, Method, Rule},
+    user_maps::{AllowedIdentities, Mapping, USER_MAPS_SETTING},
+};
 pub use self::{
     rules::LoginRequest,
     verifier::{Md5Hash, Verifier},
@@ -37,17 +46,48 @@ pub enum RequiredCredential {
     Password(Verifier),
     /// An MD5 challenge against this hash.
     Md5Password(Md5Hash),
+    /// A token or a password that an identity provider vouches for.
+    External(Box<ExternalCredential>),
+}
+
+/// What the methods `oauth` and `ldap` require of a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalCredential {
+    /// The provider that must confirm the client's identity.
+    pub provider: Provider,
+    /// The identities that may use the role. There are none if the role does not exist: a directory accepts many
+    /// spellings of a name, and each would otherwise allow password guesses under a throttle of its own.
+    pub identities: AllowedIdentities,
+}
+
+/// Returns `text` cut off before the first secret, so that it is safe to show to others. That is a password which
+/// [`pg::without_passwords`] finds, or the bind password of a login rule.
+pub fn without_secrets(text: &str) -> &str {
+    let text = pg::without_passwords(text);
+    text.find(BIND_PASSWORD_OPTION).map_or(text, |at| &text[..at])
+}
+
+fn bad_line_error(line: usize, bad: BadRule, source: &str) -> SqlError {
+    let error = match bad {
+        BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
+        BadRule::Unsupported(feature) => SqlError::unsupported(feature),
+    };
+    error.with_place(format!("line {line} of the {source}"))
 }
 
 /// Parses login rules. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL feature that is not supported.
 pub fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
-    rules::parse(text).map_err(|(line, bad)| {
-        let error = match bad {
-            BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
-            BadRule::Unsupported(feature) => SqlError::unsupported(feature),
-        };
-        error.with_place(format!("line {line} of the login rules"))
-    })
+    rules::parse(text).map_err(|(line, bad)| bad_line_error(line, bad, "login rules"))
+}
+
+/// Parses user maps. Fails with 22023 for an invalid line.
+pub fn parse_user_maps(text: &str) -> SqlResult<Vec<Mapping>> {
+    user_maps::parse(text).map_err(|(line, bad)| bad_line_error(line, bad, "user maps"))
+}
+
+/// Returns the cluster's user maps.
+pub fn user_maps_in_force(roles: &Roles) -> SqlResult<Vec<Mapping>> {
+    parse_user_maps(roles.system_settings.get(USER_MAPS_SETTING).map_or("", String::as_str))
 }
 
 /// Returns the login rules in force on a node: the configured ones, or else the default.
@@ -80,14 +120,24 @@ pub(crate) fn required_credential(
     let rule = rules_in_force(roles, trusting)?.into_iter().find(|rule| rule.matches(applicant, is_member));
     let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;
 
+    let identities = match &rule.map {
+        Some(map) => AllowedIdentities::mapped(&user_maps_in_force(roles)?, map, user, is_member),
+        None => AllowedIdentities::only(user),
+    };
+
     match (rule.method, rule.client_cert, certificate) {
         (Method::Reject, ..) => Err(refused(&format!("pg_hba.conf rejects connection for {client}"))),
         (_, Some(_), None) => Err(refused("connection requires a valid client certificate")),
-        (_, Some(ClientCert::VerifyFull), Some(name)) if name != user => {
+        (_, Some(ClientCert::VerifyFull), Some(name)) if !identities.contains(name) => {
             Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
         }
         (Method::Trust, ..) => Ok(RequiredCredential::None),
         (Method::Cert, ..) => Ok(RequiredCredential::Certificate),
+        (Method::OAuth | Method::Ldap, ..) => {
+            let provider = rule.provider.ok_or_else(|| refused("the login rule names no identity provider"))?;
+            let identities = if roles.named(user).is_some() { identities } else { AllowedIdentities::default() };
+            Ok(RequiredCredential::External(Box::new(ExternalCredential { provider, identities })))
+        }
         (Method::Scram | Method::Md5, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
             .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
         (Method::Scram | Method::Md5, ..) => Ok(password_credential(roles, user, rule.method, now_us)),
@@ -131,6 +181,13 @@ mod tests {
         for text in wrong {
             assert!(text.parse::<Verifier>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_statement_is_cut_before_the_bind_password() {
+        let shown = "ALTER SYSTEM SET hba = 'host all all all ldap ";
+        assert_eq!(without_secrets(&format!("{shown}ldapbindpasswd=pencil ldapserver=a'")), shown);
+        assert_eq!(without_secrets("ALTER ROLE a PASSWORD 'pencil'"), "ALTER ROLE a PASSWORD");
     }
 
     fn alter_postgres(roles: &mut Roles, alter: impl FnOnce(&mut catalog::Role)) {

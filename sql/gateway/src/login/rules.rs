@@ -5,8 +5,10 @@ use core::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::provider::{BIND_PASSWORD_OPTION, Ldap, OAuth, Options, Provider};
+
 /// PostgreSQL's methods that FlareDB does not have.
-const OTHER_METHODS: [&str; 9] = ["password", "gss", "sspi", "ident", "peer", "ldap", "radius", "pam", "bsd"];
+const OTHER_METHODS: [&str; 8] = ["password", "gss", "sspi", "ident", "peer", "radius", "pam", "bsd"];
 
 /// An authentication method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +21,12 @@ pub enum Method {
     Scram,
     /// Like `Scram`, but a role whose password is stored as an MD5 hash gets an MD5 challenge.
     Md5,
-    /// Authentication by a certificate whose common name is the user's name.
+    /// Authentication by a certificate whose common name is the user's name, or is mapped to it.
     Cert,
+    /// Authentication by a token of an OpenID Connect issuer.
+    OAuth,
+    /// Password authentication by an LDAP directory.
+    Ldap,
 }
 
 /// The option `clientcert`.
@@ -58,6 +64,12 @@ pub struct Rule {
     pub method: Method,
     /// The `clientcert` option: whether the client must also present a certificate, and how it is verified.
     pub client_cert: Option<ClientCert>,
+    /// The `map` option: the user map that connects the client's identity with roles.
+    pub map: Option<String>,
+    /// The identity provider of the methods `oauth` and `ldap`.
+    pub provider: Option<Provider>,
+    /// The options besides `clientcert` as `name=value`, for display. The bind password is masked.
+    pub shown_options: Vec<String>,
 }
 
 /// The reason why a line of the rules is rejected.
@@ -106,7 +118,7 @@ pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
 }
 
 /// Cuts a line at blanks into fields, and fields at commas into words.
-fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
+pub(super) fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
     let mut fields = Vec::new();
     let mut list = Vec::new();
     let mut word = None::<Word>;
@@ -144,8 +156,24 @@ fn single_word(field: &[Word]) -> Result<&str, BadRule> {
     }
 }
 
+/// Splits the words after a rule's method into names and values. No error quotes a value, which may be a password.
+fn split_options<'a>(words: impl Iterator<Item = &'a Word>) -> Result<Options<'a>, BadRule> {
+    words
+        .map(|word| word.text.split_once('=').ok_or_else(|| invalid_rule("an option is not in the form name=value")))
+        .collect()
+}
+
+fn show_options(options: &Options<'_>) -> Vec<String> {
+    let show = |(&name, &value): (&&str, &&str)| match name {
+        BIND_PASSWORD_OPTION => format!("{name}=********"),
+        _ => format!("{name}={value}"),
+    };
+    options.iter().map(show).collect()
+}
+
 impl Word {
-    fn keyword(&self) -> &str {
+    /// Returns the word if it can be a keyword, and else the empty string.
+    pub(super) fn keyword(&self) -> &str {
         if self.quoted { "" } else { &self.text }
     }
 }
@@ -190,25 +218,42 @@ impl Rule {
             "scram-sha-256" => Method::Scram,
             "md5" => Method::Md5,
             "cert" => Method::Cert,
+            "oauth" => Method::OAuth,
+            "ldap" => Method::Ldap,
             other if OTHER_METHODS.contains(&other) => {
                 return Err(BadRule::Unsupported(format!("the authentication method {other}")));
             }
             other => return Err(invalid_rule(format!("invalid authentication method \"{other}\""))),
         };
 
-        let mut client_cert = (method == Method::Cert).then_some(ClientCert::VerifyFull);
-        for option in fields.flatten() {
-            client_cert = Some(match option.text.as_str() {
-                "clientcert=verify-ca" if method != Method::Cert => ClientCert::VerifyCa,
-                "clientcert=verify-full" => ClientCert::VerifyFull,
-                other => return Err(BadRule::Unsupported(format!("the option \"{other}\" in this login rule"))),
-            });
-        }
+        let mut options = split_options(fields.flatten())?;
+        let client_cert = match options.remove("clientcert") {
+            None => (method == Method::Cert).then_some(ClientCert::VerifyFull),
+            Some("verify-ca") if method != Method::Cert => Some(ClientCert::VerifyCa),
+            Some("verify-full") => Some(ClientCert::VerifyFull),
+            Some(other) => return Err(BadRule::Unsupported(format!("clientcert={other} in this login rule"))),
+        };
         if client_cert.is_some() && tls != Some(true) {
             return Err(invalid_rule("client certificates can only be checked on hostssl connections"));
         }
 
-        Ok(Rule { line, tls, databases, users, network, method, client_cert })
+        let shown_options = show_options(&options);
+        let has_identity = matches!(method, Method::Cert | Method::OAuth);
+        let map = if has_identity { options.remove("map").map(str::to_owned) } else { None };
+        if method == Method::Ldap && options.contains_key("ldapurl") {
+            return Err(BadRule::Unsupported("the option \"ldapurl\"".into()));
+        }
+
+        let provider = match method {
+            Method::OAuth => Some(Provider::OAuth(OAuth::parse(&mut options).map_err(BadRule::Invalid)?)),
+            Method::Ldap => Some(Provider::Ldap(Ldap::parse(&mut options).map_err(BadRule::Invalid)?)),
+            _ => None,
+        };
+        if let Some(name) = options.keys().next() {
+            return Err(BadRule::Unsupported(format!("the option \"{name}\" in this login rule")));
+        }
+
+        Ok(Rule { line, tls, databases, users, network, method, client_cert, map, provider, shown_options })
     }
 
     /// Whether the rule is for this client. `is_member` says whether the client's role is a member of a role.
@@ -256,6 +301,12 @@ mod tests {
     }
 
     #[test]
+    fn a_parsed_rule_does_not_show_the_bind_password() {
+        let rules = parse("host all all all ldap ldapserver=a ldapbasedn=o=b ldapbinddn=cn=c ldapbindpasswd=pencil");
+        assert!(!format!("{:?}", rules.unwrap()).contains("pencil"));
+    }
+
+    #[test]
     fn no_wrong_line_is_skipped() {
         for (rule, unsupported) in [
             ("# nothing", false),
@@ -264,8 +315,13 @@ mod tests {
             ("host all all all cert", false),
             ("host all all all trust\nhost \"all all all reject", false),
             ("host all all db.example trust", true),
-            ("host all all all ldap", true),
-            ("hostssl all all all cert map=people", true),
+            ("host all all all radius", true),
+            ("host all all all trust map=people", true),
+            ("host all all all ldap ldapserver=a", false),
+            ("host all all all ldap ldapserver=a ldapprefix=cn= ldapbasedn=o=b", false),
+            ("host all all all oauth issuer=https://a scope=openid", false),
+            ("host all all all oauth issuer=http://a scope=openid audience=db", false),
+            ("host all all all oauth issuer=https://a?b scope=openid audience=db", false),
         ] {
             assert_eq!(matches!(parse(rule).unwrap_err().1, BadRule::Unsupported(_)), unsupported, "{rule}");
         }

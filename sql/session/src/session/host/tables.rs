@@ -16,6 +16,7 @@ use gateway::{
     login::{
         self,
         rules::{ClientCert, Method, Rule, Word},
+        user_maps::{Mapping, USER_MAPS_SETTING},
     },
 };
 use pg::Value;
@@ -107,6 +108,7 @@ pub(super) fn session_system_view(
         "pg_hba_file_rules" => {
             pg_hba_file_rules(&login::rules_in_force(view.snapshot().roles(), view.gateway.is_trusting())?)
         }
+        "pg_ident_file_mappings" => pg_ident_file_mappings(&login::user_maps_in_force(view.snapshot().roles())?),
         "pg_file_settings" => pg_file_settings(view.snapshot().roles()),
         "pg_cursors" => pg_cursors(portals),
         _ => return Ok(None),
@@ -117,7 +119,8 @@ pub(super) fn session_system_view(
 /// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.
 fn pg_file_settings(roles: &catalog::Roles) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_file_settings");
-    for (number, (name, value)) in (1..).zip(roles.system_settings.iter().chain(&roles.placement)) {
+    let settings = roles.system_settings.iter().filter(|(name, _)| name.as_str() != USER_MAPS_SETTING);
+    for (number, (name, value)) in (1..).zip(settings.chain(&roles.placement)) {
         let applied = ("applied", truth(true));
         rows.push(&[("seqno", Datum::Int4(number)), ("name", text(name)), ("setting", text(value)), applied]);
     }
@@ -135,9 +138,14 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
             Method::Scram => "scram-sha-256",
             Method::Md5 => "md5",
             Method::Cert => "cert",
+            Method::OAuth => "oauth",
+            Method::Ldap => "ldap",
         };
         let option =
             rule.client_cert.map(|check| if check == ClientCert::VerifyCa { "verify-ca" } else { "verify-full" });
+        let mut options = rule.shown_options.clone();
+        options.extend(option.map(|option| format!("clientcert={option}")));
+
         vec![
             Value::Int4(number),
             Value::Null,
@@ -148,13 +156,28 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
             rule.network.map_or(word("all"), |network| word(&network.addr().to_string())),
             rule.network.map_or(Value::Null, |network| word(&network.netmask().to_string())),
             word(method),
-            option.map_or(Value::Null, |option| privileges::array([format!("clientcert={option}")].into_iter())),
+            if options.is_empty() { Value::Null } else { privileges::array(options.into_iter()) },
             Value::Null,
         ]
     };
 
     let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
     rows.extend((1..).zip(rules).map(row).collect());
+    rows
+}
+
+/// Builds `pg_ident_file_mappings` from the user maps.
+fn pg_ident_file_mappings(mappings: &[Mapping]) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_ident_file_mappings");
+    for (number, mapping) in (1..).zip(mappings) {
+        rows.push(&[
+            ("map_number", Datum::Int4(number)),
+            ("line_number", Datum::Int4(mapping.line as i32)),
+            ("map_name", text(&mapping.map)),
+            ("sys_name", text(&mapping.identity)),
+            ("pg_username", text(&mapping.role.text)),
+        ]);
+    }
     rows
 }
 

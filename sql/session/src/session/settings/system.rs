@@ -72,8 +72,9 @@ impl AlterSystemAssignment {
             SettingLocation::BuiltIn(at) if BUILTIN_SETTINGS[at].allows_alter_system() => &BUILTIN_SETTINGS[at],
             _ => {
                 let others = placement::PARAMETERS.join(", ");
-                let hint =
-                    format!("ALTER SYSTEM sets hba, {others}, and the defaults of settings that have an effect.");
+                let hint = format!(
+                    "ALTER SYSTEM sets hba, ident, {others}, and the defaults of settings that have an effect."
+                );
                 return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
             }
         };

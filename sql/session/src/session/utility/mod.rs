@@ -112,6 +112,7 @@ impl UtilityStatement for analyzer::ddl::RoleStatement {
 
             if let Self::SystemSetting { name, value } = self
                 && !placement::PARAMETERS.contains(&name.as_str())
+                && name != gateway::login::user_maps::USER_MAPS_SETTING
             {
                 let assignment = AlterSystemAssignment::new(name, value.as_deref())?;
                 if let (super::settings::TEXT_SEARCH_CONFIG_SETTING, Some(value)) = (assignment.name, value) {

@@ -1,0 +1,176 @@
+//! Fetches and caches the public keys of token issuers.
+//!
+//! Each issuer has at most one fetch at a time, in a task of its own. A token with an unknown key id starts one, at a
+//! limited rate. A failed fetch keeps the known keys, so their tokens work while the issuer is down.
+
+use std::{collections::HashMap, error::Error, time::Duration};
+
+use gateway::login::provider::{DISCOVERY_PATH, is_protected_url};
+use kv::{Instant, MonotonicClock};
+use parking_lot::Mutex;
+use platform::clock::{SystemClock, Tasks, on_thread};
+use serde_json::Value;
+use tokio::{sync::watch, time::timeout};
+
+use super::{token::PublicKey, verdict::Failure};
+
+/// The age at which known keys are fetched again, so that a withdrawn key stops working.
+const REFRESH_AFTER: Duration = Duration::from_secs(300);
+/// How long a token with a known key waits for that refresh.
+const REFRESH_WAIT: Duration = Duration::from_millis(500);
+/// The least time between two fetches for unknown key ids.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// The time limit for the discovery document and the keys together.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum size of a document of the issuer.
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+
+type FetchError = Box<dyn Error + Send + Sync>;
+
+/// The keys of the issuers that login rules have named, by the issuer's URL.
+#[derive(Default)]
+pub(super) struct Issuers {
+    key_sets: Mutex<HashMap<String, watch::Sender<KeySet>>>,
+    tasks: Tasks,
+}
+
+#[derive(Default)]
+struct KeySet {
+    keys: Vec<PublicKey>,
+    is_fetching: bool,
+    /// When the last fetch ended.
+    fetched_at: Option<Instant>,
+    /// Why the last fetch failed, if it did.
+    error: Option<String>,
+}
+
+impl KeySet {
+    fn has_key(&self, key_id: Option<&str>) -> bool {
+        self.keys.iter().any(|key| key.has_id(key_id))
+    }
+
+    /// Marks a fetch as running if a token with `key_id` calls for one. Returns whether the caller must start it.
+    fn claim_fetch(&mut self, key_id: Option<&str>, now: Instant) -> bool {
+        let pause = if self.has_key(key_id) { REFRESH_AFTER } else { RETRY_AFTER };
+        let is_due = !self.is_fetching && self.fetched_at.is_none_or(|at| now.since(at) >= pause);
+        self.is_fetching |= is_due;
+        is_due
+    }
+
+    /// Returns how long a token with `key_id` waits for a running fetch.
+    fn longest_wait(&self, key_id: Option<&str>) -> Duration {
+        match (self.has_key(key_id), &self.error) {
+            (false, _) => FETCH_TIMEOUT + REFRESH_WAIT,
+            (true, None) => REFRESH_WAIT,
+            (true, Some(_)) => Duration::ZERO,
+        }
+    }
+
+    fn end_fetch(&mut self, fetched: Result<Vec<PublicKey>, String>, now: Instant) {
+        self.is_fetching = false;
+        self.fetched_at = Some(now);
+        self.error = fetched.as_ref().err().cloned();
+        if let Ok(keys) = fetched {
+            self.keys = keys;
+        }
+    }
+
+    fn keys_with_id(&self, key_id: Option<&str>) -> Result<Vec<PublicKey>, Failure> {
+        let keys = Vec::from_iter(self.keys.iter().filter(|key| key.has_id(key_id)).cloned());
+        match &self.error {
+            Some(error) if keys.is_empty() => Err(Failure::Unavailable(error.clone())),
+            _ => Ok(keys),
+        }
+    }
+}
+
+impl Issuers {
+    /// Returns the keys of `issuer` that may have signed a token with `key_id`.
+    pub async fn keys(&self, issuer: &str, key_id: Option<&str>) -> Result<Vec<PublicKey>, Failure> {
+        let key_set = self.key_set(issuer);
+        if key_set.send_if_modified(|set| set.claim_fetch(key_id, SystemClock.now())) {
+            self.tasks.run("fetch of an issuer's keys", refresh(issuer.to_owned(), key_set.clone()));
+        }
+
+        let longest_wait = key_set.borrow().longest_wait(key_id);
+        let mut changes = key_set.subscribe();
+        if !longest_wait.is_zero() {
+            let _ = timeout(longest_wait, async { changes.wait_for(|set| !set.is_fetching).await.is_ok() }).await;
+        }
+        key_set.borrow().keys_with_id(key_id)
+    }
+
+    fn key_set(&self, issuer: &str) -> watch::Sender<KeySet> {
+        let mut key_sets = self.key_sets.lock();
+        key_sets.entry(issuer.to_owned()).or_insert_with(|| watch::Sender::new(KeySet::default())).clone()
+    }
+}
+
+async fn refresh(issuer: String, key_set: watch::Sender<KeySet>) {
+    let fetched = match timeout(FETCH_TIMEOUT, fetch_keys(&issuer)).await {
+        Ok(fetched) => fetched.map_err(|error| format!("cannot fetch the keys of {issuer}: {error:?}")),
+        Err(_) => Err(format!("{issuer} did not answer in time")),
+    };
+    if let Err(reason) = &fetched {
+        tracing::warn!(reason = reason.as_str(), "an issuer's keys were not refreshed");
+    }
+    key_set.send_modify(|set| set.end_fetch(fetched, SystemClock.now()));
+}
+
+async fn fetch_keys(issuer: &str) -> Result<Vec<PublicKey>, FetchError> {
+    let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+    let builder = if issuer.starts_with("https://") { builder.https_only(true) } else { builder.no_proxy() };
+    // Building a client reads the system's root certificates from disk.
+    let client = on_thread(move || builder.build()).await?;
+
+    let discovery_url = format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'));
+    let discovery = fetch_json(&client, &discovery_url).await?;
+    if discovery["issuer"].as_str() != Some(issuer) {
+        return Err(format!("the discovery document names the issuer {}", discovery["issuer"]).into());
+    }
+
+    let keys_url = discovery["jwks_uri"].as_str().filter(|url| is_protected_url(url));
+    let keys_url = keys_url.ok_or("the discovery document has no jwks_uri with https://")?;
+    let document = fetch_json(&client, keys_url).await?;
+    let keys = document["keys"].as_array().ok_or("the key set has no keys")?;
+    Ok(keys.iter().filter_map(PublicKey::from_jwk).collect())
+}
+
+async fn fetch_json(client: &reqwest::Client, url: &str) -> Result<Value, FetchError> {
+    let mut response = client.get(url).send().await?.error_for_status()?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        body.extend_from_slice(&chunk);
+        if body.len() > DOCUMENT_BYTES_MAX {
+            return Err(format!("{url} is too large").into());
+        }
+    }
+    Ok(serde_json::from_slice(&body)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn fetches_are_limited_and_known_keys_outlast_a_failed_one() {
+        let key = PublicKey::from_jwk(&json!({ "kty": "RSA", "kid": "a", "n": "AQAB", "e": "AQAB" })).unwrap();
+        let (known, unknown) = (Some("a"), Some("b"));
+        let start = Instant::default();
+        let mut set = KeySet::default();
+        assert!(set.claim_fetch(known, start) && !set.claim_fetch(unknown, start));
+
+        set.end_fetch(Ok(vec![key]), start);
+        assert!(!set.claim_fetch(unknown, start) && !set.claim_fetch(known, start + RETRY_AFTER));
+        assert!(set.claim_fetch(unknown, start + RETRY_AFTER));
+
+        set.end_fetch(Err("down".to_owned()), start);
+        assert!(set.keys_with_id(known).is_ok_and(|keys| keys.len() == 1) && set.keys_with_id(unknown).is_err());
+        assert!(set.claim_fetch(known, start + REFRESH_AFTER) && set.longest_wait(known).is_zero());
+
+        set.end_fetch(Ok(Vec::new()), start);
+        assert!(!set.has_key(known), "a withdrawn key is forgotten");
+    }
+}

@@ -1,0 +1,181 @@
+//! The options of the login methods `oauth` and `ldap`, which name an identity provider. Pure logic, without I/O.
+
+use std::{collections::BTreeMap, fmt};
+
+/// The option that holds the password with which a node searches a directory.
+pub const BIND_PASSWORD_OPTION: &str = "ldapbindpasswd";
+
+/// The path of an issuer's discovery document (OpenID Connect Discovery 1.0, section 4).
+pub const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
+
+/// The options of a login rule, by name. A parser removes those that it knows.
+pub type Options<'a> = BTreeMap<&'a str, &'a str>;
+
+/// A service outside the cluster that vouches for a client's identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Provider {
+    /// An OpenID Connect issuer, whose signed token the client presents.
+    OAuth(OAuth),
+    /// An LDAP directory, which checks the client's password.
+    Ldap(Ldap),
+}
+
+/// The options of the method `oauth`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OAuth {
+    /// The issuer's URL, exactly as in the claim `iss`.
+    pub issuer: String,
+    /// The scopes that a client is told to ask for, separated by blanks.
+    pub scope: String,
+    /// The value that the claim `aud` must contain.
+    pub audience: String,
+    /// The claim that holds the client's identity.
+    pub claim: String,
+    /// Whether the SQL port asks for the token as a password, instead of by OAUTHBEARER.
+    pub token_as_password: bool,
+}
+
+/// The options of the method `ldap`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ldap {
+    /// The URLs of the servers, in the order in which they are tried.
+    pub urls: Vec<String>,
+    /// Whether an `ldap://` connection switches to TLS before the first bind.
+    pub start_tls: bool,
+    /// How the user's entry is found.
+    pub lookup: LdapLookup,
+}
+
+/// The way from a user name to the distinguished name (DN) of its entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LdapLookup {
+    /// Simple bind: the DN is built from the user name.
+    Template {
+        /// The text before the user name.
+        prefix: String,
+        /// The text after the user name.
+        suffix: String,
+    },
+    /// Search and bind: the DN is that of the only entry that matches a filter.
+    Search {
+        /// The root of the subtree to search.
+        base_dn: String,
+        /// The filter, in which `$username` stands for the user name.
+        filter: String,
+        /// The DN and password to search with; `None` searches anonymously.
+        account: Option<(String, BindPassword)>,
+    },
+}
+
+/// The value of [`BIND_PASSWORD_OPTION`]. `Debug` omits it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BindPassword(pub String);
+
+impl fmt::Debug for BindPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BindPassword").finish_non_exhaustive()
+    }
+}
+
+/// Returns whether keys may be fetched from `url`: it uses HTTPS, or stays on this machine.
+pub fn is_protected_url(url: &str) -> bool {
+    let Some(rest) = url.strip_prefix("http://") else { return url.starts_with("https://") };
+    let authority = rest.split('/').next().unwrap_or_default();
+    let host = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    matches!(host.map_or(authority, |(host, _)| host), "localhost" | "127.0.0.1" | "[::1]")
+}
+
+fn take_required<'a>(options: &mut Options<'a>, name: &str) -> Result<&'a str, String> {
+    options.remove(name).ok_or_else(|| format!("this authentication method needs the option \"{name}\""))
+}
+
+fn take_flag(options: &mut Options<'_>, name: &str) -> Result<bool, String> {
+    match options.remove(name) {
+        None | Some("0") => Ok(false),
+        Some("1") => Ok(true),
+        Some(_) => Err(format!("the option \"{name}\" must be 0 or 1")),
+    }
+}
+
+impl OAuth {
+    /// Takes the method's options out of `options`. Fails with a message if one is missing or invalid.
+    pub fn parse(options: &mut Options<'_>) -> Result<OAuth, String> {
+        let issuer = take_required(options, "issuer")?;
+        if !is_protected_url(issuer) || issuer.contains(['?', '#']) {
+            return Err("the issuer must be an https:// URL without a query".into());
+        }
+
+        Ok(OAuth {
+            issuer: issuer.strip_suffix(DISCOVERY_PATH).unwrap_or(issuer).to_owned(),
+            scope: take_required(options, "scope")?.to_owned(),
+            audience: take_required(options, "audience")?.to_owned(),
+            claim: options.remove("claim").unwrap_or("sub").to_owned(),
+            token_as_password: take_flag(options, "token_as_password")?,
+        })
+    }
+}
+
+impl Ldap {
+    /// Takes the method's options out of `options`. Fails with a message if one is missing or invalid.
+    pub fn parse(options: &mut Options<'_>) -> Result<Ldap, String> {
+        let (scheme, default_port) = match options.remove("ldapscheme") {
+            None | Some("ldap") => ("ldap", "389"),
+            Some("ldaps") => ("ldaps", "636"),
+            Some(_) => return Err("the option \"ldapscheme\" must be ldap or ldaps".into()),
+        };
+        let port = options.remove("ldapport").unwrap_or(default_port);
+        let port: u16 = port.parse().map_err(|_| format!("invalid LDAP port number: \"{port}\""))?;
+
+        let url = |host: &str| {
+            let has_port = host.contains(':') && !host.ends_with(']');
+            if has_port { format!("{scheme}://{host}") } else { format!("{scheme}://{host}:{port}") }
+        };
+        let urls = Vec::from_iter(take_required(options, "ldapserver")?.split_whitespace().map(url));
+        if urls.is_empty() {
+            return Err("the option \"ldapserver\" names no server".into());
+        }
+
+        Ok(Ldap { urls, start_tls: take_flag(options, "ldaptls")?, lookup: LdapLookup::parse(options)? })
+    }
+}
+
+impl LdapLookup {
+    fn parse(options: &mut Options<'_>) -> Result<LdapLookup, String> {
+        let template = ["ldapprefix", "ldapsuffix"].map(|name| options.remove(name));
+        let search = ["ldapbasedn", "ldapbinddn", BIND_PASSWORD_OPTION, "ldapsearchattribute", "ldapsearchfilter"]
+            .map(|name| options.remove(name));
+        if template.iter().any(Option::is_some) {
+            if search.iter().any(Option::is_some) {
+                return Err("\"ldapprefix\" and \"ldapsuffix\" exclude the options of a search".into());
+            }
+            let [prefix, suffix] = template.map(|text| text.unwrap_or_default().to_owned());
+            return Ok(LdapLookup::Template { prefix, suffix });
+        }
+
+        let [base_dn, bind_dn, password, attribute, filter] = search;
+        let base_dn = base_dn.ok_or("the method ldap needs \"ldapbasedn\", \"ldapprefix\" or \"ldapsuffix\"")?;
+        let filter = match (attribute, filter) {
+            (Some(_), Some(_)) => return Err("\"ldapsearchattribute\" excludes \"ldapsearchfilter\"".into()),
+            (None, Some(filter)) => filter.to_owned(),
+            (attribute, None) => format!("({}=$username)", attribute.unwrap_or("uid")),
+        };
+
+        let account = bind_dn.map(|dn| (dn.to_owned(), BindPassword(password.unwrap_or_default().to_owned())));
+        Ok(LdapLookup::Search { base_dn: base_dn.to_owned(), filter, account })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_travel_without_tls_only_on_this_machine() {
+        for url in ["https://id.example/keys", "http://localhost", "http://127.0.0.1:8080/a", "http://[::1]:1/"] {
+            assert!(is_protected_url(url), "{url}");
+        }
+        for url in ["http://id.example", "http://localhost.example", "http://localhost:1@id.example", "file:///k"] {
+            assert!(!is_protected_url(url), "{url}");
+        }
+    }
+}
