@@ -15,6 +15,8 @@ use crate::metrics::scrape;
 /// The time limit for a restart or the repair of a small store, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 const ROWS: usize = 2000;
+/// A comparison of all replicas that does not wait long for a node which restarts in its middle.
+const BRIEF_COMPARISON: [&str; 5] = ["region", "verify", "--all", "--timeout", "15s"];
 
 /// Returns the text of a row, which no compression shortens or changes.
 fn row_text(table: &str, id: usize) -> String {
@@ -49,7 +51,7 @@ async fn check_full_node_keeps_its_store(cluster: &Cluster) {
     let full_node = &cluster.nodes()[0];
     wait::until("all nodes have found their damage", LIMIT, || async {
         // The comparison only serves to read the replicas. It fails as long as one is damaged.
-        drop(full_node.ctl(&["region", "verify", "--all"]));
+        drop(full_node.ctl(&BRIEF_COMPARISON));
         ensure!(full_node.log().contains("THE DISK IS FULL"));
         ensure!(scrape(full_node).await?["flaredb_store_damaged"] > 0.0);
         for node in &cluster.nodes()[1..] {
@@ -119,7 +121,7 @@ async fn bad_blocks_on_all_nodes_are_repaired_from_the_only_good_copy() {
 
     wait::until("all nodes are repaired", LIMIT, || async {
         // A comparison of the replicas reads them all, and so finds the bad blocks.
-        let comparison = cluster.nodes()[0].ctl(&["region", "verify", "--all"]);
+        let comparison = cluster.nodes()[0].ctl(&BRIEF_COMPARISON);
         for node in cluster.nodes() {
             ensure!(node.log().contains("a damaged file is dropped"));
             ensure!(scrape(node).await?["flaredb_store_damaged"] == 0.0);
