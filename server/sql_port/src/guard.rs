@@ -57,6 +57,9 @@ const LONG_KINDS: &[u8] = b"QPBdF";
 /// `SHORT_MESSAGE_BYTES_MAX`.
 const SHORT_KINDS: &[u8] = b"DECHScfpX";
 
+/// The limit of a message with a password or a token, as in PostgreSQL.
+const LOGIN_MESSAGE_BYTES_MAX: usize = 65_535;
+
 /// The newest version of the protocol that FlareDB speaks.
 pub const NEWEST: ProtocolVersion = ProtocolVersion::PROTOCOL3_2;
 
@@ -131,8 +134,9 @@ impl Frame {
 
         let Some(length) = buffer.get(1..HEADER_BYTES) else { return Ok(None) };
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
+        let short_bytes_max = if *kind == b'p' { LOGIN_MESSAGE_BYTES_MAX } else { SHORT_MESSAGE_BYTES_MAX };
         let frame = match usize::try_from(length) {
-            Ok(l) if l >= 4 && !(is_short && l > SHORT_MESSAGE_BYTES_MAX) => l + 1,
+            Ok(l) if l >= 4 && !(is_short && l > short_bytes_max) => l + 1,
             _ => return Err(BadFrame::Length(length)),
         };
         if frame > MESSAGE_BYTES_MAX {

@@ -20,7 +20,10 @@ use std::{net::IpAddr, sync::Arc};
 
 use catalog::error::{SqlError, SqlState};
 use futures::FutureExt;
-use gateway::login::{ExternalCredential, LoginRequest, RequiredCredential, provider::Provider, throttle::Throttle};
+use gateway::{
+    audit_log::AUDIT_LOG,
+    login::{ExternalCredential, LoginRequest, RequiredCredential, provider::Provider, throttle::Throttle},
+};
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
@@ -119,6 +122,10 @@ impl Authenticator {
         secret: &str,
     ) -> Result<String, Refusal> {
         let user = request.user;
+        // A client that is refused anyway must not go on guessing at the provider. A success is not recorded.
+        let is_right = true;
+        self.throttle.lock().attempt(SystemClock.now(), request.address, user, is_right).ok_or(Refusal::Throttled)?;
+
         let verdict = self.identify(external, user, secret).boxed().await;
         match &verdict {
             Ok(_) => {}
@@ -159,6 +166,10 @@ impl Authenticator {
 
     /// Records a login attempt, and waits as long as the failed ones before it require.
     pub(crate) async fn record_attempt(&self, address: IpAddr, user: &str, is_right: bool) -> Result<(), Refusal> {
+        if !is_right {
+            tracing::info!(target: AUDIT_LOG, event = "refusal", user, client = %address, reason = "authentication failed");
+        }
+
         let wait = self.throttle.lock().attempt(SystemClock.now(), address, user, is_right);
         let wait = wait.ok_or(Refusal::Throttled)?;
         if !wait.is_zero() {

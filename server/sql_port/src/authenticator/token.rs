@@ -119,7 +119,7 @@ pub(super) fn verify(token: &str, keys: &[PublicKey], options: &OAuth) -> Result
 
 fn identity(claims: &Value, claim: &str) -> Result<String, Failure> {
     let verified = &claims["email_verified"];
-    if claim == "email" && (verified.as_bool() == Some(false) || verified.as_str() == Some("false")) {
+    if claim == "email" && verified.as_bool() != Some(true) && verified.as_str() != Some("true") {
         return Err(Failure::Rejected("the issuer has not verified the token's email address".to_owned()));
     }
 

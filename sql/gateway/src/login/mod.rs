@@ -64,7 +64,14 @@ pub struct ExternalCredential {
 /// [`pg::without_passwords`] finds, or the bind password of a login rule.
 pub fn without_secrets(text: &str) -> &str {
     let text = pg::without_passwords(text);
-    text.find(BIND_PASSWORD_OPTION).map_or(text, |at| &text[..at])
+    text.find(BIND_PASSWORD_OPTION).filter(|_| has_alter_system(text)).map_or(text, |at| &text[..at])
+}
+
+/// Returns whether one of the statements in `text` is ALTER SYSTEM.
+fn has_alter_system(text: &str) -> bool {
+    let mut lexer = pg::Lexer::new(text);
+    let kinds = std::iter::from_fn(|| lexer.next_token().ok().map(|token| token.kind).filter(|kind| *kind != 0));
+    Vec::from_iter(kinds).windows(2).any(|pair| pair == [pg::token::ALTER, pg::token::SYSTEM_P])
 }
 
 fn bad_line_error(line: usize, bad: BadRule, source: &str) -> SqlError {
@@ -187,6 +194,7 @@ mod tests {
     fn a_statement_is_cut_before_the_bind_password() {
         let shown = "ALTER SYSTEM SET hba = 'host all all all ldap ";
         assert_eq!(without_secrets(&format!("{shown}ldapbindpasswd=pencil ldapserver=a'")), shown);
+        assert!(without_secrets("/* ldapbindpasswd */ DROP TABLE t").ends_with("DROP TABLE t"));
         assert_eq!(without_secrets("ALTER ROLE a PASSWORD 'pencil'"), "ALTER ROLE a PASSWORD");
     }
 

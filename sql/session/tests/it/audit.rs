@@ -27,3 +27,25 @@ async fn statements_have_the_entries_of_pgaudit() {
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
+
+#[tokio::test]
+async fn neither_an_inlined_function_nor_a_string_hides_a_table() {
+    let node = node(&local()).await;
+    let session = &mut connect(&node);
+    let setup = "CREATE TABLE secret (k int);
+        CREATE FUNCTION peek() RETURNS SETOF secret LANGUAGE sql STABLE AS 'SELECT * FROM secret';
+        SET client_min_messages = log; SET pgaudit.log_client = on; SET pgaudit.log = 'read, write'";
+    rows(session, setup).await.expect("the setup");
+    session.take_notices();
+
+    let expectations = [
+        ("SELECT * FROM peek()", "SET pgaudit.log_relation = on", "TABLE,public.secret"),
+        ("WITH x AS (SELECT 'alter role password') DELETE FROM secret", "RESET pgaudit.log_relation", "FROM secret"),
+    ];
+    for (sql, setting, expected) in expectations {
+        rows(session, setting).await.expect(setting);
+        rows(session, sql).await.expect(sql);
+        let notices = session.take_notices();
+        assert!(notices.iter().any(|notice| notice.message.contains(expected)), "{sql}: {notices:?}");
+    }
+}

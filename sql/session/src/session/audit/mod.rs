@@ -24,7 +24,7 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, TableDescriptor,
+    CatalogSnapshot, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
     types::text,
 };
@@ -173,6 +173,21 @@ fn csv_line<'a>(fields: impl IntoIterator<Item = &'a str>) -> String {
     Vec::from_iter(fields.into_iter().map(quote)).join(",")
 }
 
+/// Returns the text of a query in which all strings are masked from the first that may hold a password. Unlike a cut,
+/// that leaves the rest of the statement in the log.
+fn with_masked_passwords(text: &str) -> String {
+    let mut masked = pg::without_passwords(text).to_owned();
+    let rest = &text[masked.len()..];
+
+    let mut lexer = pg::Lexer::new(rest);
+    while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
+        let is_string = matches!(token.kind, pg::token::SCONST | pg::token::USCONST);
+        masked.push(' ');
+        masked.push_str(if is_string { "<redacted>" } else { &rest[token.start..token.end] });
+    }
+    masked
+}
+
 /// Returns the field `parameter` of a portal's lines.
 fn format_parameters(portal: &Portal, settings: &Settings) -> String {
     // The parameters of a simple-protocol statement are only its own literals.
@@ -246,8 +261,8 @@ impl Session {
         let logs_parameters = self.settings.parsed.log.audit.logs_parameters;
         let parameters = logs_parameters.then(|| format_parameters(portal, &self.settings));
         let copy_text = self.audit.copy_text.take();
-        let statement = pg::without_passwords(copy_text.as_deref().unwrap_or(portal.prepared.sql.as_str()));
-        self.write_entries(entries, statement, parameters.as_deref())
+        let statement = with_masked_passwords(copy_text.as_deref().unwrap_or(portal.prepared.sql.as_str()));
+        self.write_entries(entries, &statement, parameters.as_deref())
     }
 
     /// Logs a query that starts in the executor. One that names no relation and no function has no line.
@@ -259,7 +274,14 @@ impl Session {
         };
         // The parameters are a function's variables, which the client has not sent.
         let entries = self.query_entries(query);
-        self.write_entries(entries, pg::without_passwords(statement), None)
+        self.write_entries(entries, &with_masked_passwords(statement), None)
+    }
+
+    /// Logs the tables that a plan scans for the SQL functions which the planner has inlined.
+    pub(super) fn audit_inlined_functions(&mut self, query: &CachedQuery, scanned: &[Table]) -> SqlResult<()> {
+        let accesses = RelationAccess::of_inlined_functions(query.statement(), scanned, query.catalog());
+        let entries = relation_entries(accesses, query.catalog(), &self.settings);
+        self.write_entries(entries, &with_masked_passwords(query.text()), None)
     }
 
     /// Logs a statement of the client or of a function that is neither a query nor a write.

@@ -1,9 +1,9 @@
 //! The audit entries of queries and writes, from the privileges that they need. Pure logic, without I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
-    CatalogSnapshot, TableDescriptor,
+    CatalogSnapshot, Table, TableDescriptor,
     access::Securable,
     role::acl::{self, Acl},
 };
@@ -91,6 +91,23 @@ impl RelationAccess {
             accesses.push(Self::of_rows(write.table, &write.name, written | read));
         });
         accesses
+    }
+
+    /// Lists the tables that a plan of `statement` scans although it names neither them nor an ancestor.
+    pub fn of_inlined_functions(statement: &Statement, scanned: &[Table], catalog: &CatalogSnapshot) -> Vec<Self> {
+        if !statement.calls_users() {
+            return Vec::new();
+        }
+
+        let named = Self::of_statement(statement);
+        let reached = named.iter().flat_map(|access| catalog.descendants(access.oid));
+        let reached = BTreeSet::from_iter(reached.map(|table| table.id));
+        let hidden = scanned.iter().filter(|table| !reached.contains(&table.id));
+
+        // Privileges, and so the audit of objects, may be on a partitioned ancestor.
+        let hidden =
+            BTreeMap::from_iter(hidden.flat_map(|table| catalog.upwards(table.id)).map(|table| (table.id, table)));
+        hidden.into_values().map(|table| Self::of_rows(table.id, &table.name, acl::SELECT)).collect()
     }
 
     fn is_write(&self) -> bool {
