@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import venv
+from collections.abc import Iterable
 from typing import Self
 
 from tests.harness.duckdb_process import CACHE
@@ -19,8 +20,8 @@ PACKAGES = [
 ]
 
 
-def restart_with_packages() -> None:
-    """Runs this program again with the cached Python that has PACKAGES, unless it is that Python."""
+def restart_with_packages(more: Iterable[str] = ()) -> None:
+    """Runs this program again with the cached Python that has PACKAGES and `more`, unless it is that Python."""
     environment = CACHE / "arrow"
     if sys.prefix == str(environment):
         return
@@ -28,7 +29,7 @@ def restart_with_packages() -> None:
     if not (environment / "bin/pip").exists():
         venv.create(environment, with_pip=True)
     python = str(environment / "bin/python")
-    subprocess.run([python, "-m", "pip", "install", "--quiet", *PACKAGES], check=True)
+    subprocess.run([python, "-m", "pip", "install", "--quiet", *PACKAGES, *more], check=True)
 
     os.execv(python, [python, *sys.orig_argv[1:]])
 
