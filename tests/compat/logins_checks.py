@@ -251,9 +251,9 @@ def token_cases(own, real):
         case("other_audience", REFUSED, aud="other"),
         case("no_audience", REFUSED, aud=None),
         case("other_user", REFUSED, sub="rs256"),
-        case("mapped", ACCEPTED, mapped, sub="17", email="mapped@example.com"),
-        case("map_other_domain", REFUSED, mapped, email="map_other_domain@example.org"),
-        case("map_other_user", REFUSED, mapped, email="mapped@example.com"),
+        case("mapped", ACCEPTED, mapped, sub="17", email="mapped@example.com", email_verified=True),
+        case("map_other_domain", REFUSED, mapped, email="map_other_domain@example.org", email_verified=True),
+        case("map_other_user", REFUSED, mapped, email="mapped@example.com", email_verified=True),
         case("map_unverified", REFUSED, mapped, email="map_unverified@example.com", email_verified=False),
     ]
 
@@ -346,6 +346,4 @@ def main():
         print("while an issuer hangs")
         others = {"postgres": admin, "ldap_search_good": "pencil", "real": tokens[0][3], "rs256": own.token("rs256")}
         check_hanging_issuer(checks, node, own, own.token("stuck", iss=stuck), others)
-        if checks.missed:
-            print((node.folder / "node1.log").read_text()[-4000:])
     checks.end()
