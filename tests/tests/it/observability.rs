@@ -221,7 +221,7 @@ async fn the_audit_log_has_each_action_once_and_no_password() {
     assert_eq!(refusal(&ann, "SET pgaudit.log = 'none'").await, "42501");
     logged(node, &[r#""event":"refusal""#, r#""user":"ann""#]).await;
 
-    node.set_password("ann", "pencil").unwrap();
+    node.set_password("postgres", "pencil").unwrap();
     logged(node, &[r#""event":"call""#, "SetPassword"]).await;
     let log = node.log();
     assert_eq!(log.matches(r#""class":"WRITE""#).count(), 1, "{log}");

@@ -1,12 +1,9 @@
 //! The functions about the extensions that can be installed: the built-in ones, and those whose files the cluster
 //! stores. The session supplies the rows of the latter.
 
-use rupg_common::Result;
-use rupg_func::Call;
 use rupg_types::{Record, Value, oid};
 
 use super::{ALL, make_array, pg_cron};
-use crate::Host;
 
 /// The name under which the session implements `flaredb.install_extension_file`.
 pub const INSTALL_FILE: &str = "install_extension_file";
@@ -41,14 +38,14 @@ fn builtins() -> impl Iterator<Item = [&'static str; 3]> {
     extensions.chain([[LANGUAGE, "1.0", LANGUAGE_COMMENT]])
 }
 
-/// Implements `pg_available_extensions()`.
-pub(crate) fn extensions(_: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+/// Returns the rows of `pg_available_extensions()`, given those of the session.
+pub(crate) fn extensions(session_rows: impl IntoIterator<Item = Vec<Value>>) -> Vec<Value> {
     let rows = builtins().map(|row| row.map(Value::text).to_vec());
-    Ok(records(&[oid::NAME, oid::TEXT, oid::TEXT], rows.chain(host.rows(EXTENSIONS, &[])?)))
+    records(&[oid::NAME, oid::TEXT, oid::TEXT], rows.chain(session_rows))
 }
 
-/// Implements `pg_available_extension_versions()`.
-pub(crate) fn versions(_: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+/// Returns the rows of `pg_available_extension_versions()`, given those of the session.
+pub(crate) fn versions(session_rows: impl IntoIterator<Item = Vec<Value>>) -> Vec<Value> {
     let rows = builtins().map(|[name, version, comment]| {
         let extension = super::named(name);
         let is_in_catalog = [LANGUAGE, pg_cron::NAME].contains(&name);
@@ -65,10 +62,5 @@ pub(crate) fn versions(_: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     });
 
     let types = [oid::NAME, oid::TEXT, oid::BOOL, oid::BOOL, oid::BOOL, oid::NAME, NAME_ARRAY, oid::TEXT];
-    Ok(records(&types, rows.chain(host.rows(VERSIONS, &[])?)))
-}
-
-/// Implements `flaredb.install_extension_file(name, contents)`.
-pub(crate) fn install_file(_: &Call<'_>, arguments: &[Value], host: &dyn Host) -> Result<Value> {
-    host.call(INSTALL_FILE, &[oid::TEXT, oid::TEXT], arguments, oid::VOID)
+    records(&types, rows.chain(session_rows))
 }

@@ -11,7 +11,7 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
     Array, Value,
-    oid::{BOOL, BPCHAR, OID, TEXT, VARCHAR},
+    oid::{BOOL, BPCHAR, OID, TEXT, VARCHAR, VOID},
 };
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
         builtin::{OidCache, own_rows},
     },
     compat::{kernels, numeric, pg19, text_search},
-    extensions,
+    extensions::{self, available},
     functions::{
         bivariate, check_table,
         collations::{self, CharacterRules},
@@ -138,9 +138,14 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (6362, Implementation::SessionCalled(super::statistics::restore_relation_stats)),
     (6363, Implementation::SessionCalled(super::statistics::restore_attribute_stats)),
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
-    (3082, Implementation::SessionSet(extensions::available::extensions)),
-    (3083, Implementation::SessionSet(extensions::available::versions)),
-    (16_101, Implementation::SessionCalled(extensions::available::install_file)),
+    (3082, Implementation::SessionSet(|_, host| host.rows(available::EXTENSIONS, &[]).map(available::extensions))),
+    (3083, Implementation::SessionSet(|_, host| host.rows(available::VERSIONS, &[]).map(available::versions))),
+    (
+        16_101,
+        Implementation::SessionCalled(|_, arguments, host| {
+            host.call(available::INSTALL_FILE, &[TEXT; 2], arguments, VOID)
+        }),
+    ),
     (domains::CHECK_FUNCTION, Implementation::Called(domains::check)),
     // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
     (3782, Implementation::SessionRecords),
