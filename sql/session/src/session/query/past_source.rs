@@ -237,7 +237,7 @@ impl Session {
         let stored_value = |((value, stored), oid): ((&Value, &StoredColumn), &u32)| match stored.form {
             StoredForm::Texts => {
                 let text = pg::io::output_in(&names, *oid, value, &session_snapshot)?;
-                Ok(text.map_or(Value::Null, |text| Value::Text(text.into())))
+                Ok(text.map_or(Value::Null, Value::Text))
             }
             StoredForm::Values | StoredForm::Untyped(_) => Ok(value.clone()),
         };

@@ -206,10 +206,10 @@ impl TransactionAccess<'_> {
             let has_drops = stored.tables().map(|table| table.id).any(|id| !present.has(id))
                 || stored.sequences().any(|sequence| !present.has(sequence.id))
                 || stored.objects().any(|object| !present.has(object.id));
-            let last_owners = match has_drops {
-                true => dropped::last_owners(&client.begin().await?, database).await?,
-                false => BTreeMap::new(),
-            };
+            let mut last_owners = BTreeMap::new();
+            if has_drops {
+                last_owners = dropped::last_owners(&client.begin().await?, database).await?;
+            }
             Ok(PastCatalog::new(stored, last_owners, &present))
         };
         self.guard().run(Box::pin(load)).await

@@ -95,10 +95,9 @@ async fn read_template(
     check_may_copy(present, last_record, last_owner)?;
     if template.origin.is_some() {
         let is_dropped = present.database_by_id(template.id).is_none();
-        last_record.check_filled("branch from").map_err(|error| match is_dropped {
-            true => error.with_hint("It was dropped before it had all its rows. Make a new branch of its template."),
-            false => error,
-        })?;
+        let hint = "It was dropped before it had all its rows. Make a new branch of its template.";
+        let explain = |error: SqlError| if is_dropped { error.with_hint(hint) } else { error };
+        last_record.check_filled("branch from").map_err(explain)?;
     }
     if present.is_superuser() {
         return Ok((catalog, template));
