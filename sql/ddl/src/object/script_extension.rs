@@ -194,7 +194,11 @@ pub fn check_member_relation(pending: &PendingDdl, schema: &str, name: &str) -> 
 /// Makes what the running script has created members of its extension.
 fn end_script(pending: &mut PendingDdl) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let (object, old, earlier_ids) = running_script(&catalog).ok_or_else(|| SqlError::internal("no script runs"))?;
+    let Some((object, old, earlier_ids)) = running_script(&catalog) else {
+        let message = "an extension cannot be dropped by its own script";
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    };
+
     let mut extension = ScriptExtension { running: None, ..old.clone() };
     extension.members.retain(|member| catalog.has(member.id));
     extension.dumped.retain(|relation| catalog.has(relation.id));

@@ -31,7 +31,8 @@ async fn is_large(txn: Txn, storage_id: u64) -> SqlResult<bool> {
         ..ScanOptions::default()
     });
 
-    let (mut keys, mut bytes) = (0, 0);
+    let mut keys = 0;
+    let mut bytes = 0;
     while let Some(page) = scan.next_page().await? {
         keys += page.rows.len() as u64;
         bytes += page.rows.iter().map(|(_, value)| value.len() as u64).sum::<u64>();

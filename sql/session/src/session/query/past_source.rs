@@ -125,7 +125,8 @@ impl Session {
         let suspended = self.enter_past(time).await?;
         let past = self.snapshot();
         let (source, parameters) = {
-            let (names, session_snapshot) = (past.shared(), self.view().session_snapshot());
+            let names = past.shared();
+            let session_snapshot = self.view().session_snapshot();
             let mut analyzer = Analyzer::new(&names, &session_snapshot).with_parameters(declared_parameters(declared));
             (analyzer.source_query(insert.node()), analyzer.parameters().types.clone())
         };
@@ -159,7 +160,8 @@ impl Session {
         outer.plan = Arc::new(StatementPlan { fields: prepared.plan.fields.clone(), ..StatementPlan::clone(&plan) });
 
         // The write runs in a portal of its own, which delivers its result as `outer` would.
-        let (formats, is_paged) = (outer.formats.clone(), outer.is_paged);
+        let formats = outer.formats.clone();
+        let is_paged = outer.is_paged;
         let mut portal = Portal { formats, is_paged, ..Portal::new(Arc::new(prepared), outer.params.clone()) };
         self.start_portal(&mut portal, single).await
     }
@@ -212,7 +214,8 @@ impl Session {
         let located = |error| SqlError::located(error, text);
         loop {
             let catalog = self.snapshot();
-            let (names, session_snapshot) = (catalog.shared(), self.view().session_snapshot());
+            let names = catalog.shared();
+            let session_snapshot = self.view().session_snapshot();
             let mut analyzer = Analyzer::new(&names, &session_snapshot).with_parameters(declared_parameters(declared));
             let (query, columns) = analyzer.source_query(statement.node()).map_err(located)?;
 

@@ -189,7 +189,10 @@ impl TransactionAccess<'_> {
     }
 
     async fn load_past_catalog(&mut self, txn: &kv::Txn) -> SqlResult<PastCatalog> {
-        let (catalog, client, database) = (self.catalog, self.gateway.client(), self.backend.database.id);
+        let catalog = self.catalog;
+        let client = self.gateway.client();
+        let database = self.backend.database.id;
+
         let load = async {
             let read_ts = txn.read_ts().await?;
             catalog.held().await?;

@@ -62,10 +62,13 @@ impl UtilityStatement for CreateBranch {
             }
 
             // The database begins empty, and the copy fills it in the same transaction.
-            let (name, template) = (name.clone(), template.replace("template0".to_owned()));
+            let name = name.clone();
+            let template = template.replace("template0".to_owned());
+
             let ts = session.transaction().resolve_as_of(&self.time).await?;
             let mut records = session.gateway.client().begin_at(ts);
-            let (gateway, present) = (Arc::clone(&session.gateway), session.snapshot());
+            let gateway = Arc::clone(&session.gateway);
+            let present = session.snapshot();
             let reading = read_template(&gateway, &present, &records, template.as_deref());
             let (catalog, database) = session.guard().run(reading.boxed()).await?;
 
@@ -86,6 +89,11 @@ async fn read_template(
     name: Option<&str>,
 ) -> SqlResult<(CatalogSnapshot, Database)> {
     let cluster = store::load_past(past, &present.empty_database(catalog::database::NONE)).await?;
+    if cluster.version == 0 {
+        let message = "the time of AS OF SYSTEM TIME lies before the creation of this cluster";
+        return Err(SqlError::new(SqlState::SNAPSHOT_TOO_OLD, message));
+    }
+
     let template = database::template(&cluster, name)?;
     let catalog = store::load(past, template.id).await?;
 

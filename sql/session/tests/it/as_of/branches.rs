@@ -31,6 +31,7 @@ async fn neither_side_sees_the_changes_of_the_other() {
         create database c template b as of system time '-0s' => !55000
         create database c template postgres locale 'C' AS OF THEN => !0A000
         create database c template b AS OF THEN => !3D000
+        create database c template postgres as of system time 1 => !72000
         truncate orders";
     play(&local, &mut parent, branching).await;
 
