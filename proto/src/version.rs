@@ -10,8 +10,8 @@
 //!
 //! So by the time a data directory holds a new format, builds that cannot read it refuse to start there.
 //!
-//! Until release 0.2 is cut, a change of format raises both [`OLDEST`] and [`LATEST`], and needs no gate. Afterwards it
-//! raises only [`LATEST`], and adds a [`Feature`] that is checked before the first write.
+//! Release 0.2 has version 8. A change of format raises [`LATEST`], and adds a [`Feature`] that is checked before the
+//! first write.
 
 use crate::wire::{Build, ClusterVersion, Store};
 

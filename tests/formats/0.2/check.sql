@@ -21,4 +21,18 @@ TABLE flaredb.namespace_grants
 
 SHOW log_min_duration_statement
 
+SELECT id, name, mail, md5(story), embedding, ST_AsText(site), letters FROM shop ORDER BY name
+
+SELECT id FROM shop WHERE mail = 'ZEDER@example.org' AND words @@ 'wine'::tsquery AND ST_DWithin(area, 'POINT(13 52.001)', 200)
+
+SELECT id FROM shop ORDER BY embedding <-> '[0.9,0]' LIMIT 1
+
+INSERT INTO lease VALUES (1, '[4,6)'), (1, '[6,7)') ON CONFLICT DO NOTHING RETURNING during
+
+SELECT lo_get(70000), greeting(), (TABLE shop_count), obj_description('shop'::regclass, 'pg_class')
+
+SELECT pubname, tablename, rowfilter FROM pg_publication_tables
+
+SELECT name, installed_version FROM pg_available_extensions WHERE name = 'greeting'
+
 SET ROLE ann; SELECT name FROM person

@@ -2,7 +2,7 @@
 //!
 //! `tests/formats/RELEASE` has the SQL that made the records, the records as hexadecimal text, and the queries that check
 //! them. A release's records never change. For a new release, make a folder with its three SQL files and run this test once
-//! with `FLAREDB_RECORD_FORMATS=RELEASE`. Until a release is cut, each change of format records its folder again.
+//! with `FLAREDB_RECORD_FORMATS=RELEASE`.
 //!
 //! `tests/formats/unsupported` has the records of cluster version 2, which this build must refuse without changing them.
 
