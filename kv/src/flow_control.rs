@@ -8,6 +8,9 @@
 //!
 //! *Pacing* protects the latency of short transactions. While they commit, a large transaction's work comes in small
 //! pieces, and the store pauses after each for a multiple of its duration. The pauses of parallel requests add up.
+//!
+//! Delays and pauses add up within each resource group, and the groups that wait share the store's rate by weight. So
+//! the largest writer bears the delay, and a tenant that writes little waits only for its own bytes.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,6 +19,8 @@ use std::{
 
 use proto::{LogIndex, RegionId, Timestamp};
 use raftstore::Instant;
+
+use crate::resource_group::Share;
 
 /// A write with at least this many bytes counts as large.
 pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
@@ -62,20 +67,47 @@ pub struct Replication {
     pub replicated: LogIndex,
 }
 
+/// A queue of delayed work in which each resource group has its own line, as in generalised processor sharing (Parekh
+/// and Gallager, 1993).
+#[derive(Default)]
+struct FairQueue {
+    /// For each group that waits: its weight, and when the delay of its latest work ends.
+    lines: BTreeMap<u64, (u32, Instant)>,
+}
+
+impl FairQueue {
+    /// Returns how long work must wait that would take `delay` if it had the queue to itself.
+    fn enqueue(&mut self, now: Instant, share: Share, delay: Duration) -> Duration {
+        self.lines.retain(|_, (_, ends_at)| *ends_at > now);
+        let starts_at = self.lines.remove(&share.group).map_or(now, |(_, ends_at)| ends_at);
+
+        let other_weights: f64 = self.lines.values().map(|(weight, _)| f64::from(*weight)).sum();
+        let slowdown = 1.0 + other_weights / f64::from(share.weight);
+        let ends_at = (starts_at + delay.min(MAX_WRITE_DELAY).mul_f64(slowdown)).min(now + MAX_WRITE_DELAY);
+        self.lines.insert(share.group, (share.weight, ends_at));
+        ends_at.since(now)
+    }
+
+    /// Returns how long a write must wait. `pressure` is the backlog of compaction or replication, from 0 to 1.
+    fn enqueue_write(&mut self, now: Instant, share: Share, bytes: usize, pressure: f64) -> Duration {
+        if pressure == 0.0 {
+            return Duration::ZERO;
+        }
+        self.enqueue(now, share, Duration::from_secs_f64(bytes as f64 * pressure * pressure / MIN_BYTES_PER_SECOND))
+    }
+}
+
 /// The flow control state of one store.
 #[derive(Default)]
 pub(crate) struct FlowControl {
-    /// The time at which the last delayed small write may proceed. The next one adds its own delay to this.
-    next_small_write_at: Instant,
-    /// The time at which the last delayed large write may proceed. The next one adds its own delay to this.
-    next_large_write_at: Instant,
+    small_writes: FairQueue,
+    large_writes: FairQueue,
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
     /// the write, and the write's size in bytes.
     unreplicated_write_sizes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
     /// The store's highest commit timestamp when bulk work last looked, and when that was seen to rise.
     last_commit_ts_and_seen_at: (Timestamp, Option<Instant>),
-    /// The time at which the latest pause after bulk work ends.
-    pause_ends_at: Instant,
+    bulk_pauses: FairQueue,
 }
 
 impl FlowControl {
@@ -93,24 +125,30 @@ impl FlowControl {
     pub(crate) fn pause_duration_after_bulk_work(
         &mut self,
         now: Instant,
+        share: Share,
         work: ThrottledWorkKind,
         duration: Duration,
         keys: usize,
     ) -> Duration {
-        self.pause_ends_at =
-            (self.pause_ends_at.max(now) + work.pause_duration(duration, keys)).min(now + MAX_WRITE_DELAY);
-        self.pause_ends_at.since(now)
+        self.bulk_pauses.enqueue(now, share, work.pause_duration(duration, keys))
     }
 
     /// Returns the delay of a small write. `compaction_debt` is 0 to 100.
-    pub(crate) fn small_write_delay(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
-        enqueue_delayed_write(&mut self.next_small_write_at, now, bytes, f64::from(compaction_debt) / 100.0)
+    pub(crate) fn small_write_delay(
+        &mut self,
+        now: Instant,
+        share: Share,
+        bytes: usize,
+        compaction_debt: u32,
+    ) -> Duration {
+        self.small_writes.enqueue_write(now, share, bytes, f64::from(compaction_debt) / 100.0)
     }
 
     /// Returns the delay of a large write to a region.
     pub(crate) fn large_write_delay(
         &mut self,
         now: Instant,
+        share: Share,
         bytes: usize,
         compaction_debt: u32,
         (region, log): (RegionId, Replication),
@@ -136,24 +174,8 @@ impl FlowControl {
 
         // The pressure rises from 0 at the low threshold to 1 at the high one. The worse of the two backlogs decides.
         let pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
-        enqueue_delayed_write(
-            &mut self.next_large_write_at,
-            now,
-            bytes,
-            pressure.max(f64::from(compaction_debt) / 100.0),
-        )
+        self.large_writes.enqueue_write(now, share, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
     }
-}
-
-/// Returns how long a write must wait. It queues behind the earlier delayed writes, which end at `queue_ends_at`, and
-/// moves `queue_ends_at` to its own end. `pressure` is the backlog of compaction or replication, from 0 to 1.
-fn enqueue_delayed_write(queue_ends_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
-    if pressure == 0.0 {
-        return Duration::ZERO;
-    }
-    let own_delay = Duration::from_secs_f64(bytes as f64 * pressure * pressure / MIN_BYTES_PER_SECOND);
-    *queue_ends_at = ((*queue_ends_at).max(now) + own_delay).min(now + MAX_WRITE_DELAY);
-    queue_ends_at.since(now)
 }
 
 #[cfg(test)]
@@ -162,6 +184,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
     const REGION: RegionId = RegionId(7);
+    const TENANT: Share = Share { group: 1, weight: 100 };
 
     fn log(committed: u64, replicated: u64) -> (RegionId, Replication) {
         (REGION, Replication { committed: LogIndex(committed), replicated: LogIndex(replicated) })
@@ -175,7 +198,7 @@ mod tests {
         while now.0 < Duration::from_secs(10) {
             now = now
                 + Duration::from_millis(10)
-                + control.large_write_delay(now, MIB, compaction_debt, log(written, written));
+                + control.large_write_delay(now, TENANT, MIB, compaction_debt, log(written, written));
             written += 1;
         }
         written
@@ -190,12 +213,13 @@ mod tests {
     fn a_lagging_follower_delays_large_writes_only_until_it_has_caught_up() {
         let mut control = FlowControl::default();
         let at = |index| Instant(Duration::from_secs(index));
-        let delays = Vec::from_iter((0..200).map(|index| control.large_write_delay(at(index), MIB, 0, log(index, 0))));
+        let delays =
+            Vec::from_iter((0..200).map(|index| control.large_write_delay(at(index), TENANT, MIB, 0, log(index, 0))));
         assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
         assert_eq!(delays[199], Duration::from_millis(250));
         assert!(control.unreplicated_write_sizes[&REGION].len() < 70);
-        assert_eq!(control.small_write_delay(at(199), 1000, 0), Duration::ZERO);
-        assert_eq!(control.large_write_delay(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
+        assert_eq!(control.small_write_delay(at(199), TENANT, 1000, 0), Duration::ZERO);
+        assert_eq!(control.large_write_delay(at(200), TENANT, MIB, 0, log(200, 195)), Duration::ZERO);
     }
 
     #[test]
@@ -213,8 +237,9 @@ mod tests {
         let mut control = FlowControl::default();
         let now = Instant::default();
         let duration = Duration::from_millis(1);
-        let mut pause =
-            |duration, keys| control.pause_duration_after_bulk_work(now, ThrottledWorkKind::Resolve, duration, keys);
+        let mut pause = |duration, keys| {
+            control.pause_duration_after_bulk_work(now, TENANT, ThrottledWorkKind::Resolve, duration, keys)
+        };
         let first = pause(duration, 1000);
         assert!(first > duration && pause(duration, 1000) == 2 * first);
         assert!(pause(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");
@@ -225,8 +250,27 @@ mod tests {
     fn writes_queue_behind_each_other_up_to_a_bound() {
         let mut control = FlowControl::default();
         let now = Instant::default();
-        let delays = [0; 3].map(|_| control.large_write_delay(now, MIB, 100, log(1, 1)));
+        let delays = [0; 3].map(|_| control.large_write_delay(now, TENANT, MIB, 100, log(1, 1)));
         assert_eq!(delays, [Duration::from_millis(250), MAX_WRITE_DELAY, MAX_WRITE_DELAY]);
-        assert!(control.small_write_delay(now, 1000, 100) < Duration::from_millis(1));
+        assert!(control.small_write_delay(now, TENANT, 1000, 100) < Duration::from_millis(1));
+    }
+
+    #[test]
+    fn groups_share_the_write_rate_by_weight_whatever_their_writers() {
+        let mut control = FlowControl::default();
+        let favoured = Share { group: 2, weight: 300 };
+        let mut writers = vec![(Instant::default(), TENANT); 6];
+        writers.push((Instant::default(), favoured));
+
+        let mut written = BTreeMap::<u64, usize>::new();
+        while let Some((now, share)) = writers.iter_mut().min_by_key(|(now, _)| *now)
+            && now.0 < Duration::from_secs(20)
+        {
+            // The next write arrives just before the last one's delay ends, as those of parallel requests do.
+            let delay = control.small_write_delay(*now, *share, 20_000, 100);
+            *now = *now + (delay - Duration::from_micros(1));
+            *written.entry(share.group).or_default() += 20_000;
+        }
+        assert_eq!([TENANT, favoured].map(|share| (written[&share.group] + MIB) / (20 * MIB)), [1, 3]);
     }
 }

@@ -60,7 +60,7 @@
 //!   resolved, and obsolete versions are deleted through the Raft log ([`gc`]). Each client reports its oldest
 //!   transaction, which holds the safe point back.
 //! - **Overload**: writes are delayed while compaction or a follower is behind (`flow_control.rs`), and a node's
-//!   background jobs take turns in batches ([`jobs`]).
+//!   background jobs take turns in batches ([`jobs`]). Each tenant waits only for its own share ([`resource_group`]).
 //! - **Lost responses**: requests are idempotent, so the client sends them again. If the outcome of a commit can't be
 //!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::commit::committer`]).
 //!
@@ -91,6 +91,7 @@ pub mod mvcc;
 mod newest;
 mod packed;
 pub mod planted;
+pub mod resource_group;
 pub mod row_cache;
 pub mod row_locks;
 pub mod sequence;

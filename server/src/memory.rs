@@ -230,10 +230,14 @@ impl table::memory::Meter for ProcessMemory {
         })
     }
 
+    fn release_free_pages(&self) {
+        run_jemalloc_command(c"arena.4096.purge");
+    }
+
     fn lacks(&self, more: usize) -> bool {
         let Some(room) = self.eighths_of_limit(REFUSE_AT_EIGHTHS).checked_sub(more) else { return true };
         let lacks_after_purge = || {
-            run_jemalloc_command(c"arena.4096.purge");
+            self.release_free_pages();
             resident_bytes() > room
         };
 

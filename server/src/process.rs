@@ -280,6 +280,7 @@ impl Server {
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
 
         self.node.serve_gateway(gateway.clone());
+        self.tasks.run("CPU shares", share_cpu(&gateway));
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
 
         // Subscription workers end with the clients' sessions, so that they can still release their origins.
@@ -393,6 +394,20 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .thread_stack_size(pg::stack::THREAD_STACK_BYTES)
         .on_thread_start(raftstore::driver::become_worker)
         .build()
+}
+
+/// Starts to measure the CPU time of resource groups. Returns the task that divides the cores among those of `gateway`.
+fn share_cpu(gateway: &Gateway) -> futures::future::BoxFuture<'static, ()> {
+    kv::resource_group::measure_with(kv::resource_group::CpuClocks {
+        thread_time: platform::clock::thread_cpu_time,
+        now: || kv::MonotonicClock::now(&SystemClock),
+    });
+    let gauge = gateway::resources::CpuGauge {
+        cores: platform::cores::available_cores(),
+        process_time: platform::clock::process_cpu_time,
+        machine_idle_time: platform::cores::machine_idle_time,
+    };
+    gateway.resource_groups().share_cpu(gauge, Arc::new(SystemClock))
 }
 
 /// Creates the state of the SQL port. It shares the node's certificate, unless it has one of its own.

@@ -170,7 +170,10 @@ impl Client {
 
     /// Wraps `body` in a request to the region of `route`. `source` says whether a follower may answer.
     pub(super) fn build_request(&self, route: &Route, body: Body, timeout: Duration, source: ReadSource) -> KvRequest {
+        let share = crate::resource_group::with_current(|account| account.share());
         let header = RequestHeader {
+            resource_group: share.map_or(0, |share| share.group),
+            resource_weight: share.map_or(0, |share| share.weight),
             deadline_ms: timeout.as_millis() as u64,
             protocol_version: PROTOCOL_VERSION,
             region_id: route.region.id.0,

@@ -164,6 +164,7 @@ struct RequestContext<'a> {
     /// See [`RequestHeader::committed_txns`].
     committed_txns: &'a [u64],
     caller: CallerProcess,
+    share: crate::resource_group::Share,
 }
 
 impl Service {
@@ -340,6 +341,7 @@ impl SharedServiceState {
             read_index: (header.read_index > 0).then_some(LogIndex(header.read_index)),
             committed_txns: &header.committed_txns,
             caller: header.into(),
+            share: header.into(),
         };
 
         let reports_time =

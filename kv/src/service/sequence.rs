@@ -126,6 +126,7 @@ impl SharedServiceState {
             read_index: None,
             committed_txns: &[],
             caller: CallerProcess::default(),
+            share: Default::default(),
         }
     }
 

@@ -77,6 +77,7 @@ impl RequestContext<'_> {
         let now = self.inner.clock.now();
         let pause = self.inner.throttle.flow_control.lock().pause_duration_after_bulk_work(
             now,
+            self.share,
             work,
             now.since(started_at),
             keys,
@@ -96,8 +97,8 @@ impl RequestContext<'_> {
         let debt = inner.store.compaction_debt();
         let replication = if bytes >= LARGE_WRITE_BYTES { inner.store.replication(region) } else { None };
         let delay = match replication {
-            Some(log) => control.lock().large_write_delay(inner.clock.now(), bytes, debt, (region, log)),
-            None if debt > 0 => control.lock().small_write_delay(inner.clock.now(), bytes, debt),
+            Some(log) => control.lock().large_write_delay(inner.clock.now(), self.share, bytes, debt, (region, log)),
+            None if debt > 0 => control.lock().small_write_delay(inner.clock.now(), self.share, bytes, debt),
             None => return,
         };
 

@@ -45,10 +45,13 @@ impl kv::Clock for SystemClock {
 
 /// Returns a function that reports this process's CPU time, divided by `cores`, which must be above 0.
 pub fn cpu_probe(cores: f64) -> node::CpuProbe {
-    std::sync::Arc::new(move || {
-        let used = clock_gettime(ClockId::ProcessCPUTime);
-        Duration::new(used.tv_sec as u64, used.tv_nsec as u32).div_f64(cores)
-    })
+    std::sync::Arc::new(move || process_cpu_time().div_f64(cores))
+}
+
+/// The CPU time of this process.
+pub fn process_cpu_time() -> Duration {
+    let used = clock_gettime(ClockId::ProcessCPUTime);
+    Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
 }
 
 /// The CPU time of the calling thread.
@@ -123,6 +126,7 @@ impl kv::Spawn for Tasks {
     }
 
     fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
+        let task = kv::resource_group::inherit(task);
         // Background scans are throttled here, by delaying the task, because a scan spawns one task per batch of rows.
         let task = match crate::background::pause(SystemClock.now()) {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),

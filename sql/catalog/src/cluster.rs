@@ -1,7 +1,7 @@
 //! The names and columns of the views about the cluster and its sessions. The crate `system` fetches their rows when a
 //! statement runs.
 
-use crate::types::PgType::{self, Bool, Int4, Int8, Text, TimestampTz};
+use crate::types::PgType::{self, Bool, Float8, Int4, Int8, Text, TimestampTz};
 
 /// A column's name and type.
 pub type ColumnSpec = (&'static str, PgType);
@@ -52,6 +52,8 @@ pub enum View {
     Subscriptions,
     /// `flaredb.standby`: how far a standby has applied the change log of its source.
     Standby,
+    /// `flaredb.usage`: what each resource group uses on each node.
+    Usage,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -74,7 +76,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 15] = [
+    pub const OWN: [(&str, View); 16] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -90,6 +92,7 @@ impl View {
         ("stashed_advice", View::StashedAdvice),
         ("dropped", View::Dropped),
         ("standby", View::Standby),
+        ("usage", View::Usage),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -161,6 +164,7 @@ impl View {
             View::Jobs => JOBS,
             View::Dropped => DROPPED,
             View::Standby => STANDBY,
+            View::Usage => USAGE,
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }
@@ -185,6 +189,26 @@ const SUBSCRIPTIONS: &[ColumnSpec] = &[
     ("error_context", Text),
     ("error_lsn", Text),
     ("error_time", TimestampTz),
+];
+
+/// The columns of `flaredb.usage`.
+const USAGE: &[ColumnSpec] = &[
+    ("store_id", Int8),
+    ("database_name", Text),
+    ("role_name", Text),
+    ("sessions", Int8),
+    ("cpu_weight", Int8),
+    ("cpu_ms", Float8),
+    ("cpu_cores", Float8),
+    ("cpu_limit_cores", Float8),
+    ("cpu_wait_ms", Float8),
+    ("delayed_transactions", Int8),
+    ("memory_bytes", Int8),
+    ("memory_limit", Int8),
+    ("memory_refusals", Int8),
+    ("temp_bytes", Int8),
+    ("database_bytes", Int8),
+    ("max_database_size", Int8),
 ];
 
 /// The columns of `flaredb.standby`.
@@ -302,10 +326,10 @@ const STATEMENT_PLANS: &[ColumnSpec] = &[
     ("advice", Text),
     ("calls", Int8),
     ("rows", Int8),
-    ("total_ms", PgType::Float8),
-    ("min_ms", PgType::Float8),
-    ("max_ms", PgType::Float8),
-    ("mean_ms", PgType::Float8),
+    ("total_ms", Float8),
+    ("min_ms", Float8),
+    ("max_ms", Float8),
+    ("mean_ms", Float8),
     ("last_call", TimestampTz),
 ];
 
@@ -316,11 +340,11 @@ const STATEMENTS: &[ColumnSpec] = &[
     ("query", Text),
     ("calls", Int8),
     ("rows", Int8),
-    ("total_ms", PgType::Float8),
-    ("min_ms", PgType::Float8),
-    ("max_ms", PgType::Float8),
-    ("mean_ms", PgType::Float8),
-    ("stddev_ms", PgType::Float8),
+    ("total_ms", Float8),
+    ("min_ms", Float8),
+    ("max_ms", Float8),
+    ("mean_ms", Float8),
+    ("stddev_ms", Float8),
     ("search_path", Text),
     ("sequential_round_trips", Int8),
 ];

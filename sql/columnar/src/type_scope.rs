@@ -1,4 +1,5 @@
-//! Lets the tasks that DataFusion spawns for a query see the user-defined types of the query's session.
+//! Lets the tasks that DataFusion spawns for a query see the user-defined types of the query's session, and charges
+//! its resource group for them.
 
 use std::any::Any;
 
@@ -13,6 +14,7 @@ struct InheritScope;
 
 impl JoinSetTracer for InheritScope {
     fn trace_future(&self, task: BoxFuture<'static, TaskOutput>) -> BoxFuture<'static, TaskOutput> {
+        let task = kv::resource_group::inherit(task);
         match TypeScope::current() {
             Some(scope) => scope.run(task).boxed(),
             None => task,

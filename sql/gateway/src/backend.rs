@@ -29,6 +29,7 @@ use proto::{
 };
 use table::{
     counters::{Counter, Counters},
+    memory::Account,
     write::Isolation,
 };
 use tokio::sync::Notify;
@@ -39,6 +40,7 @@ use crate::{
     client_queues::{NoticeQueue, NotificationQueue},
     config::Startup,
     notification::{Notification, PendingNotifications},
+    resources::Membership,
     sequence::Sequences,
 };
 
@@ -78,6 +80,8 @@ pub struct Backend {
     pub advisory: Arc<SessionAdvisoryLocks>,
     /// Cancels the session's statement or terminates the session.
     pub cancel: CancelToken,
+    /// The session's resource group and quotas.
+    pub resources: Membership,
     client: ClientConnection,
     /// When the session began, in microseconds since 1970 UTC.
     pub started_us: u64,
@@ -87,7 +91,6 @@ pub struct Backend {
     pub pending: Mutex<PendingNotifications>,
     /// The NOTIFY messages queued for the client, and the signal that wakes the session to send them.
     inbox: (Mutex<NotificationQueue>, Notify),
-    cancel_key: OnceLock<Bytes>,
     notices: Mutex<NoticeQueue>,
     activity: Mutex<Activity>,
 }
@@ -101,6 +104,7 @@ struct ClientConnection {
     is_subscription_worker: bool,
     is_internal: bool,
     system_user: Option<String>,
+    cancel_key: OnceLock<Bytes>,
 }
 
 /// A read-only transaction that keeps an exported snapshot from garbage collection.
@@ -207,6 +211,7 @@ impl Backends {
         &self,
         store: u64,
         (startup, role, database): (&Startup, u32, Database),
+        resources: Membership,
         sequences: impl FnOnce(u32) -> Sequences,
         now_us: u64,
         advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,
@@ -227,19 +232,20 @@ impl Backends {
             database,
             sequences: Arc::new(sequences(pid)),
             advisory: advisory(pid),
-            cancel: CancelToken::default(),
+            cancel: CancelToken::with_account(Account::in_group(Arc::clone(resources.memory()))),
+            resources,
             client: ClientConnection {
                 address: startup.client_address.clone(),
                 is_replication: startup.is_replication,
                 is_subscription_worker: startup.is_subscription_worker,
                 is_internal: startup.is_internal,
                 system_user: startup.system_user.clone(),
+                cancel_key: OnceLock::new(),
             },
             started_us: now_us,
             noted_settings: Mutex::default(),
             pending: Mutex::default(),
             inbox: Default::default(),
-            cancel_key: OnceLock::new(),
             notices: Mutex::default(),
             activity: Mutex::new(Activity {
                 state_changed_us: now_us,
@@ -260,6 +266,10 @@ impl Backends {
     /// Adds the times that all sessions have spent until `now_us` to `counters`.
     pub(crate) fn flush_session_times(&self, counters: &Counters, now_us: u64) {
         self.by_pid.lock().values().for_each(|backend| backend.flush_session_times(counters, now_us));
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Backend>> {
+        self.by_pid.lock().values().cloned().collect()
     }
 
     pub(crate) fn list(&self) -> Vec<SessionStatus> {
@@ -308,7 +318,7 @@ impl Backends {
     /// Cancels or terminates a session of this gateway. Returns `false` for an unknown process id or a wrong secret.
     pub fn signal(&self, signal: &SignalRequest) -> bool {
         let Some(backend) = self.by_pid.lock().get(&signal.pid).cloned() else { return false };
-        if !signal.secret.is_empty() && backend.cancel_key.get() != Some(&signal.secret) {
+        if !signal.secret.is_empty() && backend.client.cancel_key.get() != Some(&signal.secret) {
             return false;
         }
 
@@ -359,7 +369,7 @@ impl Backend {
 
     /// Sets the secret that a CancelRequest must present. Only the first call has an effect.
     pub fn set_secret(&self, secret: Bytes) {
-        let _ = self.cancel_key.set(secret);
+        let _ = self.client.cancel_key.set(secret);
     }
 
     /// Sets the name that `pg_stat_activity` shows. It does not change the session's setting.

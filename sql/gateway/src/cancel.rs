@@ -154,7 +154,7 @@ impl StatementGuard {
 type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
 
 /// Shows a wait in `pg_stat_activity` until it is dropped.
-struct WaitEventGuard<'a>(&'a AtomicI32);
+pub(crate) struct WaitEventGuard<'a>(&'a AtomicI32);
 
 impl Drop for WaitEventGuard<'_> {
     fn drop(&mut self) {
@@ -180,6 +180,10 @@ struct CancelState {
 }
 
 impl CancelToken {
+    /// Creates the token of a session whose transactions are charged to `memory`.
+    pub(crate) fn with_account(memory: Account) -> Self {
+        CancelToken(Arc::new(CancelState { memory, ..CancelState::default() }))
+    }
     /// Returns the memory account of the session's transaction.
     pub fn memory(&self) -> &Account {
         &self.0.memory
@@ -189,7 +193,7 @@ impl CancelToken {
     pub(crate) fn admission_wait(&self) -> i32 {
         self.0.admission_wait.load(Ordering::Relaxed)
     }
-    fn report_wait(&self, wait: AdmissionWait) -> WaitEventGuard<'_> {
+    pub(crate) fn report_wait(&self, wait: AdmissionWait) -> WaitEventGuard<'_> {
         self.0.admission_wait.store(wait.into(), Ordering::Relaxed);
         WaitEventGuard(&self.0.admission_wait)
     }

@@ -11,6 +11,7 @@
 //! | [`sequence`] | the cached values of sequences |
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
+//! | [`resources`] | the CPU shares and the quotas of databases and roles |
 //! | [`supervisor`] | the loop of background services, such as row-level TTL |
 //! | [`garbage`], [`past`] | deleting the data of failed loads, and that of dropped tables once it has expired |
 //! | [`branches`] | copying the rows that branches still lack |
@@ -32,6 +33,7 @@ pub mod notify;
 pub mod past;
 mod placement;
 pub mod prepared;
+pub mod resources;
 mod seen_catalogs;
 pub mod sequence;
 pub mod setting_units;
@@ -65,7 +67,8 @@ use futures::{FutureExt, future::BoxFuture};
 use proto::{
     KeyRange, keyspace,
     wire::{
-        CallBackRequest, GatewayRequest, GatewayResponse, JobStatus, SignalRequest, TableUse, gateway_request::Body,
+        CallBackRequest, GatewayRequest, GatewayResponse, GroupUsage, JobStatus, SignalRequest, TableUse,
+        gateway_request::Body,
     },
 };
 use table::{
@@ -84,6 +87,7 @@ use self::{
     login::{LoginRequest, RequiredCredential},
     notify::Channels,
     prepared::PreparedTransactions,
+    resources::ResourceGroups,
     seen_catalogs::SeenCatalogs,
     sequence::{Pools, Sequences},
     statement_statistics::Statements,
@@ -110,6 +114,7 @@ pub struct Gateway {
     statistics: Arc<Statistics>,
     counters: (Arc<NodeCounters>, Statements),
     backends: Arc<Backends>,
+    resource_groups: Arc<ResourceGroups>,
     notify_channels: Arc<Channels>,
     id: OnceLock<u64>,
     started_us: u64,
@@ -132,6 +137,7 @@ const _: () = {
             statistics,
             counters,
             backends,
+            resource_groups,
             notify_channels,
             id,
             started_us,
@@ -148,6 +154,7 @@ const _: () = {
             statistics,
             counters,
             backends,
+            resource_groups,
             notify_channels,
             id,
             started_us,
@@ -202,6 +209,7 @@ impl Gateway {
             garbage: Default::default(),
             sequence_pools: pools,
             backends: Arc::default(),
+            resource_groups: Arc::default(),
             notify_channels: channels,
             id: OnceLock::new(),
             started_us,
@@ -336,6 +344,26 @@ impl Gateway {
         &self.backends
     }
 
+    /// Returns the resource groups of this node's sessions.
+    pub fn resource_groups(&self) -> &Arc<ResourceGroups> {
+        &self.resource_groups
+    }
+
+    /// Charges the calling task's CPU time to the group that a session of `role` in `database` would have. For work
+    /// without a session, in a future of [`thread::drive`].
+    pub fn charge_task_to(&self, role: u32, database: &Database) {
+        self.resource_groups.join(&self.known_catalog(), role, database).charge_task();
+    }
+
+    /// Returns this node's rows of `flaredb.usage`.
+    fn usage(&self) -> Vec<GroupUsage> {
+        let store_id = self.client().local_store().unwrap_or_default().0;
+        let backends = self.backends.all();
+        let members = backends.iter().map(|backend| &backend.resources);
+        let rows = self.resource_groups.usage(&self.known_catalog(), members, self.config.clock.now());
+        rows.into_iter().map(|row| GroupUsage { store_id, ..row }).collect()
+    }
+
     /// Returns the reference by which stored records name this node's session with the process id `pid`.
     pub fn session_ref(&self, pid: u32) -> SessionRef {
         let store = self.config.client.local_store().unwrap_or_default();
@@ -393,7 +421,8 @@ impl Gateway {
             )
         };
 
-        self.backends.register(store, startup, sequences, self.now_us(), advisory)
+        let resources = self.resource_groups.join(&catalog.current(), startup.1, &startup.2);
+        self.backends.register(store, startup, resources, sequences, self.now_us(), advisory)
     }
 
     /// Unregisters a session that has ended: counts its times for the statistics, and stops its LISTENs.
@@ -480,9 +509,10 @@ impl Gateway {
     pub fn counters(&self) -> &Arc<Counters> {
         self.counters.0.shared()
     }
-    /// Returns the node's working memory, with its temporary files counted for the database of `backend`.
+    /// Returns the node's working memory, within the quotas of the session of `backend`.
     pub fn spill_space(&self, backend: &Backend) -> SpillSpace {
-        self.config.spill.counted_in(Arc::clone(self.counters()), backend.database.id)
+        let quota = Arc::clone(backend.resources.spill_quota());
+        self.config.spill.for_session(Arc::clone(self.counters()), backend.database.id, quota)
     }
 
     /// Returns the execution statistics of the statements that ran on this node.
@@ -684,6 +714,7 @@ impl kv::GatewayService for Gateway {
                 let jobs = jobs.into_iter().map(|job| JobStatus { store_id, ..job }).collect();
                 GatewayResponse { jobs, ..GatewayResponse::default() }
             }
+            Some(Body::Usage(_)) => GatewayResponse { usage: self.usage(), ..GatewayResponse::default() },
             Some(Body::Poke(_)) => {
                 self.notify_channels.wake_delivery();
                 GatewayResponse::default()

@@ -18,3 +18,21 @@ pub fn duration(value: &str) -> Option<u64> {
     let ms = (number * unit).round_ties_even();
     (ms <= f64::from(i32::MAX)).then_some(ms as u64)
 }
+
+/// Parses a size such as `512`, `512kB`, `1.5MB` or `1TB` into kB, rounded. Returns `None` for -1, which means no limit.
+pub fn kilobytes(value: &str) -> Option<u64> {
+    let value = value.trim();
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let number = digits.trim_end().parse::<f64>().ok()?;
+    let unit = match &value[digits.len()..] {
+        "B" => 1.0 / 1024.0,
+        "" | "kB" => 1.0,
+        "MB" => 1024.0,
+        "GB" => 1_048_576.0,
+        "TB" => 1_073_741_824.0,
+        _ => return None,
+    };
+
+    let kilobytes = (number * unit).round();
+    (kilobytes >= 0.0).then_some(kilobytes as u64)
+}

@@ -107,6 +107,7 @@ async fn scan_page(
     policy: Arc<TtlPolicy>,
     start: Bytes,
 ) -> SqlResult<(Vec<RowKey>, Option<Bytes>)> {
+    gateway.charge_task_to(policy.owner, &policy.database);
     let table = &policy.table;
     let txn = gateway.client().begin().await?;
     let limit = policy.select_batch_size.into();

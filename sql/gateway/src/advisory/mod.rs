@@ -158,7 +158,7 @@ impl SessionAdvisoryLocks {
         !state.held_locks.is_empty() && !is_still_held() && !self.injected_bug.has(Planted::KeepLostLocks)
     }
 
-    pub(crate) fn holds_any(&self) -> bool {
+    pub fn holds_any(&self) -> bool {
         !self.state.lock().held_locks.is_empty()
     }
 

@@ -14,10 +14,10 @@ use std::{
 };
 
 use futures::channel::oneshot;
-use kv::{Clock, Instant};
+use kv::{Clock, Instant, resource_group};
 use parking_lot::Mutex;
 
-use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes};
+use super::run_queue::{Claimant, MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes};
 
 /// How often a thread that waits for a CPU slot wakes up to reclaim slots that others have held for too long.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
@@ -62,26 +62,28 @@ impl Admission {
     }
 
     /// Waits for a CPU slot, which permits the thread to compute.
-    pub(super) async fn acquire(&'static self, priority: Priority) -> CpuSlot {
+    pub(super) async fn acquire(&'static self, claimant: Claimant, priority: Priority) -> CpuSlot {
+        let now = self.clock.now();
         let mut granted = {
-            let now = self.clock.now();
             let mut queue = self.queue.lock();
-            if let Some(number) = queue.try_acquire(priority, now) {
+            if let Some(number) = queue.try_acquire(claimant, priority, now) {
                 return CpuSlot { admission: self, number };
             }
             let (sender, granted) = oneshot::channel();
-            queue.push(priority, sender, now);
+            queue.push(claimant, priority, sender, now);
             granted
         };
 
-        loop {
+        let slot = loop {
             self.dispatch(None);
             tokio::select! {
                 biased;
-                slot = &mut granted => return slot.expect("the queue keeps a waiter until its turn"),
+                slot = &mut granted => break slot.expect("the queue keeps a waiter until its turn"),
                 () = self.clock.sleep(STALL_CHECK) => {}
             }
-        }
+        };
+        resource_group::with_current(|account| account.add_wait(self.clock.now().since(now)));
+        slot
     }
 
     /// Releases the CPU slot `freed`, if given, and then grants all free slots to waiting threads.
@@ -90,7 +92,7 @@ impl Admission {
             let now = self.clock.now();
             let mut queue = self.queue.lock();
             if let Some(number) = freed.take() {
-                queue.release(number);
+                queue.release(number, now);
             }
             let Some((waiter, number)) = queue.pop(now) else { return };
             drop(queue);
@@ -214,7 +216,11 @@ pub(crate) async fn next_slice() {
     end_slice();
     let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.throttle_pause)));
     if let Some((admission, priority, pause)) = next {
-        let slot = admission.acquire(priority).await;
+        let claimant = resource_group::with_current(|account| Claimant {
+            share: account.share(),
+            max_long: account.max_threads(),
+        });
+        let slot = admission.acquire(claimant.unwrap_or_default(), priority).await;
         if !pause.is_zero() {
             admission.clock.sleep(pause).await;
         }
@@ -229,6 +235,7 @@ pub(super) fn needs_first_slot() -> bool {
 
 /// Releases the thread's CPU slot. Call it before the thread blocks.
 pub fn end_slice() {
+    resource_group::charge_dedicated_thread();
     with_usage(|usage| {
         if let Some((_slot, since)) = usage.slot.take() {
             usage.slice_time_used += usage.admission.clock.now().since(since);

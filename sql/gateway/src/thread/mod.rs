@@ -18,13 +18,18 @@ use std::{
     cell::Cell,
     future::poll_fn,
     panic::{AssertUnwindSafe, resume_unwind},
+    sync::Arc,
     task::Poll,
 };
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
+use kv::resource_group::{self, CpuAccount};
 
-use self::{run_queue::Priority, worker::Worker};
+use self::{
+    run_queue::{Claimant, Priority},
+    worker::Worker,
+};
 
 pub use self::admission::{Admission, ThreadControl, end_slice};
 pub(crate) use self::admission::{is_slice_over, next_slice};
@@ -53,6 +58,8 @@ pub struct SessionThread {
     admission: Option<&'static Admission>,
     worker: Option<Worker>,
     sequential_round_trips: u64,
+    /// The account of the resource group for which the last future has worked.
+    cpu_account: Option<Arc<CpuAccount>>,
 }
 
 impl SessionThread {
@@ -77,7 +84,7 @@ impl SessionThread {
         let slot = match (&self.worker, self.admission) {
             (Some(_), _) => return self.worker.take(),
             // Wait for a CPU slot first, so that a burst of new threads cannot starve the runtime's other tasks.
-            (None, Some(admission)) => Some(admission.acquire(Priority::Start).await),
+            (None, Some(admission)) => Some(admission.acquire(Claimant::default(), Priority::Start).await),
             (None, None) => None,
         };
         Worker::start(slot, self.is_lockstep, predecessors)
@@ -98,6 +105,7 @@ impl SessionThread {
     ) -> impl Future<Output = T> {
         let (sender, output) = oneshot::channel();
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
+        let future = resource_group::scope(self.cpu_account.take().or_else(resource_group::current), future);
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
 
         async move {
@@ -128,7 +136,8 @@ impl SessionThread {
             }
 
             let result = output.await.expect("a finished job has sent its output");
-            let (value, round_trips) = result.unwrap_or_else(|panic| resume_unwind(panic));
+            let ((value, round_trips), cpu_account) = result.unwrap_or_else(|panic| resume_unwind(panic));
+            self.cpu_account = cpu_account;
             self.sequential_round_trips = round_trips;
             value
         }

@@ -35,7 +35,9 @@ impl Worker {
             if let Some(slot) = slot {
                 admission::assign_slot(slot);
             }
-            tracing::dispatcher::with_default(&subscriber, || shared.serve());
+            kv::resource_group::on_dedicated_thread(|| {
+                tracing::dispatcher::with_default(&subscriber, || shared.serve())
+            });
             admission::end_slice();
         });
 

@@ -113,6 +113,15 @@ impl Statement {
         found
     }
 
+    /// Returns whether any part of the statement writes other than by DELETE.
+    pub fn stores_rows(&self) -> bool {
+        let mut stores_rows = false;
+        visit_queries(&self.query, &mut |query| {
+            stores_rows |= query.write.as_ref().is_some_and(|write| !matches!(write.kind, tree::WriteKind::Delete));
+        });
+        stores_rows
+    }
+
     /// Returns the names of the built-in functions that the statement calls.
     pub fn functions(&self) -> impl Iterator<Item = &'static str> {
         self.called().map(|function| function.name).filter(|name| !name.is_empty())

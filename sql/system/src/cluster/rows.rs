@@ -29,7 +29,7 @@ pub(super) fn int_datum(value: u64) -> Datum {
     Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn int_or_null(value: Option<u64>) -> Datum {
+pub(super) fn int_or_null(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, int_datum)
 }
 
@@ -88,6 +88,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
         View::Standby => add_standby_row(&mut rows, client).await?,
         View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
+        View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {

@@ -7,7 +7,11 @@
 //!
 //! An operator that can spill is never the reason for 53200. Its memory ([`OperatorMemory`]) is not charged to the
 //! account, and its pool shrinks while the process is short of memory ([`operator_headroom`]).
+//!
+//! The accounts of large transactions add up for each resource group ([`GroupMemory`]), which may have a limit of its
+//! own. At the process's limit, the group that is furthest above its share must give way.
 
+mod group;
 mod queue;
 
 use std::{
@@ -22,6 +26,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use parking_lot::Mutex;
 
+pub use group::GroupMemory;
 pub use queue::MemoryPressure;
 use queue::MemoryQueue;
 
@@ -59,6 +64,8 @@ pub trait Meter: Send + Sync {
     fn pressure(&self, more: usize) -> (MemoryPressure, usize);
     /// Returns the bytes by which the process may grow before operators must spill. Negative if it is past that point.
     fn operator_headroom(&self) -> isize;
+    /// Returns freed memory to the OS, so that [`Meter::pressure`] no longer counts it as used.
+    fn release_free_pages(&self) {}
 }
 
 static METER: OnceLock<&'static dyn Meter> = OnceLock::new();
@@ -193,14 +200,29 @@ pub struct Account {
     overdraft_bytes: AtomicI64,
     /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
     queue_number: AtomicU64,
+    /// Bytes that the transaction has allocated and not freed itself.
+    net_bytes: AtomicI64,
+    /// The resource group whose limit applies, if any.
+    group: Option<Arc<GroupMemory>>,
+    /// Bytes with which `group` is charged for the transaction.
+    group_bytes: AtomicU64,
+    /// The process's memory use without the transaction, in bytes; 0 while the transaction uses little memory.
+    baseline_bytes: AtomicU64,
 }
 
 impl Account {
+    /// Creates the account of a session of `group`.
+    pub fn in_group(group: Arc<GroupMemory>) -> Self {
+        let mut account = Account::default();
+        account.group = Some(group);
+        account
+    }
+
     /// Charges the transaction with `bytes` of allocated memory. A negative number means that memory was freed.
     pub fn add(&self, bytes: i64) {
         // Clamp at 0, so that freeing memory which was never charged here cannot hide later growth. The update need not
         // be atomic: a lost update only delays the next check.
-        for growth in [&self.unchecked_bytes, &self.unrequested_bytes, &self.overdraft_bytes] {
+        for growth in [&self.unchecked_bytes, &self.unrequested_bytes, &self.overdraft_bytes, &self.net_bytes] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
         }
     }
@@ -236,7 +258,48 @@ impl Account {
             return Ok(());
         }
         self.unchecked_bytes.store(0, Relaxed);
-        if METER.get().is_none_or(|meter| self.has_room_for(*meter, more)) { Ok(()) } else { Err(out_of_memory()) }
+        let Some(meter) = METER.get() else { return Ok(()) };
+
+        self.check_group_limit(*meter, more)?;
+        if self.has_room_for(*meter, more) { Ok(()) } else { Err(out_of_memory()) }
+    }
+
+    /// Charges the group with the transaction's memory. Fails with 53200 if `more` bytes would exceed the group's limit.
+    /// A small transaction never fails, so that a group at its limit can still look for the cause.
+    fn check_group_limit(&self, meter: &dyn Meter, more: usize) -> SqlResult<()> {
+        let Some(group) = &self.group else { return Ok(()) };
+        let bytes = self.resident_bytes(meter, group);
+        group.resize_transaction(self.group_bytes.swap(bytes, Relaxed), bytes);
+
+        let is_large = bytes.saturating_add(more as u64) >= LARGE_BYTES as u64;
+        if is_large && !group.has_room_for(more) { Err(group.refuse_at_limit()) } else { Ok(()) }
+    }
+
+    /// Estimates the memory that the transaction still holds. What it has handed to other threads, such as the rows of
+    /// a COPY, is freed there unseen. So it is charged with no more than the process has grown meanwhile.
+    fn resident_bytes(&self, meter: &dyn Meter, group: &GroupMemory) -> u64 {
+        let net_bytes = self.net_bytes.load(Relaxed).cast_unsigned();
+        if net_bytes < LARGE_BYTES as u64 {
+            return net_bytes;
+        }
+
+        // Pages that are free but resident could be filled without any growth of the process.
+        let baseline = self.baseline_bytes.load(Relaxed);
+        if baseline == 0 && group.limit().is_some() {
+            meter.release_free_pages();
+        }
+
+        let used = meter.pressure(0).1 as u64;
+        let baseline = if baseline == 0 { used.saturating_sub(net_bytes) } else { baseline.min(used) }.max(1);
+        self.baseline_bytes.store(baseline, Relaxed);
+        net_bytes.min(used.saturating_sub(baseline))
+    }
+
+    /// Returns the transaction's group if it must give up memory for another group, and this transaction holds much.
+    fn evicted_group(&self) -> Option<&GroupMemory> {
+        self.group
+            .as_deref()
+            .filter(|group| self.group_bytes.load(Relaxed) >= LARGE_BYTES as u64 && group.has_eviction())
     }
 
     /// Whether `more` bytes fit below the process's limit, or into what is left of `OVERDRAFT_BYTES`.
@@ -251,7 +314,9 @@ impl Account {
     /// Whether the statement must call [`Account::request`] before it allocates `more` bytes.
     pub fn is_due(&self, more: usize) -> bool {
         let exceeds = |growth: &AtomicI64, bytes| growth.load(Relaxed).saturating_add_unsigned(more as u64) >= bytes;
-        exceeds(&self.unchecked_bytes, STEP_BYTES) || exceeds(&self.unrequested_bytes, LARGE_BYTES)
+        exceeds(&self.unchecked_bytes, STEP_BYTES)
+            || exceeds(&self.unrequested_bytes, LARGE_BYTES)
+            || self.evicted_group().is_some()
     }
 
     /// Returns whether the statement may allocate `more` bytes. After false, the caller waits some milliseconds and
@@ -259,6 +324,11 @@ impl Account {
     pub fn request(&self, more: usize, now: Duration) -> SqlResult<bool> {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
         let Some(meter) = METER.get() else { return Ok(self.record_grant(true)) };
+
+        self.check_group_limit(*meter, more)?;
+        if let Some(error) = self.evicted_group().and_then(|group| group.take_eviction(now)) {
+            return Err(error);
+        }
 
         if self.queue_number.load(Relaxed) == 0 {
             if self.unrequested_bytes.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES
@@ -278,7 +348,13 @@ impl Account {
         if self.has_room_for(*meter, more) {
             return Ok(self.record_grant(true));
         }
-        if QUEUE.lock().waits_at_limit(number, now) { Ok(false) } else { Err(out_of_memory()) }
+        if !QUEUE.lock().waits_at_limit(number, now) {
+            return Err(out_of_memory());
+        }
+        if let Some(group) = &self.group {
+            group.evict_largest_group(more, now);
+        }
+        Ok(false)
     }
 
     fn record_grant(&self, is_large: bool) -> bool {
@@ -302,13 +378,18 @@ impl Account {
     pub fn end_transaction(&self) {
         self.unchecked_bytes.store(0, Relaxed);
         self.overdraft_bytes.store(0, Relaxed);
+        self.net_bytes.store(0, Relaxed);
+        self.baseline_bytes.store(0, Relaxed);
+        if let Some(group) = self.group.as_ref().filter(|_| self.group_bytes.load(Relaxed) > 0) {
+            group.resize_transaction(self.group_bytes.swap(0, Relaxed), 0);
+        }
         self.end_statement();
     }
 }
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.end_statement();
+        self.end_transaction();
     }
 }
 

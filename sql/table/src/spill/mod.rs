@@ -22,4 +22,4 @@ pub use multimap::SpillMultimap;
 pub use records::{RecordCursor, RecordStore};
 pub use rows::RowStore;
 pub use sorter::{Sorter, pack, unpack};
-pub use space::{Extent, Reservation, SpillFile, SpillSpace};
+pub use space::{Extent, Reservation, SessionQuota, SpillFile, SpillSpace};

@@ -14,7 +14,7 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use super::driver::{FileDriver, TemporaryFile};
 use crate::{
     counters::{Counter, Counters},
-    memory::{self, OperatorMemory},
+    memory::{self, GroupMemory, OperatorMemory},
 };
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
@@ -38,13 +38,53 @@ const DISK_CHECK_BYTES: u64 = 16 << 20;
 
 /// A memory pool with temporary files. Clones share both.
 #[derive(Clone, Debug)]
-pub struct SpillSpace(Arc<Pool>, Option<Arc<TempFileCounters>>);
+pub struct SpillSpace(Arc<Pool>, Option<Arc<SpaceUser>>);
 
-/// Where closed temporary files are counted: a gateway's counters, and the oid of a database.
+/// The session that uses a pool.
 #[derive(Debug)]
-struct TempFileCounters {
+struct SpaceUser {
+    /// Where closed temporary files are counted, under the oid `database`.
     counters: Arc<Counters>,
     database: u32,
+    quota: Arc<SessionQuota>,
+}
+
+/// Limits the operators and the temporary files of one session.
+#[derive(Debug)]
+pub struct SessionQuota {
+    group: Arc<GroupMemory>,
+    /// `temp_file_limit` in bytes; `u64::MAX` for no limit.
+    max_file_bytes: AtomicU64,
+    file_bytes: AtomicU64,
+}
+
+impl SessionQuota {
+    /// Creates the quota of a session of `group`, whose files have no limit yet.
+    pub fn new(group: Arc<GroupMemory>) -> Self {
+        SessionQuota { group, max_file_bytes: AtomicU64::new(u64::MAX), file_bytes: AtomicU64::new(0) }
+    }
+
+    /// Limits the total size of the session's open temporary files, in bytes. `None` lifts the limit.
+    pub fn set_temp_file_limit(&self, bytes: Option<u64>) {
+        self.max_file_bytes.store(bytes.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Takes `bytes` for a temporary file. Fails with 53400 beyond the limit.
+    fn take_file_bytes(&self, bytes: u64) -> SqlResult<()> {
+        let limit = self.max_file_bytes.load(Relaxed);
+        let grown = |used: u64| Some(used + bytes).filter(|total| *total <= limit);
+        if self.file_bytes.fetch_update(Relaxed, Relaxed, grown).is_err() {
+            let message = format!("temporary file size exceeds \"temp_file_limit\" ({}kB)", limit >> 10);
+            return Err(SqlError::new(SqlState("53400"), message));
+        }
+        self.group.resize_file(0, bytes);
+        Ok(())
+    }
+
+    fn return_file_bytes(&self, bytes: u64) {
+        self.file_bytes.fetch_sub(bytes, Relaxed);
+        self.group.resize_file(bytes, 0);
+    }
 }
 
 #[derive(Debug)]
@@ -125,10 +165,24 @@ impl SpillSpace {
         SpillSpace(Arc::new(pool), None)
     }
 
-    /// Returns the same pool, with its files counted for the database that has the oid `database`.
+    /// Returns the same pool within a session's `quota`. Its files are counted for the database with the oid `database`.
     #[must_use]
-    pub fn counted_in(&self, counters: Arc<Counters>, database: u32) -> Self {
-        SpillSpace(Arc::clone(&self.0), Some(Arc::new(TempFileCounters { counters, database })))
+    pub fn for_session(&self, counters: Arc<Counters>, database: u32, quota: Arc<SessionQuota>) -> Self {
+        SpillSpace(Arc::clone(&self.0), Some(Arc::new(SpaceUser { counters, database, quota })))
+    }
+
+    fn quota(&self) -> Option<&SessionQuota> {
+        self.1.as_ref().map(|user| &*user.quota)
+    }
+
+    fn has_room_in_group(&self, more: usize) -> bool {
+        self.quota().is_none_or(|quota| quota.group.has_room_for_operator(more))
+    }
+
+    fn charge_group(&self, before: usize, after: usize) {
+        if let Some(quota) = self.quota() {
+            quota.group.resize_operator(before, after);
+        }
     }
 
     /// Creates a memory reservation of zero bytes in this pool.
@@ -146,9 +200,10 @@ impl SpillSpace {
         Ok(SpillFile { file: self.0.driver.create().map_err(write_error)?, space: self.clone(), bytes: 0 })
     }
 
-    /// The size of the pool, in bytes.
+    /// The size of the pool, or the part of it that the session's resource group may use, in bytes.
     pub fn limit(&self) -> usize {
-        self.0.memory_bytes
+        let group_bytes = self.quota().and_then(|quota| usize::try_from(quota.group.limit()? / 2).ok());
+        self.0.memory_bytes.min(group_bytes.unwrap_or(usize::MAX))
     }
 
     /// Takes `bytes` from the pool, or returns false if they are not available. Meant for DataFusion, which tracks its
@@ -157,17 +212,23 @@ impl SpillSpace {
         let grown = |reserved: usize| {
             reserved.checked_add(bytes).filter(|new_total| self.0.admits(bytes, |capacity| *new_total <= capacity))
         };
-        self.0.reserved_bytes.fetch_update(Relaxed, Relaxed, grown).is_ok()
+        if !self.has_room_in_group(bytes) || self.0.reserved_bytes.fetch_update(Relaxed, Relaxed, grown).is_err() {
+            return false;
+        }
+        self.charge_group(0, bytes);
+        true
     }
 
     /// Charges the pool with `bytes` that are already allocated, even if that exceeds the pool's limit.
     pub fn grow(&self, bytes: usize) {
         self.0.reserved_bytes.fetch_add(bytes, Relaxed);
+        self.charge_group(0, bytes);
     }
 
     /// Releases bytes reserved by [`SpillSpace::try_grow`] or [`SpillSpace::grow`].
     pub fn shrink(&self, bytes: usize) {
         self.0.reserved_bytes.fetch_sub(bytes, Relaxed);
+        self.charge_group(bytes, 0);
     }
 
     /// Returns the total number of bytes ever written to the pool's files.
@@ -201,6 +262,10 @@ impl Reservation {
 
     fn resize_grant(&mut self, needed: usize) -> bool {
         let Some(new_total) = needed.checked_next_multiple_of(self.guaranteed_bytes) else { return false };
+        if new_total > self.granted_bytes && !self.space.has_room_in_group(new_total - self.granted_bytes) {
+            return false;
+        }
+
         let pool = &self.space.0;
         let mut reserved = pool.reserved_bytes.load(Relaxed);
         loop {
@@ -216,6 +281,7 @@ impl Reservation {
             }
         }
 
+        self.space.charge_group(self.granted_bytes, new_total);
         self.granted_bytes = new_total;
         true
     }
@@ -253,8 +319,8 @@ pub struct SpillFile {
 }
 
 impl SpillFile {
-    /// Appends `bytes`. Fails with 53100 if the disk is full or the quota is exhausted, and with 58030 on another I/O
-    /// error.
+    /// Appends `bytes`. Fails with 53100 if the disk is full or the pool's quota is exhausted, with 53400 beyond the session's
+    /// `temp_file_limit`, and with 58030 on another I/O error.
     pub fn append(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
         let pool = &self.space.0;
         let offset = self.bytes;
@@ -267,6 +333,11 @@ impl SpillFile {
             return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
         }
 
+        let quota = self.space.quota();
+        if let Some(quota) = quota {
+            quota.take_file_bytes(length)?;
+        }
+
         let result = if pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
             Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes)))
         } else {
@@ -274,6 +345,9 @@ impl SpillFile {
         };
         if let Err(error) = result {
             pool.on_disk.fetch_sub(length, Relaxed);
+            if let Some(quota) = quota {
+                quota.return_file_bytes(length);
+            }
             return Err(error);
         }
 
@@ -312,9 +386,10 @@ impl SpillFile {
 impl Drop for SpillFile {
     fn drop(&mut self) {
         self.space.0.on_disk.fetch_sub(self.bytes, Relaxed);
-        if let Some(account) = &self.space.1 {
-            account.counters.add(Counter::TemporaryFiles, account.database, 1);
-            account.counters.add(Counter::TemporaryBytes, account.database, self.bytes);
+        if let Some(user) = &self.space.1 {
+            user.quota.return_file_bytes(self.bytes);
+            user.counters.add(Counter::TemporaryFiles, user.database, 1);
+            user.counters.add(Counter::TemporaryBytes, user.database, self.bytes);
         }
     }
 }
@@ -351,7 +426,8 @@ mod tests {
     #[test]
     fn a_closed_file_counts_for_its_database() {
         let counters = Arc::new(Counters::default());
-        let space = SpillSpace::in_memory(0).counted_in(Arc::clone(&counters), 5);
+        let quota = Arc::new(SessionQuota::new(GroupMemory::new()));
+        let space = SpillSpace::in_memory(0).for_session(Arc::clone(&counters), 5, quota);
         space.file().unwrap().append(b"abc").unwrap();
         assert_eq!(
             [Counter::TemporaryFiles, Counter::TemporaryBytes].map(|counter| counters.get(counter, 5u32)),

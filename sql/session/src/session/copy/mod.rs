@@ -203,6 +203,7 @@ impl CopyIn {
 
     /// Parses and stores a chunk in the text, CSV or binary format.
     async fn process_chunk(&mut self, data: Bytes, session: &mut Session) -> SqlResult<()> {
+        session.admit_copy_data().await?;
         self.input_bytes_since_flush += data.len();
         self.input.feed(data);
         self.parse_rows(&mut session.transaction()).await
@@ -490,7 +491,7 @@ impl Session {
             self.audit_copy_from(&table, &snapshot)?;
         }
         self.transaction().txn().await?;
-        self.transaction().admit_write("COPY FROM", table.is_temporary())?;
+        self.transaction().admit_growth("COPY FROM", table.is_temporary())?;
 
         let now_us = self.ensure_open_transaction()?.now_us;
         let target = Target::new(Arc::clone(&table));

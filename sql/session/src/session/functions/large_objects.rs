@@ -144,7 +144,7 @@ pub(crate) async fn eval_large_object_function(
             Ok(Datum::Bytea(data.into()))
         }
         "lo_put" => {
-            access.admit_write("lo_put()", false)?;
+            access.admit_growth("lo_put()", false)?;
             let objects = lock_large_object(access, oid).await?;
             let metadata = metadata_if_permitted(access, &objects, oid, acl::SELECT | acl::UPDATE).await?;
             let offset = check_position(number(1), "seek")?;
@@ -255,7 +255,7 @@ async fn create_large_object(
     requested_oid: u32,
     data: &[u8],
 ) -> SqlResult<Datum> {
-    access.admit_write(command, false)?;
+    access.admit_growth(command, false)?;
 
     // Start the search for an unused oid at a cluster-wide unique number, so that concurrent sessions rarely collide.
     let gateway = access.gateway;
@@ -365,7 +365,7 @@ async fn lock_object_for_write(
     command: &'static str,
     number: i64,
 ) -> SqlResult<(LargeObjects, LargeObjectDescriptor, Metadata)> {
-    access.admit_write(command, false)?;
+    access.admit_growth(command, false)?;
     let open = access.get_or_begin_transaction()?.large_objects.get(number)?.clone();
     if open.snapshot.is_some() {
         let message = format!("large object descriptor {number} was not opened for writing");

@@ -48,7 +48,7 @@ impl Session {
         Box::pin(async move {
             self.ensure_open_transaction()?;
             let is_temporary = false;
-            self.transaction().admit_write("CREATE TABLE AS", is_temporary)?;
+            self.transaction().admit_growth("CREATE TABLE AS", is_temporary)?;
 
             let is_execute = is_create_as_execute(create)?;
             let outcome = if is_execute && self.should_skip_existing_table(&create.table)? {

@@ -362,6 +362,8 @@ impl Session {
         let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
 
+        // A function may have changed the limit since the client's statement began.
+        self.apply_temp_file_limit();
         let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {

@@ -71,6 +71,7 @@ impl Session {
         // Show the statement in `pg_stat_activity`.
         self.backend.runs(sql, self.gateway.now_us(), self.settings.parsed.log.lock_waits_after);
 
+        self.backend.resources.charge_task();
         self.audit.begin_message();
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
@@ -103,6 +104,10 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check_not_failed()?;
+        }
+
+        if let Some(wait) = self.admit_statement() {
+            wait.await?;
         }
 
         let is_counted = !self.backend.is_internal() && self.catalog.current().counts_statements();

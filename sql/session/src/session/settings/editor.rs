@@ -43,6 +43,7 @@ impl SettingsEditor<'_> {
 
         for (name, value) in start_options::startup_settings(&startup.parameters)? {
             self.view().check_setting_privilege(&name, self.settings.session_roles().user)?;
+            super::quota_settings::check_not_group_setting(&name)?;
             self.apply_setting(&name, Some(&value), is_local)?;
             if is_audit_setting(&name) {
                 audit::log_setting_change(self.backend, self.settings, &name, Some(&value));
@@ -60,8 +61,8 @@ impl SettingsEditor<'_> {
         Ok(())
     }
 
-    /// Applies the values of ALTER SYSTEM and `in_hot_standby` to the session, if they have changed since its last
-    /// statement.
+    /// Applies the values of ALTER SYSTEM, `in_hot_standby` and the quotas to the session, if they have changed since
+    /// its last statement.
     pub(crate) fn reload_system_settings(&mut self) {
         let cluster = self.catalog.current();
         if cluster.is_standby() != self.settings.parsed.in_hot_standby {
@@ -69,6 +70,9 @@ impl SettingsEditor<'_> {
             self.outbox.add_parameter_changes(Vec::from_iter(change));
         }
 
+        if !self.settings.has_applied(cluster.roles()) {
+            self.backend.resources.reload_limits(cluster.roles());
+        }
         if let Some(changes) = self.settings.apply_alter_system_values(cluster.roles()) {
             self.outbox.add_parameter_changes(changes);
             // The search path may have changed.
@@ -118,7 +122,7 @@ impl SettingsEditor<'_> {
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
     pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        self.view().check_may_change_setting(name, self.settings.session_roles().user)?;
+        self.view().check_may_set_in_session(name, self.settings.session_roles().user)?;
 
         // A text search configuration is stored under its qualified name, so that a later search path cannot change it.
         let configuration = match value {

@@ -51,6 +51,12 @@ impl SessionView<'_> {
         Ok(())
     }
 
+    /// Like [`Self::check_may_change_setting`], for a value that only one session would have.
+    pub(super) fn check_may_set_in_session(&self, name: &str, user: u32) -> SqlResult<()> {
+        self.check_may_change_setting(name, user)?;
+        super::quota_settings::check_not_group_setting(name)
+    }
+
     /// Fails with 42501 if the setting requires a superuser and `user` is not one.
     pub(super) fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
         if needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
@@ -122,7 +128,7 @@ impl SettingsEditor<'_> {
         let mut values = Vec::new();
         let mut identities = Vec::new();
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
-            self.view().check_may_change_setting(name, user.unwrap_or(catalog.user()))?;
+            self.view().check_may_set_in_session(name, user.unwrap_or(catalog.user()))?;
             match as_role_setting_name(name) {
                 Some(setting) => identities.push((setting, value)),
                 None if name == TEXT_SEARCH_CONFIG_SETTING => {
@@ -154,7 +160,7 @@ impl SettingsEditor<'_> {
     pub(crate) fn check_routine_settings(&mut self, parsed: &pg::ParsedStatement, is_strict: bool) -> SqlResult<()> {
         for Assignment { name, value } in Assignment::of_routine(parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
-            self.view().check_may_change_setting(&name, self.settings.session_roles().user)?;
+            self.view().check_may_set_in_session(&name, self.settings.session_roles().user)?;
             let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
             if is_strict && without_reset.contains(&name.as_str()) {
                 let message = format!("parameter \"{name}\" cannot be set locally in functions");

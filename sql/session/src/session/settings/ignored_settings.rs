@@ -31,7 +31,7 @@ const NUMERIC_SETTINGS: &str = "\
     log_temp_files=-1 log_transaction_sample_rate=0 logical_decoding_work_mem=64MB maintenance_io_concurrency=16 \
     maintenance_work_mem=64MB max_parallel_maintenance_workers=2 max_parallel_workers=8 max_parallel_workers_per_gather=2 \
     max_stack_depth=100kB min_parallel_index_scan_size=512kB min_parallel_table_scan_size=8MB parallel_setup_cost=1000 \
-    parallel_tuple_cost=0.1 random_page_cost=4 recursive_worktable_factor=10 seq_page_cost=1 temp_buffers=8MB temp_file_limit=-1 \
+    parallel_tuple_cost=0.1 random_page_cost=4 recursive_worktable_factor=10 seq_page_cost=1 temp_buffers=8MB \
     vacuum_cost_delay=0 vacuum_cost_limit=200 vacuum_cost_page_dirty=20 vacuum_cost_page_hit=1 vacuum_cost_page_miss=2 \
     vacuum_failsafe_age=1600000000 vacuum_freeze_min_age=50000000 vacuum_freeze_table_age=150000000 \
     vacuum_multixact_failsafe_age=1600000000 vacuum_multixact_freeze_min_age=5000000 vacuum_multixact_freeze_table_age=150000000 \

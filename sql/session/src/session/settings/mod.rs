@@ -9,6 +9,7 @@ mod editor;
 pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
+mod quota_settings;
 mod schema_listing;
 mod session_relay;
 pub(super) mod start_options;
@@ -93,6 +94,8 @@ enum SettingKind {
     DurationOrOff,
     /// Bytes with an optional unit, or -1 for "no limit".
     BytesOrUnlimited,
+    /// A size with an optional unit, or -1 for "no limit"; the default unit is kB.
+    Kilobytes,
     /// A number from 0 to 1.
     Fraction,
     /// A string of plan advice.
@@ -206,6 +209,10 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting(DISTRIBUTED_EXECUTION_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     schema_listing::LIST_FLAREDB_SCHEMA_SETTING_DEFINITION,
     session_relay::SESSION_RELAY_SETTING_DEFINITION,
+    quota_settings::CPU_WEIGHT_DEFINITION,
+    quota_settings::define_size_limit(gateway::resources::MEMORY_LIMIT),
+    quota_settings::define_size_limit(gateway::resources::MAX_DATABASE_SIZE),
+    quota_settings::define_size_limit(quota_settings::TEMP_FILE_LIMIT_SETTING),
     define_setting(
         "plan_cache_mode",
         "auto",
@@ -370,6 +377,8 @@ pub struct Settings {
     is_plpgsql_prefix_reserved: bool,
     /// The parsed `enable_…` settings and `pg_plan_advice.advice`.
     steering: Steering,
+    /// `temp_file_limit` in bytes; `None` for no limit.
+    pub(super) temp_file_limit: Option<u64>,
 }
 
 /// The functions whose calls are counted: the values of `track_functions`.
@@ -588,6 +597,7 @@ impl Default for Settings {
             socket_settings: ConnectionSettings::parse(default),
             is_plpgsql_prefix_reserved: false,
             steering: Steering::default(),
+            temp_file_limit: None,
         }
     }
 }
@@ -1055,6 +1065,9 @@ impl Settings {
                     _ => PlanCacheMode::Auto,
                 }
             }
+            quota_settings::TEMP_FILE_LIMIT_SETTING => {
+                self.temp_file_limit = gateway::setting_units::kilobytes(value).map(|kilobytes| kilobytes << 10)
+            }
             "track_counts" => self.parsed.track_counts = value == "on",
             "track_functions" => {
                 self.parsed.track_functions = match value {
@@ -1145,6 +1158,7 @@ impl Settings {
             SettingKind::BytesOrUnlimited => {
                 log_settings::format_bytes(log_settings::parse_bytes(value).ok_or_else(invalid)?)
             }
+            SettingKind::Kilobytes => format_with_largest_unit(row.name, value.trim())?,
             SettingKind::Fraction => check_between_zero_and_one(row.name, value).map(|()| value.trim().to_owned())?,
             SettingKind::TimeZone => time_zone::canonical_name(value)?,
             SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),

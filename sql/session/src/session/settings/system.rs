@@ -96,13 +96,18 @@ impl AlterSystemAssignment {
 }
 
 impl Settings {
+    /// Returns whether `roles` is the record that [`Self::apply_alter_system_values`] has last seen.
+    pub(super) fn has_applied(&self, roles: &Arc<Roles>) -> bool {
+        self.alter_system_values.as_ref().is_some_and(|current| Arc::ptr_eq(current, roles))
+    }
+
     /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if
     /// they are unchanged, and otherwise the changes to report.
     pub(in crate::session) fn apply_alter_system_values(
         &mut self,
         roles: &Arc<Roles>,
     ) -> Option<Vec<(String, String)>> {
-        if self.alter_system_values.as_ref().is_some_and(|current| Arc::ptr_eq(current, roles)) {
+        if self.has_applied(roles) {
             return None;
         }
 

@@ -2,6 +2,8 @@
 //! [`TransactionAccess::check_access_mode`] first. Temporary tables and temporary sequences stay writable.
 //!
 //! On a standby every transaction is read-only, and nothing stays writable.
+//!
+//! A statement that may add data is also checked against `flaredb.max_database_size` here.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
@@ -38,6 +40,12 @@ impl TransactionAccess<'_> {
         self.check_access_mode(|is_current| (!is_temporary || !is_current).then_some(command))
     }
 
+    /// Like [`Self::admit_write`], for a command that may add data. Fails with 53100 if the database is too large.
+    pub(crate) fn admit_growth(&mut self, command: &'static str, is_temporary: bool) -> SqlResult<()> {
+        self.admit_write(command, is_temporary)?;
+        self.backend.resources.check_database_size()
+    }
+
     /// Fails with 25006 in an AS OF SYSTEM TIME transaction and on a standby, which can write nothing at all.
     pub(crate) fn check_not_as_of(&mut self, command: &'static str) -> SqlResult<()> {
         self.check_access_mode(|is_current| (!is_current).then_some(command))
@@ -47,20 +55,21 @@ impl TransactionAccess<'_> {
     pub(crate) fn check_key_plan_access_mode(&mut self, plan: &StatementPlan) -> SqlResult<()> {
         match &plan.kind {
             PlanKind::Key(key) if plan.writes => {
-                let command = match &**key {
-                    KeyPlan::Read(_) => "SELECT FOR UPDATE",
-                    KeyPlan::Insert(_) => "INSERT",
-                    KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => "DELETE",
-                    KeyPlan::Modify(_) => "UPDATE",
-                };
-                self.admit_write(command, key.target().table.is_temporary())
+                let is_temporary = key.target().table.is_temporary();
+                match &**key {
+                    KeyPlan::Read(_) => self.admit_write("SELECT FOR UPDATE", is_temporary),
+                    KeyPlan::Insert(_) => self.admit_growth("INSERT", is_temporary),
+                    KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => self.admit_write("DELETE", is_temporary),
+                    KeyPlan::Modify(_) => self.admit_growth("UPDATE", is_temporary),
+                }
             }
             _ => Ok(()),
         }
     }
 
     /// Fails with 25006 if an analysed query writes or locks rows in a read-only transaction. Temporary tables are
-    /// exempt, unless the transaction reads a past snapshot.
+    /// exempt, unless the transaction reads a past snapshot. Fails with 53100 if it may add data to a database that is
+    /// too large.
     pub(crate) fn check_query_access_mode(&mut self, query: &CachedQuery) -> SqlResult<()> {
         let is_temporary = |oid: u32| {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
@@ -75,7 +84,13 @@ impl TransactionAccess<'_> {
             let statement = query.statement();
             let is_forbidden = statement.written_or_locked().into_iter().any(|oid| !is_current || !is_temporary(oid));
             is_forbidden.then(|| statement.writing_command().unwrap_or("SELECT"))
-        })
+        })?;
+
+        let resources = &self.backend.resources;
+        if query.writes && resources.has_size_limit() && query.statement().stores_rows() {
+            resources.check_database_size()?;
+        }
+        Ok(())
     }
 
     /// Passes the transaction's READ ONLY mode to the session's sequences, so that `nextval` respects it. Call it

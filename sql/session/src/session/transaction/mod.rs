@@ -2,6 +2,7 @@
 
 mod access;
 mod access_mode;
+mod admission;
 mod as_of;
 mod constraints;
 mod control;

@@ -541,6 +541,8 @@ impl TransactionAccess<'_> {
         );
         if is_alter_system {
             self.check_not_as_of(command)?;
+        } else if matches!(statement, SchemaStatement::Ddl(Ddl::CreateIndex(_), _)) {
+            self.admit_growth(command, false)?;
         } else {
             self.admit_write(command, false)?;
         }

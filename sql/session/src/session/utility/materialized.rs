@@ -59,6 +59,9 @@ impl UtilityStatement for Refresh {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.ensure_open_transaction()?;
+            if self.with_data {
+                session.backend.resources.check_database_size()?;
+            }
             session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
             if single {
                 session.commit().await?;

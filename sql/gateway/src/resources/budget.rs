@@ -1,0 +1,155 @@
+//! Keeps a resource group to its CPU limit, by delaying the start of its transactions. Pure logic, without I/O.
+//!
+//! What a transaction costs is known only afterwards, so two conditions must hold for a start:
+//!
+//! - The CPU time that the group has used is paid for, at the rate of its limit.
+//! - The last start lies back by most of what an average transaction takes to pay for. Otherwise all waiting sessions
+//!   would start together as soon as the debt is paid.
+
+use std::time::Duration;
+
+use kv::Instant;
+
+/// The credit that a group can save up, as time at the rate of its limit. It evens out the noise of the measurement.
+const MAX_CREDIT: Duration = Duration::from_millis(20);
+/// The most that starts may fall behind their schedule and still catch up. Timers are about this coarse.
+const MAX_BURST: Duration = Duration::from_millis(2);
+/// The longest time for which a group must wait after one start. Further debt is forgiven.
+const MAX_DEBT: Duration = Duration::from_millis(500);
+/// The part of an average transaction's cost by which starts are spaced.
+const SPACING: f64 = 0.75;
+
+/// The CPU budget of one group, while it has a limit.
+#[derive(Debug)]
+pub(super) struct Budget {
+    /// The limit, in CPU time per second; above 0.
+    cores: f64,
+    /// The group's CPU time that `paid_at` includes.
+    settled: Duration,
+    /// When the CPU time that was used will be paid for.
+    paid_at: Instant,
+    next_start_at: Instant,
+    /// The CPU time and the number of recent transactions, as exponentially decaying sums.
+    recent_time: Duration,
+    recent_starts: f64,
+    /// The CPU time of an average transaction; zero until it is known.
+    mean_cost: Duration,
+    has_delayed: bool,
+}
+
+impl Budget {
+    /// Creates a budget of `cores` for a group whose CPU time so far is `used`.
+    pub fn new(cores: f64, used: Duration, now: Instant) -> Self {
+        Budget {
+            cores,
+            settled: used,
+            paid_at: now,
+            next_start_at: now,
+            recent_time: Duration::ZERO,
+            recent_starts: 0.0,
+            mean_cost: Duration::ZERO,
+            has_delayed: false,
+        }
+    }
+
+    pub fn cores(&self) -> f64 {
+        self.cores
+    }
+
+    pub fn set_cores(&mut self, cores: f64) {
+        self.cores = cores;
+    }
+
+    /// Starts a transaction, or returns how long it must wait before it asks again. `used` is the group's CPU time.
+    pub fn try_start(&mut self, used: Duration, now: Instant) -> Result<(), Duration> {
+        self.settle(used, now);
+        let ready_at = self.paid_at.max(self.next_start_at);
+        if ready_at > now {
+            self.has_delayed = true;
+            return Err(ready_at.since(now));
+        }
+
+        let spacing = self.mean_cost.mul_f64(SPACING / self.cores).min(MAX_DEBT);
+        self.next_start_at = self.next_start_at.max(Instant(now.0.saturating_sub(MAX_BURST))) + spacing;
+        self.recent_starts += 1.0;
+        Ok(())
+    }
+
+    /// Ends a period of the controller. Returns whether the limit has held the group back in it.
+    pub fn end_period(&mut self, used: Duration, now: Instant) -> bool {
+        self.settle(used, now);
+        self.mean_cost = self.recent_time.div_f64(self.recent_starts.max(1.0));
+        self.recent_time /= 2;
+        self.recent_starts /= 2.0;
+        std::mem::take(&mut self.has_delayed) || self.is_in_debt(now)
+    }
+
+    /// Returns whether the group has used more than its limit allows.
+    pub fn is_in_debt(&self, now: Instant) -> bool {
+        self.paid_at > now
+    }
+
+    fn settle(&mut self, used: Duration, now: Instant) {
+        let time = used.saturating_sub(self.settled);
+        self.settled += time;
+        self.recent_time += time;
+
+        let earliest = Instant(now.0.saturating_sub(MAX_CREDIT));
+        self.paid_at = (self.paid_at.max(earliest) + time.div_f64(self.cores)).min(now + MAX_DEBT);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    /// Lets 64 sessions run transactions of `cost` for 20 s, each charged `latency` after its start. Returns the cores
+    /// that they used, and the most that ran at once, both in the last 10 s.
+    fn simulate(cores: f64, cost: Duration, latency: Duration) -> (f64, usize) {
+        let mut budget = Budget::new(cores, Duration::ZERO, Instant::default());
+        let mut running = VecDeque::new();
+        let mut used = Duration::ZERO;
+        let mut used_at_half = Duration::ZERO;
+        let mut most_running = 0;
+        for ms in 1..=20_000 {
+            let now = Instant(Duration::from_millis(ms));
+            while running.pop_front_if(|ends_at| *ends_at <= now).is_some() {
+                used += cost;
+            }
+            while running.len() < 64 && budget.try_start(used, now).is_ok() {
+                running.push_back(now + latency);
+            }
+
+            if ms.is_multiple_of(100) {
+                budget.end_period(used, now);
+            }
+            if ms == 10_000 {
+                used_at_half = used;
+                most_running = 0;
+            }
+            most_running = most_running.max(running.len());
+        }
+        ((used - used_at_half).as_secs_f64() / 10.0, most_running)
+    }
+
+    #[test]
+    fn a_group_gets_its_limit_without_bursts() {
+        for (cost_us, latency_ms) in [(30, 1), (300, 3), (5_000, 10), (50_000, 100)] {
+            let (cores, most_running) =
+                simulate(0.5, Duration::from_micros(cost_us), Duration::from_millis(latency_ms));
+            assert!((0.45..0.55).contains(&cores), "{cost_us} µs: {cores} cores");
+            assert!(most_running < 64, "{cost_us} µs: {most_running} at once");
+        }
+    }
+
+    #[test]
+    fn neither_credit_nor_debt_grows_without_bound() {
+        let at = |seconds| Instant(Duration::from_secs(seconds));
+        let mut budget = Budget::new(1.0, Duration::ZERO, at(0));
+        assert_eq!(budget.try_start(MAX_CREDIT, at(100)), Ok(()));
+        assert_eq!(budget.try_start(MAX_CREDIT * 2, at(100)), Err(MAX_CREDIT));
+        assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT));
+    }
+}

@@ -1,0 +1,119 @@
+//! A session's use of its resource group, and the limits that are its own.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use catalog::{
+    Roles,
+    error::{SqlError, SqlResult, SqlState},
+};
+use futures::{FutureExt, future::BoxFuture};
+use proto::wire::AdmissionWait;
+use table::{memory::GroupMemory, spill::SessionQuota};
+
+use super::{
+    group::ResourceGroup,
+    limits::{GroupKey, MAX_DATABASE_SIZE},
+    size::{DatabaseSize, Freshness},
+};
+use crate::{cancel::CancelToken, config::GatewayConfig};
+
+/// Stands for no limit in [`Membership::max_database_bytes`].
+const UNLIMITED: u64 = u64::MAX;
+
+/// A session's place in a resource group. The group is chosen at login, and its limits follow the catalog.
+#[derive(Debug)]
+pub struct Membership {
+    pub(super) group: Arc<ResourceGroup>,
+    /// The session's login role and database.
+    login: GroupKey,
+    database_size: Arc<DatabaseSize>,
+    max_database_bytes: AtomicU64,
+    spill_quota: Arc<SessionQuota>,
+}
+
+impl Membership {
+    pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<DatabaseSize>) -> Self {
+        let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&group.memory)));
+        Membership { group, login, database_size, max_database_bytes: AtomicU64::new(UNLIMITED), spill_quota }
+    }
+
+    /// Takes the limits of the session and of its group from `roles`. Call it whenever that record has changed.
+    pub fn reload_limits(&self, roles: &Roles) {
+        self.group.configure(roles);
+        self.max_database_bytes.store(self.login.byte_limit(roles, MAX_DATABASE_SIZE).unwrap_or(UNLIMITED), Relaxed);
+    }
+
+    pub(crate) fn memory(&self) -> &Arc<GroupMemory> {
+        &self.group.memory
+    }
+
+    /// Returns the limits on the session's operators and temporary files.
+    pub fn spill_quota(&self) -> &Arc<SessionQuota> {
+        &self.spill_quota
+    }
+
+    /// Charges the group for the calling task from now on.
+    pub fn charge_task(&self) {
+        kv::resource_group::enter(&self.group.cpu);
+    }
+
+    /// Returns whether the group must leave CPU time to other groups now.
+    pub fn is_cpu_limited(&self) -> bool {
+        self.group.is_limited()
+    }
+
+    /// Returns the wait for CPU time that must precede a new transaction, if any. `cancel` shows it as a wait event.
+    pub fn cpu_wait(&self, config: &GatewayConfig, cancel: &CancelToken) -> Option<BoxFuture<'static, ()>> {
+        if !self.group.is_limited() || self.group.try_start_first(config.clock.now()) {
+            return None;
+        }
+
+        let group = Arc::clone(&self.group);
+        let clock = Arc::clone(&config.clock);
+        let cancel = cancel.clone();
+        Some(Box::pin(async move {
+            let _wait = cancel.report_wait(AdmissionWait::Cpu);
+            group.await_start(&*clock).await;
+        }))
+    }
+
+    /// Returns whether `flaredb.max_database_size` applies to the session.
+    pub fn has_size_limit(&self) -> bool {
+        self.max_database_bytes.load(Relaxed) != UNLIMITED
+    }
+
+    /// Has the database of `catalog` measured again if that is due. Returns the wait for the result if the last one is
+    /// too old to be used.
+    pub fn refresh_database_size(
+        &self,
+        config: &GatewayConfig,
+        catalog: impl FnOnce() -> Arc<catalog::CatalogSnapshot>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let freshness = self.database_size.freshness(config.clock.now());
+        if freshness != Freshness::Fresh {
+            self.database_size.start_measuring(config, catalog());
+        }
+        if freshness != Freshness::Outdated {
+            return None;
+        }
+
+        let size = Arc::clone(&self.database_size);
+        Some(async move { size.await_measurement().await }.boxed())
+    }
+
+    /// Fails with 53100 if the database was above `flaredb.max_database_size` when it was last measured.
+    pub fn check_database_size(&self) -> SqlResult<()> {
+        let limit = self.max_database_bytes.load(Relaxed);
+        if limit == UNLIMITED || self.database_size.bytes() <= limit {
+            return Ok(());
+        }
+
+        let message = format!("database size exceeds \"{MAX_DATABASE_SIZE}\" ({}kB)", limit >> 10);
+        Err(SqlError::new(SqlState::DISK_FULL, message)
+            .with_detail(format!("The database has about {}kB.", self.database_size.bytes() >> 10))
+            .with_hint("TRUNCATE and DROP free space at once, DELETE when the old row versions are collected."))
+    }
+}

@@ -1,0 +1,202 @@
+//! Resource groups: fair shares of CPU time, and quotas of memory and size, for each database or role.
+//!
+//! ```text
+//!   tasks and threads ── CPU time ──► group ──► controller (`fair_shares`) ── limit ──► `budget` ──► next transaction
+//!                                       └─ weight ──► the queue for CPU slots (`thread`), the stores' flow control
+//! ```
+//!
+//! Each node divides only its own resources, so no statement waits for another node's word. While cores are idle or
+//! only one group is busy, nothing is limited, and a statement only reads two flags.
+//!
+//! A transaction is delayed before it begins, when it holds no lock. Once it runs, it is never paused, but takes its
+//! turns in the queue for CPU slots. A commit or a rollback does neither.
+//!
+//! Memory is counted in `table::memory`, and temporary files in `table::spill`.
+
+mod budget;
+mod fair_shares;
+mod group;
+mod limits;
+mod membership;
+mod size;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use catalog::CatalogSnapshot;
+use futures::future::BoxFuture;
+use kv::{Clock, Instant};
+use parking_lot::Mutex;
+use proto::wire::GroupUsage;
+
+use self::{
+    fair_shares::{FairShares, Period},
+    group::ResourceGroup,
+    limits::GroupKey,
+    size::{DatabaseSize, Freshness},
+};
+
+pub use self::{
+    limits::{CPU_WEIGHT, MAX_DATABASE_SIZE, MEMORY_LIMIT},
+    membership::Membership,
+};
+
+/// How often the limits are adjusted. The kernel counts idle time in units of 10 ms, so a shorter period is too noisy.
+const PERIOD: Duration = Duration::from_millis(100);
+/// Replaces [`PERIOD`] while no group uses CPU time.
+const IDLE_PERIOD: Duration = Duration::from_millis(500);
+/// CPU is scarce if less than this part of the node's cores is idle.
+const SCARCE_BELOW: f64 = 0.15;
+
+/// Tells how busy a node's cores are.
+#[derive(Clone, Copy)]
+pub struct CpuGauge {
+    /// The cores that the process may use; above 0.
+    pub cores: f64,
+    /// The CPU time that the process has used.
+    pub process_time: fn() -> Duration,
+    /// The time for which the machine's cores have been idle, summed over the cores; `None` if the OS does not tell.
+    pub machine_idle_time: fn() -> Option<Duration>,
+}
+
+/// One reading of a [`CpuGauge`].
+#[derive(Clone, Copy)]
+struct CpuReading {
+    time: Instant,
+    process_time: Duration,
+    machine_idle_time: Option<Duration>,
+}
+
+impl CpuGauge {
+    fn read(&self, time: Instant) -> CpuReading {
+        CpuReading { time, process_time: (self.process_time)(), machine_idle_time: (self.machine_idle_time)() }
+    }
+
+    /// Returns whether the process had nearly no CPU time to spare between two readings, by its quota or because the
+    /// whole machine was busy.
+    fn is_scarce(&self, before: CpuReading, after: CpuReading) -> bool {
+        let capacity = after.time.since(before.time).mul_f64(self.cores);
+        let mut spare = capacity.saturating_sub(after.process_time.saturating_sub(before.process_time));
+        if let (Some(before), Some(after)) = (before.machine_idle_time, after.machine_idle_time) {
+            spare = spare.min(after.saturating_sub(before));
+        }
+        spare < capacity.mul_f64(SCARCE_BELOW)
+    }
+}
+
+/// The resource groups that have had a session on one node.
+#[derive(Debug, Default)]
+pub struct ResourceGroups {
+    groups: Mutex<BTreeMap<GroupKey, Arc<ResourceGroup>>>,
+    /// By the database's [`catalog::Database::unique_id`].
+    sizes: Mutex<BTreeMap<u64, Arc<DatabaseSize>>>,
+}
+
+impl ResourceGroups {
+    /// Puts a new session of the login role with the oid `role` into its group.
+    pub(crate) fn join(&self, catalog: &CatalogSnapshot, role: u32, database: &catalog::Database) -> Membership {
+        let key = GroupKey::of_session(catalog.roles(), role, database.id);
+        let mut groups = self.groups.lock();
+        let is_new = !groups.contains_key(&key);
+        let group = Arc::clone(groups.entry(key).or_insert_with(|| Arc::new(ResourceGroup::new(key))));
+        let group_count = groups.len();
+        drop(groups);
+
+        let size = Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
+        let membership = Membership::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
+        membership.reload_limits(catalog.roles());
+
+        // This bounds the dropped groups by the number of the others, at a constant cost for each new group.
+        if is_new && group_count.is_power_of_two() {
+            self.forget_dropped(catalog);
+        }
+        membership
+    }
+
+    /// Forgets the groups and sizes whose database or role was dropped, and that no session uses.
+    fn forget_dropped(&self, catalog: &CatalogSnapshot) {
+        let exists = |key: &GroupKey| {
+            key.role.is_none_or(|oid| catalog.roles().by_oid(oid).is_some())
+                && key.database.is_none_or(|oid| catalog.database_by_id(oid).is_some())
+        };
+        self.groups.lock().retain(|key, group| Arc::strong_count(group) > 1 || exists(key));
+
+        let databases = std::collections::BTreeSet::from_iter(catalog.databases().map(|database| database.unique_id()));
+        self.sizes.lock().retain(|id, size| Arc::strong_count(size) > 1 || databases.contains(id));
+    }
+
+    fn list(&self) -> Vec<Arc<ResourceGroup>> {
+        self.groups.lock().values().cloned().collect()
+    }
+
+    /// Returns this node's rows of `flaredb.usage`. `members` are those of its sessions.
+    pub(crate) fn usage<'a>(
+        &self,
+        catalog: &CatalogSnapshot,
+        members: impl Iterator<Item = &'a Membership>,
+        now: Instant,
+    ) -> Vec<GroupUsage> {
+        self.forget_dropped(catalog);
+        let mut sessions = BTreeMap::<GroupKey, u64>::new();
+        for member in members {
+            *sessions.entry(member.group.key).or_default() += 1;
+        }
+
+        let mut rows = Vec::new();
+        for group in self.list() {
+            // A group without a running session has not seen the latest settings.
+            group.configure(catalog.roles());
+
+            let database = group.key.database.and_then(|oid| catalog.database_by_id(oid));
+            let size = database.and_then(|database| self.sizes.lock().get(&database.unique_id()).cloned());
+            let max_database_size = group.key.byte_limit(catalog.roles(), MAX_DATABASE_SIZE);
+            let is_measured = |size: &Arc<DatabaseSize>| size.bytes() > 0 || size.freshness(now) != Freshness::Outdated;
+            rows.push(GroupUsage {
+                sessions: sessions.get(&group.key).copied().unwrap_or(0),
+                database_bytes: size
+                    .filter(is_measured)
+                    .filter(|_| max_database_size.is_some())
+                    .map(|size| size.bytes()),
+                max_database_size,
+                ..group.usage()
+            });
+        }
+        rows
+    }
+
+    /// Returns the task that adjusts the groups' CPU limits. Without it, no transaction is delayed. It ends when the
+    /// groups are dropped.
+    pub fn share_cpu(self: &Arc<Self>, gauge: CpuGauge, clock: Arc<dyn Clock>) -> BoxFuture<'static, ()> {
+        Box::pin(adjust_limits_forever(Arc::downgrade(self), gauge, clock))
+    }
+}
+
+async fn adjust_limits_forever(registry: Weak<ResourceGroups>, gauge: CpuGauge, clock: Arc<dyn Clock>) {
+    let mut shares = FairShares::default();
+    let mut last_reading = None;
+    let mut pause = IDLE_PERIOD;
+    loop {
+        let began = clock.now();
+        clock.sleep(pause).await;
+        let Some(groups) = registry.upgrade().map(|registry| registry.list()) else { return };
+
+        let now = clock.now();
+        let length = now.since(began).max(pause);
+        let (loads, delays): (Vec<_>, Vec<_>) = groups.iter().map(|group| group.end_period(length, now)).unzip();
+        let active_groups = loads.iter().filter(|load| load.is_active()).count();
+        pause = if active_groups == 0 { IDLE_PERIOD } else { PERIOD };
+
+        // The gauge reads a file, which is needless while no groups compete.
+        let reading = (active_groups > 1).then(|| gauge.read(now));
+        let readings = std::mem::replace(&mut last_reading, reading).zip(reading);
+        let is_cpu_scarce = readings.is_some_and(|(before, after)| gauge.is_scarce(before, after));
+
+        let level = shares.update(&loads, Period { is_cpu_scarce, has_delayed: delays.contains(&true) });
+        for ((group, load), has_delayed) in groups.iter().zip(loads).zip(delays) {
+            group.set_limit(level, load, has_delayed, now);
+        }
+    }
+}

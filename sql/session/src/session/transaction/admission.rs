@@ -1,0 +1,58 @@
+//! Applies the limits of the session's resource group before a statement starts; see `gateway::resources`.
+
+use catalog::error::SqlResult;
+use futures::future::BoxFuture;
+use gateway::thread;
+
+use crate::session::{Session, transaction::TransactionState};
+
+impl Session {
+    /// Makes the current value of `temp_file_limit` apply to the session's temporary files.
+    pub(crate) fn apply_temp_file_limit(&self) {
+        self.backend.resources.spill_quota().set_temp_file_limit(self.settings.temp_file_limit);
+    }
+
+    /// Charges the session's group for the statement that is about to start. Returns what the statement must wait for,
+    /// which is nearly always nothing. The wait fails if the statement is cancelled or times out.
+    pub(crate) fn admit_statement(&self) -> Option<BoxFuture<'static, SqlResult<()>>> {
+        let resources = &self.backend.resources;
+        resources.charge_task();
+        self.apply_temp_file_limit();
+        if !resources.is_cpu_limited() && !resources.has_size_limit() {
+            return None;
+        }
+
+        let config = self.gateway.config();
+        let catalog = || self.gateway.known_database(self.backend.database.id);
+        let size_wait =
+            if resources.has_size_limit() { resources.refresh_database_size(config, catalog) } else { None };
+
+        // Other sessions may be waiting for the locks of an open transaction, or for advisory locks.
+        let may_hold_locks =
+            !matches!(self.transaction.state, TransactionState::Idle) || self.backend.advisory.holds_any();
+        if may_hold_locks || self.backend.is_internal() {
+            return None;
+        }
+
+        let cpu_wait = resources.cpu_wait(config, &self.backend.cancel);
+        if size_wait.is_none() && cpu_wait.is_none() {
+            return None;
+        }
+        Some(Box::pin(self.guard().run(async move {
+            for wait in [size_wait, cpu_wait].into_iter().flatten() {
+                wait.await;
+            }
+            Ok(())
+        })))
+    }
+
+    /// Makes a COPY FROM take turns for the CPU like any long statement, while its group is above its share. Otherwise
+    /// it runs without a thread and without a CPU slot.
+    pub(crate) async fn admit_copy_data(&mut self) -> SqlResult<()> {
+        if self.backend.resources.is_cpu_limited() {
+            thread::enter().await?;
+            self.guard().check(0)?;
+        }
+        Ok(())
+    }
+}
