@@ -29,6 +29,7 @@ PAGES = {
     "metrics": {f"charts?names={ALL_CHARTS}&window_ms=3600000&width=700": 5},
     "statements": {"statements": 5},
     "sessions": {"sessions": 2},
+    "usage": {"usage": 2},
     "jobs": {"jobs": 2},
 }
 

@@ -80,6 +80,7 @@ def run(
     scale: int = 1,
     flags: Sequence[str] = (),
     port: int | None = None,
+    database: str = "postgres",
 ) -> Result:
     """`workload` is the name of a built-in script, or a dict of script texts to weights.
 
@@ -88,7 +89,8 @@ def run(
     before = system.cpu_seconds()
     with tempfile.TemporaryDirectory() as folder:
         scripts = _script_flags(folder, workload, scale)
-        out = _run(system, "-n", *scripts, *flags, "-M", mode, *_client_flags(clients), "-T", str(seconds), port=port)
+        arguments = ["-n", *scripts, *flags, "-M", mode, *_client_flags(clients), "-T", str(seconds)]
+        out = _run(system, *arguments, port=port, database=database)
     cpu = system.cpu_seconds() - before
 
     failed = _number(r"number of failed transactions: (\d+)", out, 0)

@@ -13,6 +13,7 @@ import { sessionsPage } from "./sessions.js";
 import { statementsPage } from "./statements.js";
 import { demoButton, storesPage } from "./stores.js";
 import { tablesPage } from "./tables.js";
+import { usagePage } from "./usage.js";
 
 /** Each page is a function of an AbortSignal and of the URL's argument. It returns its elements, and polls until the signal aborts. */
 const PAGES = {
@@ -23,6 +24,7 @@ const PAGES = {
   metrics: ["Metrics", metricsPage],
   statements: ["Statements", statementsPage],
   sessions: ["Sessions", sessionsPage],
+  usage: ["Usage", usagePage],
   jobs: ["Jobs", jobsPage],
   replication: ["Replication", replicationPage],
   backups: ["Backups", backupsPage],

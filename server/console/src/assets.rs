@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = files![
     "statements.js",
     "stores.js",
     "tables.js",
+    "usage.js",
 ];
 
 /// Returns the static file that is served at the URL path `path`, if there is one.

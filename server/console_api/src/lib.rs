@@ -145,6 +145,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/api/sizes", get(queries::get_sizes))
         .route("/api/sessions", get(queries::get_sessions))
         .route("/api/statements", get(queries::get_statements))
+        .route("/api/usage", get(queries::get_usage))
         .route("/api/jobs", get(queries::get_jobs))
         .route("/api/replication", get(views::get_replication))
         .route("/api/plan", post(queries::explain_statement))

@@ -1,4 +1,4 @@
-//! The console API's handlers that read SQL system views: tables, sessions, locks, statements, plans and jobs.
+//! The console API's handlers that read SQL system views: tables, sessions, locks, statements, plans, usage and jobs.
 
 use std::sync::Arc;
 
@@ -63,6 +63,9 @@ const INDEXES: &str = "\
       idx_scan AS scans \
     FROM pg_stat_user_indexes s JOIN pg_index i ON i.indexrelid = s.indexrelid \
     ORDER BY pg_stat_get_live_tuples(relid) DESC, relid, s.indexrelid";
+
+/// The query for the resource groups. The row limit cuts off those that use the least CPU time.
+const USAGE: &str = "SELECT * FROM flaredb.usage ORDER BY round(cpu_cores * 10) DESC, cpu_ms DESC";
 
 const JOBS: &str = "\
     SELECT store_id, kind, coalesce(table_name, branch) AS table_name, state, done, total, unit, failures, \
@@ -141,6 +144,11 @@ pub(super) async fn get_statements(State(console): State<Arc<Console>>, viewer: 
          ORDER BY total_ms DESC"
     );
     query_lists(&console, &viewer, &[("statements", query.as_str())]).await
+}
+
+/// `GET /api/usage`: returns what each resource group uses on each node.
+pub(super) async fn get_usage(State(console): State<Arc<Console>>, viewer: LoggedInUser) -> Reply {
+    query_lists(&console, &viewer, &[("groups", USAGE)]).await
 }
 
 /// `GET /api/jobs`: returns the background jobs, and the progress of long SQL commands.

@@ -158,6 +158,7 @@ impl SessionAdvisoryLocks {
         !state.held_locks.is_empty() && !is_still_held() && !self.injected_bug.has(Planted::KeepLostLocks)
     }
 
+    /// Returns whether the session holds an advisory lock.
     pub fn holds_any(&self) -> bool {
         !self.state.lock().held_locks.is_empty()
     }

@@ -7,6 +7,8 @@ mod membership;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 pub(crate) mod placement;
 mod placement_rules;
+#[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
+mod quotas;
 mod regions;
 mod session_relay;
 mod ttl;

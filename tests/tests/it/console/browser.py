@@ -168,6 +168,7 @@ def hostile_names(console, nodes, sql):
         "heat": (".tools", "requests/s"),
         "metrics": (".columns", "Free disk space"),
         "sessions": ("#sessions", MARKUP),
+        "usage": ("#usage", "postgres"),
         "jobs": (".content", "No COPY"),
         "replication": ("#slots", "no replication slot"),
         "backups": ("#backups", "No backups"),

@@ -20,6 +20,7 @@ const READS: [&str; 12] = [
     "/api/sizes",
     "/api/sessions",
     "/api/statements",
+    "/api/usage",
     "/api/jobs",
     "/api/replication",
 ];
@@ -261,7 +262,7 @@ async fn the_queries_of_the_console_are_not_counted() {
     rows(&sql, "SELECT pg_stat_statements_reset()").await;
 
     let watcher = Client::log_in(&address, "watcher", "w").unwrap();
-    for page in ["tables", "sizes", "sessions", "jobs", "attention", "statements"] {
+    for page in ["tables", "sizes", "sessions", "usage", "jobs", "attention", "statements"] {
         assert_eq!(watcher.get(&format!("/api/{page}")).status, 200, "{page}");
     }
 

@@ -106,7 +106,7 @@ impl Session {
             self.transaction.check_not_failed()?;
         }
 
-        if let Some(wait) = self.admit_statement() {
+        if let Some(wait) = self.admit_statement(&portal.plan) {
             wait.await?;
         }
 

@@ -3,8 +3,12 @@
 use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use gateway::thread;
+use pg::control::{ControlStatement, TransactionControl};
 
-use crate::session::{Session, transaction::TransactionState};
+use crate::{
+    plan::{PlanKind, StatementPlan},
+    session::{Session, transaction::TransactionState},
+};
 
 impl Session {
     /// Makes the current value of `temp_file_limit` apply to the session's temporary files.
@@ -12,9 +16,9 @@ impl Session {
         self.backend.resources.spill_quota().set_temp_file_limit(self.settings.temp_file_limit);
     }
 
-    /// Charges the session's group for the statement that is about to start. Returns what the statement must wait for,
+    /// Charges the session's group for the statement of `plan`, which is about to start. Returns what it must wait for,
     /// which is nearly always nothing. The wait fails if the statement is cancelled or times out.
-    pub(crate) fn admit_statement(&self) -> Option<BoxFuture<'static, SqlResult<()>>> {
+    pub(crate) fn admit_statement(&self, plan: &StatementPlan) -> Option<BoxFuture<'static, SqlResult<()>>> {
         let resources = &self.backend.resources;
         resources.charge_task();
         self.apply_temp_file_limit();
@@ -30,7 +34,7 @@ impl Session {
         // Other sessions may be waiting for the locks of an open transaction, or for advisory locks.
         let may_hold_locks =
             !matches!(self.transaction.state, TransactionState::Idle) || self.backend.advisory.holds_any();
-        if may_hold_locks || self.backend.is_internal() {
+        if may_hold_locks || finishes_prepared_transaction(plan) || self.backend.is_internal() {
             return None;
         }
 
@@ -55,4 +59,10 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Returns whether `plan` is COMMIT PREPARED or ROLLBACK PREPARED, which release locks without an open transaction.
+fn finishes_prepared_transaction(plan: &StatementPlan) -> bool {
+    let PlanKind::Control(statement) = &plan.kind else { return false };
+    matches!(**statement, ControlStatement::Transaction(TransactionControl::FinishPrepared { .. }))
 }

@@ -1,0 +1,228 @@
+//! The CPU shares and the quotas of databases and roles, on a real process.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use futures::future::join_all;
+use tests::{
+    cluster::{Cluster, Node, connect, refusal, rows},
+    wait,
+};
+use tokio_postgres::Client;
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// A statement whose one value has 200 MB.
+const LARGE_ARRAY: &str = "SELECT cardinality(array_agg(repeat('x', 100000) || n)) FROM generate_series(1, 2000) n";
+/// A statement that sorts 40 MB.
+const LARGE_SORT: &str =
+    "SELECT count(*) FROM (SELECT repeat(md5(n::text), 64) FROM generate_series(1, 20000) n ORDER BY 1 OFFSET 0) s";
+
+/// Creates the database `shop` of the role `tenant` with these settings. Returns a superuser's session in `postgres`.
+async fn create_tenant(node: &Node, settings: &[&str]) -> Client {
+    let admin = node.connect().await.unwrap();
+    rows(&admin, "CREATE ROLE tenant LOGIN").await;
+    rows(&admin, "CREATE DATABASE shop OWNER tenant").await;
+    for setting in settings {
+        rows(&admin, &format!("ALTER DATABASE shop SET {setting}")).await;
+    }
+    admin
+}
+
+async fn connect_tenant(node: &Node, options: &str) -> anyhow::Result<Client> {
+    connect(&format!("{} user=tenant dbname=shop options='{options}'", node.connection())).await
+}
+
+async fn usage_of_shop(admin: &Client, columns: &str) -> String {
+    rows(admin, &format!("SELECT {columns} FROM flaredb.usage WHERE database_name = 'shop'")).await
+}
+
+#[tokio::test]
+async fn a_tenant_cannot_lift_its_limits() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let names = ["flaredb.cpu_weight", "flaredb.memory_limit", "flaredb.max_database_size", "temp_file_limit"];
+    let settings = names.map(|name| format!("{name} = 5000"));
+    let admin = create_tenant(node, &settings.each_ref().map(String::as_str)).await;
+    rows(&admin, "CREATE ROLE favoured; ALTER ROLE favoured SET flaredb.cpu_weight = 9000; GRANT favoured TO tenant")
+        .await;
+
+    let tenant = connect_tenant(node, "").await.unwrap();
+    for name in names {
+        for sql in [
+            format!("SET {name} = 9999"),
+            format!("RESET {name}"),
+            format!("SELECT set_config('{name}', '9999', false)"),
+            format!("ALTER ROLE tenant SET {name} = 9999"),
+            format!("ALTER DATABASE shop RESET {name}"),
+            format!("CREATE FUNCTION f() RETURNS int LANGUAGE sql SET {name} = 9999 AS 'SELECT 1'"),
+        ] {
+            assert_eq!(refusal(&tenant, &sql).await, "42501", "{sql}");
+        }
+        assert!(connect_tenant(node, &format!("-c {name}=9999")).await.is_err(), "{name} at startup");
+    }
+
+    rows(&tenant, "ALTER DATABASE shop RESET ALL; ALTER ROLE tenant RESET ALL").await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+    rows(&tenant, "RESET ALL; SET ROLE favoured").await;
+    assert_eq!(rows(&tenant, "SHOW temp_file_limit").await, "5000kB");
+    let limits = "SELECT database_name, cpu_weight, memory_limit, max_database_size FROM flaredb.usage";
+    assert_eq!(rows(&tenant, limits).await, "shop|5000|5120000|5120000", "and no other database");
+
+    assert_eq!(refusal(&admin, "SET flaredb.cpu_weight = 1").await, "55P02");
+    assert_eq!(refusal(&admin, "ALTER DATABASE shop SET flaredb.cpu_weight = 0").await, "22023");
+    assert_eq!(refusal(&admin, "ALTER DATABASE shop SET flaredb.memory_limit = '1 byte'").await, "22023");
+
+    rows(&admin, "ALTER ROLE tenant SET flaredb.cpu_weight = 7").await;
+    let _in_own_group = connect_tenant(node, "").await.unwrap();
+    assert_eq!(rows(&admin, "SELECT sessions, cpu_weight FROM flaredb.usage WHERE role_name = 'tenant'").await, "1|7");
+}
+
+#[tokio::test]
+async fn a_group_spills_and_fails_at_its_own_limits() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let admin = create_tenant(node, &["flaredb.memory_limit = '32MB'"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+
+    assert_eq!(rows(&admin, LARGE_ARRAY).await, "2000");
+    assert_eq!(refusal(&tenant, LARGE_ARRAY).await, "53200");
+    assert_eq!(rows(&tenant, LARGE_SORT).await, "20000");
+    assert_eq!(usage_of_shop(&admin, "memory_refusals, memory_bytes, temp_bytes").await, "1|0|0");
+
+    // The rows of a load pass through the session, and do not stay in its memory.
+    rows(&tenant, "CREATE TABLE t (n int PRIMARY KEY, body text); INSERT INTO t VALUES (0, '')").await;
+    rows(&tenant, "INSERT INTO t SELECT n, repeat(md5(n::text), 32) FROM generate_series(1, 150000) n").await;
+
+    rows(&admin, "ALTER DATABASE shop SET temp_file_limit = '4MB'").await;
+    let limited = connect_tenant(node, "").await.unwrap();
+    assert_eq!(refusal(&limited, LARGE_SORT).await, "53400");
+
+    rows(&admin, "ALTER DATABASE shop RESET flaredb.memory_limit").await;
+    assert_eq!(rows(&limited, LARGE_SORT).await, "20000", "it no longer spills");
+    assert_eq!(rows(&tenant, LARGE_ARRAY).await, "2000");
+}
+
+#[tokio::test]
+async fn a_database_above_its_size_can_only_shrink() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let admin = create_tenant(node, &["flaredb.max_database_size = '100kB'"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+    rows(&tenant, "CREATE TABLE t (n int PRIMARY KEY, body text); CREATE TABLE small (n int)").await;
+    rows(&tenant, "CREATE MATERIALIZED VIEW v AS TABLE small").await;
+    rows(&tenant, "INSERT INTO t SELECT n, md5(n::text) || md5((-n)::text) FROM generate_series(1, 10000) n").await;
+
+    wait::until("the database is measured", LIMIT, || async {
+        ensure!(tenant.batch_execute("INSERT INTO small VALUES (1)").await.is_err(), "rows are still taken");
+        Ok(())
+    })
+    .await;
+    for sql in [
+        "INSERT INTO t VALUES (0, '')",
+        "UPDATE t SET body = 'x' WHERE n = 1",
+        "UPDATE t SET body = body || body",
+        "WITH added AS (INSERT INTO small VALUES (1) RETURNING n) DELETE FROM t USING added WHERE t.n = added.n",
+        "MERGE INTO small USING t ON false WHEN NOT MATCHED THEN INSERT VALUES (t.n)",
+        "DO $$ BEGIN INSERT INTO small VALUES (1); END $$",
+        "COPY small FROM STDIN",
+        "CREATE TABLE copied AS TABLE t",
+        "CREATE INDEX ON t (body)",
+        "REFRESH MATERIALIZED VIEW v",
+        "SELECT lo_from_bytea(0, 'x')",
+    ] {
+        assert_eq!(refusal(&tenant, sql).await, "53100", "{sql}");
+    }
+    assert_eq!(usage_of_shop(&admin, "database_bytes > max_database_size").await, "t");
+    rows(&admin, "CREATE TABLE other AS SELECT 1 AS n").await;
+
+    rows(&tenant, "DELETE FROM t WHERE n = 1; DELETE FROM t WHERE n % 1000 = 0; DROP MATERIALIZED VIEW v").await;
+    assert_eq!(rows(&tenant, "SELECT count(*) FROM t").await, "9989");
+    rows(&tenant, "TRUNCATE t").await;
+    wait::until("the space is free", LIMIT, || async { Ok(tenant.batch_execute("INSERT INTO t VALUES (0)").await?) })
+        .await;
+}
+
+/// Runs a short computation again and again on each of `sessions`.
+async fn keep_busy(sessions: &[Client]) {
+    let repeat = async |session: &Client| {
+        loop {
+            rows(session, "SELECT count(md5(n::text)) FROM generate_series(1, 3000) n").await;
+        }
+    };
+    join_all(sessions.iter().map(repeat)).await;
+}
+
+#[tokio::test]
+async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let admin = create_tenant(node, &["flaredb.cpu_weight = 10"]).await;
+
+    let cores = std::thread::available_parallelism().unwrap().get();
+    let mut many = Vec::new();
+    let mut few = Vec::new();
+    for _ in 0..cores.min(16) {
+        few.push(node.connect().await.unwrap());
+        for _ in 0..4 {
+            many.push(connect_tenant(node, "").await.unwrap());
+        }
+    }
+
+    let holds_for_shop = async |condition: &str| {
+        wait::until(condition, LIMIT, || async {
+            ensure!(usage_of_shop(&admin, condition).await == "t", "not yet");
+            Ok(())
+        })
+        .await
+    };
+    let test = async {
+        holds_for_shop("cpu_ms > 1000").await;
+        tokio::select! {
+            () = keep_busy(&few) => {}
+            () = holds_for_shop("delayed_transactions > 20 AND cpu_limit_cores IS NOT NULL") => {}
+        }
+    };
+    tokio::select! {
+        () = keep_busy(&many) => {}
+        () = test => {}
+    }
+    let delayed_of_others = "SELECT delayed_transactions FROM flaredb.usage WHERE database_name = 'postgres'";
+    assert_eq!(rows(&admin, delayed_of_others).await, "0");
+
+    // In transaction blocks the same load gets a limit again, but none of its statements is delayed.
+    join_all(many.iter().map(|session| rows(session, "BEGIN"))).await;
+    let delayed = usage_of_shop(&admin, "delayed_transactions").await;
+    let cpu_ms = usage_of_shop(&admin, "cpu_ms").await;
+    let is_limited = format!("cpu_ms > {cpu_ms} + 500 AND cpu_limit_cores IS NOT NULL");
+    tokio::select! {
+        () = keep_busy(&many) => {}
+        () = keep_busy(&few) => {}
+        () = holds_for_shop(&is_limited) => {}
+    }
+    join_all(many.iter().map(|session| rows(session, "COMMIT"))).await;
+    assert_eq!(usage_of_shop(&admin, "delayed_transactions").await, delayed);
+}
+
+#[tokio::test]
+async fn at_the_limit_of_the_node_the_largest_group_gives_way() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let admin = create_tenant(node, &["flaredb.cpu_weight = 1"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+
+    // The array stays in memory while the loop runs.
+    let hoard = "DO $$ DECLARE hoard text[]; BEGIN
+        FOR n IN 1..2000 LOOP hoard[n] := repeat('x', 100000) || n; END LOOP;
+        LOOP PERFORM pg_sleep(0.01); END LOOP; END $$";
+    let other_group = async {
+        wait::until("the tenant holds its memory", LIMIT, || async {
+            ensure!(usage_of_shop(&admin, "memory_bytes > 180e6").await == "t", "not yet");
+            Ok(())
+        })
+        .await;
+        rows(&admin, "SELECT length(repeat('x', 200000000))").await
+    };
+    let outcomes = tokio::time::timeout(LIMIT, async { tokio::join!(refusal(&tenant, hoard), other_group) }).await;
+    assert_eq!(outcomes.unwrap(), ("53200".to_owned(), "200000000".to_owned()));
+}
