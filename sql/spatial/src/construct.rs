@@ -140,7 +140,7 @@ pub fn orient(shape: &mut Shape, is_clockwise: bool) {
 
 /// Removes the lines of fewer than two positions and the rings of fewer than four, with their polygon if they are its
 /// outer ring.
-fn drop_collapsed(shape: &mut Shape) {
+pub(crate) fn drop_collapsed(shape: &mut Shape) {
     match shape {
         Shape::Line(line) if line.len() < 2 => line.clear(),
         Shape::Polygon(rings) if rings.first().is_some_and(|shell| shell.len() < 4) => rings.clear(),

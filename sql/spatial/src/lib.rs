@@ -18,6 +18,7 @@
 mod box_tree;
 pub mod buffer;
 pub mod cells;
+pub mod clip;
 pub mod construct;
 pub mod format;
 pub mod linear;
@@ -26,7 +27,9 @@ pub mod overlay;
 pub mod planar;
 pub mod reference;
 mod shape;
+pub mod simplify;
 pub mod sphere;
+pub mod tile;
 
 pub use shape::{Axes, Bounds, Geometry, Kind, Position, Shape};
 
@@ -37,10 +40,15 @@ pub enum Error {
     Invalid(String),
     /// PostGIS has a result, and this crate cannot compute it. The text names the feature.
     Unsupported(String),
+    /// The [`Interrupt`] has stopped the operation.
+    Interrupted,
 }
 
 /// The result of an operation on shapes.
 pub type Result<T> = std::result::Result<T, Error>;
+
+/// A check that a long operation calls between its steps. Its error ends the operation.
+pub type Interrupt<'a> = &'a dyn Fn() -> Result<()>;
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::Invalid(message.into())

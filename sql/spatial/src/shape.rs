@@ -30,7 +30,12 @@ impl Position {
 
     /// Returns the distance in the plane of X and Y.
     pub(crate) fn distance(self, other: Self) -> f64 {
-        ((self.x - other.x).powi(2) + (self.y - other.y).powi(2)).sqrt()
+        self.squared_distance(other).sqrt()
+    }
+
+    /// Returns the square of [`Position::distance`].
+    pub(crate) fn squared_distance(self, other: Self) -> f64 {
+        (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
     }
 
     /// Returns the position at the share `fraction` of the way to `end`.

@@ -1,4 +1,5 @@
-//! Aggregates whose result contains their inputs: strings, arrays, JSON and multiranges (manual, table 9.58).
+//! Aggregates whose result contains their inputs: strings, arrays, JSON and multiranges (manual, table 9.58), and the
+//! vector tiles of PostGIS.
 
 use std::collections::HashSet;
 
@@ -8,6 +9,7 @@ use rupg_types::{Array, Range, Value, oid};
 use crate::{
     Runtime,
     eval::{self, LARGE_VALUE_BYTES},
+    extensions::postgis::tiles::TileAggregate,
     values::io::append_json,
 };
 
@@ -43,6 +45,7 @@ enum Items {
         /// The keys so far, for the `_unique` variants.
         keys: Option<HashSet<String>>,
     },
+    Tile(TileAggregate),
 }
 
 impl CollectingAggregate {
@@ -65,6 +68,7 @@ impl CollectingAggregate {
             ("json_object_agg" | "jsonb_object_agg", &[key, value]) => {
                 Items::JsonObject { text, types: [key, value], keys }
             }
+            ("pgis_asmvt", &[row_type, ..]) => Items::Tile(TileAggregate::new(row_type)),
             _ => return None,
         };
 
@@ -123,6 +127,7 @@ impl CollectingAggregate {
                     append_json(types[1], value, false, runtime, text)?;
                 }
             }
+            (Items::Tile(tile), _) => tile.add(arguments, runtime)?,
             _ => return Err(super::wrong_input_error()),
         }
 
@@ -139,6 +144,7 @@ impl CollectingAggregate {
         self.bytes = match &self.items {
             Items::Text(text) | Items::JsonArray { text, .. } | Items::JsonObject { text, .. } => text.len(),
             Items::Bytes(bytes) => bytes.len(),
+            Items::Tile(tile) => tile.bytes(),
             _ => before + size_of_val(arguments) + arguments.iter().map(eval::value_bytes).sum::<usize>(),
         };
 
@@ -152,6 +158,7 @@ impl CollectingAggregate {
     pub fn finish(self) -> Result<Value> {
         let json = |text: String| if self.result_type == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
         Ok(match self.items {
+            Items::Tile(tile) => Value::Bytea(tile.finish()),
             _ if self.is_empty => Value::Null,
             Items::Text(text) => Value::Text(text),
             Items::Bytes(bytes) => Value::Bytea(bytes),

@@ -3,9 +3,13 @@
 //!
 //! A geometry or a geography is held as EWKB in hexadecimal digits. `values::spatial_index` has the indexes.
 
+mod arguments;
+mod editors;
 mod functions;
+mod rows;
+pub(crate) mod tiles;
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Recv, Value, oid};
 use spatial::{
     Axes, Bounds, Geometry,
@@ -15,9 +19,12 @@ use spatial::{
     sphere::{self, Spheroid},
 };
 
-use self::functions::{IntoValue, VERSION, read_wkb};
+use self::{
+    arguments::IntoValue,
+    functions::{VERSION, read_wkb},
+};
 use super::{
-    Extension,
+    Extension, NativeFunction,
     base_type::{self, BaseType, Cast, TypmodChecks},
     invalid_parameter_error,
 };
@@ -27,8 +34,13 @@ pub(super) const EXTENSION: Extension = Extension {
     name: "postgis",
     version: VERSION,
     comment: "PostGIS geometry and geography spatial types and functions",
-    script: include_str!("postgis.sql"),
-    functions: functions::ALL,
+    script: concat!(
+        include_str!("postgis.sql"),
+        include_str!("postgis/editors.sql"),
+        include_str!("postgis/tiles.sql"),
+        include_str!("postgis/rows.sql")
+    ),
+    functions: &FUNCTIONS,
     types: &[
         GEOMETRY,
         BaseType {
@@ -48,6 +60,33 @@ pub(super) const EXTENSION: Extension = Extension {
         },
     ],
     ..Extension::EMPTY
+};
+
+/// The bodies of the functions, in one table for each subject.
+const TABLES: &[&[(&str, NativeFunction)]] = &[functions::ALL, editors::ALL, rows::ALL, tiles::ALL];
+
+const FUNCTION_COUNT: usize = {
+    let mut count = 0;
+    let mut tables = TABLES;
+    while let [table, rest @ ..] = tables {
+        count += table.len();
+        tables = rest;
+    }
+    count
+};
+
+/// The entries of all [`TABLES`].
+const FUNCTIONS: [(&str, NativeFunction); FUNCTION_COUNT] = {
+    let mut all = [TABLES[0][0]; FUNCTION_COUNT];
+    let mut unfilled = all.as_mut_slice();
+    let mut tables = TABLES;
+    while let [table, rest @ ..] = tables {
+        let (entries, after) = unfilled.split_at_mut(table.len());
+        entries.copy_from_slice(table);
+        unfilled = after;
+        tables = rest;
+    }
+    all
 };
 
 /// What the types without a binary format in PostGIS have in common.
@@ -138,11 +177,12 @@ fn from_box2d(value: &Value) -> Result<Value> {
     convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
 }
 
-/// Converts an error of the crate `spatial` to 22023 or 0A000.
+/// Converts an error of the crate `spatial` to 22023, 0A000 or 57014.
 pub(crate) fn sql_error(error: spatial::Error) -> Error {
     match error {
         spatial::Error::Invalid(message) => invalid_parameter_error(message),
         spatial::Error::Unsupported(feature) => not_yet(&feature),
+        spatial::Error::Interrupted => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
     }
 }
 

@@ -10,7 +10,8 @@ const BOX: i32 = 1;
 /// The option that names the reference system, such as `EPSG:4326`.
 pub const SHORT_CRS: i32 = 2;
 const LONG_CRS: i32 = 4;
-const CRS_UNLESS_WGS84: i32 = 8;
+/// The option that names each reference system other than WGS 84.
+pub const CRS_UNLESS_WGS84: i32 = 8;
 
 fn malformed() -> Error {
     invalid("invalid GeoJSON representation")

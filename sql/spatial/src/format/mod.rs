@@ -2,6 +2,7 @@
 
 pub mod geojson;
 pub mod markup;
+pub mod mvt;
 pub mod wkb;
 pub mod wkt;
 

@@ -18,64 +18,11 @@ use spatial::{
     sphere::{self, Spheroid},
 };
 
-use crate::{
-    extensions::postgis::sql_error,
-    extensions::{NativeFunction, bytes_argument, int_argument, make_array, text_argument},
-};
+use super::arguments::{Arguments, IntoValue, functions, line, position};
+use crate::extensions::{NativeFunction, bytes_argument, make_array};
 
 /// The version of PostGIS whose behaviour the extension follows.
 pub(super) const VERSION: &str = "3.3.2";
-
-/// A result of the crate `spatial` that has an SQL value.
-pub(super) trait IntoValue {
-    /// Fails for a geometry beyond the limits of the algorithms.
-    fn into_value(self) -> Result<Value>;
-}
-
-macro_rules! into_value {
-    ($($type:ty => $convert:expr),*) => {
-        $(impl IntoValue for $type {
-            fn into_value(self) -> Result<Value> {
-                Ok($convert(self))
-            }
-        })*
-    };
-}
-
-into_value!(
-    bool => Value::Bool, i16 => Value::Int2, i32 => Value::Int4, f64 => Value::Float8, String => Value::Text,
-    &str => Value::text, Vec<u8> => Value::Bytea, Value => std::convert::identity
-);
-
-impl IntoValue for usize {
-    fn into_value(self) -> Result<Value> {
-        Ok(Value::Int4(self.try_into().unwrap_or(i32::MAX)))
-    }
-}
-
-impl IntoValue for Geometry {
-    fn into_value(self) -> Result<Value> {
-        self.check_limits().map(|()| Value::Text(wkb::to_hex(&self)))
-    }
-}
-
-impl<T: IntoValue> IntoValue for Option<T> {
-    fn into_value(self) -> Result<Value> {
-        self.map_or(Ok(Value::Null), T::into_value)
-    }
-}
-
-/// Builds the table of functions. Each body gets the [`Arguments`], and gives a value that has [`IntoValue`].
-macro_rules! functions {
-    ($($symbol:literal => |$arguments:pat_param| $body:expr,)*) => {
-        &[$(($symbol, |call, values| {
-            fn body($arguments: Arguments<'_>) -> Result<Value> {
-                IntoValue::into_value($body)
-            }
-            body(Arguments { types: call.args, values }).map_err(sql_error)
-        })),*]
-    };
-}
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "postgis_lib_version" => |_| VERSION,
@@ -327,86 +274,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     },
 };
 
-/// The arguments of a call, with their types.
-#[derive(Clone, Copy)]
-struct Arguments<'a> {
-    types: &'a [u32],
-    values: &'a [Value],
-}
-
-impl<'a> Arguments<'a> {
-    fn text(self, at: usize) -> &'a str {
-        text_argument(self.values, at)
-    }
-
-    /// Returns an integer argument; 0 if the call has none at this place.
-    fn int(self, at: usize) -> i32 {
-        int_argument(self.values, at)
-    }
-
-    /// Returns an argument of the type `double precision`; 0 if the call has none at this place.
-    fn float(self, at: usize) -> f64 {
-        if let Some(Value::Float8(number)) = self.values.get(at) { *number } else { 0.0 }
-    }
-
-    fn shape(self, at: usize) -> Result<Geometry> {
-        format::parse(self.text(at))
-    }
-
-    fn bounds(self, at: usize) -> Result<Option<Bounds>> {
-        Ok(self.shape(at)?.shape.bounds())
-    }
-
-    /// Returns the geometries among the arguments from `first` on, also those in arrays. NULLs are left out.
-    fn members(self, first: usize) -> Result<Vec<Geometry>> {
-        let values = self.values.iter().skip(first).flat_map(|value| match value {
-            Value::Array(array) => array.values.iter().flatten().collect(),
-            other => vec![other],
-        });
-        values.filter_map(Value::as_str).map(format::parse).collect()
-    }
-
-    /// Computes something of the first argument.
-    fn read<T>(self, compute: impl FnOnce(&Geometry) -> T) -> Result<T> {
-        self.shape(0).map(|geometry| compute(&geometry))
-    }
-
-    /// Returns a shape that is derived from the first argument, with its SRID and axes.
-    fn part(self, derive: impl FnOnce(&Shape) -> Option<Shape>) -> Result<Option<Geometry>> {
-        self.read(|geometry| derive(&geometry.shape).map(|part| geometry.with(part)))
-    }
-
-    fn edit(self, change: impl FnOnce(&mut Shape)) -> Result<Geometry> {
-        let mut geometry = self.shape(0)?;
-        change(&mut geometry.shape);
-        Ok(geometry)
-    }
-
-    /// Returns the first two arguments. Fails if their SRIDs differ.
-    fn pair(self) -> Result<[Geometry; 2]> {
-        let one = self.shape(0)?;
-        let other = self.shape(1)?;
-        one.check_same_srid(&other).map(|()| [one, other])
-    }
-
-    fn of_pair<T>(self, compute: impl FnOnce(&Shape, &Shape) -> T) -> Result<T> {
-        self.pair().map(|[one, other]| compute(&one.shape, &other.shape))
-    }
-
-    /// Returns the positions of two points; `None` if one is empty.
-    fn positions(self) -> Result<Option<[Position; 2]>> {
-        let [one, other] = self.pair()?;
-        Ok(position(&one)?.zip(position(&other)?).map(Into::into))
-    }
-
+impl Arguments<'_> {
     /// Compares the boxes of two geometries in single precision. The result is false if one is empty.
     fn boxes(self, test: impl FnOnce(Bounds, Bounds) -> bool) -> Result<bool> {
         Ok(self.bounds(0)?.zip(self.bounds(1)?).is_some_and(|(one, other)| test(one.rounded(), other.rounded())))
-    }
-
-    /// Gives a geometry the SRID in the argument `at`, unless that is unknown.
-    fn with_srid(self, at: usize, geometry: Geometry) -> Result<Geometry> {
-        if self.int(at) > 0 { geometry.with_srid(self.int(at)) } else { Ok(geometry) }
     }
 
     /// Reads WKT and an SRID. Returns `None` for a geometry of another kind.
@@ -456,7 +327,7 @@ impl<'a> Arguments<'a> {
     /// Returns the rows of the type `geometry_dump`.
     fn dump(self, to_points: bool) -> Result<Value> {
         let geom = self.shape(0)?;
-        let types = vec![oid::INT4_ARRAY, self.types.first().copied().unwrap_or_default()];
+        let types = vec![oid::INT4_ARRAY, self.call.args.first().copied().unwrap_or_default()];
         let row = |(path, part): (Vec<i32>, Shape)| {
             let values =
                 vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&geom.with(part)))];
@@ -517,20 +388,6 @@ fn mean_sphere(geom: &Geometry) -> Result<Spheroid> {
 /// Rounds to 10 nanometres, as `ST_Distance` of geographies does.
 fn round_metres(metres: f64) -> f64 {
     (metres * 1e8).round() / 1e8
-}
-
-fn position(point: &Geometry) -> Result<Option<Position>> {
-    match point.shape {
-        Shape::Point(position) => Ok(position),
-        _ => Err(Error::Invalid("the argument must have type POINT".to_owned())),
-    }
-}
-
-fn line(geom: &Geometry) -> Result<&[Position]> {
-    match &geom.shape {
-        Shape::Line(line) => Ok(line),
-        _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
-    }
 }
 
 fn rings(shape: &Shape) -> Option<&[Vec<Position>]> {

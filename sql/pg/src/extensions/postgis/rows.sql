@@ -1,0 +1,1 @@
+CREATE FUNCTION st_asgeojson(r record, geom_column text DEFAULT '', maxdecimaldigits integer DEFAULT 9, pretty_bool boolean DEFAULT false, id_column text DEFAULT '') RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'st_asgeojson_row';

@@ -1,0 +1,13 @@
+CREATE FUNCTION st_tileenvelope(zoom integer, x integer, y integer, bounds geometry DEFAULT 'SRID=3857;LINESTRING(-20037508.342789244 -20037508.342789244,20037508.342789244 20037508.342789244)', margin float8 DEFAULT 0) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION st_asmvtgeom(geom geometry, bounds box2d, extent integer DEFAULT 4096, buffer integer DEFAULT 256, clip_geom boolean DEFAULT true) RETURNS geometry LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION pgis_asmvt_finalfn(internal) RETURNS bytea LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION pgis_asmvt_transfn(internal, anyelement) RETURNS internal LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE AGGREGATE st_asmvt(anyelement) (SFUNC = pgis_asmvt_transfn, STYPE = internal, FINALFUNC = pgis_asmvt_finalfn);
+CREATE FUNCTION pgis_asmvt_transfn(internal, anyelement, text) RETURNS internal LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE AGGREGATE st_asmvt(anyelement, text) (SFUNC = pgis_asmvt_transfn, STYPE = internal, FINALFUNC = pgis_asmvt_finalfn);
+CREATE FUNCTION pgis_asmvt_transfn(internal, anyelement, text, integer) RETURNS internal LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE AGGREGATE st_asmvt(anyelement, text, integer) (SFUNC = pgis_asmvt_transfn, STYPE = internal, FINALFUNC = pgis_asmvt_finalfn);
+CREATE FUNCTION pgis_asmvt_transfn(internal, anyelement, text, integer, text) RETURNS internal LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE AGGREGATE st_asmvt(anyelement, text, integer, text) (SFUNC = pgis_asmvt_transfn, STYPE = internal, FINALFUNC = pgis_asmvt_finalfn);
+CREATE FUNCTION pgis_asmvt_transfn(internal, anyelement, text, integer, text, text) RETURNS internal LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE AGGREGATE st_asmvt(anyelement, text, integer, text, text) (SFUNC = pgis_asmvt_transfn, STYPE = internal, FINALFUNC = pgis_asmvt_finalfn);

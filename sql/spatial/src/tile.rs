@@ -1,0 +1,165 @@
+//! The geometry of vector tiles: the square of a tile, and shapes in the cells of its grid. `format::mvt` has the bytes.
+
+use i_overlay::{
+    core::{
+        fill_rule::FillRule,
+        overlay::{ContourDirection, IntOverlayOptions, Overlay},
+        overlay_rule::OverlayRule,
+        solver::Solver,
+    },
+    i_float::int::point::IntPoint,
+};
+
+use crate::{Bounds, Geometry, Kind, Position, Result, Shape, clip, construct, invalid, simplify};
+
+/// The greatest magnitude of a coordinate of a polygon in cells. Beyond it, a double lacks some whole numbers.
+const MAX_CELL: f64 = (1_u64 << 53) as f64;
+
+/// Implements `ST_TileEnvelope`: the tile in a column and a row, counted from the north-west of `world`, which has
+/// 2^`zoom` of each. `margin` is a share of the tile's size, from -0.5 on, and ends at the edge of the world.
+pub fn envelope(world: &Geometry, zoom: i32, [column, row]: [i32; 2], margin: f64) -> Result<Geometry> {
+    let has_area = |bounds: &Bounds| bounds.min[0] < bounds.max[0] && bounds.min[1] < bounds.max[1];
+    let bounds = world.shape.bounds().filter(has_area);
+    let Bounds { min, max } = bounds.ok_or_else(|| invalid("ST_TileEnvelope: Geometric bounds are too small"))?;
+    if margin < -0.5 || margin.is_nan() {
+        return Err(invalid(format!("ST_TileEnvelope: Margin must not be less than -50%, margin={margin:.6}")));
+    }
+    if !(0..32).contains(&zoom) {
+        return Err(invalid(format!("ST_TileEnvelope: Invalid tile zoom value, {zoom}")));
+    }
+
+    let count = f64::from(1_u32 << zoom);
+    for (axis, number) in [("x", column), ("y", row)] {
+        if number < 0 || f64::from(number) >= count {
+            return Err(invalid(format!("ST_TileEnvelope: Invalid tile {axis} value, {number}")));
+        }
+    }
+
+    // Each edge depends only on its own number, so that neighbours and children share it exactly.
+    let x = |edge: f64| (min[0] + (max[0] - min[0]) / count * edge).clamp(min[0], max[0]);
+    let y = |edge: f64| (max[1] - (max[1] - min[1]) / count * edge).clamp(min[1], max[1]);
+    let mut tile = Bounds {
+        min: [x(f64::from(column) - margin), y(f64::from(row) + 1.0 + margin), 0.0],
+        max: [x(f64::from(column) + 1.0 + margin), y(f64::from(row) - margin), 0.0],
+    };
+
+    // A tile that is wider than the world goes around it once.
+    if 1.0 + 2.0 * margin > count {
+        tile.min[0] = min[0];
+        tile.max[0] = max[0];
+    }
+    Ok(world.with_flat(tile.rectangle()))
+}
+
+/// The cells of a tile. They count from its north-western corner.
+#[derive(Clone, Copy, Debug)]
+pub struct TileGrid {
+    bounds: Bounds,
+    extent: f64,
+    /// The cells that the tile shows, or `None` if nothing is clipped.
+    window: Option<Bounds>,
+}
+
+impl TileGrid {
+    /// Divides each side of `bounds` into `extent` cells. With a `buffer`, shapes are clipped that many cells outside.
+    /// Fails for a box without an area, an extent below 1, and a negative buffer.
+    pub fn new(bounds: Bounds, extent: i32, buffer: Option<i32>) -> Result<Self> {
+        if bounds.min[0] >= bounds.max[0] || bounds.min[1] >= bounds.max[1] {
+            return Err(invalid("ST_AsMVTGeom: Geometric bounds are too small"));
+        }
+        if extent <= 0 {
+            return Err(invalid("ST_AsMVTGeom: Extent must be greater than 0"));
+        }
+        if buffer.is_some_and(i32::is_negative) {
+            return Err(invalid("ST_AsMVTGeom: Buffer must not be negative"));
+        }
+
+        let extent = f64::from(extent);
+        let cells = Bounds { min: [0.0; 3], max: [extent, extent, 0.0] };
+        Ok(TileGrid { bounds, extent, window: buffer.map(|buffer| cells.expanded([f64::from(buffer); 3])) })
+    }
+
+    /// Implements `ST_AsMVTGeom`: the parts of the greatest dimension in whole cells. Polygons become valid, and their
+    /// outer rings run clockwise on the screen. Returns `None` if nothing remains.
+    pub fn project(self, geometry: Geometry) -> Result<Option<Geometry>> {
+        if self.is_invisible(&geometry.shape) {
+            return Ok(None);
+        }
+
+        let x_scale = self.extent / self.size(0);
+        let y_scale = -(self.extent / self.size(1));
+        let to_cells = [
+            [x_scale, 0.0, 0.0, -self.bounds.min[0] * x_scale],
+            [0.0, y_scale, 0.0, -self.bounds.max[1] * y_scale],
+            [0.0, 0.0, 1.0, 0.0],
+        ];
+        let highest = Geometry { shape: construct::extract(geometry.shape, 0)?, ..geometry };
+        let mut cells = construct::affine(highest, to_cells);
+        cells.check_limits()?;
+
+        construct::snap_to_grid(&mut cells.shape, [0.0; 2], [1.0; 2]);
+        cells.shape.each_line(simplify::remove_collinear);
+        construct::drop_collapsed(&mut cells.shape);
+
+        let Some(bounds) = cells.shape.bounds() else { return Ok(None) };
+        let window = self.window.filter(|window| !window.contains(bounds));
+        let clipped = match window {
+            _ if cells.shape.dimension() == 2 => cells.with_flat(valid_polygons(&cells.shape, window)?),
+            Some(window) => {
+                let mut inside = Shape::collection(clip::points_and_lines(&cells.shape, window));
+                construct::snap_to_grid(&mut inside, [0.0; 2], [1.0; 2]);
+                cells.with(distinct_parts(&inside)).with_axes(crate::Axes::XY, Position::default())
+            }
+            None => cells.with(distinct_parts(&cells.shape)),
+        };
+        Ok(Some(clipped).filter(|clipped| !clipped.shape.is_empty()))
+    }
+
+    fn size(self, axis: usize) -> f64 {
+        self.bounds.max[axis] - self.bounds.min[axis]
+    }
+
+    /// Returns whether a shape consists of lines or of polygons, and fits into half a cell.
+    fn is_invisible(self, shape: &Shape) -> bool {
+        let is_small = |Bounds { min, max }| (0..2).all(|at| max[at] - min[at] < self.size(at) / self.extent / 2.0);
+        shape.kind() != Kind::GeometryCollection
+            && shape.dimension() > 0
+            && shape.bounds().map(Bounds::rounded).is_some_and(is_small)
+    }
+}
+
+/// Returns the lines of a shape, or its distinct points in ascending order.
+fn distinct_parts(shape: &Shape) -> Shape {
+    if shape.dimension() > 0 {
+        return Shape::simplest(shape.parts().into_iter().cloned().collect(), Kind::LineString);
+    }
+
+    let mut points = Vec::from_iter(shape.positions());
+    points.sort_by(|one, other| one.x.total_cmp(&other.x).then(one.y.total_cmp(&other.y)));
+    points.dedup_by_key(|at| (at.x, at.y));
+    Shape::simplest(points.into_iter().map(|at| Shape::Point(Some(at))).collect(), Kind::Point)
+}
+
+/// Returns the area within `window` that an odd number of the rings enclose. Crossings move to whole cells.
+fn valid_polygons(shape: &Shape, window: Option<Bounds>) -> Result<Shape> {
+    let clip = |ring: &[Position]| window.map_or_else(|| ring.to_vec(), |window| clip::integer_ring(ring, window));
+    let rings = Vec::from_iter(shape.paths().into_iter().map(clip));
+    if rings.iter().flatten().any(|at| at.x.abs() > MAX_CELL || at.y.abs() > MAX_CELL) {
+        return Err(invalid("ST_AsMVTGeom: the polygon is too far from the tile"));
+    }
+
+    let contour = |ring: &Vec<Position>| Vec::from_iter(ring.iter().map(|at| IntPoint::new(at.x as i64, at.y as i64)));
+    let contours = Vec::from_iter(rings.iter().map(contour));
+
+    // The screen's Y axis points down, which mirrors the direction of a ring.
+    let options =
+        IntOverlayOptions { output_direction: ContourDirection::CounterClockwise, ..IntOverlayOptions::ogc() };
+    let mut overlay = Overlay::<i64>::from_subj_custom(&contours, options, Solver::default());
+
+    let ring = |contour: &Vec<IntPoint<i64>>| {
+        Vec::from_iter(contour.iter().chain(contour.first()).map(|at| Position::xy(at.x as f64, at.y as f64)))
+    };
+    let polygons = overlay.overlay(OverlayRule::Subject, FillRule::EvenOdd);
+    let polygons = polygons.iter().map(|contours| Shape::Polygon(contours.iter().map(ring).collect()));
+    Ok(Shape::simplest(polygons.collect(), Kind::Polygon))
+}
