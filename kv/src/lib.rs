@@ -103,7 +103,7 @@ pub mod txn;
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows,
-    EntryLocks, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, Origin, OwnChange, Page,
+    EntryLocks, FillSource, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page,
     PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey,
     RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
     SubstituteSnapshot, Txn,

@@ -6,7 +6,7 @@
 //!                        └─ commit ──► committer.rs (decides) ──┘      │
 //!                                       commit.rs (does)               └─ region_map.rs (where), PD asked last
 //!                  blocking locks: resolver.rs                historical reads from followers: follower_read.rs
-//!                  tables of a branch: origins
+//!                  tables of a branch: fill_sources
 //! ```
 //!
 //! Every operation retries until its deadline. All requests of the kv service are idempotent, so a request whose
@@ -18,11 +18,11 @@ mod buffer;
 mod cleanup;
 pub mod commit;
 mod feed;
+mod fill_sources;
 mod gateways;
 mod hibernated_regions;
 mod load;
 mod locks;
-mod origins;
 mod read;
 pub mod region_map;
 mod reinsert;
@@ -67,7 +67,7 @@ pub(crate) use buffer::set_index_conflict_check_ts;
 pub use commit::spill::prepared::{PreparedState, PreparedTxn, PreparingTxn};
 pub use commit::spill::sorted::{LockOrder, SortedPart};
 pub use feed::ChangeScan;
-pub use origins::Origin;
+pub use fill_sources::FillSource;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
@@ -109,8 +109,8 @@ pub struct ClientConfig {
     /// The size in bytes from which the replicas ingest a bulk load as an SST file. Smaller files would only make work
     /// for compactions.
     pub ingest_bytes: usize,
-    /// The number of keys that a table with an [`Origin`] copies at the first touch of a span. The spans of one request
-    /// share them. The default is about 256 KiB of short rows.
+    /// The number of keys that a table with a [`FillSource`] copies at the first touch of a span. The spans of one
+    /// request share them. The default is about 256 KiB of short rows.
     pub keys_per_fill: usize,
     /// The bug to inject, if any, to check that the tests detect it.
     pub plant: PlantedSlot,
@@ -179,7 +179,7 @@ struct SharedClientState {
     last_replies: LastReplies,
     store_reports: StoreReports,
     contended_rows: ContendedRows,
-    origins: origins::Origins,
+    fill_sources: fill_sources::FillSources,
     maintenance_job_scheduler: Arc<JobScheduler>,
     config: ClientConfig,
 }
@@ -234,7 +234,7 @@ impl Client {
             last_replies: LastReplies::default(),
             store_reports: StoreReports::default(),
             contended_rows: ContendedRows::default(),
-            origins: origins::Origins::default(),
+            fill_sources: fill_sources::FillSources::default(),
             config,
         };
         Client { inner: Arc::new(inner), round_trips: None }

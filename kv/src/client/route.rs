@@ -191,7 +191,7 @@ impl Client {
         timeout: Duration,
         deadline: Deadline,
     ) -> AttemptOutcome {
-        if self.has_origins()
+        if self.has_fill_sources()
             && let Err(error) = self.fill_for_request(&body).await
         {
             return AttemptOutcome::Failed(error);

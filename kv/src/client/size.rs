@@ -13,7 +13,7 @@ use crate::Error;
 
 impl Client {
     /// Returns the approximate bytes of one replica of `range`, including old versions and locks. `range` must not be
-    /// empty. A table with an origin counts as at least as large as its source.
+    /// empty. A table with a fill source counts as at least as large as its source.
     pub async fn size(&self, range: KeyRange) -> Result<u64, Error> {
         let mut missing_bytes = 0;
         for (own, source) in self.source_ranges(&range) {
@@ -34,9 +34,9 @@ impl Client {
         }
     }
 
-    /// Whether `range` lies in one region and holds no record: no version of any time, no lock, and no origin.
+    /// Whether `range` lies in one region and holds no record: no version of any time, no lock, and no fill source.
     pub async fn is_blank(&self, range: &KeyRange) -> Result<bool, Error> {
-        if self.has_origin_in(range) {
+        if self.has_fill_source_in(range) {
             return Ok(false);
         }
 

@@ -570,12 +570,12 @@ impl Txn {
     }
 
     /// Returns whether another node can scan on behalf of this transaction, with [`Client::begin_at`]. It cannot if the
-    /// transaction reads from the nearest replicas or speculates, or if `range` has an origin, which that node may not
-    /// know yet.
+    /// transaction reads from the nearest replicas or speculates, or if `range` has a fill source, which that node may
+    /// not know yet.
     pub fn can_delegate_scans(&self, range: &KeyRange) -> bool {
         self.inner.replica_read_mode == ReadSource::Leader
             && !self.is_speculating()
-            && !self.client().has_origin_in(range)
+            && !self.client().has_fill_source_in(range)
     }
 
     /// Prepares for another node to scan `range` at [`Txn::read_ts`]: takes the snapshot, and adds `range` to a

@@ -1,7 +1,8 @@
 //! Bulk loads on the leader. A large request becomes one SST file, which every replica ingests from one log entry.
 //!
 //! Loads latch no keys, and may write versions below the timestamps of reads already served. That is safe because no
-//! other client uses their key range yet, or because each one that does has loaded the same versions before (`client::origins`).
+//! other client uses their key range yet, or because each one that does has loaded the same versions before
+//! (`client::fill_sources`).
 
 use bytes::Bytes;
 use proto::{

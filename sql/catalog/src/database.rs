@@ -92,9 +92,12 @@ pub struct TableOrigin {
 
 impl BranchOrigin {
     /// Returns the origin of each table in the form that the KV client takes, with the table's storage id.
-    pub fn of_tables(&self) -> impl Iterator<Item = (u64, kv::Origin)> {
+    pub fn of_tables(&self) -> impl Iterator<Item = (u64, kv::FillSource)> {
         self.tables.iter().map(|TableOrigin { storage_id, source_storage_id, indexes }| {
-            (*storage_id, kv::Origin { source: *source_storage_id, indexes: indexes.clone(), ts: Timestamp(self.ts) })
+            (
+                *storage_id,
+                kv::FillSource { source: *source_storage_id, indexes: indexes.clone(), ts: Timestamp(self.ts) },
+            )
         })
     }
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The job waits for [`FILL_DELAY`], so that a short-lived branch copies only what it touches. It runs on the gateway
-//! that has created the branch, or on another one once that is dead. Two jobs would do no harm ([`kv::Origin`]).
+//! that has created the branch, or on another one once that is dead. Two jobs would do no harm ([`kv::FillSource`]).
 //!
 //! Each branch has its own service safe point. With one for all, a gateway with an outdated catalog could move it past
 //! a branch that another gateway is creating.

@@ -75,13 +75,13 @@ pub(crate) struct IndexLookup {
 
 impl Txn {
     /// Returns a handle whose gets and span scans of an index also fetch the entries' rows, and whose gets of those rows
-    /// then need no request. Returns this handle if the node has a replica of `first_entry`, if the table has an origin,
-    /// or if `layout` gives `None`.
+    /// then need no request. Returns this handle if the node has a replica of `first_entry`, if the table has a fill
+    /// source, or if `layout` gives `None`.
     ///
     /// The handle keeps up to 1 MiB of rows for each request, so use it for one batch of entries and their rows.
     pub fn with_index_lookup(&self, first_entry: &[u8], layout: impl FnOnce() -> Option<IndexLayout>) -> Cow<'_, Txn> {
         if self.client().lacks_replica(first_entry)
-            && !self.client().has_origin(first_entry)
+            && !self.client().has_fill_source(first_entry)
             && let Some(layout) = layout()
         {
             let lookup = IndexLookup { layout, rows: Mutex::default() };

@@ -143,9 +143,9 @@ impl Client {
         Ok(parse_get_reply(reply)?.map(|response| response.pairs.into_iter().next().map(|pair| pair.value)))
     }
 
-    /// Returns `None` unless `key` belongs to a user table without an origin, and this node follows its region.
+    /// Returns `None` unless `key` belongs to a user table without a fill source, and this node follows its region.
     fn leasable_region_and_table(&self, route: &Route, key: &[u8]) -> Option<LeasedRegionAndTable> {
-        self.local_follower_store(route).filter(|_| !self.has_origin(key))?;
+        self.local_follower_store(route).filter(|_| !self.has_fill_source(key))?;
         Some((route.region.id, route.region.epoch, keyspace::user_table(key)?))
     }
 }

@@ -16,8 +16,8 @@ use super::{
 use crate::{
     Error, ScanChunk,
     client::{
-        Client, Txn, buffer::BufferLookup, commit::spill::VisibleSpilledWrites, locks::resolver::LockResolveState,
-        origins::FillSize, speculation::speculation_failed_error, txn,
+        Client, Txn, buffer::BufferLookup, commit::spill::VisibleSpilledWrites, fill_sources::FillSize,
+        locks::resolver::LockResolveState, speculation::speculation_failed_error, txn,
     },
     error::KeyErrorClass,
 };
@@ -305,8 +305,11 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
     if client.may_lack_fills_in(&range, Timestamp(request.read_ts)) {
         source = ReadSource::Leader;
     }
-    let filled_range =
-        if client.has_origin_in(&range) { Box::pin(fill_page(client, &range, &request)).await? } else { range.clone() };
+    let filled_range = if client.has_fill_source_in(&range) {
+        Box::pin(fill_page(client, &range, &request)).await?
+    } else {
+        range.clone()
+    };
 
     let deadline = client.new_operation_deadline();
     let mut lock_wait = LockResolveState::for_scan(Timestamp(request.read_ts));

@@ -20,8 +20,8 @@ use super::{PointReadOptions, unexpected_key_error, unexpected_response_error};
 use crate::{
     Error, PackedRows,
     client::{
-        Client, Route, Txn, backoff::Backoff, buffer::BufferLookup, commit::spill::SpillState,
-        locks::resolver::LockResolveState, origins::FillSize, route::Deadline, txn::MutableTxnState,
+        Client, Route, Txn, backoff::Backoff, buffer::BufferLookup, commit::spill::SpillState, fill_sources::FillSize,
+        locks::resolver::LockResolveState, route::Deadline, txn::MutableTxnState,
     },
     error::KeyErrorClass,
     packed,
@@ -226,7 +226,7 @@ impl Client {
             }
 
             match spans {
-                _ if self.has_origins() && spans.iter().any(|span| self.has_origin_in(span)) => {
+                _ if self.has_fill_sources() && spans.iter().any(|span| self.has_fill_source_in(span)) => {
                     Box::pin(self.read_filled_spans(spans, options, read_options)).await
                 }
                 [span] if !span.is_empty() => {
@@ -237,7 +237,7 @@ impl Client {
         })
     }
 
-    /// Reads the first rows of spans whose tables may have an origin, each up to the end of its filled part.
+    /// Reads the first rows of spans whose tables may have a fill source, each up to the end of its filled part.
     async fn read_filled_spans(
         &self,
         spans: &[KeyRange],

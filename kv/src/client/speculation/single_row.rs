@@ -96,7 +96,7 @@ impl Client {
     /// Returns what this node's replica knows of `key`, which may be stale.
     pub(in crate::client) async fn read_local_replica(&self, route: &Route, key: &Bytes) -> Option<GetResponse> {
         let store = self.inner.rpc.local_store().filter(|store| route.region.peer_on(*store).is_some())?;
-        if self.has_origin(key) {
+        if self.has_fill_source(key) {
             return None;
         }
 

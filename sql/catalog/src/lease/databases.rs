@@ -117,7 +117,7 @@ impl LoadedCatalogs {
         let records = || update.after(known_version).flat_map(|version| &version.cluster);
         if update.cluster.is_some() || records().any(|record| matches!(record, Record::Database(..))) {
             let origins = cluster.unfilled_branches().flat_map(|(_, origin)| origin.of_tables());
-            client.set_origins(origins.collect(), cluster.last_filled_ts());
+            client.set_fill_sources(origins.collect(), cluster.last_filled_ts());
         }
 
         let slots = self.slots.load();

@@ -1,4 +1,4 @@
-//! The keys of tables with an origin that this client has not seen filled. Pure logic, without I/O.
+//! The keys of tables with a fill source that this client has not seen filled. Pure logic, without I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use proto::{
     keyspace::{SQL_KEYSPACE, index_range, split_prefix, split_table_prefix, table_range},
 };
 
-use super::Origin;
+use super::FillSource;
 use crate::feed::range_set::RangeSet;
 
 /// The number of gaps beyond which the filled spans between them are forgotten. A forgotten span is filled again.
@@ -19,55 +19,55 @@ const MAX_SPANS_PER_FILL: usize = 1024;
 /// What one fill copies: the first keys of some spans of one table.
 #[derive(Debug, PartialEq)]
 pub(super) struct FillPlan {
-    pub origin: Origin,
-    /// Disjoint spans of the table that has the origin.
+    pub fill_source: FillSource,
+    /// Disjoint spans of the table that has the fill source.
     pub spans: Vec<KeyRange>,
 }
 
-/// The tables with an origin, and their gaps: the spans that may still lack the origin's keys.
+/// The tables with a fill source, and their gaps: the spans that may still lack the fill source's keys.
 #[derive(Default)]
 pub(super) struct UnfilledKeys {
     /// By storage id.
-    origins: BTreeMap<u64, Origin>,
+    fill_sources: BTreeMap<u64, FillSource>,
     /// No gap crosses the border of a table.
     gaps: RangeSet,
 }
 
 impl UnfilledKeys {
-    /// Replaces the origins. What is known about the tables that stay is kept.
-    pub(super) fn set_origins(&mut self, origins: BTreeMap<u64, Origin>) {
-        for table in self.origins.keys().filter(|table| !origins.contains_key(table)) {
+    /// Replaces the fill sources. What is known about the tables that stay is kept.
+    pub(super) fn set_fill_sources(&mut self, fill_sources: BTreeMap<u64, FillSource>) {
+        for table in self.fill_sources.keys().filter(|table| !fill_sources.contains_key(table)) {
             self.gaps.remove(&table_range(SQL_KEYSPACE, *table));
         }
-        for (table, origin) in origins.iter().filter(|(table, _)| !self.origins.contains_key(table)) {
-            for index in &origin.indexes {
+        for (table, fill_source) in fill_sources.iter().filter(|(table, _)| !self.fill_sources.contains_key(table)) {
+            for index in &fill_source.indexes {
                 self.gaps.insert(index_range(SQL_KEYSPACE, *table, *index));
             }
         }
-        self.origins = origins;
+        self.fill_sources = fill_sources;
     }
 
-    /// Returns the origin of the table that `key` belongs to.
-    pub(super) fn origin_of(&self, key: &[u8]) -> Option<&Origin> {
+    /// Returns the fill source of the table that `key` belongs to.
+    pub(super) fn fill_source_of(&self, key: &[u8]) -> Option<&FillSource> {
         let (keyspace, table, _) = split_table_prefix(key)?;
-        self.origins.get(&table).filter(|_| keyspace == SQL_KEYSPACE)
+        self.fill_sources.get(&table).filter(|_| keyspace == SQL_KEYSPACE)
     }
 
-    /// Returns whether a table in `range` has an origin.
-    pub(super) fn has_origin_in(&self, range: &KeyRange) -> bool {
+    /// Returns whether a table in `range` has a fill source.
+    pub(super) fn has_fill_source_in(&self, range: &KeyRange) -> bool {
         let first_table = match split_table_prefix(&range.start) {
             Some((SQL_KEYSPACE, table, _)) => table,
             _ => 0,
         };
-        let next_table = self.origins.range(first_table..).next();
+        let next_table = self.fill_sources.range(first_table..).next();
         next_table.is_some_and(|(table, _)| table_range(SQL_KEYSPACE, *table).intersect(range).is_some())
     }
 
-    /// Returns the part in `range` of each index with an origin, and the storage id of its source.
+    /// Returns the part in `range` of each index with a fill source, and the storage id of its source.
     pub(super) fn indexes_in(&self, range: &KeyRange) -> impl Iterator<Item = (KeyRange, u64)> {
-        self.origins.iter().flat_map(move |(table, origin)| {
-            let indexes = origin.indexes.iter().map(|index| index_range(SQL_KEYSPACE, *table, *index));
-            indexes.filter_map(move |keys| Some((keys.intersect(range)?, origin.source)))
+        self.fill_sources.iter().flat_map(move |(table, fill_source)| {
+            let indexes = fill_source.indexes.iter().map(|index| index_range(SQL_KEYSPACE, *table, *index));
+            indexes.filter_map(move |keys| Some((keys.intersect(range)?, fill_source.source)))
         })
     }
 
@@ -106,7 +106,7 @@ impl UnfilledKeys {
         };
         let mut spans = Vec::from_iter(positions.filter_map(rest_of_gap).take(MAX_SPANS_PER_FILL));
 
-        let origin = self.origin_of(&spans.first()?.start)?.clone();
+        let fill_source = self.fill_source_of(&spans.first()?.start)?.clone();
         let table = split_table_prefix(&spans[0].start)?.1;
         spans.retain(|span| table_range(SQL_KEYSPACE, table).covers(span));
         spans.sort_by(|a, b| (&a.start, &a.end).cmp(&(&b.start, &b.end)));
@@ -121,7 +121,7 @@ impl UnfilledKeys {
                 spans[at].end = pair[1].start.clone();
             }
         }
-        Some(FillPlan { origin, spans })
+        Some(FillPlan { fill_source, spans })
     }
 
     /// Records that the stores have all keys of `spans`, which lie in one table.
@@ -152,17 +152,17 @@ mod tests {
         KeyRange::new(key(200, start), key(200, end))
     }
 
-    fn origins(tables: &[u64]) -> BTreeMap<u64, Origin> {
+    fn fill_sources(tables: &[u64]) -> BTreeMap<u64, FillSource> {
         tables
             .iter()
-            .map(|table| (*table, Origin { source: table - 100, indexes: vec![0], ts: Timestamp(7) }))
+            .map(|table| (*table, FillSource { source: table - 100, indexes: vec![0], ts: Timestamp(7) }))
             .collect()
     }
 
     /// Returns tables 200 and 201, of which the first is filled from `k` to `p` and from `x` on.
     fn partly_filled() -> UnfilledKeys {
         let mut unfilled = UnfilledKeys::default();
-        unfilled.set_origins(origins(&[200, 201]));
+        unfilled.set_fill_sources(fill_sources(&[200, 201]));
         unfilled.mark_filled(&[span("k", "p"), KeyRange::new(key(200, "x"), table_range(SQL_KEYSPACE, 200).end)]);
         unfilled
     }
@@ -188,13 +188,13 @@ mod tests {
     }
 
     #[test]
-    fn a_table_keeps_its_filled_spans_until_its_origin_goes() {
+    fn a_table_keeps_its_filled_spans_until_its_fill_source_goes() {
         let mut unfilled = partly_filled();
-        unfilled.set_origins(origins(&[200]));
+        unfilled.set_fill_sources(fill_sources(&[200]));
         assert!(unfilled.has_gap_in(&span("a", "b")) && !unfilled.has_gap_in(&span("k", "p")));
-        assert!(unfilled.has_origin_in(&span("k", "p")) && unfilled.has_origin_in(&KeyRange::default()));
+        assert!(unfilled.has_fill_source_in(&span("k", "p")) && unfilled.has_fill_source_in(&KeyRange::default()));
 
         let others = KeyRange::new(key(201, ""), Bytes::new());
-        assert!(!unfilled.has_gap_in(&others) && !unfilled.has_origin_in(&others));
+        assert!(!unfilled.has_gap_in(&others) && !unfilled.has_fill_source_in(&others));
     }
 }

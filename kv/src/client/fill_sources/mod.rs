@@ -1,5 +1,5 @@
-//! Origins: a table begins as a copy of another one at a past timestamp, and gets its keys when they are first touched.
-//! The tables of a branch have them.
+//! Fill sources: a table begins as a copy of another one at a past timestamp, and gets its keys when they are first
+//! touched. The tables of a branch have them.
 //!
 //! ```text
 //!   request ─► are its keys known to be filled? ── yes ──► the leader
@@ -8,17 +8,18 @@
 //! ```
 //!
 //! This *gate* stands before each request by keys ([`Client::fill_for_request`]), and cuts each scan off at the end of
-//! its filled part ([`Client::fill_for_scans`]). Stores know nothing of origins.
+//! its filled part ([`Client::fill_for_scans`]). Stores know nothing of fill sources.
 //!
 //! A fill needs no lock. Two fills write the same versions, and the table's own writes lie above T. A filled span stays
 //! filled, so each client remembers its own in memory (`unfilled`), and may forget them.
 //!
-//! Whoever sets an origin must hold the GC safe point at or below T, until all spans are filled. Then no delete marker
-//! is collected before a late fill has arrived. Stores refuse a fill below the safe point, so it brings no row back.
+//! Whoever sets a fill source must hold the GC safe point at or below T, until all spans are filled. Then no delete
+//! marker is collected before a late fill has arrived. Stores refuse a fill below the safe point, so it brings no row
+//! back.
 //!
-//! A fill writes below timestamps that followers already serve. So a table with an origin is read from leaders only,
-//! and so is every snapshot from before the end of the last fill. A speculation reads further tables at the leaders, by
-//! rules that pass no gate, so the caller must not begin one where it could meet an origin.
+//! A fill writes below timestamps that followers already serve. So a table with a fill source is read from leaders
+//! only, and so is every snapshot from before the end of the last fill. A speculation reads further tables at the
+//! leaders, by rules that pass no gate, so the caller must not begin one where it could meet a fill source.
 
 mod unfilled;
 
@@ -46,8 +47,8 @@ const MIN_KEYS_PER_SPAN: usize = 16;
 
 /// Where the keys of a table come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
-    /// The storage id of the table that is copied. It has no origin itself.
+pub struct FillSource {
+    /// The storage id of the table that is copied. It has no fill source itself.
     pub source: u64,
     /// The ids of the indexes that are copied, including that of the rows.
     pub indexes: Vec<u32>,
@@ -64,12 +65,12 @@ pub(super) enum FillSize {
     Bulk,
 }
 
-/// What a client knows about origins.
+/// What a client knows about fill sources.
 #[derive(Default)]
-pub(super) struct Origins {
-    /// Whether any table has an origin. Without one, no request takes the lock of `unfilled`.
+pub(super) struct FillSources {
+    /// Whether any table has a fill source. Without one, no request takes the lock of `unfilled`.
     exist: AtomicBool,
-    /// A timestamp after the last fill of each table that once had an origin.
+    /// A timestamp after the last fill of each table that once had a fill source.
     fills_ended_at: AtomicU64,
     unfilled: RwLock<UnfilledKeys>,
     /// The start of the cluster's timeline, which changes only while all nodes are stopped.
@@ -99,62 +100,62 @@ fn named_keys(body: &Body) -> Vec<&[u8]> {
 }
 
 impl Client {
-    /// Replaces the origins of all tables, by storage id. Call it before any transaction uses a table with a new origin.
-    /// An origin may go once its table is filled, or nobody reads it any more. `fills_ended_at` is a timestamp that PD
-    /// has issued after the last fill of each table whose origin has gone.
-    pub fn set_origins(&self, origins: BTreeMap<u64, Origin>, fills_ended_at: Timestamp) {
-        let state = &self.inner.origins;
+    /// Replaces the fill sources of all tables, by storage id. Call it before any transaction uses a table with a new
+    /// fill source. A fill source may go once its table is filled, or nobody reads it any more. `fills_ended_at` is a
+    /// timestamp that PD has issued after the last fill of each table whose fill source has gone.
+    pub fn set_fill_sources(&self, fill_sources: BTreeMap<u64, FillSource>, fills_ended_at: Timestamp) {
+        let state = &self.inner.fill_sources;
         state.fills_ended_at.fetch_max(fills_ended_at.0, Ordering::SeqCst);
 
         let mut unfilled = state.unfilled.write();
-        state.exist.store(!origins.is_empty(), Ordering::SeqCst);
-        unfilled.set_origins(origins);
+        state.exist.store(!fill_sources.is_empty(), Ordering::SeqCst);
+        unfilled.set_fill_sources(fill_sources);
     }
 
-    /// Returns whether any table has an origin.
+    /// Returns whether any table has a fill source.
     #[inline]
-    pub(super) fn has_origins(&self) -> bool {
-        self.inner.origins.exist.load(Ordering::SeqCst)
+    pub(super) fn has_fill_sources(&self) -> bool {
+        self.inner.fill_sources.exist.load(Ordering::SeqCst)
     }
 
-    /// Returns whether the table of `key` has an origin.
+    /// Returns whether the table of `key` has a fill source.
     #[inline]
-    pub fn has_origin(&self, key: &[u8]) -> bool {
-        self.has_origins() && self.inner.origins.unfilled.read().origin_of(key).is_some()
+    pub fn has_fill_source(&self, key: &[u8]) -> bool {
+        self.has_fill_sources() && self.inner.fill_sources.unfilled.read().fill_source_of(key).is_some()
     }
 
-    /// Returns whether a table in `range` has an origin.
+    /// Returns whether a table in `range` has a fill source.
     #[inline]
-    pub fn has_origin_in(&self, range: &KeyRange) -> bool {
-        self.has_origins() && self.inner.origins.unfilled.read().has_origin_in(range)
+    pub fn has_fill_source_in(&self, range: &KeyRange) -> bool {
+        self.has_fill_sources() && self.inner.fill_sources.unfilled.read().has_fill_source_in(range)
     }
 
-    /// Returns the parts of `range` that have an origin, each with the same keys of its source.
+    /// Returns the parts of `range` that have a fill source, each with the same keys of its source.
     pub(super) fn source_ranges(&self, range: &KeyRange) -> Vec<(KeyRange, KeyRange)> {
         let with_source = |(own, source): (KeyRange, u64)| {
             let source_range = span_with_prefix(&own, &table_prefix(SQL_KEYSPACE, source));
             (own, source_range)
         };
-        self.inner.origins.unfilled.read().indexes_in(range).map(with_source).collect()
+        self.inner.fill_sources.unfilled.read().indexes_in(range).map(with_source).collect()
     }
 
     /// Returns whether a replica that has all commits up to `ts` may still lack one of `keys`.
     #[inline]
     pub(super) fn may_lack_fills_of_keys(&self, keys: &[Bytes], ts: Timestamp) -> bool {
-        (self.has_origins() && keys.iter().any(|key| self.has_origin(key))) || self.precedes_a_fill(ts)
+        (self.has_fill_sources() && keys.iter().any(|key| self.has_fill_source(key))) || self.precedes_a_fill(ts)
     }
 
     /// Like [`Client::may_lack_fills_of_keys`], for the keys in `range`.
     #[inline]
     pub(super) fn may_lack_fills_in(&self, range: &KeyRange, ts: Timestamp) -> bool {
-        self.has_origin_in(range) || self.precedes_a_fill(ts)
+        self.has_fill_source_in(range) || self.precedes_a_fill(ts)
     }
 
-    /// Returns whether the snapshot `ts` is older than the end of some table's filling. Call it after looking for an
-    /// origin, because that timestamp is raised before the origin goes.
+    /// Returns whether the snapshot `ts` is older than the end of some table's filling. Call it after looking for a
+    /// fill source, because that timestamp is raised before the fill source goes.
     #[inline]
     fn precedes_a_fill(&self, ts: Timestamp) -> bool {
-        ts.0 < self.inner.origins.fills_ended_at.load(Ordering::SeqCst)
+        ts.0 < self.inner.fill_sources.fills_ended_at.load(Ordering::SeqCst)
     }
 
     /// Fills the keys that `body` reads, locks or writes by name.
@@ -168,7 +169,7 @@ impl Client {
             let reverse = false;
             loop {
                 let plan = {
-                    let unfilled = self.inner.origins.unfilled.read();
+                    let unfilled = self.inner.fill_sources.unfilled.read();
                     // The client may forget a fill, so the request remembers its own progress.
                     keys.retain(|key| unfilled.is_in_gap(key));
                     unfilled.plan_fill(keys.iter().copied(), reverse)
@@ -192,7 +193,7 @@ impl Client {
             let mut waiting = Vec::from_iter(0..spans.len());
             loop {
                 let plan = {
-                    let unfilled = self.inner.origins.unfilled.read();
+                    let unfilled = self.inner.fill_sources.unfilled.read();
                     waiting.retain(|at| {
                         filled_parts[*at] = unfilled.filled_prefix(&spans[*at], reverse);
                         filled_parts[*at].is_empty() && unfilled.has_gap_in(&spans[*at])
@@ -209,18 +210,18 @@ impl Client {
     /// Fills about 1 MiB of the first gap in `range`. Returns the key up to which `range` is filled now, and the number
     /// of keys that were copied. Returns `None` if `range` has no gap.
     ///
-    /// Fails with [`Error::SnapshotTooOld`] if the origin's snapshot is gone.
+    /// Fails with [`Error::SnapshotTooOld`] if the fill source's snapshot is gone.
     pub async fn fill_first_gap(&self, range: &KeyRange) -> Result<Option<(Bytes, usize)>, Error> {
         let reverse = false;
         let plan = {
-            let unfilled = self.inner.origins.unfilled.read();
+            let unfilled = self.inner.fill_sources.unfilled.read();
             let gap = unfilled.first_gap_in(range);
             gap.and_then(|gap| unfilled.plan_fill([&gap.start[..]].into_iter(), reverse))
         };
         let Some(plan) = plan else { return Ok(None) };
 
         let key_count = self.fill(plan, reverse, FillSize::Bulk).await?;
-        Ok(Some((self.inner.origins.unfilled.read().filled_prefix(range, reverse).end, key_count)))
+        Ok(Some((self.inner.fill_sources.unfilled.read().filled_prefix(range, reverse).end, key_count)))
     }
 
     /// Fills all of `range`.
@@ -238,16 +239,16 @@ impl Client {
             };
             match self.copy_first_pages(&plan, SpanOptions { limit, reverse }).await {
                 // Another client has filled the table meanwhile, and released the snapshot.
-                Err(Error::SnapshotTooOld { .. }) if !self.has_origin(&plan.spans[0].start) => Ok(0),
+                Err(Error::SnapshotTooOld { .. }) if !self.has_fill_source(&plan.spans[0].start) => Ok(0),
                 outcome => outcome,
             }
         })
     }
 
     async fn copy_first_pages(&self, plan: &FillPlan, options: SpanOptions) -> Result<usize, Error> {
-        let FillPlan { origin: Origin { source, ts, .. }, spans } = plan;
+        let FillPlan { fill_source: FillSource { source, ts, .. }, spans } = plan;
         // After an unsafe recovery, the snapshot may differ from the one that earlier fills have read.
-        let timeline_start = *self.inner.origins.timeline_start.get_or_try_init(|| self.timeline_start()).await?;
+        let timeline_start = *self.inner.fill_sources.timeline_start.get_or_try_init(|| self.timeline_start()).await?;
         if *ts < timeline_start {
             return Err(Error::SnapshotTooOld { ts: *ts, safe_point: timeline_start });
         }
@@ -271,7 +272,7 @@ impl Client {
 
         let distinct = false;
         self.load(*ts, rows.sort()?, distinct).await?;
-        self.inner.origins.unfilled.write().mark_filled(&filled_spans);
+        self.inner.fill_sources.unfilled.write().mark_filled(&filled_spans);
         Ok(key_count)
     }
 }
