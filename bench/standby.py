@@ -63,13 +63,13 @@ def wait_for_log(source):
 
 
 def restore(standby, place):
-    """Makes a cluster a standby, and stops its follower."""
+    """Makes a cluster a standby, and stops its applier."""
     command = standby.command(0, "restore", "--follow", "--from", place)
-    with subprocess.Popen(command) as follower:
+    with subprocess.Popen(command) as applier:
         try:
             wait_for("the restore", PATIENCE_SECONDS, lambda: row(standby, "SELECT pg_is_in_recovery()")[0], every=0.5)
         finally:
-            follower.kill()
+            applier.kill()
 
 
 def main():

@@ -264,7 +264,7 @@ fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) 
     }
 
     let is_stopped = standby.as_ref().is_some_and(|standby| standby.error.is_some());
-    scrape.gauge("standby_stopped", "1 after a standby's follower has stopped with an error.", is_stopped.into());
+    scrape.gauge("standby_stopped", "1 after a standby's log applier has stopped with an error.", is_stopped.into());
     let lags = standby.iter().map(|standby| (vec![], Some(standby.lag_seconds)));
     scrape.seconds_gauges("standby_lag_seconds", "Age of the source's state that a standby has.", &[], lags);
 }

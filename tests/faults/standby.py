@@ -109,23 +109,23 @@ def run_round(folder, number, checks, rng):
         wait_for("the first backup", READY_SECONDS, lambda: schedule(source, "show")["restorable_from"])
 
         command = standby.command(0, "restore", "--follow", "--from", place)
-        follower = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        applier = subprocess.Popen(command, stdout=subprocess.DEVNULL)
         try:
             wait_for("the first restore", READY_SECONDS, lambda: is_standby(standby))
             run, totals = lose_source(source, standby, rng)
-            # Every other promotion gives up what the follower has not applied, and may meet a running step.
+            # Every other promotion gives up what the applier has not applied, and may meet a running step.
             promotion = call(standby.command(0, "promote", *(["--from", place] if number % 2 else [])))
-            status = follower.wait(READY_SECONDS)
+            status = applier.wait(READY_SECONDS)
         finally:
-            follower.kill()
-            follower.wait()
+            applier.kill()
+            applier.wait()
 
         source.restart(0, 1, 2)
         source.wait_for_all_nodes()
         faults = faults_of(source, standby, promotion["timestamp"])
 
     faults += [f"the standby showed the totals {totals}"] * (totals != {0})
-    faults += [f"the follower ended with {status}"] * (status != 0)
+    faults += [f"the applier ended with {status}"] * (status != 0)
     name = f"round {number}: {run.transfers} transfers, {run.statements} schema steps, promoted at {promotion['time']}"
     checks.holds(name, not faults, "; ".join(faults))
 

@@ -4,7 +4,7 @@
 //! reuses only files of the newest finished one, which is always kept. So a node that has lost the schedule without
 //! noticing deletes nothing that another node needs.
 //!
-//! The log also stays for each standby that has not applied it, as long as its follower renews its marker.
+//! The log also stays for each standby that has not applied it, as long as its log applier renews its marker.
 
 use std::collections::BTreeSet;
 

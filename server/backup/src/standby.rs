@@ -1,15 +1,15 @@
-//! The *follower*, the command that keeps a standby up to date from a backup location, and the standby's promotion.
+//! The *log applier*, the command that keeps a standby up to date from a backup location, and the standby's promotion.
 //!
 //! ```text
 //!   read the standby's state ─► list the log ─► sort the next segments ─► send them as one step ─► mark the position
 //! ```
 //!
-//! The follower keeps no state that matters, so it may be killed, moved or run twice (`crate::cluster`).
+//! The log applier keeps no state that matters, so it may be killed, moved or run twice (`crate::cluster`).
 //! A step takes as many segments as are there, up to a bound. So the further behind a standby is, the more changes of
 //! the same row it skips.
 //!
 //! An unreachable location or cluster is tried for ever. Any other failure is tried a few times, with one segment in a
-//! step, so that all good segments before a bad one are applied. Then the follower stores the error and ends.
+//! step, so that all good segments before a bad one are applied. Then the log applier stores the error and ends.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ use crate::cluster::{catalog_ranges, data_ranges};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The number of failures at one position after which the follower gives up.
+/// The number of failures at one position after which the log applier gives up.
 const ATTEMPTS: u32 = 5;
 /// The interval at which the [`StandbyMarker`] is renewed.
 const MARKER_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,14 +60,14 @@ const STEP_SEGMENTS: usize = 1024;
 /// A message of a step ends with the change at which it reaches this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// How long a follower runs.
+/// How long a log applier runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Promotion,
     EndOfLog,
 }
 
-/// The outcome of one round of the follower.
+/// The outcome of one round of the log applier.
 enum Progress {
     /// A step was applied.
     Step,
@@ -78,7 +78,7 @@ enum Progress {
 }
 
 /// Applies the change log of a location to a standby.
-pub struct Follower<'a> {
+pub struct LogApplier<'a> {
     nodes: &'a Nodes,
     storage: &'a Storage,
     warn: &'a dyn Fn(&str),
@@ -145,10 +145,10 @@ async fn send_step(
     Ok(())
 }
 
-impl<'a> Follower<'a> {
-    /// Creates a follower that passes the problems that do not stop it to `warn`.
+impl<'a> LogApplier<'a> {
+    /// Creates a log applier that passes the problems that do not stop it to `warn`.
     pub fn new(nodes: &'a Nodes, storage: &'a Storage, warn: &'a dyn Fn(&str)) -> Self {
-        Follower {
+        LogApplier {
             nodes,
             storage,
             warn,
@@ -286,7 +286,7 @@ impl<'a> Follower<'a> {
             || !self.storage.ids().await.is_ok_and(|ids| !ids.is_empty())
     }
 
-    /// Stores why the follower stops, and returns the command's error.
+    /// Stores why the log applier stops, and returns the command's error.
     async fn stop(&self, cause: String) -> anyhow::Error {
         let request = SetStandbyErrorRequest { error: cause.clone() };
         let call =

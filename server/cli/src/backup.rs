@@ -10,7 +10,7 @@ use backup::{
     EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
     cluster::BackupStatus,
     format::{Manifest, rounded_up, time_text, unix_time_text},
-    standby::{self, Follower},
+    standby::{self, LogApplier},
 };
 use catalog::types::FormatSettings;
 use clap::{Args, Subcommand};
@@ -359,7 +359,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
     let response = match &options.from {
         Some(place) => {
             let storage = open_storage(place, false, options.key_file.as_deref())?;
-            Follower::new(&nodes, &storage, &warn).catch_up_and_promote().await?
+            LogApplier::new(&nodes, &storage, &warn).catch_up_and_promote().await?
         }
         None => standby::promote(&nodes).await?,
     };
@@ -372,7 +372,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
 async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
     let storage = open_storage(&options.source.from, false, options.key_file.as_deref())?;
     let nodes = discover_nodes(&options.remote).await?;
-    let state = Follower::new(&nodes, &storage, &warn).follow().await?;
+    let state = LogApplier::new(&nodes, &storage, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
 }
 

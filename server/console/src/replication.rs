@@ -58,7 +58,7 @@ pub struct StandbyView {
     pub replayed_ms: u64,
     /// The age of that time.
     pub lag_seconds: f64,
-    /// Why the follower has stopped.
+    /// Why the log applier has stopped.
     pub error: Option<String>,
 }
 

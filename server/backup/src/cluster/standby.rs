@@ -6,7 +6,8 @@
 //!
 //! A *step* is one transaction with the net changes between two timestamps of the source. So every snapshot of the
 //! standby equals the source at one timestamp. Each step and the promotion read and write the standby's state
-//! (`catalog::store::standby`). Therefore a repeated step, a second follower, and a step after the promotion all fail.
+//! (`catalog::store::standby`). Therefore a repeated step, a second log applier, and a step after the promotion all
+//! fail.
 
 use bytes::Bytes;
 use catalog::{
@@ -128,7 +129,8 @@ pub fn apply_log_step<'a>(
     })
 }
 
-/// Stores why the follower has stopped, until the next step. Fails with 55000 if the cluster has never been a standby.
+/// Stores why the log applier has stopped, until the next step. Fails with 55000 if the cluster has never been a
+/// standby.
 pub fn set_standby_error(gateway: &Gateway, error: String) -> BoxFuture<'_, SqlResult<()>> {
     Box::pin(async move {
         let txn = gateway.client().begin().await?;

@@ -81,9 +81,9 @@ struct Sites {
 }
 
 /// A running `flaredb restore --follow`.
-struct Follower(Child);
+struct LogApplier(Child);
 
-impl Drop for Follower {
+impl Drop for LogApplier {
     fn drop(&mut self) {
         // The process may have ended already.
         let _ = self.0.kill();
@@ -114,9 +114,9 @@ impl Sites {
         &self.standby.nodes()[0]
     }
 
-    fn follow(&self) -> Follower {
+    fn follow(&self) -> LogApplier {
         let mut command = self.standby().command("restore");
-        Follower(command.args(["--follow", "--from"]).arg(&self.place).stdout(Stdio::null()).spawn().unwrap())
+        LogApplier(command.args(["--follow", "--from"]).arg(&self.place).stdout(Stdio::null()).spawn().unwrap())
     }
 
     /// Waits until the standby has all commits so far.
@@ -139,8 +139,8 @@ async fn until_true(node: &Node, query: &str) {
     .await;
 }
 
-/// Runs a follower that must fail, and returns its error.
-fn follower_error(node: &Node, place: &Path) -> String {
+/// Runs an applier that must fail, and returns its error.
+fn applier_error(node: &Node, place: &Path) -> String {
     output(node.command("restore").args(["--follow", "--from"]).arg(place)).unwrap_err().to_string()
 }
 
@@ -148,10 +148,10 @@ fn follower_error(node: &Node, place: &Path) -> String {
 async fn a_standby_gets_everything_refuses_writes_and_is_promoted() {
     let sites = Sites::start(BEFORE_RESTORE).await;
     assert!(output(&mut sites.source().command("promote")).unwrap_err().to_string().contains("not a standby"));
-    let follower = sites.follow();
+    let applier = sites.follow();
     sites.catch_up().await;
 
-    // The follower is killed halfway, so that its successor takes several schema changes in one step.
+    // The applier is killed halfway, so that its successor takes several schema changes in one step.
     let source = sites.source().connect().await.unwrap();
     let standby = sites.standby().connect().await.unwrap();
     let (first_half, second_half) = AFTER_RESTORE.split_at(2);
@@ -159,7 +159,7 @@ async fn a_standby_gets_everything_refuses_writes_and_is_promoted() {
         rows(&source, sql).await;
         sites.catch_up().await;
     }
-    drop(follower);
+    drop(applier);
     for sql in second_half {
         rows(&source, sql).await;
     }
@@ -168,7 +168,7 @@ async fn a_standby_gets_everything_refuses_writes_and_is_promoted() {
     public_kv::create(&mut store, "cache", NamespaceMode::Strong).await;
     public_kv::write(&mut store, "cache", &[("k", Some("v"))]).await.unwrap();
 
-    let mut follower = sites.follow();
+    let mut applier = sites.follow();
     sites.catch_up().await;
     assert_eq!(rows(&standby, CONTENTS).await, rows(&source, CONTENTS).await);
     let shop = connect(&(sites.standby().connection() + " dbname=shop")).await.unwrap();
@@ -190,8 +190,8 @@ async fn a_standby_gets_everything_refuses_writes_and_is_promoted() {
     for _ in 0..2 {
         output(sites.standby().command("promote").arg("--from").arg(&sites.place)).unwrap();
     }
-    assert!(follower.0.wait().unwrap().success());
-    assert!(follower_error(sites.standby(), &sites.place).contains("promoted"));
+    assert!(applier.0.wait().unwrap().success());
+    assert!(applier_error(sites.standby(), &sites.place).contains("promoted"));
     assert_eq!(rows(&standby, RECOVERY).await, "f|off|off|0");
 
     // Neither the sequence nor the hidden row ids repeat, and rows expire again.
@@ -219,7 +219,7 @@ async fn reads_are_consistent_while_the_schema_changes() {
     let schema = "CREATE TABLE accounts (id int PRIMARY KEY, balance int);
         INSERT INTO accounts SELECT generate_series(1, 100), 0";
     let sites = Sites::start(schema).await;
-    let _follower = sites.follow();
+    let _applier = sites.follow();
     sites.catch_up().await;
 
     // Each of these changes moves the rows or the entries that a reader with the old schema would look for.
@@ -258,9 +258,9 @@ async fn reads_are_consistent_while_the_schema_changes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gap_or_a_damaged_file_stops_the_standby_at_its_last_good_state() {
     let sites = Sites::start("CREATE TABLE t (v int PRIMARY KEY)").await;
-    let follower = sites.follow();
+    let applier = sites.follow();
     sites.catch_up().await;
-    drop(follower);
+    drop(applier);
     assert_eq!(files(&sites.place, "standbys").len(), 1);
 
     let source = sites.source().connect().await.unwrap();
@@ -285,14 +285,14 @@ async fn a_gap_or_a_damaged_file_stops_the_standby_at_its_last_good_state() {
             fs::write(&file, &content[1..]).unwrap()
         }
 
-        assert!(follower_error(sites.standby(), &sites.place).contains(&path), "{path}");
+        assert!(applier_error(sites.standby(), &sites.place).contains(&path), "{path}");
         assert!(rows(&standby, "SELECT error FROM flaredb.standby").await.contains(&path), "{path}");
         assert_eq!(rows(&standby, "TABLE t").await, "1");
         fs::write(&file, content).unwrap();
     }
 
-    let _follower = sites.follow();
+    let _applier = sites.follow();
     sites.catch_up().await;
     assert_eq!(rows(&standby, "SELECT sum(v), (SELECT error IS NULL FROM flaredb.standby) FROM t").await, "6|t");
-    assert!(follower_error(sites.source(), &sites.place).contains("new cluster"));
+    assert!(applier_error(sites.source(), &sites.place).contains("new cluster"));
 }
