@@ -39,7 +39,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Fails with 25006 in an AS OF SYSTEM TIME transaction and on a standby, which can write nothing at all.
-    pub(crate) fn check_not_as_of(&mut self, command: &'static str) -> SqlResult<()> {
+    pub(crate) fn check_not_past_or_standby(&mut self, command: &'static str) -> SqlResult<()> {
         self.check_access_mode(|is_current| (!is_current).then_some(command))
     }
 

@@ -540,7 +540,7 @@ impl TransactionAccess<'_> {
             )
         );
         if is_alter_system {
-            self.check_not_as_of(command)?;
+            self.check_not_past_or_standby(command)?;
         } else {
             self.admit_write(command, false)?;
         }

@@ -226,7 +226,7 @@ impl Session {
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
             TableLockRequest { wait: !statement.skip_locked, ..self.settings.table_lock_request(statement.tag) };
-        self.transaction().check_not_as_of(statement.tag)?;
+        self.transaction().check_not_past_or_standby(statement.tag)?;
         // Wait for a valid catalog lease. A table that this transaction has created is invisible to others, and needs
         // no lock.
         self.catalog.held().await?;

@@ -48,7 +48,7 @@ impl UtilityStatement for Reindex {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             check_not_in_block(single || !self.concurrently, "CONCURRENTLY")?;
-            session.transaction().check_not_as_of(COMMAND_TAG)?;
+            session.transaction().check_not_past_or_standby(COMMAND_TAG)?;
             // Wait for a valid catalog lease, without which this node's catalog may be stale.
             session.catalog.held().await?;
 
