@@ -203,7 +203,8 @@ impl Analyzer<'_> {
         let result = self.resolve_polymorphic(argument_types, &mut function.input_types.clone(), function.result)?;
         let call = FunctionCall { argument_types, result, ..FunctionCall::declared(&function) };
 
-        let parsed = if function.sql_body.is_some() { Vec::new() } else { pg::parse_within_memory(&function.source)? };
+        let source = self.session.standard_body(&function)?;
+        let parsed = if function.sql_body.is_some() { Vec::new() } else { pg::parse_within_memory(&source)? };
         let standard = function.sql_body.as_ref().map(|body| body.node().map(standard_statements)).transpose()?;
         let statements = standard.unwrap_or_else(|| parsed.iter().map(|statement| statement.node()).collect());
         let mut queries =
@@ -256,7 +257,8 @@ impl Analyzer<'_> {
 
     fn check_body(&mut self, function: &Arc<Function>) -> Result<()> {
         let call = FunctionCall::declared(function);
-        let parsed = if function.sql_body.is_some() { Vec::new() } else { pg::parse_within_memory(&function.source)? };
+        let source = self.session.standard_body(function)?;
+        let parsed = if function.sql_body.is_some() { Vec::new() } else { pg::parse_within_memory(&source)? };
         if function.input_types.iter().any(|ty| is_polymorphic(*ty)) {
             return Ok(());
         }

@@ -90,7 +90,7 @@ pub use functions::call_scope::{COPY_ROWS, TransitionRows};
 pub use functions::call_stack::{StackGuard, is_in_user_function, user_function_calls};
 pub use lower::{lower_expr, written_form};
 pub use parse::{
-    control, copy,
+    backslashes, control, copy,
     copy::Copy,
     cursor,
     cursor::{CursorMotion, DeclareCursor, Fetch},

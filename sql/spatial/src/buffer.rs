@@ -153,7 +153,12 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
 
 /// Like [`buffer`] for a geography, with a radius in metres. It is computed in the shape's zone of UTM, or near a pole
 /// in an azimuthal projection. Fails for a shape that is wider than such a zone.
-pub fn buffer_on_globe(geography: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
+pub fn buffer_on_globe(
+    geography: &Geometry,
+    radius: f64,
+    style: BufferStyle,
+    users: reference::UserSystems,
+) -> Result<Geometry> {
     const ZONE_DEGREES: f64 = 6.0;
     const POLAR_LATITUDE: f64 = 70.0;
 
@@ -169,7 +174,8 @@ pub fn buffer_on_globe(geography: &Geometry, radius: f64, style: BufferStyle) ->
         _ => format!("+proj=utm +zone={} +ellps=WGS84", ((centre.x + 180.0) / ZONE_DEGREES).floor().min(59.0) + 1.0),
     };
 
-    let globe = reference::proj_text(geography.srid)?;
+    let system = reference::System::of_srid(geography.srid, users)?;
+    let globe = system.proj_text()?;
     let projected = reference::reproject(geography.clone(), globe, &plane)?;
     reference::reproject(buffer(&projected, radius, style)?, &plane, globe)
 }

@@ -1,10 +1,7 @@
 //! Type modifiers, such as that of `geometry(PointZ, 4326)`. Their numbers are stored in the catalog, and equal
 //! PostGIS's: the SRID from bit 8 on, the kind's code from bit 2 on, then one bit each for Z and M.
 
-use crate::{Axes, Geometry, Kind, Result, invalid, reference, unsupported};
-
-/// The greatest SRID of a modifier. The analyser takes no modifier above 83,886,080.
-const MAX_SRID: i32 = 327_679;
+use crate::{Axes, Geometry, Kind, Result, invalid, reference, shape::MAX_SRID};
 
 /// What a column demands of its geometries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,12 +16,12 @@ pub struct Modifier {
 
 impl Modifier {
     /// Reads the name of a kind with its axes, such as `PointZ`, and an SRID. A geography's SRID defaults to 4326.
-    pub fn parse(name: &str, srid: i32, is_geography: bool) -> Result<Self> {
+    pub fn parse(name: &str, srid: i32, is_geography: bool, users: reference::UserSystems) -> Result<Self> {
         if srid > MAX_SRID {
-            return Err(unsupported(format!("an SRID above {MAX_SRID} in a type modifier")));
+            return Err(invalid(format!("SRID value {srid} must be at most {MAX_SRID}")));
         }
 
-        let srid = if is_geography { reference::geography_srid(srid)? } else { srid.max(0) };
+        let srid = if is_geography { reference::geography_srid(srid, users)? } else { srid.max(0) };
         let upper = name.trim().to_ascii_uppercase();
         for axes in [Axes::XY, Axes::XYZM, Axes::XYZ, Axes::XYM] {
             let Some(stem) = upper.strip_suffix(axes.suffix()) else { continue };

@@ -1,8 +1,11 @@
-//! The reference systems of the EPSG, and transforms between them. An SRID is an EPSG code.
+//! The reference systems of the EPSG and of users, and transforms between them. An SRID is an EPSG code, unless a user
+//! has defined it.
 //!
 //! A transform keeps the datum, goes between datums that coincide with WGS 84, such as ETRS89 and NAD83, or goes
 //! between WGS 84 and one of the `NATIONAL_GRIDS`. Any other change of datum is refused: it needs grid files or a
-//! choice among Helmert transforms by area, or it is metres off.
+//! choice among Helmert transforms by area, or it is metres off. A user's system states its own shift to WGS 84.
+
+use std::borrow::Cow;
 
 use proj4rs::Proj;
 
@@ -20,6 +23,100 @@ const DATUM_CORRECTIONS: [(&str, bool); 5] = [
 ];
 /// The SRID of the spherical Mercator projection of web maps, whose datum is WGS 84.
 const WEB_MERCATOR: i32 = 3857;
+
+/// A system that a user has defined.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UserSystem {
+    /// The system of the EPSG for which it is another name. The other fields then do not count.
+    pub epsg_code: Option<i32>,
+    /// The PROJ string; empty if there is none.
+    pub proj_text: String,
+    /// Whether the user has given a WKT too, which may name a datum that the PROJ string leaves out.
+    pub has_wkt: bool,
+}
+
+/// Looks up a user's system by its SRID.
+pub type UserSystems = fn(i32) -> Option<UserSystem>;
+
+/// The source or the target of a transform.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum System {
+    /// A system of the EPSG, by its code.
+    Epsg(i32),
+    /// A system that a PROJ string defines.
+    Custom {
+        /// The PROJ string.
+        proj_text: String,
+        /// See [`UserSystem::has_wkt`].
+        has_wkt: bool,
+    },
+}
+
+impl System {
+    /// Looks up an SRID. Fails for 0, and for a user's system without a PROJ string.
+    pub fn of_srid(srid: i32, users: UserSystems) -> Result<Self> {
+        match users(srid) {
+            None if srid == 0 => Err(invalid("ST_Transform: Input geometry has unknown (0) SRID")),
+            None => Ok(System::Epsg(srid)),
+            Some(UserSystem { epsg_code: Some(code), .. }) => Ok(System::Epsg(code)),
+            Some(system) if system.proj_text.trim().is_empty() => {
+                Err(unsupported(format!("a reference system without proj4text, such as the SRID {srid},")))
+            }
+            Some(UserSystem { proj_text, has_wkt, .. }) => Ok(System::Custom { proj_text, has_wkt }),
+        }
+    }
+
+    /// Reads a PROJ string or a name such as `EPSG:4326`.
+    pub fn parse(text: &str) -> Result<Self> {
+        let text = text.trim();
+        match text.split_once(':') {
+            Some((authority, code)) if authority.eq_ignore_ascii_case("epsg") => {
+                code.parse().map(System::Epsg).map_err(|_| invalid(format!("could not parse proj string '{text}'")))
+            }
+            _ if text.starts_with('+') => Ok(System::Custom { proj_text: text.to_owned(), has_wkt: false }),
+            _ => Err(unsupported("a reference system that is neither a PROJ string nor a code of the EPSG")),
+        }
+    }
+
+    /// Returns the PROJ string. Fails for an unknown code.
+    pub(crate) fn proj_text(&self) -> Result<&str> {
+        match self {
+            System::Epsg(code) => proj_text(*code),
+            System::Custom { proj_text, .. } => Ok(proj_text),
+        }
+    }
+
+    /// Returns the PROJ string for a transform by way of WGS 84. Fails unless that string tells the whole shift.
+    fn proj_text_with_shift(&self) -> Result<Cow<'_, str>> {
+        let (text, has_wkt) = match self {
+            System::Custom { proj_text, has_wkt } => (proj_text, *has_wkt),
+            System::Epsg(code) => {
+                let text = complete_proj_text(*code)?;
+                if !coincides_with_wgs84(datum_name(*code).as_deref(), text) {
+                    return Err(unsupported(format!("ST_Transform between the datum of the SRID {code} and a user's")));
+                }
+                // Without a datum of its own, the system would not take part in the other one's shift.
+                let has_datum = ["+datum=", "+towgs84=", "+nadgrids="].iter().any(|name| text.contains(name));
+                return Ok(if has_datum { text.into() } else { format!("{text} +towgs84=0,0,0").into() });
+            }
+        };
+
+        let option = |name: &str| text.split_ascii_whitespace().find_map(|option| option.strip_prefix(name));
+        let tells_shift = match (option("+nadgrids="), option("+datum=")) {
+            (Some(grids), _) => grids == "@null",
+            (None, Some(datum)) => matches!(datum, "WGS84" | "NAD83"),
+            // A WKT may name an old datum, whose shift PROJ looks up. Those have ellipsoids of their own.
+            (None, None) => {
+                !has_wkt || option("+towgs84=").is_some() || matches!(option("+ellps="), Some("GRS80" | "WGS84"))
+            }
+        };
+        if tells_shift {
+            Ok(text.into())
+        } else {
+            Err(unsupported(format!("ST_Transform with the datum of \"{text}\"")))
+        }
+    }
+}
 
 /// Projected systems that PROJ 9.1 without grid files shifts to WGS 84 by one Helmert transform in all their area.
 struct NationalGrid {
@@ -106,11 +203,16 @@ pub fn proj_text(srid: i32) -> Result<&'static str> {
 }
 
 /// Returns the SRID that a geography gets for `srid`. Fails unless the system has longitudes and latitudes.
-pub fn geography_srid(srid: i32) -> Result<i32> {
-    match srid {
-        ..=0 | WGS84 => Ok(WGS84),
-        _ if proj_text(srid)?.starts_with("+proj=longlat") => Ok(srid),
-        _ => Err(invalid("Only lon/lat coordinate systems are supported in geography.")),
+pub fn geography_srid(srid: i32, users: UserSystems) -> Result<i32> {
+    if matches!(srid, ..=0 | WGS84) {
+        return Ok(WGS84);
+    }
+
+    let is_geographic = |option: &str| matches!(option, "+proj=longlat" | "+proj=latlong");
+    if System::of_srid(srid, users)?.proj_text()?.split_ascii_whitespace().any(is_geographic) {
+        Ok(srid)
+    } else {
+        Err(invalid("Only lon/lat coordinate systems are supported in geography."))
     }
 }
 
@@ -119,8 +221,8 @@ fn projection(text: &str) -> Result<Proj> {
 }
 
 /// Returns the semi-major and the semi-minor axis of a system's ellipsoid, in metres.
-pub(crate) fn semi_axes(srid: i32) -> Result<(f64, f64)> {
-    Ok(projection(proj_text(srid)?)?.ellipse_parameters())
+pub(crate) fn semi_axes(srid: i32, users: UserSystems) -> Result<(f64, f64)> {
+    Ok(projection(System::of_srid(srid, users)?.proj_text()?)?.ellipse_parameters())
 }
 
 /// Like [`proj_text`], but also fails if the PROJ string leaves out that the system has grads or an axis to the west.
@@ -154,26 +256,42 @@ fn coincides_with_wgs84(datum: Option<&str>, text: &str) -> bool {
 
 /// Implements `ST_Transform`. Fails for an unknown SRID, for most shifts of the datum, and for a position outside a
 /// projection.
-pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
-    match geometry.srid {
-        0 => Err(invalid("ST_Transform: Input geometry has unknown (0) SRID")),
-        source_srid if source_srid == srid => Ok(geometry),
-        source_srid => {
-            let from = complete_proj_text(source_srid)?;
-            let to = complete_proj_text(srid)?;
-            let source = datum_name(source_srid);
-            let target = datum_name(srid);
+pub fn transform(geometry: Geometry, srid: i32, users: UserSystems) -> Result<Geometry> {
+    let source = System::of_srid(geometry.srid, users)?;
+    if geometry.srid == srid {
+        return Ok(geometry);
+    }
+    transform_between(geometry, &source, &System::of_srid(srid, users)?, srid)
+}
 
-            if (source.is_some() && source == target)
-                || (coincides_with_wgs84(source.as_deref(), from) && coincides_with_wgs84(target.as_deref(), to))
-            {
-                Ok(Geometry { srid, ..reproject(geometry, from, to)? })
-            } else if let Some(grid) = NationalGrid::between(source_srid, srid) {
-                grid.transform(geometry, srid)
-            } else {
-                Err(unsupported(format!("ST_Transform between the datums of the SRIDs {source_srid} and {srid}")))
-            }
-        }
+/// Like [`transform`], for systems that need no SRIDs. The result gets the SRID `srid`.
+pub fn transform_between(geometry: Geometry, source: &System, target: &System, srid: i32) -> Result<Geometry> {
+    let converted = match (source, target) {
+        (System::Epsg(from), System::Epsg(to)) => transform_within_epsg(Geometry { srid: *from, ..geometry }, *to)?,
+        _ => reproject(geometry, &source.proj_text_with_shift()?, &target.proj_text_with_shift()?)?,
+    };
+    converted.with_srid(srid)
+}
+
+fn transform_within_epsg(geometry: Geometry, srid: i32) -> Result<Geometry> {
+    let source_srid = geometry.srid;
+    if source_srid == srid {
+        return Ok(geometry);
+    }
+
+    let from = complete_proj_text(source_srid)?;
+    let to = complete_proj_text(srid)?;
+    let source = datum_name(source_srid);
+    let target = datum_name(srid);
+
+    if (source.is_some() && source == target)
+        || (coincides_with_wgs84(source.as_deref(), from) && coincides_with_wgs84(target.as_deref(), to))
+    {
+        reproject(geometry, from, to)
+    } else if let Some(grid) = NationalGrid::between(source_srid, srid) {
+        grid.transform(geometry, srid)
+    } else {
+        Err(unsupported(format!("ST_Transform between the datums of the SRIDs {source_srid} and {srid}")))
     }
 }
 

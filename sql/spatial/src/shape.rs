@@ -5,7 +5,7 @@ use crate::{Result, invalid, unsupported};
 /// The greatest magnitude of X and Y. The exact predicates multiply coordinates, and must not overflow.
 const MAX_COORDINATE: f64 = 1e100;
 /// The greatest SRID.
-const MAX_SRID: i32 = 999_999;
+pub(crate) const MAX_SRID: i32 = 999_999;
 /// The greatest depth of nested collections. It bounds the recursion of all functions.
 pub(crate) const MAX_DEPTH: usize = 32;
 

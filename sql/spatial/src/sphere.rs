@@ -54,8 +54,8 @@ pub(crate) fn position_of([x, y, z]: Vector) -> Position {
 
 /// Makes a geography of a geometry: gives it a geographic SRID, and brings its coordinates into their ranges. Fails
 /// for an edge between antipodes, which has no shorter arc. As in PostGIS, a line of only that edge is accepted.
-pub fn to_geography(mut geometry: Geometry) -> Result<Geometry> {
-    geometry.srid = reference::geography_srid(geometry.srid)?;
+pub fn to_geography(mut geometry: Geometry, users: reference::UserSystems) -> Result<Geometry> {
+    geometry.srid = reference::geography_srid(geometry.srid, users)?;
     wrap_degrees(&mut geometry.shape);
     let has_antipodal_edge =
         |path: &[Position]| path.len() > 2 && path.windows(2).any(|ends| are_antipodes(ends[0], ends[1]));
@@ -263,10 +263,10 @@ impl Spheroid {
     pub const WGS84: Spheroid = Spheroid { radius: 6_378_137.0, flattening: 1.0 / 298.257_223_563 };
 
     /// Returns the ellipsoid of a geographic reference system.
-    pub fn of_srid(srid: i32) -> Result<Self> {
-        match reference::geography_srid(srid)? {
+    pub fn of_srid(srid: i32, users: reference::UserSystems) -> Result<Self> {
+        match reference::geography_srid(srid, users)? {
             reference::WGS84 => Ok(Spheroid::WGS84),
-            other => reference::semi_axes(other)
+            other => reference::semi_axes(other, users)
                 .map(|(major, minor)| Spheroid { radius: major, flattening: 1.0 - minor / major }),
         }
     }

@@ -155,6 +155,10 @@ impl Analyzer<'_> {
 
     /// Returns the rules of a relation, ordered by name.
     pub fn rules_of(&self, relation: u32) -> Vec<Arc<Rule>> {
+        if pg::oids::is_system(relation) {
+            return pg::catalog::builtin::rules(relation);
+        }
+
         let rules = self.catalog.rules(relation);
         self.lookups.borrow_mut().record(Lookup::Rules(relation), &rules);
         rules

@@ -176,6 +176,7 @@ impl Securable {
             Class::View if MEMORY_VIEWS.contains(&self.name.as_str()) => {
                 Some([owner_privileges, (READ_ALL_STATS, acl::SELECT)])
             }
+            Class::View if self.name == "pg_settings" => Some([owner_privileges, (PUBLIC, acl::SELECT | acl::UPDATE)]),
             Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
                 Some([owner_privileges, (PUBLIC, acl::SELECT)])
             }

@@ -232,6 +232,16 @@ impl Catalog for CatalogSnapshot {
         self.bounds_of(table)
     }
 
+    fn reference_system(&self, srid: i32) -> Option<pg::extensions::postgis::UserSystem> {
+        let systems = &self.extension(pg::extensions::postgis::NAME)?.script_extension()?.reference_systems;
+        let system = &systems[systems.binary_search_by_key(&srid, |system| system.srid).ok()?];
+        Some(pg::extensions::postgis::UserSystem {
+            epsg_code: system.epsg_code,
+            proj_text: system.proj_text.clone(),
+            has_wkt: system.has_wkt,
+        })
+    }
+
     fn family(&self, table: u32) -> Vec<u32> {
         self.family_of(table)
     }

@@ -115,7 +115,7 @@ impl ObjectDescriptor {
     pub fn event_trigger(&self) -> Option<&EventTrigger> {
         if let Some(Properties::EventTrigger(event_trigger)) = &self.properties { Some(event_trigger) } else { None }
     }
-    /// Returns the fields of an extension that is not built in; `None` for any other object.
+    /// Returns the fields of an extension whose members ordinary statements have made; `None` for any other object.
     pub fn script_extension(&self) -> Option<&ScriptExtension> {
         if let Some(Properties::ScriptExtension(extension)) = &self.properties { Some(extension) } else { None }
     }

@@ -177,6 +177,26 @@ pub struct ScriptExtension {
     /// The script that runs. No committed descriptor has one.
     #[prost(message, optional, tag = "6")]
     pub running: Option<RunningScript>,
+    /// For `postgis`, the rows that users have added to `spatial_ref_sys`, ordered by SRID.
+    #[prost(message, repeated, tag = "7")]
+    pub reference_systems: Vec<ReferenceSystem>,
+}
+
+/// What the functions of `postgis` need of a row of `spatial_ref_sys`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReferenceSystem {
+    /// The column `srid`.
+    #[prost(int32, tag = "1")]
+    pub srid: i32,
+    /// The column `auth_srid`, if it names a built-in system of the EPSG.
+    #[prost(int32, optional, tag = "2")]
+    pub epsg_code: Option<i32>,
+    /// The column `proj4text`; empty for NULL.
+    #[prost(string, tag = "3")]
+    pub proj_text: String,
+    /// Whether the column `srtext` has a definition.
+    #[prost(bool, tag = "4")]
+    pub has_wkt: bool,
 }
 
 impl ScriptExtension {

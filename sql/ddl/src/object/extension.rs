@@ -162,7 +162,7 @@ async fn create(
         notices.push(create_required(gateway, pending, (create, required), session_snapshot).await?);
     }
 
-    let statements = extension.statements()?;
+    let statements = extension.statements_in(&schema)?;
     let id = gateway.new_oids(&pending.catalog, 1 + statements.len() as u32).await?;
     let object = ObjectDescriptor {
         id,
@@ -198,7 +198,7 @@ async fn update(
     let extension = extension.ok_or_else(unavailable)?;
     check_version(extension, version)?;
 
-    let mut missing = extension.statements()?;
+    let mut missing = extension.statements_in(&object.schema)?;
     let members = members_of(&pending.catalog, object.id);
     let installed =
         BTreeSet::from_iter(members.filter_map(|member| Some(member_identity(member.statements.first()?).to_owned())));

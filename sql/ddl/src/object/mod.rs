@@ -10,6 +10,7 @@ mod dependents;
 pub mod domain;
 pub mod event_trigger;
 pub mod extension;
+mod reference_systems;
 pub(crate) mod relation;
 pub(crate) mod schema;
 pub mod script_extension;

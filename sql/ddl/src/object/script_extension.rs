@@ -14,7 +14,7 @@ use catalog::{
     access::{Securable, denied},
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
-    object::properties::{DumpedRelation, Member, Properties, RunningScript, ScriptExtension},
+    object::properties::{DumpedRelation, Member, Properties, ReferenceSystem, RunningScript, ScriptExtension},
     role::ExtensionFile,
     snapshot::extension_files::{CONTROL_SUFFIX, Control, SCRIPT_SUFFIX, SEPARATOR},
 };
@@ -46,6 +46,8 @@ pub enum Change<'a> {
     EndScript,
     /// `pg_extension_config_dump`: pg_dump is to write the rows of this relation that meet this condition.
     DumpRelation(u32, &'a str),
+    /// Replaces or removes the user's reference system with this SRID. Without an SRID, removes all.
+    ReferenceSystem(Option<i32>, Option<&'a ReferenceSystem>),
 }
 
 /// Adds a change to `pending`.
@@ -80,6 +82,7 @@ pub async fn run(gateway: &Gateway, pending: &mut PendingDdl, change: Change<'_>
         }
         Change::EndScript => end_script(pending),
         Change::DumpRelation(id, condition) => dump_relation(pending, id, condition),
+        Change::ReferenceSystem(srid, new) => super::reference_systems::replace(pending, srid, new),
     }
 }
 

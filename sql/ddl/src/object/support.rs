@@ -107,7 +107,8 @@ impl Checker<'_> {
         if function.input_types.iter().any(|ty| self.catalog.type_of(*ty).is_some_and(|row| row.kind_code() == b'p')) {
             return Vec::new();
         }
-        let parsed = pg::parse_within_memory(&function.source).unwrap_or_default();
+        let source = self.session.standard_body(function).unwrap_or_default();
+        let parsed = pg::parse_within_memory(&source).unwrap_or_default();
         let standard = function.sql_body.iter().filter_map(|body| body.node().ok()).flat_map(standard_statements);
         let strings =
             parsed.iter().filter(|statement| statement.kind() == Kind::Rows).map(|statement| statement.node());

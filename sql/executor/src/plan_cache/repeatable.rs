@@ -29,6 +29,7 @@ const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "pg_sequence_last_value",
     "pg_set_stashed_advice",
     "pg_settings_get_flags",
+    "postgis_define_system",
     "pg_sleep*",
     "pg_stat_clear_snapshot",
     "pg_stat_get_*",

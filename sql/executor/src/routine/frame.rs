@@ -1,6 +1,6 @@
 //! The call frame of one running user-defined function. It tracks catalog changes and runs the function's statements.
 
-use std::{cell::RefCell, rc::Rc, sync::Arc};
+use std::{borrow::Cow, cell::RefCell, rc::Rc, sync::Arc};
 
 use analyzer::{Analysis, Analyzer};
 use pg::{
@@ -63,6 +63,18 @@ impl<'a> CallFrame<'a> {
         let runtime = self.expression_runtime();
         let user = runtime.authority().map_or_else(|| runtime.session_snapshot.user.clone(), User::of);
         SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_session_snapshot() }
+    }
+
+    /// Returns the standard form of a text that the function is to run; see [`pg::backslashes`].
+    pub(super) fn standard_text<'t>(&self, text: &'t str) -> Result<Cow<'t, str>> {
+        // Most texts have no backslash, and need no copy of the session's state.
+        if text.contains('\\') { self.session_snapshot().standard_text(text) } else { Ok(Cow::Borrowed(text)) }
+    }
+
+    /// Like [`CallFrame::standard_text`], for the body of a function.
+    pub(super) fn standard_body<'t>(&self, function: &'t pg::catalog::Function) -> Result<Cow<'t, str>> {
+        let source = function.source.as_str();
+        if source.contains('\\') { self.session_snapshot().standard_body(function) } else { Ok(Cow::Borrowed(source)) }
     }
 
     pub(super) fn analysis_context(&self) -> Rc<AnalysisContext> {

@@ -264,7 +264,7 @@ impl Functions for UserFunctionExecutor {
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
-        let parsed = pg::parse_within_memory(text)?;
+        let parsed = pg::parse_within_memory(&runtime.current_session_snapshot().standard_text(text)?)?;
         let [query] = parsed.as_slice() else {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };

@@ -120,12 +120,12 @@ fn body_analysis_settings(frame: &CallFrame<'_>, function: &pg::catalog::Functio
 
 impl SqlFunction {
     /// Parses the function's body for one call's types. Its statements are analysed later, when each first runs.
-    fn new(call: FunctionCall<'_>) -> Result<Self> {
+    fn new(call: FunctionCall<'_>, source: &str) -> Result<Self> {
         let function = Arc::clone(call.function);
         let (parsed_statements, count) = match &function.sql_body {
             Some(body) => (Vec::new(), standard_statements(body.node()?).len()),
             None => {
-                let parsed_statements = pg::parse_within_memory(&function.source)?;
+                let parsed_statements = pg::parse_within_memory(source)?;
                 let count = parsed_statements.len();
                 (parsed_statements, count)
             }
@@ -155,17 +155,20 @@ impl SqlFunction {
                 .is_none_or(|start| start == frame.expression_runtime().statement_start())
         });
 
+        // The session's settings decide what a backslash in the body means.
+        let source = frame.standard_body(call.function)?;
         let matches_call = |form: &&Rc<SqlFunction>| {
             (&form.argument_types[..], form.collation, form.result_type)
                 == (call.argument_types, call.collation, call.result)
                 && form.column_definitions.as_deref() == call.columns
                 && Arc::ptr_eq(&form.definition, call.function)
+                && form.parsed_statements.first().is_none_or(|first| first.source().0.len() == source.len())
         };
         if let Some(form) = forms.iter().find(matches_call) {
             return Ok(Rc::clone(form));
         }
 
-        let form = Rc::new(SqlFunction::new(call)?);
+        let form = Rc::new(SqlFunction::new(call, &source)?);
         forms.push(Rc::clone(&form));
         Ok(form)
     }

@@ -94,6 +94,11 @@ pub fn current() -> Arc<dyn Catalog> {
     thread_catalog().map(|current| current.catalog).or_else(session_catalog).unwrap_or_else(MemoryCatalog::builtin)
 }
 
+/// Returns the catalog of the running task's session, which has that session's latest changes, or else [`current`].
+pub(crate) fn of_session() -> Arc<dyn Catalog> {
+    session_catalog().unwrap_or_else(current)
+}
+
 /// Returns the [`Catalog::generation`] of [`current`], without touching a reference count that threads share.
 pub(crate) fn current_generation() -> u64 {
     let thread_generation = CURRENT

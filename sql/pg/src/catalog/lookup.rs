@@ -107,6 +107,11 @@ pub trait Catalog: Analysis + fmt::Debug + Send + Sync {
         vec![table]
     }
 
+    /// Looks up a reference system that a user has added to the extension `postgis`.
+    fn reference_system(&self, _srid: i32) -> Option<spatial::reference::UserSystem> {
+        None
+    }
+
     /// Looks up a schema.
     fn schema(&self, oid: u32) -> Option<Arc<Schema>> {
         builtin::schema(oid).or_else(|| by_oid(self, oid))

@@ -47,7 +47,7 @@ use self::base_type::BaseType;
 use crate::{
     catalog::{self, Function, Volatility},
     oids::{C, is_user_defined},
-    parse::parsed::{ParsedStatement, not_yet, parse},
+    parse::parsed::{ParsedStatement, not_yet, parse, quoted},
 };
 
 /// The implementation of a function. A STRICT function never gets NULL arguments. A set-returning function returns its
@@ -140,6 +140,26 @@ impl Extension {
     pub fn statements(&self) -> Result<Vec<ParsedStatement>> {
         parse(self.script)
     }
+
+    /// Like [`Extension::statements`], for an installation in `schema`. Fails like [`with_schema`].
+    pub fn statements_in(&self, schema: &str) -> Result<Vec<ParsedStatement>> {
+        parse(&with_schema(self.script, schema)?)
+    }
+}
+
+/// Replaces `@extschema@` in a script by the quoted name of the extension's schema. Fails like [`with_name`].
+pub fn with_schema(script: &str, schema: &str) -> Result<String> {
+    with_name(script, "@extschema@", schema)
+}
+
+/// Replaces a placeholder in a script by a quoted name. Fails with 22P02 if the name has a quote, `$` or a backslash.
+pub fn with_name(script: &str, placeholder: &str, name: &str) -> Result<String> {
+    // No quoting makes such a name safe both within a string and outside of one.
+    if name.contains(['"', '$', '\'', '\\']) && script.contains(placeholder) {
+        let message = format!("the name \"{name}\" cannot replace {placeholder}: it has one of the signs \"$'\\");
+        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+    }
+    Ok(script.replace(placeholder, &quoted(name)))
 }
 
 /// Returns the default of an extension's setting, or `None` if no extension has this setting.

@@ -2,11 +2,13 @@
 //! `spatial` computes everything; this module converts the values.
 //!
 //! A geometry or a geography is held as EWKB in hexadecimal digits. `values::spatial_index` has the indexes.
+//! The functions that manage tables and columns are written in SQL, in `postgis/management.sql`.
 
 mod arguments;
 mod editors;
 mod functions;
 mod rows;
+pub(crate) mod systems;
 pub(crate) mod tiles;
 
 use rupg_common::{Error, Result, SqlState};
@@ -16,12 +18,15 @@ use spatial::{
     cells::CoordinateSpace,
     format::{self, geojson, wkb},
     modifier::Modifier,
-    sphere::{self, Spheroid},
+    sphere::Spheroid,
 };
 
-use self::{
-    arguments::IntoValue,
-    functions::{VERSION, read_wkb},
+pub use spatial::reference::UserSystem;
+
+use self::{arguments::IntoValue, functions::read_wkb};
+pub use self::{
+    functions::VERSION,
+    systems::{DEFINE_SYSTEM, SYSTEMS_SCRIPT, SYSTEMS_TABLE, USER_SYSTEMS},
 };
 use super::{
     Extension, NativeFunction,
@@ -30,12 +35,16 @@ use super::{
 };
 use crate::{catalog::Catalog, parse::parsed::not_yet};
 
+/// The extension's name.
+pub const NAME: &str = "postgis";
+
 pub(super) const EXTENSION: Extension = Extension {
-    name: "postgis",
+    name: NAME,
     version: VERSION,
     comment: "PostGIS geometry and geography spatial types and functions",
     script: concat!(
         include_str!("postgis.sql"),
+        include_str!("postgis/management.sql"),
         include_str!("postgis/editors.sql"),
         include_str!("postgis/tiles.sql"),
         include_str!("postgis/rows.sql")
@@ -45,9 +54,9 @@ pub(super) const EXTENSION: Extension = Extension {
         GEOMETRY,
         BaseType {
             name: "geography",
-            input: |text| encode(format::parse(text).and_then(sphere::to_geography)),
-            receive: |bytes| encode(wkb::parse(bytes.rest()).and_then(sphere::to_geography)),
-            casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(sphere::to_geography)))],
+            input: |text| encode(format::parse(text).and_then(systems::to_geography)),
+            receive: |bytes| encode(wkb::parse(bytes.rest()).and_then(systems::to_geography)),
+            casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(systems::to_geography)))],
             casts_to: &[(oid::BYTEA, to_bytes)],
             ..GEOMETRY
         },
@@ -193,7 +202,8 @@ fn parse_modifier(type_name: &str, words: &[String]) -> Result<i32> {
         [kind, srid] => (kind, rupg_types::int4_in(srid).map_err(rupg_func::type_error)?),
         _ => return Err(invalid_parameter_error("invalid type modifier")),
     };
-    let number = Modifier::parse(kind, srid, type_name == "geography").map_err(sql_error)?.number();
+    let number =
+        Modifier::parse(kind, srid, type_name == "geography", systems::user_system).map_err(sql_error)?.number();
     Ok(if number == 0 { -1 } else { number })
 }
 
@@ -227,7 +237,7 @@ pub(crate) fn space_of(type_oid: u32) -> Option<CoordinateSpace> {
 pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
     /// The oids of these types differ between databases, so each cast has the oid 0.
     static CASTS: [([&str; 2], Cast); 8] = [
-        (["geometry", "geography"], (0, |value| convert(decode(value).and_then(sphere::to_geography)))),
+        (["geometry", "geography"], (0, |value| convert(decode(value).and_then(systems::to_geography)))),
         (["geography", "geometry"], (0, |value| Ok(value.clone()))),
         (["geometry", "box2d"], (0, |value| to_box(value, false))),
         (["geometry", "box3d"], (0, |value| to_box(value, true))),

@@ -57,8 +57,8 @@ CREATE FUNCTION postgis_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARAL
 CREATE FUNCTION postgis_lib_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION postgis_full_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION postgis_scripts_installed() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'postgis_lib_version';
-CREATE FUNCTION postgis_geos_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'postgis_library_version';
-CREATE FUNCTION postgis_proj_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'postgis_library_version';
+CREATE FUNCTION postgis_geos_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION postgis_proj_version() RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION postgis_typmod_dims(integer) RETURNS integer LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION postgis_typmod_srid(integer) RETURNS integer LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION postgis_typmod_type(integer) RETURNS text LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
@@ -249,21 +249,3 @@ CREATE FUNCTION st_project(geog geography, distance float8, azimuth float8) RETU
 CREATE FUNCTION st_distancespheroid(geometry, geometry, spheroid) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_distancespheroid(geometry, geometry) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'st_distancespheroid_of_srid';
 CREATE FUNCTION st_lengthspheroid(geometry, spheroid) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
-CREATE VIEW spatial_ref_sys AS
-SELECT code AS srid, 'EPSG'::varchar(256) AS auth_name, code AS auth_srid, _postgis_srtext(code)::varchar(2048) AS srtext, _postgis_proj4text(code)::varchar(2048) AS proj4text
-FROM _postgis_srids() AS codes (code);
-CREATE FUNCTION _postgis_refuse_reference_system() RETURNS trigger LANGUAGE plpgsql
-AS $$BEGIN RAISE feature_not_supported USING MESSAGE = 'a user-defined row of spatial_ref_sys is not supported yet'; END$$;
-CREATE TRIGGER spatial_ref_sys_is_fixed INSTEAD OF INSERT OR UPDATE OR DELETE ON spatial_ref_sys FOR EACH ROW EXECUTE FUNCTION _postgis_refuse_reference_system();
-CREATE VIEW geometry_columns AS
-SELECT current_database()::varchar(256) AS f_table_catalog, n.nspname AS f_table_schema, c.relname AS f_table_name, a.attname AS f_geometry_column,
-       coalesce(postgis_typmod_dims(a.atttypmod), 2) AS coord_dimension, postgis_typmod_srid(a.atttypmod) AS srid,
-       regexp_replace(upper(postgis_typmod_type(a.atttypmod)), 'ZM?$', '')::varchar(30) AS type
-FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid JOIN pg_catalog.pg_class c ON c.oid = a.attrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE t.typname = 'geometry' AND NOT a.attisdropped AND c.relkind IN ('r', 'v', 'm', 'p') AND NOT pg_is_other_temp_schema(n.oid) AND has_table_privilege(c.oid, 'SELECT');
-CREATE VIEW geography_columns AS
-SELECT current_database() AS f_table_catalog, n.nspname AS f_table_schema, c.relname AS f_table_name, a.attname AS f_geography_column,
-       postgis_typmod_dims(a.atttypmod) AS coord_dimension, postgis_typmod_srid(a.atttypmod) AS srid,
-       postgis_typmod_type(a.atttypmod) AS type
-FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid JOIN pg_catalog.pg_class c ON c.oid = a.attrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE t.typname = 'geography' AND NOT a.attisdropped AND c.relkind IN ('r', 'v', 'm', 'p') AND NOT pg_is_other_temp_schema(n.oid) AND has_table_privilege(c.oid, 'SELECT');

@@ -339,6 +339,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_try_advisory_*",
     "pg_type_is_visible",
     "pg_xact_status",
+    "postgis_define_system",
     "row_security_active",
     "set_config",
     "setseed",

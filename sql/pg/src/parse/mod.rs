@@ -1,6 +1,7 @@
 //! Parsing with PostgreSQL's grammar, and the parsed forms of utility statements other than DDL.
 
 pub(crate) mod back_references;
+pub mod backslashes;
 pub mod control;
 pub mod copy;
 pub mod cursor;

@@ -183,7 +183,7 @@ impl NeighbourQuery {
     pub fn new(key: SpatialKey, value: &Value) -> Option<Self> {
         let geometry = postgis::decode(value).ok()?;
         let sphere = if key.space == CoordinateSpace::Sphere {
-            Some(Spheroid::of_srid(geometry.srid).ok()?.sphere())
+            Some(extensions::postgis::systems::spheroid_of(geometry.srid).ok()?.sphere())
         } else {
             None
         };

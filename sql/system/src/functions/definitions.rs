@@ -31,6 +31,11 @@ use pg::{
 use super::{FunctionCatalog, FunctionImpl, as_oid, as_text, is_true};
 use crate::relations::{internal_triggers, pg_statistic_ext};
 
+/// Returns whether the function with this name returns SQL.
+pub fn shows_definition(name: &str) -> bool {
+    FUNCTIONS.iter().any(|(pattern, _)| name.starts_with(pattern.trim_end_matches('*')))
+}
+
 /// The functions by name.
 pub(super) const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("pg_get_constraintdef", |names, a| text(names.any_constraint_definition(&a[0], is_true(a.get(1))))),

@@ -178,7 +178,7 @@ impl CompiledFunction {
     pub(super) fn compile_do_block(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
         CompiledFunction::parse(
             frame,
-            code,
+            &frame.standard_text(code)?,
             &parser::do_block_signature(parser_options(&frame.expression_runtime())),
             checks_syntax,
         )
@@ -255,7 +255,7 @@ impl CompiledFunction {
         let has_output_row = fields.len() > 1 || (function.kind == FunctionKind::Procedure && !fields.is_empty());
         let signature = parser::signature(function, &parameter_types, result_type, parser_options(&runtime));
         let checks_syntax = false;
-        let parsed = CompiledFunction::parse(frame, &function.source, &signature, checks_syntax)?;
+        let parsed = CompiledFunction::parse(frame, &frame.standard_body(function)?, &signature, checks_syntax)?;
 
         Ok(CompiledFunction {
             name: runtime.output(oid::REGPROCEDURE, &Value::Oid(function.oid))?.into(),

@@ -1,6 +1,6 @@
 //! EXECUTE (manual, 43.5.4), and the utility statements of a function.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{borrow::Cow, cell::RefCell, rc::Rc};
 
 use analyzer::{Coercion, ExpressionScope, Parameters, Place};
 use pg::{
@@ -79,6 +79,11 @@ pub(super) fn execute(
     values: &[TypedValue],
     purpose: ResultUsage,
 ) -> Result<RowSource> {
+    let text = &match frame.standard_text(text)? {
+        Cow::Borrowed(_) => Rc::clone(text),
+        Cow::Owned(standard) => standard.into(),
+    };
+
     // The name of a transition table means something else in each trigger.
     let is_cacheable = frame.expression_runtime().call_scope().transition_tables.is_empty();
     if is_cacheable && let Some(query) = frame.analysis_context().dynamic_queries.get(text, values) {

@@ -250,9 +250,10 @@ pub fn validate(
     };
     let parameters = Vec::from_iter(function.arguments.iter().map(|argument| stand_in_for(argument.ty)));
     let signature = signature(function, &parameters, stand_in_for(function.result), Options::default());
-    let locate = |error: Error| locate_in_statement(error, &function.source, statement);
+    let source = session.standard_body(function)?;
+    let locate = |error: Error| locate_in_statement(error, &source, statement);
     let signature = Signature { is_validated: true, ..signature };
-    let (program, _) = parse_body(&function.source, &signature, catalog, session, true).map_err(locate)?;
+    let (program, _) = parse_body(&source, &signature, catalog, session, true).map_err(locate)?;
 
     // Variables that hide others are reported as `plpgsql.extra_errors` and `plpgsql.extra_warnings` say.
     let mut shadowing = program.shadowing.into_iter().map(plpgsql_report_to_error).map(locate);
@@ -270,6 +271,7 @@ pub(in crate::routine) fn validate_do_block(
     catalog: &Arc<dyn Catalog>,
     session: &SessionSnapshot,
 ) -> Result<()> {
+    let code = &*session.standard_text(code)?;
     let parsed = parse_body(code, &do_block_signature(Options::default()), catalog, session, true);
     parsed.map(drop).map_err(|error| locate_in_statement(error, code, statement))
 }

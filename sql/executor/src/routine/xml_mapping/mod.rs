@@ -152,7 +152,7 @@ impl XmlMapping<'_, '_> {
         let result = StackGuard::run(|| {
             let frame = CallFrame::new(self.eval_context, &scope)?;
             let mut last_result = None;
-            for parsed in parse_within_memory(text).map_err(in_query)? {
+            for parsed in parse_within_memory(&frame.standard_text(text)?).map_err(in_query)? {
                 if parsed.kind() != Kind::Rows {
                     scope.check_writes(&command_name(parsed.text()))?;
                 }

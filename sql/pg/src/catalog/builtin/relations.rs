@@ -6,7 +6,7 @@ use rupg_pgcatalog::builtin;
 
 use super::{LazyRows, positions, views};
 use crate::{
-    catalog::row::*,
+    catalog::{row::*, stored_sql::StoredSql},
     collation,
     hash::FastMap,
     oids,
@@ -45,6 +45,31 @@ pub fn relation(oid: u32) -> Option<Arc<Relation>> {
         return None;
     }
     BY_OID.get(&oid).copied().map(relation_at).or_else(|| AUXILIARY.iter().find(|row| row.oid == oid).cloned())
+}
+
+/// Returns the rules of a system relation. Only `pg_settings` has some, which make an UPDATE act as SET (manual, 53.25).
+pub fn rules(relation: u32) -> Vec<Arc<Rule>> {
+    const PG_SETTINGS: u32 = 12104;
+    if relation != PG_SETTINGS {
+        return Vec::new();
+    }
+
+    let on_update = |name: &str, is_instead| Rule {
+        oid: 0,
+        name: name.to_owned(),
+        relation,
+        event: RuleEvent::Update,
+        is_instead,
+        enabled: b'O',
+        condition: None,
+        actions: Vec::new(),
+    };
+    let set = Rule {
+        condition: Some(StoredSql::expression("new.name = old.name")),
+        actions: vec![StoredSql::statement("SELECT pg_catalog.set_config(old.name, new.setting, false)", &[])],
+        ..on_update("pg_settings_u", false)
+    };
+    vec![Arc::new(on_update("pg_settings_n", true)), Arc::new(set)]
 }
 
 /// Looks up a system relation by name.

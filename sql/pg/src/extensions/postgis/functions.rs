@@ -14,21 +14,33 @@ use spatial::{
     modifier::Modifier,
     overlay::{self, OverlayOperation},
     planar::{self, SpatialPredicate},
-    reference,
+    reference::{self, System},
     sphere::{self, Spheroid},
 };
 
-use super::arguments::{Arguments, IntoValue, functions, line, position};
+use super::{
+    arguments::{Arguments, IntoValue, functions, line, position},
+    systems,
+};
 use crate::extensions::{NativeFunction, bytes_argument, make_array};
 
 /// The version of PostGIS whose behaviour the extension follows.
-pub(super) const VERSION: &str = "3.3.2";
+pub const VERSION: &str = "3.3.2";
+/// The versions of the libraries of that PostGIS. None is linked, but programs choose their queries by these numbers.
+const GEOS_VERSION: &str = "3.11.1-CAPI-1.17.1";
+const PROJ_VERSION: &str = "9.1.1";
+const PROTOBUF_VERSION: &str = "1.4.1";
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "postgis_lib_version" => |_| VERSION,
     "postgis_version" => |_| "3.3 USE_GEOS=1 USE_PROJ=1 USE_STATS=1",
-    "postgis_full_version" => |_| format!("POSTGIS=\"{VERSION}\" [EXTENSION] FLAREDB"),
-    "postgis_library_version" => |_| Value::Null,
+    "postgis_full_version" => |_| format!(
+        "POSTGIS=\"{VERSION} FlareDB\" [EXTENSION] PGSQL=\"180\" GEOS=\"{GEOS_VERSION}\" PROJ=\"{PROJ_VERSION}\" \
+         LIBPROTOBUF=\"{PROTOBUF_VERSION}\""
+    ),
+    "postgis_geos_version" => |_| GEOS_VERSION,
+    "postgis_proj_version" => |_| PROJ_VERSION,
+    "postgis_libprotobuf_version" => |_| PROTOBUF_VERSION,
     "postgis_typmod_dims" => |a| Modifier::from_number(a.int(0)).map(|modifier| modifier.axes.count()),
     "postgis_typmod_srid" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().srid,
     "postgis_typmod_type" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().type_name(),
@@ -44,8 +56,8 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_geomfromewkt" => |a| format::parse(a.text(0))?,
     "st_geomfromwkb" => |a| a.with_srid(1, read_wkb(bytes_argument(a.values, 0))?)?,
     "st_geomfromgeojson" => |a| geojson::parse(a.text(0), reference::WGS84)?,
-    "st_geogfromtext" => |a| sphere::to_geography(wkt::parse(a.text(0))?)?,
-    "st_geogfromwkb" => |a| sphere::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
+    "st_geogfromtext" => |a| systems::to_geography(wkt::parse(a.text(0))?)?,
+    "st_geogfromwkb" => |a| systems::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
     "st_astext" => |a| wkt::write(&a.shape(0)?, false, a.int(1)),
     "st_asewkt" => |a| wkt::write(&a.shape(0)?, true, a.int(1)),
     "st_asbinary" => |a| a.binary(false)?,
@@ -54,7 +66,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_asgeojson" => |a| geojson::write(&a.shape(0)?, a.int(1), a.int(2))?,
     "st_asgml" => |a| a.gml(0, 2)?,
     "st_asgml_version" => |a| a.gml(1, a.int(0))?,
-    "st_askml" => |a| markup::xml(&reference::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
+    "st_askml" => |a| markup::xml(&systems::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
     "st_assvg" => |a| markup::svg(&a.shape(0)?.shape, a.int(1) != 0, a.int(2)),
     "st_geohash" => |a| format::geohash(&a.shape(0)?.shape, a.int(1))?,
 
@@ -82,8 +94,20 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
 
     "st_srid" => |a| a.shape(0)?.srid,
     "st_setsrid" => |a| a.shape(0)?.with_srid(a.int(1))?,
-    "geography_setsrid" => |a| sphere::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
-    "st_transform" => |a| reference::transform(a.shape(0)?, a.int(1))?,
+    "geography_setsrid" => |a| systems::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
+    "st_transform" => |a| systems::transform(a.shape(0)?, a.int(1))?,
+    "st_transform_to_text" => |a| {
+        let geom = a.shape(0)?;
+        let source = System::of_srid(geom.srid, systems::user_system)?;
+        reference::transform_between(geom, &source, &System::parse(a.text(1))?, 0)?
+    },
+    "st_transform_from_text" => |a| {
+        let target = System::of_srid(a.int(2), systems::user_system)?;
+        reference::transform_between(a.shape(0)?, &System::parse(a.text(1))?, &target, a.int(2))?
+    },
+    "postgis_transform_geometry" => |a| {
+        reference::transform_between(a.shape(0)?, &System::parse(a.text(1))?, &System::parse(a.text(2))?, a.int(3))?
+    },
     "geometrytype" => |a| a.read(|geom| {
         geom.shape.kind().name().to_ascii_uppercase() + if geom.axes == Axes::XYM { "M" } else { "" }
     })?,
@@ -255,18 +279,20 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         boxes.is_some_and(|(one, other)| one.rounded().overlaps(other.rounded(), 3))
     },
     "geography_azimuth" => |a| {
-        let spheroid = Spheroid::of_srid(a.shape(0)?.srid)?;
+        let spheroid = systems::spheroid_of(a.shape(0)?.srid)?;
         a.positions()?.and_then(|[from, to]| spheroid.azimuth(from, to))
     },
     "geography_project" => |a| {
         let geom = a.shape(0)?;
-        let spheroid = Spheroid::of_srid(geom.srid)?;
+        let spheroid = systems::spheroid_of(geom.srid)?;
         position(&geom)?.map(|from| geom.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
     },
-    "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
+    "geography_buffer" => |a| {
+        systems::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?, systems::user_system)?)?
+    },
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
-    "st_distancespheroid_of_srid" => |a| a.metres(|geom| Spheroid::of_srid(geom.srid))?,
+    "st_distancespheroid_of_srid" => |a| a.metres(|geom| systems::spheroid_of(geom.srid))?,
     "st_lengthspheroid" => |a| {
         let geom = a.edit(sphere::wrap_degrees)?;
         let (spheroid, _) = Spheroid::parse(a.text(1))?;
@@ -363,7 +389,11 @@ impl Arguments<'_> {
 
     /// Returns the ellipsoid of a geography, or its mean sphere if the argument `use_spheroid` at `at` is false.
     fn spheroid(self, geom: &Geometry, at: usize) -> Result<Spheroid> {
-        if self.values.get(at) == Some(&Value::Bool(false)) { mean_sphere(geom) } else { Spheroid::of_srid(geom.srid) }
+        if self.values.get(at) == Some(&Value::Bool(false)) {
+            mean_sphere(geom)
+        } else {
+            systems::spheroid_of(geom.srid)
+        }
     }
 
     /// Returns the distance of the first two arguments on the spheroid that `choose` gives for the first.
@@ -382,7 +412,7 @@ pub(super) fn read_wkb(bytes: &[u8]) -> Result<Geometry> {
 }
 
 fn mean_sphere(geom: &Geometry) -> Result<Spheroid> {
-    Spheroid::of_srid(geom.srid).map(Spheroid::sphere)
+    systems::spheroid_of(geom.srid).map(Spheroid::sphere)
 }
 
 /// Rounds to 10 nanometres, as `ST_Distance` of geographies does.

@@ -1,15 +1,16 @@
-//! The functions about extensions that are installed from their own files. Each change is a schema change in the
+//! The functions that change the files or the record of an extension. Each change is a schema change in the
 //! caller's transaction.
 
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
+    object::properties::ReferenceSystem,
     types::Datum,
 };
 use ddl::object::script_extension::Change;
 use pg::{Rows, Value, extensions::available};
 
-use super::text_argument;
+use super::{is_argument_true, text_argument};
 use crate::session::{Session, utility::command::SchemaStatement};
 
 fn optional_text(text: Option<&str>) -> Value {
@@ -54,6 +55,20 @@ impl Session {
     pub(super) async fn install_extension_file(&mut self, arguments: &[Datum]) -> SqlResult<()> {
         let null_error = || SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "the name of the file must not be null");
         let change = Change::File(text_argument(arguments, 0).ok_or_else(null_error)?, text_argument(arguments, 1));
+        self.run_schema_change(SchemaStatement::Extension(change), false).await.map(drop)
+    }
+
+    /// Runs the function by which the trigger of `spatial_ref_sys` copies a row into the catalog. Without a PROJ string,
+    /// it removes the copy.
+    pub(super) async fn define_reference_system(&mut self, arguments: &[Datum]) -> SqlResult<()> {
+        let integer = |at: usize| i32::try_from(arguments.get(at)?.as_i64()?).ok();
+        let system = integer(0).zip(text_argument(arguments, 2)).map(|(srid, proj_text)| ReferenceSystem {
+            srid,
+            epsg_code: integer(1),
+            proj_text: proj_text.to_owned(),
+            has_wkt: is_argument_true(arguments, 3),
+        });
+        let change = Change::ReferenceSystem(integer(0), system.as_ref());
         self.run_schema_change(SchemaStatement::Extension(change), false).await.map(drop)
     }
 

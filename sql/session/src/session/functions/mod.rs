@@ -86,6 +86,9 @@ impl Session {
             pg::extensions::available::INSTALL_FILE => {
                 Box::pin(self.install_extension_file(arguments)).await.map(|()| void_datum())
             }
+            pg::extensions::postgis::DEFINE_SYSTEM => {
+                Box::pin(self.define_reference_system(arguments)).await.map(|()| void_datum())
+            }
             "set_config" => set_config(&mut self.settings_editor(), arguments),
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void_datum())

@@ -312,6 +312,12 @@ impl pg::Host for SessionHost<'_> {
         // Functions that need only the catalog come first. The others run in the session.
         let call = |session: &mut Session| self.statement_guard.block_on(session.call_function(name, &arguments))?;
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
+            Some(Ok(Datum::Text(definition)))
+                if functions::definitions::shows_definition(name)
+                    && self.session.borrow().settings.has_backslash_escapes() =>
+            {
+                Datum::text(pg::backslashes::double_backslashes(definition.as_str()))
+            }
             Some(value) => value.map_err(outside)?,
             None if name == "current_setting" => self.with_session_for_read(call)?,
             None => self.with_session(call)?,

@@ -1,10 +1,10 @@
 //! The messages of the extended protocol.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState},
     types::{Datum, Format, binary, text},
 };
 use futures::future::BoxFuture;
@@ -19,11 +19,14 @@ use crate::{
     },
 };
 
+/// The most warnings about escapes for one message. Each costs a pass over the text, to count its position in characters.
+const MAX_ESCAPE_WARNINGS: usize = 100;
+
 impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        self.check_room_to_prepare(sql)?;
+        let sql = &*self.accept_text(sql)?;
         self.await_database().await?;
         let prepared = self.preparer().prepare(sql, param_oids);
         let prepared = match prepared {
@@ -36,8 +39,25 @@ impl Session {
         self.abort_on_error(outcome)
     }
 
+    /// Returns a message's text with standard strings; see [`pg::backslashes`]. After an error the transaction is aborted.
+    pub(super) fn accept_text<'a>(&mut self, sql: &'a str) -> SqlResult<Cow<'a, str>> {
+        let mut text = Cow::Borrowed(sql);
+        if self.settings.has_backslash_escapes() {
+            let standard = pg::backslashes::standardize(sql).map_err(|error| SqlError::located(error, sql));
+            text = self.abort_on_error(standard)?;
+        }
+        self.check_room_to_prepare(&text)?;
+
+        if matches!(text, Cow::Owned(_)) && self.settings.show("escape_string_warning")? == "on" {
+            let warnings = pg::backslashes::escape_warnings(sql).take(MAX_ESCAPE_WARNINGS);
+            self.outbox
+                .add_notices(warnings.map(|warning| SqlError::located(warning, sql).with_severity(Severity::Warning)));
+        }
+        Ok(text)
+    }
+
     /// Fails with 53200, and aborts the transaction, if the node lacks the memory to parse and plan a message's text.
-    pub(crate) fn check_room_to_prepare(&mut self, sql: &str) -> SqlResult<()> {
+    fn check_room_to_prepare(&mut self, sql: &str) -> SqlResult<()> {
         self.abort_on_error(pg::check_room_to_parse(sql).map_err(Into::into))
     }
 

@@ -72,7 +72,7 @@ impl Session {
     /// Handles a Query message. The caller then calls [`Session::next`] until it returns `None`. After an error the
     /// remaining statements are skipped.
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
-        self.check_room_to_prepare(sql)?;
+        let sql = &*self.accept_text(sql)?;
         self.begin_statement(sql)?;
         self.await_database().await?;
         // As in PostgreSQL, a Query message closes the unnamed portal.

@@ -18,6 +18,11 @@ impl Settings {
         CacheScope { catalog, settings_key: &self.plan_cache_key, format: &self.format }
     }
 
+    /// Returns whether `standard_conforming_strings` is off.
+    pub(crate) fn has_backslash_escapes(&self) -> bool {
+        self.format.extensions.contains_key(pg::backslashes::SETTING)
+    }
+
     /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
     pub(crate) fn row_shape_with_current_formats(&self, shape: &RowShape) -> Arc<RowShape> {
         Arc::new(RowShape { types: shape.types.clone(), settings: self.format.clone() })

@@ -137,7 +137,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, SettingKind::Fixed, false),
     define_setting(SESSION_AUTHORIZATION_SETTING, "postgres", SettingKind::Fixed, true),
     define_setting(ROLE_SETTING, "none", SettingKind::Fixed, false),
-    define_setting("standard_conforming_strings", "on", SettingKind::DefaultOnly, true),
+    define_setting(pg::backslashes::SETTING, "on", BOOLEAN_SETTING_KIND, true),
     define_setting("TimeZone", "UTC", SettingKind::TimeZone, true),
     define_setting("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
     define_setting("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
@@ -322,7 +322,8 @@ const READ_REPLICA_CHOICE_SETTING: &str = "flaredb.read_from";
 const COLUMNAR_SETTING: &str = "flaredb.columnar";
 pub(crate) const DISTRIBUTED_EXECUTION_SETTING: &str = "flaredb.distribute";
 /// The settings that analysis and constant folding read, beside the search path and the user.
-const PARSE_ANALYSIS_SETTING_NAMES: [&str; 8] = [
+const PARSE_ANALYSIS_SETTING_NAMES: [&str; 9] = [
+    pg::backslashes::SETTING,
     "TimeZone",
     "DateStyle",
     "IntervalStyle",
@@ -977,9 +978,9 @@ impl Settings {
     /// without access to the session can read them.
     fn expose_custom_settings_to_functions(&mut self) {
         let mut all = self.values.custom.clone();
-        let of_xml = ["xmlbinary", "xmloption"]
+        let exposed = [pg::backslashes::SETTING, "xmlbinary", "xmloption"]
             .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
-        let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
+        let changed = exposed.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
 
         if all != *self.format.extensions {
@@ -1067,7 +1068,7 @@ impl Settings {
             "DateStyle" => self.format.date_format = parse_date_style(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH_CONFIG_SETTING => self.format.text_search = value.into(),
-            "xmlbinary" | "xmloption" => self.expose_custom_settings_to_functions(),
+            pg::backslashes::SETTING | "xmlbinary" | "xmloption" => self.expose_custom_settings_to_functions(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             steering::PLAN_ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),

@@ -18,7 +18,7 @@ use syntax::{AsOfTime, Command, namespace_grant, parse_one, split_points};
 use super::{
     ClassifiedStatement, UtilityStatement, branch::CreateBranch, cron::CreatePgCron, ddl::StatementWithSql,
     extension_script::ExtensionScripts, into_utility_statement, load::LoadStatement,
-    materialized::CreateMaterializedView,
+    materialized::CreateMaterializedView, postgis::CreatePostgis,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
 
@@ -148,6 +148,9 @@ fn classify_ddl(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResul
     Ok(ClassifiedStatement::Utility(match utility {
         Some(Utility::Define(_)) if CreatePgCron::matches_statement(parsed) => {
             into_utility_statement(CreatePgCron(sql.to_owned()))
+        }
+        Some(Utility::Define(_)) if CreatePostgis::matches_statement(parsed) => {
+            into_utility_statement(CreatePostgis(sql.to_owned()))
         }
         Some(Utility::Define(_)) if let Some(scripts) = ExtensionScripts::of(parsed, sql) => {
             into_utility_statement(scripts)

@@ -21,7 +21,7 @@ use syntax::Command;
 use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, query::QueryOptions};
 
-const CREATE_TAG: &str = "CREATE EXTENSION";
+pub(super) const CREATE_TAG: &str = "CREATE EXTENSION";
 const ALTER_TAG: &str = "ALTER EXTENSION";
 
 /// A statement that creates or updates an extension that is not built in.
@@ -154,12 +154,7 @@ fn expand(catalog: &CatalogSnapshot, package: &Package<'_>, script: &[u8]) -> Sq
     let mut sql =
         Vec::from_iter(text.split('\n').map(|line| if line.starts_with("\\echo") { "" } else { line })).join("\n");
     for (placeholder, name) in names {
-        // No quoting makes such a name safe both within a string and outside of one.
-        if name.contains(['"', '$', '\'', '\\']) && sql.contains(&placeholder) {
-            let message = format!("the name \"{name}\" cannot replace {placeholder}: it has one of the signs \"$'\\");
-            return Err(SqlError::new(SqlState("22P02"), message));
-        }
-        sql = sql.replace(&placeholder, &quoted(name));
+        sql = pg::extensions::with_name(&sql, &placeholder, name)?;
     }
     if let Some(library) = &control.module_pathname {
         sql = sql.replace("MODULE_PATHNAME", library);
@@ -168,7 +163,7 @@ fn expand(catalog: &CatalogSnapshot, package: &Package<'_>, script: &[u8]) -> Sq
 }
 
 impl Session {
-    async fn change_extension(&mut self, change: Change<'_>) -> SqlResult<()> {
+    pub(super) async fn change_extension(&mut self, change: Change<'_>) -> SqlResult<()> {
         Box::pin(self.run_schema_change(SchemaStatement::Extension(change), false)).await.map(drop)
     }
 
@@ -267,12 +262,7 @@ impl Session {
                 replaced.push((name, old, self.setting_after_commit(name)));
             }
 
-            for text in split_script(&sql)? {
-                let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
-                let result =
-                    if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
-                result.map_err(|error| error.in_query(&text))?;
-            }
+            self.run_script(&sql).await?;
 
             // As in PostgreSQL, the value of a plain SET stays, and that of SET LOCAL does not.
             for (name, old, lasting) in replaced {
@@ -280,6 +270,16 @@ impl Session {
                 self.settings_editor().apply_setting(name, Some(&set.unwrap_or(old)), is_local)?;
             }
             self.change_extension(Change::EndScript).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the statements of a script. Needs the session's thread.
+    pub(super) async fn run_script(&mut self, sql: &str) -> SqlResult<()> {
+        for text in split_script(sql)? {
+            let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
+            let result = if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
+            result.map_err(|error| error.in_query(&text))?;
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ mod extension_script;
 mod load;
 mod maintenance;
 mod materialized;
+mod postgis;
 mod regions;
 mod reindex;
 pub(super) mod subscription;

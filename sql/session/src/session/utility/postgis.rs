@@ -1,0 +1,75 @@
+//! CREATE EXTENSION postgis. The extension's script makes its types and functions, and ordinary statements then make its
+//! table `spatial_ref_sys`.
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    role::POSTGRES_OID,
+    snapshot::extension_files::Control,
+};
+use ddl::object::script_extension::{Change, is_script_running};
+use futures::future::BoxFuture;
+use gateway::thread;
+use pg::{
+    ParsedStatement,
+    extensions::{Statement, postgis, with_schema},
+};
+
+use super::{UtilityStatement, command::SchemaStatement, extension_script::CREATE_TAG};
+use crate::session::{Session, protocol::portal::RunningStatement};
+
+/// The text of a CREATE EXTENSION statement for `postgis`.
+#[derive(Debug)]
+pub(super) struct CreatePostgis(pub String);
+
+impl CreatePostgis {
+    pub(super) fn matches_statement(parsed: &ParsedStatement) -> bool {
+        matches!(Statement::of(parsed), Ok(Some(Statement::Create(create))) if create.name == postgis::NAME)
+    }
+}
+
+impl UtilityStatement for CreatePostgis {
+    fn has_steps(&self) -> bool {
+        true
+    }
+
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            thread::enter().await?;
+            session.ensure_open_transaction()?;
+            session.catalog.held().await?;
+            if is_script_running(&session.snapshot()) {
+                return Err(SqlError::unsupported("CREATE or ALTER EXTENSION within an extension's script"));
+            }
+            session.run_schema_change(SchemaStatement::Define(&self.0, CREATE_TAG), false).await?;
+
+            // An extension that existed before has the record of its table.
+            let catalog = session.snapshot();
+            if let Some(new) = catalog.extension(postgis::NAME).filter(|object| object.script_extension().is_none()) {
+                // The table belongs to `postgres` like the other members, whoever installs the extension.
+                let settings = ["search_path=pg_catalog, pg_temp".to_owned()];
+                let depth = session.settings_editor().enter_function_frame(&settings, Some(POSTGRES_OID))?;
+                let result = session.create_systems_table(&new.schema).await;
+                session.settings.leave_function_frames(depth);
+                result.map_err(SqlError::without_position)?;
+            }
+
+            if single {
+                session.commit().await?;
+            }
+            Ok(RunningStatement::new_completed(CREATE_TAG))
+        })
+    }
+}
+
+impl Session {
+    /// Creates `spatial_ref_sys` as a member of the extension, and has pg_dump write the rows that users add.
+    async fn create_systems_table(&mut self, schema: &str) -> SqlResult<()> {
+        self.change_extension(Change::BeginScript(postgis::NAME, postgis::VERSION, &Control::default())).await?;
+        self.run_script(&with_schema(postgis::SYSTEMS_SCRIPT, schema)?).await?;
+
+        let table = self.snapshot().relations_named(schema, postgis::SYSTEMS_TABLE).next();
+        let table = table.ok_or_else(|| SqlError::internal("the script of postgis has made no table"))?;
+        self.change_extension(Change::DumpRelation(table, &with_schema(postgis::USER_SYSTEMS, schema)?)).await?;
+        self.change_extension(Change::EndScript).await
+    }
+}
