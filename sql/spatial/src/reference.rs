@@ -204,7 +204,7 @@ pub fn proj_text(srid: i32) -> Result<&'static str> {
 
 /// Returns the SRID that a geography gets for `srid`. Fails unless the system has longitudes and latitudes.
 pub fn geography_srid(srid: i32, users: UserSystems) -> Result<i32> {
-    if matches!(srid, ..=0 | WGS84) {
+    if srid <= 0 || srid == WGS84 {
         return Ok(WGS84);
     }
 

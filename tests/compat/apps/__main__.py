@@ -3,11 +3,13 @@
     ./dev compat apps [--only NAME,…] [--postgres] [--dir FOLDER]
 
 The packages are installed into a temporary folder, or into --dir for reuse. Each application gets its own server and
-log. The last lines list the results. Fails when an application does not work.
+log. The last lines list the results. Fails when an application does not work. The map tools also run on Debian's
+PostGIS, and must get the same answers there.
 """
 
 import argparse
 import contextlib
+import difflib
 import glob
 import os
 import pathlib
@@ -18,7 +20,7 @@ import subprocess
 import tempfile
 
 from tests.compat.apps.applications import APPLICATIONS
-from tests.harness.servers import FlareDB, Postgres, free_ports
+from tests.harness.servers import FlareDB, PostGIS, Postgres, free_ports
 
 HERE = pathlib.Path(__file__).parent.resolve()
 # A time limit, many times what any migration or action takes on PostgreSQL.
@@ -138,6 +140,39 @@ def outcome(application, server, target, home, log):
     return True, "migrates, works"
 
 
+def choose_server(application, options):
+    """Returns the function that makes the application's server in a folder."""
+    if not options.postgres:
+        return lambda place: FlareDB(place, pinned=False, count=1)
+    return lambda place: (PostGIS if application.is_compared else Postgres)(place, standbys=0)
+
+
+def run(application, make_server, target, home, logs):
+    """Runs an application in the new folder `home`, on a new server. Returns whether it works, and a summary."""
+    log = logs / f"{home.name}.log"
+    log.touch()
+    place = home.with_name(f"server-{home.name}")
+    with make_server(place) as server:
+        result = outcome(application, server, target, home, log)
+    shutil.rmtree(place)
+    return result
+
+
+def compare_with_postgis(application, target, home, logs):
+    """Runs an application again on PostGIS, and compares its answers with those in `home`."""
+    reference = home.with_name(f"{home.name}-postgis")
+    works, summary = run(application, lambda place: PostGIS(place, standbys=0), target, reference, logs)
+    if not works:
+        return False, f"on PostGIS: {summary}"
+
+    expected, actual = ((folder / "answers").read_text().splitlines(keepends=True) for folder in (reference, home))
+    if actual == expected:
+        return True, f"migrates, works, and has PostGIS's {len(expected)} lines of answers"
+    differences = logs / f"{home.name}.diff"
+    differences.write_text("".join(difflib.unified_diff(expected, actual, "PostGIS", "FlareDB", n=1)))
+    return False, f"has other answers than on PostGIS: {differences}"
+
+
 def main():
     options = arguments()
     logs = pathlib.Path(tempfile.mkdtemp(prefix="flaredb-apps-logs-"))
@@ -153,12 +188,9 @@ def main():
         ]
         for application, target in zip(applications, targets):
             name = application.name
-            log = logs / f"{name}.log"
-            log.touch()
-            place = folder / f"server-{name}"
-            with Postgres(place, standbys=0) if options.postgres else FlareDB(place, pinned=False, count=1) as server:
-                works, summary = outcome(application, server, target, folder / name, log)
-            shutil.rmtree(place)
+            works, summary = run(application, choose_server(application, options), target, folder / name, logs)
+            if works and application.is_compared and not options.postgres:
+                works, summary = compare_with_postgis(application, target, folder / name, logs)
             good &= works
             print(f"{name} {application.packages.version(target)}: {summary}", flush=True)
     if not good:

@@ -18,6 +18,8 @@ class Application:
     packages: Packages
     migrate: str
     work: str = "python action.py"
+    # Whether the commands also run on PostGIS. They write the file `answers`, which must be the same on both servers.
+    is_compared: bool = False
 
 
 APPLICATIONS = [
@@ -340,5 +342,39 @@ APPLICATIONS = [
         sdig 127.0.0.1 "$PORT" www.example.org A | grep 192.0.2.2
         sdig 127.0.0.1 "$PORT" other.example.org A dnssec | grep '^1.ns.example.org.*NSEC.www.example.org'
     """,
+    ),
+    Application(
+        "qgis",
+        Debian("python3-qgis qgis-providers"),
+        "prepare_maps; psql -f layers.sql",
+        "QT_QPA_PLATFORM=offscreen /usr/bin/python3 action.py > answers",
+        is_compared=True,
+    ),
+    Application("shp2pgsql", Debian("postgis gdal-bin"), "prepare_maps", "bash action.sh > answers", is_compared=True),
+    Application("ogr2ogr", Debian("gdal-bin"), "prepare_maps", "bash action.sh > answers", is_compared=True),
+    Application(
+        "osm2pgsql",
+        Debian("osm2pgsql"),
+        "prepare_maps; psql -c 'CREATE EXTENSION hstore'",
+        "bash action.sh > answers",
+        is_compared=True,
+    ),
+    Application(
+        "geopandas",
+        PyPI(f"geopandas==1.2.1 geoalchemy2==0.21.0 {PSYCOPG2}"),
+        "prepare_maps",
+        "python action.py > answers",
+        is_compared=True,
+    ),
+    Application(
+        "tipg",
+        PyPI("tipg==1.6.1 uvicorn==0.58.0 httpx==0.29.0 mapbox-vector-tile==2.2.0"),
+        "prepare_maps; psql -f layers.sql -f schema.sql",
+        """
+        DATABASE_URL="$URL" uvicorn tipg.main:app --port "$PORT" &
+        eventually listens
+        python action.py > answers
+    """,
+        is_compared=True,
     ),
 ]

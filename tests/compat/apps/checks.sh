@@ -15,3 +15,17 @@ eventually() {
 
 # Succeeds if the application's server takes connections.
 listens() { (: <"/dev/tcp/127.0.0.1/$PORT") 2>/dev/null; }
+
+# Creates the extension postgis, and writes the files of map_data.py.
+prepare_maps() {
+  psql -c 'CREATE EXTENSION postgis'
+  python3 "${BASH_ENV%/*}/map_data.py"
+}
+
+# Prints each query, and then its rows.
+show() {
+  for query in "$@"; do
+    echo "$query"
+    psql -XAtc "$query"
+  done
+}
