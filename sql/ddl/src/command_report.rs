@@ -56,8 +56,10 @@ impl ExecutedCommand {
     /// Returns the rows of `pg_event_trigger_ddl_commands()`, with the names that the objects have in `now`. The column
     /// `command` is NULL, as only C code could read it.
     pub fn rows(&self, now: &Arc<CatalogSnapshot>) -> SqlResult<Rows> {
+        let in_extension = self.before.running_extension().is_some();
         let row = |address: [Value; 3], tag: &str, kind: String, [schema, identity]: [Value; 2]| -> Vec<Value> {
-            let fields = [Value::text(tag), Value::Text(kind), schema, identity, Value::Bool(false), Value::Null];
+            let fields =
+                [Value::text(tag), Value::Text(kind), schema, identity, Value::Bool(in_extension), Value::Null];
             address.into_iter().chain(fields).collect()
         };
 

@@ -140,6 +140,9 @@ fn altered_object(node: &Node) -> Option<ObjectReference> {
             Some(ObjectReference::new("operator family", names))
         }
         Node::AlterExtensionStmt(alter) => Some(ObjectReference::new("extension", vec![text_or_empty(&alter.extname)])),
+        Node::AlterExtensionContentsStmt(alter) => {
+            Some(ObjectReference::new("extension", vec![text_or_empty(&alter.extname)]))
+        }
         Node::AlterPolicyStmt(alter) => subobject_reference("policy", &alter.table, &alter.policy_name),
         Node::AlterSubscriptionStmt(alter) => {
             Some(ObjectReference::new("subscription", vec![text_or_empty(&alter.subname)]))

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use pg::{
     DependencyKind,
-    catalog::{PG_CONSTRAINT, PG_POLICY},
+    catalog::{PG_CONSTRAINT, PG_EXTENSION, PG_POLICY},
     oids::drawn_after,
 };
 
@@ -41,7 +41,8 @@ pub struct DropClosure<'a> {
 
 impl<'a> DropClosure<'a> {
     /// Finds everything that dropping the objects `targets` would remove. Fails with 2BP01 if one of them is part of
-    /// another object and cannot be dropped alone, such as a constraint's index.
+    /// another object and cannot be dropped alone, such as a constraint's index. Fails with 55000 if an extension's
+    /// script would drop that extension.
     pub fn of(catalog: &'a CatalogSnapshot, targets: &[Address]) -> SqlResult<Self> {
         let mut closure = DropClosure {
             graph: Graph::new(catalog),
@@ -51,6 +52,13 @@ impl<'a> DropClosure<'a> {
         };
         for address in targets {
             closure.visit(*address, DependencyFlags { is_silent: true, ..DependencyFlags::default() }, None)?;
+        }
+
+        if let Some((extension, _)) = catalog.running_extension()
+            && closure.has(Address::new(PG_EXTENSION, extension.id))
+        {
+            let message = format!("cannot drop extension \"{}\" because it is being modified", extension.name);
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
 
         for (address, _) in closure.drop_order.clone() {
@@ -93,9 +101,7 @@ impl<'a> DropClosure<'a> {
             return Ok(());
         }
 
-        let is_owner = |kind| matches!(kind, DependencyKind::Internal | DependencyKind::Extension);
-        let owners = self.graph.dependencies(address).into_iter().filter(|row| is_owner(row.kind));
-        match Vec::from_iter(owners).into_iter().map(|row| row.referenced).find(|owner| !self.has(*owner)) {
+        match self.owners_of(address).into_iter().find(|owner| !self.has(*owner)) {
             Some(owner) if cause.is_some() => {
                 self.visit(owner, DependencyFlags { is_normal: true, ..DependencyFlags::default() }, cause)?;
                 return self.visit(address, flags, cause);
@@ -131,6 +137,17 @@ impl<'a> DropClosure<'a> {
 
         self.drop_order.push((address, cause));
         Ok(())
+    }
+
+    /// Returns the objects without which `address` cannot be dropped, its extension first. An extension's script may
+    /// drop the members of that extension.
+    fn owners_of(&mut self, address: Address) -> Vec<Address> {
+        let running = self.graph.catalog.running_extension().map(|(extension, _)| extension.id);
+        let rows = self.graph.dependencies(address);
+        let owners = |kind: DependencyKind| rows.iter().filter(move |row| row.kind == kind).map(|row| row.referenced);
+
+        let extensions = owners(DependencyKind::Extension).filter(|extension| Some(extension.oid) != running);
+        extensions.chain(owners(DependencyKind::Internal)).collect()
     }
 
     fn required_by_owner_error(&self, part: Address, owner: Address) -> SqlError {

@@ -21,7 +21,7 @@ pub use of_index::{index_links, index_tree};
 pub use of_table::{PartitionMember, partition_members};
 use pg::{
     Dependency, DependencyKind,
-    catalog::{PG_EXTENSION, PG_NAMESPACE},
+    catalog::{PG_CAST, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_TYPE},
     extensions::pg_cron,
 };
 
@@ -49,11 +49,25 @@ pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<
     }
     for extension in catalog.of_kind(pg::ObjectKind::Extension) {
         let members = extension.script_members().filter(|id| ids.contains(id) && catalog.has(*id));
-        for address in members.flat_map(|id| catalog.addresses(id).unwrap_or_default()) {
-            rows.add(address, DependencyKind::Extension, [Address::new(PG_EXTENSION, extension.id)]);
-        }
+        let addresses = members.flat_map(|id| catalog.addresses(id).unwrap_or_default());
+        add_memberships(&mut rows, extension.id, addresses.collect());
     }
     rows.0.into_iter().collect()
+}
+
+/// Adds the dependencies of `members` on their extension. As in PostgreSQL, the types, functions and casts that come
+/// with a member are members too, such as a table's row type or a range's constructors. `rows` must have theirs.
+fn add_memberships(rows: &mut DependencySet, extension: u32, mut members: BTreeSet<Address>) {
+    while !members.is_empty() {
+        for member in &members {
+            rows.add(*member, DependencyKind::Extension, [Address::new(PG_EXTENSION, extension)]);
+        }
+
+        let parts =
+            rows.0.iter().filter(|row| row.kind == DependencyKind::Internal && members.contains(&row.referenced));
+        members =
+            parts.map(|row| row.dependent).filter(|part| [PG_TYPE, PG_PROC, PG_CAST].contains(&part.class)).collect();
+    }
 }
 
 /// Returns the dependencies of other objects on `address`. For a relation, includes those on its columns.

@@ -119,10 +119,9 @@ impl ObjectDescriptor {
     pub fn script_extension(&self) -> Option<&ScriptExtension> {
         if let Some(Properties::ScriptExtension(extension)) = &self.properties { Some(extension) } else { None }
     }
-    /// Returns the ids of the members of an extension that is not built in. It has none while one of its scripts runs.
+    /// Returns the ids of the members of an extension that is not built in.
     pub fn script_members(&self) -> impl Iterator<Item = u32> {
-        let extension = self.script_extension().filter(|extension| extension.running.is_none());
-        extension.into_iter().flat_map(|extension| &extension.members).map(|member| member.id)
+        self.script_extension().into_iter().flat_map(|extension| &extension.members).map(|member| member.id)
     }
     /// Creates version 1 of the [record of the initial schema](Self::is_initial_schema). An empty `name` means that the
     /// schema is dropped.

@@ -9,6 +9,8 @@
 //! | `PublishedSchema` | | the publication | the published schema |
 //! | `EventTrigger` | | the function | |
 
+use std::collections::BTreeMap;
+
 use prost::{Message, Oneof};
 
 use crate::role::acl::Acl;
@@ -168,19 +170,22 @@ pub struct ScriptExtension {
     /// The names of the extensions that it requires.
     #[prost(string, repeated, tag = "3")]
     pub requires: Vec<String>,
-    /// What its scripts have created.
+    /// What its scripts have created, and what ALTER EXTENSION has added.
     #[prost(message, repeated, tag = "4")]
     pub members: Vec<Member>,
     /// The members whose contents pg_dump writes.
     #[prost(message, repeated, tag = "5")]
     pub dumped: Vec<DumpedRelation>,
-    /// The script that runs. No committed descriptor has one.
-    #[prost(message, optional, tag = "6")]
-    pub running: Option<RunningScript>,
+    /// Whether one of its scripts runs. No committed descriptor says so.
+    #[prost(bool, tag = "6")]
+    pub is_running: bool,
+    /// Those of `requires` that must stay in their schemas.
+    #[prost(string, repeated, tag = "7")]
+    pub no_relocate: Vec<String>,
 }
 
 impl ScriptExtension {
-    /// Returns whether a finished script has created the table, sequence or object with this id.
+    /// Returns whether the table, sequence or object with this id is a member.
     pub fn has_member(&self, id: u32) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
@@ -192,9 +197,12 @@ pub struct Member {
     /// The id of the descriptor.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// The privileges at the end of the script that has created it (`pg_init_privs`); `None` for the default ones.
+    /// The privileges after the last GRANT or REVOKE of a script (`pg_init_privs`); `None` if there was none.
     #[prost(message, optional, tag = "2")]
     pub initial_acl: Option<Acl>,
+    /// The same for a relation's columns, by `attnum`.
+    #[prost(btree_map = "uint32, message", tag = "3")]
+    pub initial_column_acls: BTreeMap<u32, Acl>,
 }
 
 /// An element of `pg_extension.extconfig`, with that of `extcondition`.
@@ -206,12 +214,4 @@ pub struct DumpedRelation {
     /// The WHERE clause that selects the rows; empty for all.
     #[prost(string, tag = "2")]
     pub condition: String,
-}
-
-/// What tells the objects that a running script creates from the others of its transaction.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct RunningScript {
-    /// The ids of the descriptors that the transaction had written before the script began.
-    #[prost(uint32, repeated, tag = "1")]
-    pub earlier_ids: Vec<u32>,
 }

@@ -34,7 +34,6 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
     let grants = sides.map(|side| side.namespace_grants.as_slice());
     merged.namespace_grants = merge_lists(grants, |grant| (grant.namespace.clone(), grant.role))?;
     merged.advice_stashes = merge_lists(sides.map(|side| side.advice_stashes.as_slice()), |stash| stash.name.clone())?;
-    merged.extension_files = merge_lists(sides.map(|side| side.extension_files.as_slice()), |file| file.name.clone())?;
 
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
     let locks_out = !admits_superuser(&merged) && admits_superuser(theirs);
@@ -54,7 +53,7 @@ fn is_consistent(key: RoleKey, base: &Roles, theirs: &Roles, merged: &Roles) -> 
     };
 
     match key {
-        RoleKey::Settings => true,
+        RoleKey::Settings | RoleKey::ExtensionFile(_) => true,
         RoleKey::Role(oid) => {
             let Some(role) = merged.by_oid(oid) else { return merged.keys_naming(oid).next().is_none() };
             let namesake = theirs.named(&role.name).and_then(|other| merged.by_oid(other.oid));

@@ -207,7 +207,7 @@ pub struct AdviceStash {
 
 /// A control file or a script of an [extension that is written in SQL](crate::snapshot::extension_files).
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct ExtensionFile {
+pub(crate) struct ExtensionFile {
     /// The file's name, without a folder.
     #[prost(string, tag = "1")]
     pub name: String,
@@ -232,8 +232,6 @@ pub struct Roles {
     pub namespace_grants: Vec<NamespaceGrant>,
     /// The stashes of `pg_stash_advice`, in creation order.
     pub advice_stashes: Vec<AdviceStash>,
-    /// The files of the extensions that superusers have installed.
-    pub extension_files: Vec<ExtensionFile>,
     records: RoleRecords,
 }
 

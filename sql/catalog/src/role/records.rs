@@ -1,4 +1,5 @@
-//! The records of roles, memberships and session defaults, and their indexes in memory. Pure logic, without I/O.
+//! The records of roles, memberships, session defaults and extension files, and their indexes in memory. Pure logic,
+//! without I/O.
 //!
 //! A transaction edits a copy of the committed [`Roles`]. The copy remembers the keys that it has edited, so that the
 //! commit merges and writes only those.
@@ -12,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use pg::authority::RoleNames;
 use prost::Message;
+use sha2::{Digest, Sha256};
 
 use super::{
     AdviceStash, ExtensionFile, MONITOR, Membership, NamespaceGrant, POSTGRES, POSTGRES_OID, PREDEFINED,
@@ -31,11 +33,19 @@ pub(crate) enum RoleKey {
     Membership([u32; 3]),
     /// The role and the database; 0 stands for any.
     Defaults([u32; 2]),
+    /// The first 96 bits of the SHA-256 of the file's name.
+    ExtensionFile([u32; 3]),
 }
 
 impl RoleKey {
     fn of_defaults(role: Option<u32>, database: Option<u32>) -> Self {
         RoleKey::Defaults([role.unwrap_or(0), database.unwrap_or(0)])
+    }
+
+    fn of_extension_file(name: &str) -> Self {
+        let hash: [u8; 32] = Sha256::digest(name.as_bytes()).into();
+        let (words, _) = hash.as_chunks::<4>();
+        RoleKey::ExtensionFile([words[0], words[1], words[2]].map(u32::from_be_bytes))
     }
 
     /// Returns the numbers of the stored key: the kind of record, then its oids.
@@ -45,6 +55,7 @@ impl RoleKey {
             RoleKey::Role(oid) => [1, oid, 0, 0],
             RoleKey::Membership([role, member, grantor]) => [2, role, member, grantor],
             RoleKey::Defaults([role, database]) => [3, role, database, 0],
+            RoleKey::ExtensionFile([first, second, third]) => [4, first, second, third],
         }
     }
 
@@ -55,6 +66,7 @@ impl RoleKey {
             [1, oid, 0, 0] => Some(RoleKey::Role(oid)),
             [2, role, member, grantor] => Some(RoleKey::Membership([role, member, grantor])),
             [3, role, database, 0] => Some(RoleKey::Defaults([role, database])),
+            [4, first, second, third] => Some(RoleKey::ExtensionFile([first, second, third])),
             _ => None,
         }
     }
@@ -64,7 +76,7 @@ impl RoleKey {
         let oids: &[u32] = match self {
             RoleKey::Membership(oids) => oids,
             RoleKey::Defaults(oids) => oids,
-            RoleKey::Settings | RoleKey::Role(_) => &[],
+            RoleKey::Settings | RoleKey::Role(_) | RoleKey::ExtensionFile(_) => &[],
         };
         oids.iter().copied().filter(|oid| *oid != 0)
     }
@@ -95,8 +107,8 @@ pub(crate) struct RoleRecord {
     namespace_grants: Vec<NamespaceGrant>,
     #[prost(message, repeated, tag = "10")]
     advice_stashes: Vec<AdviceStash>,
-    #[prost(message, repeated, tag = "15")]
-    extension_files: Vec<ExtensionFile>,
+    #[prost(message, optional, tag = "15")]
+    extension_file: Option<ExtensionFile>,
 }
 
 /// Omits the secret, which must not appear in logs.
@@ -115,6 +127,8 @@ pub(super) struct RoleRecords {
     by_member: SharedMultimap<u32, (u64, RoleKey)>,
     /// The memberships and sets of defaults that name each role or database.
     by_named_oid: SharedMultimap<u32, RoleKey>,
+    /// The contents of the extension files, by name.
+    extension_files: SharedMap<String, Bytes>,
     last_position: u64,
     password_count: usize,
     /// The number of roles that are [lasting administrators](is_lasting_administrator).
@@ -132,6 +146,7 @@ impl Default for RoleRecords {
             oids_by_name: SharedMap::default(),
             by_member: SharedMultimap::default(),
             by_named_oid: SharedMultimap::default(),
+            extension_files: SharedMap::default(),
             last_position: 0,
             password_count: 0,
             administrator_count: 0,
@@ -193,6 +208,9 @@ impl RoleRecords {
             self.by_member.insert(membership.member, (record.position, key));
             self.last_position = self.last_position.max(record.position);
         }
+        if let Some(file) = &record.extension_file {
+            self.extension_files.insert(file.name.clone(), file.contents.clone());
+        }
         for oid in key.named_oids() {
             self.by_named_oid.insert(oid, key);
         }
@@ -209,6 +227,9 @@ impl RoleRecords {
         }
         if let Some(membership) = record.membership {
             self.by_member.remove(&membership.member, &(record.position, key));
+        }
+        if let Some(file) = &record.extension_file {
+            self.extension_files.remove(&file.name);
         }
         for oid in key.named_oids() {
             self.by_named_oid.remove(&oid, &key);
@@ -328,6 +349,20 @@ impl Roles {
         self.edit(key, (!record.defaults.is_empty()).then(|| Arc::new(record)));
     }
 
+    /// Returns the names and the contents of the files of extensions, ordered by name.
+    pub fn extension_files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.records.extension_files.iter().map(|(name, contents)| (name.as_str(), &contents[..]))
+    }
+
+    /// Adds or replaces a file of an extension. Without contents, removes it.
+    pub fn set_extension_file(&mut self, name: &str, contents: Option<&str>) {
+        let record = contents.map(|text| {
+            let file = ExtensionFile { name: name.to_owned(), contents: text.to_owned().into() };
+            Arc::new(RoleRecord { extension_file: Some(file), ..RoleRecord::default() })
+        });
+        self.edit(RoleKey::of_extension_file(name), record);
+    }
+
     /// Returns true if any role has a password.
     pub fn has_passwords(&self) -> bool {
         self.records.password_count > 0
@@ -388,7 +423,6 @@ impl Roles {
             system_settings: self.system_settings.clone(),
             namespace_grants: self.namespace_grants.clone(),
             advice_stashes: self.advice_stashes.clone(),
-            extension_files: self.extension_files.clone(),
             ..RoleRecord::default()
         }
     }
@@ -406,7 +440,6 @@ impl Roles {
         self.system_settings = settings.system_settings;
         self.namespace_grants = settings.namespace_grants;
         self.advice_stashes = settings.advice_stashes;
-        self.extension_files = settings.extension_files;
     }
 
     /// Returns the encoded records that turn `committed` into these roles. `None` deletes a record.

@@ -3,12 +3,31 @@
 
 use pg::{ObjectKind, extensions::pg_cron};
 
-use crate::{CatalogSnapshot, Object};
+use crate::{
+    CatalogSnapshot, Object,
+    error::{SqlError, SqlResult, SqlState},
+    object::properties::ScriptExtension,
+};
 
 impl CatalogSnapshot {
     /// Returns the installed extension of this name.
     pub fn extension(&self, name: &str) -> Option<&Object> {
         self.of_kind(ObjectKind::Extension).find(|extension| extension.name == name)
+    }
+
+    /// Returns the extension whose script the transaction is running.
+    pub fn running_extension(&self) -> Option<(&Object, &ScriptExtension)> {
+        self.of_kind(ObjectKind::Extension)
+            .filter_map(|object| Some((object, object.script_extension()?)))
+            .find(|(_, extension)| extension.is_running)
+    }
+
+    /// Fails with 0A000 within an extension's script. `tag` is that of CREATE EXTENSION or ALTER EXTENSION.
+    pub fn check_not_in_script(&self, tag: &str) -> SqlResult<()> {
+        if self.running_extension().is_some() {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("nested {tag} is not supported")));
+        }
+        Ok(())
     }
 
     /// Returns the id and the name of the schema, tables, sequences and functions of `pg_cron`, if it is installed.

@@ -1,9 +1,9 @@
 //! The control and script files of extensions that are written in SQL (PostgreSQL manual, 36.17). Pure logic, without
 //! I/O.
 //!
-//! The files lie in the record of the cluster's settings, so each node has them, and so has each backup.
+//! Each file is a record of the catalog's cluster part, so each node has it in memory, and each backup has it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     CatalogSnapshot,
@@ -28,9 +28,11 @@ pub struct Control {
     pub module_pathname: Option<String>,
     /// The names of the extensions that must be installed first.
     pub requires: Vec<String>,
+    /// Those of `requires` that must stay in their schemas.
+    pub no_relocate: Vec<String>,
     /// Whether only superusers may run the scripts.
     pub superuser: bool,
-    /// Whether other users may run them as a superuser.
+    /// Whether a user with CREATE on the database may have them run as a superuser.
     pub trusted: bool,
     /// Whether the members may move to another schema.
     pub relocatable: bool,
@@ -74,7 +76,13 @@ fn parse_names(list: &str) -> Vec<String> {
 impl Control {
     /// Parses the control file with the name `file`. Fails with 42601, or with 22023 for a bad Boolean value.
     pub fn parse(file: &str, text: &str) -> SqlResult<Self> {
-        let mut control = Control { superuser: true, ..Control::default() };
+        Control { superuser: true, ..Control::default() }.overridden_by(file, text)
+    }
+
+    /// Returns these parameters, with those of a file in their place.
+    fn overridden_by(&self, file: &str, text: &str) -> SqlResult<Self> {
+        let is_secondary = file.contains(SEPARATOR);
+        let mut control = self.clone();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let malformed = || SqlError::syntax(format!("syntax error in file \"{file}\"")).with_detail(line);
             let (name, value) = parse_line(line).ok_or_else(malformed)?;
@@ -84,17 +92,21 @@ impl Control {
             });
 
             match name {
+                "default_version" | "directory" if is_secondary => {
+                    let message = format!("parameter \"{name}\" cannot be set in a secondary extension control file");
+                    return Err(SqlError::syntax(message));
+                }
                 "default_version" => control.default_version = Some(value),
                 "comment" => control.comment = Some(value),
                 "module_pathname" => control.module_pathname = Some(value),
                 "schema" => control.schema = Some(value),
                 "requires" => control.requires = parse_names(&value),
+                "no_relocate" => control.no_relocate = parse_names(&value),
                 "superuser" => control.superuser = flag?,
                 "trusted" => control.trusted = flag?,
                 "relocatable" => control.relocatable = flag?,
                 // Stored files have no folder, and were converted from the client's encoding.
                 "directory" | "encoding" => {}
-                "no_relocate" => return Err(SqlError::unsupported("the parameter no_relocate of an extension")),
                 _ => return Err(SqlError::syntax(format!("unrecognized parameter \"{name}\" in file \"{file}\""))),
             }
         }
@@ -122,13 +134,23 @@ pub struct Script<'a> {
 pub struct Package<'a> {
     /// The extension's name.
     pub name: &'a str,
-    /// The parameters of its control file.
+    /// The parameters of its primary control file.
     pub control: Control,
+    /// The contents of its secondary control files, by version.
+    secondary_controls: BTreeMap<&'a str, &'a [u8]>,
     /// Its scripts, ordered by their versions as text.
     scripts: Vec<Script<'a>>,
 }
 
 impl<'a> Package<'a> {
+    /// Returns the parameters for one version: those of its secondary control file, and else those of the primary one.
+    /// Fails with 42601 if the two files contradict each other.
+    pub fn control_of(&self, version: &str) -> SqlResult<Control> {
+        let Some(contents) = self.secondary_controls.get(version) else { return Ok(self.control.clone()) };
+        let file = format!("{}{SEPARATOR}{version}{CONTROL_SUFFIX}", self.name);
+        self.control.overridden_by(&file, &String::from_utf8_lossy(contents))
+    }
+
     /// Returns the fewest scripts that lead from the version `from` to `to`, or `None` if none do. Without `from`, the
     /// first script installs the extension.
     pub fn path(&self, from: Option<&str>, to: &str) -> Option<Vec<Script<'a>>> {
@@ -138,52 +160,74 @@ impl<'a> Package<'a> {
             let paths = installing.filter_map(|first| Some([vec![*first], self.path(Some(first.to), to)?].concat()));
             return paths.min_by_key(Vec::len);
         };
+        self.paths_from(from).remove(to)
+    }
 
+    /// Returns each version to which `from` can be updated, itself included, with the fewest scripts that lead there.
+    pub fn paths_from<'b>(&self, from: &'b str) -> BTreeMap<&'b str, Vec<Script<'a>>>
+    where
+        'a: 'b,
+    {
         let mut paths = BTreeMap::from([(from, Vec::new())]);
-        let mut queue = VecDeque::from([from]);
-        while let Some(version) = queue.pop_front() {
-            if version == to {
-                return paths.remove(version);
-            }
-            for script in self.scripts.iter().filter(|script| script.from == Some(version)) {
-                if !paths.contains_key(script.to) {
-                    let mut path: Vec<Script<'a>> = paths[version].clone();
+        let mut frontier = BTreeSet::from([from]);
+        while !frontier.is_empty() {
+            // The scripts are sorted, so the least previous version wins among paths of one length, as in PostgreSQL.
+            let versions = std::mem::take(&mut frontier);
+            for script in &self.scripts {
+                if let Some(previous) = script.from
+                    && versions.contains(previous)
+                    && !paths.contains_key(script.to)
+                {
+                    let mut path: Vec<Script<'a>> = paths[previous].clone();
                     path.push(*script);
                     paths.insert(script.to, path);
-                    queue.push_back(script.to);
+                    frontier.insert(script.to);
                 }
             }
         }
-        None
+        paths
     }
 
-    /// Returns the versions that can be installed.
+    /// Returns the versions that the names of the scripts mention.
     pub fn versions(&self) -> BTreeSet<&'a str> {
-        self.scripts.iter().map(|script| script.to).filter(|version| self.path(None, version).is_some()).collect()
+        self.scripts.iter().flat_map(|script| script.from.into_iter().chain([script.to])).collect()
     }
 }
 
+/// Returns the name of the extension if `file` names a primary control file.
+fn extension_of_control(file: &str) -> Option<&str> {
+    file.strip_suffix(CONTROL_SUFFIX).filter(|name| !name.contains(SEPARATOR))
+}
+
 impl CatalogSnapshot {
-    /// Returns the stored files of the extension with this name; `None` if it has no control file.
+    /// Returns the stored files of the extension with this name; `None` if it has no primary control file.
     pub fn extension_package(&self, name: &str) -> SqlResult<Option<Package<'_>>> {
-        let files = &self.roles().extension_files;
-        let Some(file) = files.iter().find(|file| file.name.strip_suffix(CONTROL_SUFFIX) == Some(name)) else {
+        let mut files = self.roles().extension_files();
+        let Some((file, contents)) = files.find(|(file, _)| extension_of_control(file) == Some(name)) else {
             return Ok(None);
         };
-        let control = Control::parse(&file.name, &String::from_utf8_lossy(&file.contents))?;
+        let control = Control::parse(file, &String::from_utf8_lossy(contents))?;
 
-        let mut scripts = Vec::from_iter(files.iter().filter_map(|file| {
-            let versions = file.name.strip_suffix(SCRIPT_SUFFIX)?.strip_prefix(name)?.strip_prefix(SEPARATOR)?;
-            let (from, to) = versions.split_once(SEPARATOR).map_or((None, versions), |(from, to)| (Some(from), to));
-            Some(Script { from, to, text: &file.contents[..] })
-        }));
+        let mut secondary_controls = BTreeMap::new();
+        let mut scripts = Vec::new();
+        for (file, text) in self.roles().extension_files() {
+            let Some(rest) = file.strip_prefix(name).and_then(|rest| rest.strip_prefix(SEPARATOR)) else { continue };
+            if let Some(version) = rest.strip_suffix(CONTROL_SUFFIX) {
+                secondary_controls.insert(version, text);
+            } else if let Some(versions) = rest.strip_suffix(SCRIPT_SUFFIX) {
+                scripts.push(match versions.split_once(SEPARATOR) {
+                    Some((from, to)) => Script { from: Some(from), to, text },
+                    None => Script { from: None, to: versions, text },
+                });
+            }
+        }
         scripts.sort_by_key(|script| (script.from, script.to));
-        Ok(Some(Package { name: &file.name[..name.len()], control, scripts }))
+        Ok(Some(Package { name: &file[..name.len()], control, secondary_controls, scripts }))
     }
 
     /// Returns the stored files of all extensions.
     pub fn extension_packages(&self) -> SqlResult<Vec<Package<'_>>> {
-        let names = self.roles().extension_files.iter().filter_map(|file| file.name.strip_suffix(CONTROL_SUFFIX));
+        let names = self.roles().extension_files().filter_map(|(file, _)| extension_of_control(file));
         names.filter_map(|name| self.extension_package(name).transpose()).collect()
     }
 }
@@ -209,10 +253,11 @@ mod tests {
     fn the_shortest_path_wins() {
         let steps = [(None, "1"), (Some("1"), "2"), (Some("1"), "3"), (Some("2"), "3"), (Some("8"), "9")];
         let scripts = steps.map(|(from, to)| Script { from, to, text: &[] }).to_vec();
-        let package = Package { name: "a", control: Control::default(), scripts };
+        let package = Package { name: "a", control: Control::default(), secondary_controls: BTreeMap::new(), scripts };
         let path = package.path(None, "3").unwrap();
         assert_eq!(Vec::from_iter(path.iter().map(|script| script.to)), ["1", "3"]);
         assert_eq!(package.path(Some("3"), "1"), None);
-        assert_eq!(package.versions(), BTreeSet::from(["1", "2", "3"]));
+        assert_eq!(package.versions(), BTreeSet::from(["1", "2", "3", "8", "9"]));
+        assert_eq!(package.path(None, "9"), None);
     }
 }

@@ -98,6 +98,8 @@ fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> Sql
             return Err(denied(format!("permission denied for schema {schema}")));
         }
         _ if catalog.is_superuser() || object.class == Class::Database => return Ok(()),
+        // The control file of an extension says who may create it.
+        None if catalog.object(object.oid).is_some_and(|found| found.script_extension().is_some()) => return Ok(()),
         None => database,
         Some(schema) if schema.starts_with(TEMPORARY) => {
             // Refuse temporary functions and types. A user could otherwise hijack a name that is used inside the

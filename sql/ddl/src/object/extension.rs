@@ -141,6 +141,7 @@ async fn create(
         return Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]);
     }
 
+    pending.catalog.check_not_in_script("CREATE EXTENSION")?;
     let schema = target_schema(&pending.catalog, create, session_snapshot)?;
     let Some(extension) = pg::extensions::named(name) else {
         let known_names: Vec<&str> = pg::extensions::ALL.iter().map(|extension| extension.name).collect();
@@ -192,6 +193,7 @@ async fn update(
     name: &str,
     version: Option<&str>,
 ) -> SqlResult<Vec<SqlError>> {
+    pending.catalog.check_not_in_script("ALTER EXTENSION")?;
     let (object, extension) = find_installed(&pending.catalog, name)?;
     let unavailable =
         || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"));
@@ -217,6 +219,8 @@ async fn update(
 
 /// Runs ALTER EXTENSION … SET SCHEMA: moves the members, and rewrites the definitions that name them. Fails with 0A000
 /// if the extension is not relocatable, or if a member has left its schema.
+///
+/// Of an extension that is not built in, only the descriptor moves. The session moves its members by their own ALTER.
 fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
     let (object, extension) = find_installed(&before, name)?;
@@ -226,23 +230,9 @@ fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<(
         return Ok(());
     }
 
-    let refusal =
-        || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" does not support SET SCHEMA"));
-    if object.script_extension().is_some_and(|installed| installed.relocatable) {
-        return Err(SqlError::unsupported("SET SCHEMA for an extension that is not built in"));
-    }
-    if !extension.is_some_and(Extension::is_relocatable) {
-        return Err(refusal());
-    }
-    if !before.has_schema(schema) {
-        return Err(SqlError::unsupported("an extension in a system schema or a temporary schema"));
-    }
+    check_may_move(&before, &object, extension, &target)?;
 
     let members = Vec::from_iter(members_of(&before, object.id));
-    if let Some(member) = members.iter().find(|member| member.schema != object.schema) {
-        let detail = format!("{} is not in the extension's schema \"{}\"", member.name, object.schema);
-        return Err(refusal().with_detail(detail));
-    }
     for member in &members {
         check_names_unused(&*before, &*before.definition_of(member.id)?, Some(target.oid))?;
     }
@@ -258,6 +248,53 @@ fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<(
         pending.catalog.definition_of(member.id).map_err(|error| unwritable(&member.name, &error))?;
     }
     Dependents::of(&before, catalog::dependency::with_users(moved_ids, &before)).follow(pending, &before)
+}
+
+/// Fails with 55000 if the schema `target` is a member of the extension, and with 0A000 if anything else keeps the
+/// extension in its schema. `builtin` is its definition, if it is built in.
+fn check_may_move(
+    catalog: &CatalogSnapshot,
+    extension: &ObjectDescriptor,
+    builtin: Option<&Extension>,
+    target: &Securable,
+) -> SqlResult<()> {
+    let name = &extension.name;
+    if extension.script_members().any(|id| id == target.oid) {
+        let schema = &target.name;
+        let message = format!(
+            "cannot move extension \"{name}\" into schema \"{schema}\" because the extension contains the schema"
+        );
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+
+    let refusal =
+        || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" does not support SET SCHEMA"));
+    let is_relocatable = builtin.is_some_and(Extension::is_relocatable)
+        || extension.script_extension().is_some_and(|installed| installed.relocatable);
+    if !is_relocatable {
+        return Err(refusal());
+    }
+    if !catalog.has_schema(&target.name) {
+        return Err(SqlError::unsupported("an extension in a system schema or a temporary schema"));
+    }
+
+    for other in catalog.of_kind(ObjectKind::Extension) {
+        let Some(installed) = other.script_extension() else { continue };
+        if installed.requires.contains(name) && installed.no_relocate.contains(name) {
+            let message = format!("cannot SET SCHEMA of extension \"{name}\" because other extensions prevent it");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_detail(format!("Extension \"{}\" requests no relocation of extension \"{name}\".", other.name)));
+        }
+    }
+
+    let ids = catalog.ids_in_extension(extension.id).chain(extension.script_members());
+    for member in ids.filter_map(|id| catalog.securable(id)) {
+        if member.schema.as_ref().is_some_and(|schema| *schema != extension.schema) {
+            let detail = format!("{} is not in the extension's schema \"{}\"", member.name, extension.schema);
+            return Err(refusal().with_detail(detail));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the next versions of the members of an extension that has a new schema in `catalog`, and of the members of

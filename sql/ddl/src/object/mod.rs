@@ -10,6 +10,7 @@ mod dependents;
 pub mod domain;
 pub mod event_trigger;
 pub mod extension;
+pub mod extension_members;
 pub(crate) mod relation;
 pub(crate) mod schema;
 pub mod script_extension;
@@ -72,6 +73,9 @@ pub async fn run(
     if let Some(statement) = pg::extensions::Statement::of(parsed)? {
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
+    if let Node::AlterExtensionContentsStmt(alter) = parsed.node() {
+        return extension_members::alter(pending, alter, session_snapshot).map(|()| Vec::new());
+    }
 
     operator_class::authorize(&pending.catalog, parsed.node())?;
     // An operator class may come with a new family.
@@ -118,7 +122,7 @@ pub(crate) async fn apply(
     let define::Outcome { definitions, mut notices, existing } =
         outcome.map_err(|error| SqlError::located(error, sql))?;
     if let Some((oid, name)) = existing {
-        script_extension::check_member(pending, oid, &name)?;
+        extension_members::check_member(pending, oid, &name)?;
     }
 
     let new = overlay(&old, &definitions);
@@ -138,7 +142,7 @@ pub(crate) async fn apply(
             && let Some(replaced) = before.object(definition.id)
             && matches!(replaced.kind, ObjectKind::Function | ObjectKind::View)
         {
-            script_extension::check_member(pending, replaced.id, &replaced.name)?;
+            extension_members::check_member(pending, replaced.id, &replaced.name)?;
         }
         draw_oids(gateway, &before, &mut stored.object.parts).await?;
         objects.push(match before.object(definition.id) {

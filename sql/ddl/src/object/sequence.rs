@@ -14,7 +14,7 @@ use catalog::{
 };
 use gateway::Gateway;
 
-use super::script_extension::check_member_relation;
+use super::extension_members::check_member_relation;
 use crate::{PendingDdl, type_name};
 
 /// Runs CREATE SEQUENCE. Returns a notice if IF NOT EXISTS skips the statement.

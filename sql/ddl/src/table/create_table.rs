@@ -23,7 +23,7 @@ use crate::{
     PendingDdl,
     constraint::{check, foreign_key},
     index::{self, UniqueClause},
-    object::script_extension::check_member_relation,
+    object::extension_members::check_member_relation,
 };
 
 /// An optional NOTICE message for the client.

@@ -11,6 +11,8 @@ pub const INSTALL_FILE: &str = "install_extension_file";
 pub const EXTENSIONS: &str = "pg_available_extensions";
 /// The name under which the session returns its rows of `pg_available_extension_versions()`.
 pub const VERSIONS: &str = "pg_available_extension_versions";
+/// The name under which the session returns the rows of `pg_extension_update_paths`.
+pub const UPDATE_PATHS: &str = "pg_extension_update_paths";
 /// The name of the extension that is preinstalled in every database.
 pub const LANGUAGE: &str = "plpgsql";
 
@@ -42,6 +44,11 @@ fn builtins() -> impl Iterator<Item = [&'static str; 3]> {
 pub(crate) fn extensions(session_rows: impl IntoIterator<Item = Vec<Value>>) -> Vec<Value> {
     let rows = builtins().map(|row| row.map(Value::text).to_vec());
     records(&[oid::NAME, oid::TEXT, oid::TEXT], rows.chain(session_rows))
+}
+
+/// Returns the rows of `pg_extension_update_paths`, given their fields.
+pub(crate) fn update_paths(session_rows: impl IntoIterator<Item = Vec<Value>>) -> Vec<Value> {
+    records(&[oid::TEXT; 3], session_rows.into_iter())
 }
 
 /// Returns the rows of `pg_available_extension_versions()`, given those of the session.

@@ -218,11 +218,27 @@ fn find_option_text(options: &[Option<Node>], option_name: &str) -> Option<Strin
     })
 }
 
+fn check_distinct_options(options: &[Option<Node>]) -> Result<()> {
+    let mut names = HashSet::new();
+    for option in options.iter().flatten() {
+        if let Node::DefElem(option) = option
+            && !names.insert(option.defname.as_deref())
+        {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options"));
+        }
+    }
+    Ok(())
+}
+
 impl Statement {
-    /// Converts a parsed statement, or returns `None` if it is not about an extension. Fails with 0A000 for unsupported
-    /// forms.
+    /// Converts a parsed statement, or returns `None` if it is not about an extension as a whole. Fails with 42601 if
+    /// it has an option twice.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let text_of = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
+        if let Node::CreateExtensionStmt(create) = &parsed.node {
+            check_distinct_options(&create.options)?;
+        }
+
         Ok(Some(match &parsed.node {
             Node::CreateExtensionStmt(create) => Statement::Create(CreateExtension {
                 name: text_of(&create.extname),
@@ -250,7 +266,6 @@ impl Statement {
                 let name = if let Some(Node::String(name)) = object { name.to_string() } else { String::new() };
                 Statement::Comment { name, text: comment.as_deref().map(str::to_owned) }
             }
-            Node::AlterExtensionContentsStmt(_) => return Err(not_yet("ALTER EXTENSION … ADD or DROP")),
             Node::AlterObjectSchemaStmt(alter) if alter.objectType == ObjectType::OBJECT_EXTENSION => {
                 let name = if let Some(Node::String(name)) = &alter.object { name.to_string() } else { String::new() };
                 Statement::SetSchema { name, schema: text_of(&alter.newschema) }

@@ -141,6 +141,10 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3082, Implementation::SessionSet(|_, host| host.rows(available::EXTENSIONS, &[]).map(available::extensions))),
     (3083, Implementation::SessionSet(|_, host| host.rows(available::VERSIONS, &[]).map(available::versions))),
     (
+        3084,
+        Implementation::SessionSet(|name, host| host.rows(available::UPDATE_PATHS, name).map(available::update_paths)),
+    ),
+    (
         16_101,
         Implementation::SessionCalled(|_, arguments, host| {
             host.call(available::INSTALL_FILE, &[TEXT; 2], arguments, VOID)

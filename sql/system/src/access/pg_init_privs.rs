@@ -4,6 +4,7 @@ use catalog::{
     CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
+    object::properties::Member,
     oids,
     system_table::{SystemTable, int4, oid, text},
 };
@@ -32,14 +33,34 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
     let extensions = snapshot.of_kind(ObjectKind::Extension).filter_map(|object| object.script_extension());
     for member in extensions.flat_map(|extension| &extension.members).filter(|member| snapshot.has(member.id)) {
-        let Some(mut acl) = member.initial_acl.clone() else { continue };
-        let exists = |role: u32| role == catalog::role::acl::PUBLIC || snapshot.roles().by_oid(role).is_some();
-        acl.items.retain(|item| exists(item.grantee) && exists(item.grantor));
-        for address in snapshot.addresses(member.id)? {
-            let shown = privileges::shown(snapshot, Some(&acl));
-            let kind = Value::Char(b'e');
-            rows.extend(vec![vec![Value::Oid(address.oid), Value::Oid(address.class), Value::Int4(0), kind, shown]]);
-        }
+        add_member(&mut rows, snapshot, member)?;
     }
     Ok(rows)
+}
+
+/// Adds the rows of an extension's member and of its columns, without the roles and columns that were dropped since.
+fn add_member(rows: &mut SystemTable, snapshot: &CatalogSnapshot, member: &Member) -> SqlResult<()> {
+    let mut acls = Vec::from_iter(member.initial_acl.iter().map(|acl| (0, acl)));
+    if !member.initial_column_acls.is_empty()
+        && let Some(relation) = snapshot.securable(member.id)
+    {
+        let numbers = snapshot.columns_with_privileges(&relation).into_iter().map(|(number, _)| number);
+        acls.extend(numbers.filter_map(|number| Some((number, member.initial_column_acls.get(&number)?))));
+    }
+
+    let exists = |role: u32| role == catalog::role::acl::PUBLIC || snapshot.roles().by_oid(role).is_some();
+    for (column, acl) in acls {
+        let mut acl = acl.clone();
+        acl.items.retain(|item| exists(item.grantee) && exists(item.grantor));
+        for address in snapshot.addresses(member.id)? {
+            rows.extend(vec![vec![
+                Value::Oid(address.oid),
+                Value::Oid(address.class),
+                Value::Int4(column.cast_signed()),
+                Value::Char(b'e'),
+                privileges::shown(snapshot, Some(&acl)),
+            ]]);
+        }
+    }
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use catalog::{
     CatalogSnapshot,
+    access::Securable,
     error::SqlResult,
     name::PG_CATALOG,
     oids,
@@ -31,10 +32,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for extension in snapshot.of_kind(pg::ObjectKind::Extension) {
         let available = pg::extensions::named(&extension.name);
         let version = available.map_or("", |available| available.version);
+        let owner = Securable::object(extension).map_or(oids::OWNER, |found| snapshot.protection(&found).owner);
         rows.push(&[
             ("oid", oid(extension.id)),
             ("extname", text(extension.name.as_str())),
-            ("extowner", oid(oids::OWNER)),
+            ("extowner", oid(owner)),
             ("extnamespace", oid(oids::schema_of(snapshot, &extension.schema))),
             ("extrelocatable", truth(available.is_some_and(pg::extensions::Extension::is_relocatable))),
             ("extversion", text(version)),

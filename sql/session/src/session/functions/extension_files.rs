@@ -4,6 +4,7 @@
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
+    snapshot::extension_files::SEPARATOR,
     types::Datum,
 };
 use ddl::object::script_extension::Change;
@@ -31,19 +32,47 @@ pub(super) fn extension_rows(catalog: &CatalogSnapshot) -> SqlResult<Rows> {
 pub(super) fn version_rows(catalog: &CatalogSnapshot) -> SqlResult<Rows> {
     let mut rows = Rows::new();
     for package in catalog.extension_packages()? {
-        let control = &package.control;
-        let requires = Vec::from_iter(control.requires.iter().map(String::as_str));
         for version in package.versions() {
+            let Some(scripts) = package.path(None, version) else { continue };
+            let control = package.control_of(version)?;
+            let requires = Vec::from_iter(control.requires.iter().map(String::as_str));
+
+            // An update changes neither the schema nor the comment.
+            let first_control = package.control_of(scripts[0].to)?;
             rows.push(vec![
                 optional_text(Some(package.name)),
                 optional_text(Some(version)),
                 Value::Bool(control.superuser),
                 Value::Bool(control.trusted),
                 Value::Bool(control.relocatable),
-                optional_text(control.schema.as_deref()),
+                optional_text(first_control.schema.as_deref()),
                 available::required_names(&requires),
-                optional_text(control.comment.as_deref()),
+                optional_text(first_control.comment.as_deref()),
             ]);
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns the rows of `pg_extension_update_paths`. Fails with 0A000 if the extension is not available.
+pub(super) fn update_path_rows(catalog: &CatalogSnapshot, arguments: &[Value]) -> SqlResult<Rows> {
+    let mut rows = Rows::new();
+    // A built-in extension has only one version.
+    let Some(name) = arguments.first().and_then(Value::as_str).filter(|name| !available::is_builtin(name)) else {
+        return Ok(rows);
+    };
+    let missing = || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"));
+    let package = catalog.extension_package(name)?.ok_or_else(missing)?;
+
+    let versions = package.versions();
+    for &source in &versions {
+        let paths = package.paths_from(source);
+        for &target in versions.iter().filter(|target| **target != source) {
+            let path = paths.get(target).map(|scripts| {
+                let steps = scripts.iter().map(|script| script.to);
+                Vec::from_iter([source].into_iter().chain(steps)).join(SEPARATOR)
+            });
+            rows.push([Some(source), Some(target), path.as_deref()].map(optional_text).to_vec());
         }
     }
     Ok(rows)

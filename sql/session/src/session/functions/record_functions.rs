@@ -100,6 +100,7 @@ impl SessionHost<'_> {
             pg::statistics::CHECK_TARGET => check_restore_stats_target(&catalog, arguments).map(|()| Rows::new()),
             available::EXTENSIONS => super::extension_files::extension_rows(&catalog),
             available::VERSIONS => super::extension_files::version_rows(&catalog),
+            available::UPDATE_PATHS => super::extension_files::update_path_rows(&catalog, arguments),
             "pg_get_acl" => Ok(vec![vec![system::access::privilege_inquiry::acl_of(&catalog, arguments)?]]),
             "pg_get_object_address" => {
                 let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;

@@ -12,7 +12,7 @@ use catalog::{
     role::{acl, protection::Protection},
     types::{Datum, PgType},
 };
-use ddl::{object::script_extension::check_member_relation, table::materialized::Change, type_name};
+use ddl::{object::extension_members::check_member_relation, table::materialized::Change, type_name};
 use futures::future::BoxFuture;
 use syntax::{Command, parse_one};
 

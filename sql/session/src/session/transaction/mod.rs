@@ -415,6 +415,11 @@ impl Transaction {
         !self.active_queries.is_empty()
     }
 
+    fn is_in_extension_script(&self) -> bool {
+        let TransactionState::Open(open) = &self.state else { return false };
+        open.pending.as_ref().is_some_and(|pending| pending.catalog.running_extension().is_some())
+    }
+
     /// Returns the catalog as of the transaction's snapshot, if that is an older version than `catalog`.
     pub(crate) fn catalog_at_snapshot(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
         self.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
@@ -476,11 +481,12 @@ impl Transaction {
         self.tables.end_since(ddl_lock_count);
     }
 
-    /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
+    /// Fails with 25001 in a transaction block, a function and an extension's script. `command` names the statement for
+    /// the message.
     pub(crate) fn prevent_in_transaction_block(&self, command: &str, backend: &Backend) -> SqlResult<()> {
         let place = if self.in_block() || in_implicit_block(backend) {
             "run inside a transaction block"
-        } else if self.is_in_function() {
+        } else if self.is_in_function() || self.is_in_extension_script() {
             "be executed from a function"
         } else {
             return Ok(());

@@ -99,7 +99,7 @@ impl Session {
     }
 
     /// Runs statements as another role, with these settings.
-    async fn run_as_role(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
+    pub(super) async fn run_as_role(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
         let depth = self.settings_editor().enter_function_frame(settings, Some(role))?;
 
         let mut result = Ok(0);
@@ -131,6 +131,7 @@ pub(crate) async fn apply_access_control_change(
     Ok(match change {
         AccessChange::Acl(change, objects) => {
             access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
+            ddl::object::extension_members::record_privileges(&catalog, pending);
             if change.grants { "GRANT" } else { "REVOKE" }
         }
         AccessChange::Defaults { roles, schemas, change } => {

@@ -131,6 +131,7 @@ pub(crate) async fn update_dependent_objects(
     ddl::table::statistics::settle(before, pending)?;
     publication::settle(before, pending)?;
     ddl::temporary::settle(gateway, before, pending).await?;
+    object::extension_members::settle(before, pending);
     // Column statistics are stored by storage id, so they must follow a table that has got new storage.
     let moves = ddl::table::statistics::storage_moves(before, pending);
     table::statistics::column::copy(gateway.client(), &moves).await

@@ -1,22 +1,28 @@
-//! CREATE EXTENSION and ALTER EXTENSION … UPDATE for an extension that is not built in. The session runs its scripts as
-//! ordinary statements of one transaction, and [`ddl::object::script_extension`] records what they create.
+//! CREATE EXTENSION, and ALTER EXTENSION … UPDATE and SET SCHEMA, for an extension that is not built in. The session
+//! runs its scripts as ordinary statements of one transaction, and [`ddl::object::script_extension`] records their
+//! steps.
 
 use catalog::{
-    CatalogSnapshot,
+    Address, CatalogSnapshot,
     access::{Securable, denied},
+    dependency,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
+    role::{POSTGRES_OID, acl},
     snapshot::extension_files::{Control, Package, Script},
 };
-use ddl::object::script_extension::{Change, is_script_running};
+use ddl::object::script_extension::Change;
 use futures::future::BoxFuture;
 use gateway::thread;
 use pg::{
-    ParsedStatement,
+    DependencyKind, ParsedStatement,
+    ast::Node,
+    catalog::{PG_EXTENSION, PG_PROC},
     extensions::{CreateExtension, Statement, available},
     quoted,
 };
 use syntax::Command;
+use system::object_address::identify;
 
 use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, query::QueryOptions};
@@ -24,7 +30,7 @@ use crate::session::{Session, protocol::portal::RunningStatement, query::QueryOp
 const CREATE_TAG: &str = "CREATE EXTENSION";
 const ALTER_TAG: &str = "ALTER EXTENSION";
 
-/// A statement that creates or updates an extension that is not built in.
+/// A statement that creates, updates or moves an extension that is not built in.
 #[derive(Debug)]
 pub(super) struct ExtensionScripts {
     statement: Statement,
@@ -35,7 +41,10 @@ impl ExtensionScripts {
     /// Returns `None` for any other statement.
     pub(super) fn of(parsed: &ParsedStatement, sql: &str) -> Option<Self> {
         let statement = Statement::of(parsed).ok()??;
-        let (Statement::Create(CreateExtension { name, .. }) | Statement::Update { name, .. }) = &statement else {
+        let (Statement::Create(CreateExtension { name, .. })
+        | Statement::Update { name, .. }
+        | Statement::SetSchema { name, .. }) = &statement
+        else {
             return None;
         };
         if available::is_builtin(name) { None } else { Some(Self { statement, sql: sql.to_owned() }) }
@@ -53,23 +62,29 @@ impl UtilityStatement for ExtensionScripts {
             session.ensure_open_transaction()?;
             session.catalog.held().await?;
             let catalog = session.snapshot();
-            if is_script_running(&catalog) {
-                return Err(SqlError::unsupported("CREATE or ALTER EXTENSION within an extension's script"));
-            }
 
             let tag = if matches!(self.statement, Statement::Create(_)) { CREATE_TAG } else { ALTER_TAG };
+            session.transaction().admit_write(tag, false)?;
             match &self.statement {
                 Statement::Create(create)
                     if catalog.extension(&create.name).is_none()
                         && let Some(package) = catalog.extension_package(&create.name)? =>
                 {
+                    catalog.check_not_in_script(tag)?;
                     session.create_from_scripts(&catalog, &package, create).await?;
                 }
                 Statement::Update { name, version }
                     if catalog.extension(name).is_some()
                         && let Some(package) = catalog.extension_package(name)? =>
                 {
+                    catalog.check_not_in_script(tag)?;
                     session.update_by_scripts(&catalog, &package, version.as_deref()).await?;
+                }
+                Statement::SetSchema { name, schema } => {
+                    session.run_schema_change(SchemaStatement::Define(&self.sql, tag), false).await?;
+                    if catalog.extension(name).is_some_and(|extension| extension.schema != *schema) {
+                        session.move_members(name, schema).await?;
+                    }
                 }
                 // The errors and notices are those of built-in extensions.
                 _ => return session.run_schema_change(SchemaStatement::Define(&self.sql, tag), single).await,
@@ -95,16 +110,25 @@ fn target_version<'a>(control: &'a Control, named: Option<&'a str>) -> SqlResult
     named.or(control.default_version.as_deref()).ok_or_else(|| invalid("version to install must be specified".into()))
 }
 
-/// Fails with 42501 unless the user may run the extension's scripts. `verb` says what for.
-fn check_may_run(catalog: &CatalogSnapshot, package: &Package<'_>, verb: &str) -> SqlResult<()> {
-    if !package.control.superuser || catalog.is_superuser() {
-        return Ok(());
+/// Returns the role that runs a script with the parameters `control`; `None` for the user. Fails with 42501 if the
+/// user may not have it run.
+fn script_role(
+    catalog: &CatalogSnapshot,
+    name: &str,
+    control: &Control,
+    script: &Script<'_>,
+) -> SqlResult<Option<u32>> {
+    if !control.superuser || catalog.is_superuser() {
+        return Ok(None);
     }
-    if package.control.trusted {
-        return Err(SqlError::unsupported("running the script of a trusted extension for a user who is no superuser"));
+    if control.trusted && catalog.check(&catalog.own_database(), acl::CREATE).is_ok() {
+        return Ok(Some(POSTGRES_OID));
     }
-    Err(denied(format!("permission denied to {verb} extension \"{}\"", package.name))
-        .with_hint(format!("Must be superuser to {verb} this extension.")))
+
+    let verb = if script.from.is_some() { "update" } else { "create" };
+    let requirement = if control.trusted { "have CREATE privilege on current database" } else { "be superuser" };
+    Err(denied(format!("permission denied to {verb} extension \"{name}\""))
+        .with_hint(format!("Must {requirement} to {verb} this extension.")))
 }
 
 /// Returns the schema of an installed extension.
@@ -113,18 +137,26 @@ fn schema_of<'a>(catalog: &'a CatalogSnapshot, name: &str) -> Option<&'a str> {
     installed.or((name == available::LANGUAGE).then_some(PG_CATALOG))
 }
 
-/// Fails with 42P19 if the extension requires itself through extensions that are not installed.
-fn check_no_cycle(catalog: &CatalogSnapshot, package: &Package<'_>) -> SqlResult<()> {
-    let mut next = package.control.requires.clone();
+/// Fails with 42P19 if installing the extension `required` would first install the extension `name`, which needs it.
+fn check_no_cycle(catalog: &CatalogSnapshot, name: &str, required: &str) -> SqlResult<()> {
+    let mut next = vec![required.to_owned()];
     let mut seen = Vec::new();
-    while let Some(name) = next.pop() {
-        if name == package.name {
-            return Err(SqlError::new(SqlState("42P19"), format!("extension \"{name}\" has a cyclic dependency")));
+    while let Some(other) = next.pop() {
+        if seen.contains(&other) || schema_of(catalog, &other).is_some() {
+            continue;
         }
-        if !seen.contains(&name) && schema_of(catalog, &name).is_none() {
-            next.extend(catalog.extension_package(&name)?.into_iter().flat_map(|other| other.control.requires));
-            seen.push(name);
+        if other == name {
+            let message = format!("cyclic dependency detected between extensions \"{name}\" and \"{required}\"");
+            return Err(SqlError::new(SqlState("42P19"), message));
         }
+
+        if let Some(package) = catalog.extension_package(&other)?
+            && let Some(version) = &package.control.default_version
+            && let Some(scripts) = package.path(None, version)
+        {
+            next.extend(package.control_of(scripts[0].to)?.requires);
+        }
+        seen.push(other);
     }
     Ok(())
 }
@@ -134,10 +166,9 @@ fn missing_requirement(name: &str) -> SqlError {
 }
 
 /// Returns a script's SQL, with its placeholders replaced and its `\echo` lines blanked, and its search path.
-fn expand(catalog: &CatalogSnapshot, package: &Package<'_>, script: &[u8]) -> SqlResult<(String, String)> {
-    let control = &package.control;
+fn expand(catalog: &CatalogSnapshot, name: &str, control: &Control, script: &[u8]) -> SqlResult<(String, String)> {
     let schema = |name: &str| schema_of(catalog, name).ok_or_else(|| missing_requirement(name));
-    let own_schema = schema(package.name)?;
+    let own_schema = schema(name)?;
     let owner = catalog.roles().name_of(catalog.user());
 
     let mut path = vec![quoted(own_schema)];
@@ -198,18 +229,33 @@ impl Session {
         package: &Package<'_>,
         create: &CreateExtension,
     ) -> SqlResult<()> {
-        let Package { name, control, .. } = package;
-        let version = target_version(control, create.version.as_deref())?;
+        let name = package.name;
+        let version = target_version(&package.control, create.version.as_deref())?;
         let scripts = package.path(None, version).ok_or_else(|| {
             invalid(format!(
                 "extension \"{name}\" has no installation script nor update path for version \"{version}\""
             ))
         })?;
-        check_may_run(catalog, package, "create")?;
-        let schema = self.extension_schema(control, create).await?;
+        let control = package.control_of(scripts[0].to)?;
+        script_role(catalog, name, &control, &scripts[0])?;
+        let schema = self.extension_schema(&control, create).await?;
+        self.install_required(&control, create).await?;
 
+        let comment = control.comment.as_deref().unwrap_or_default();
+        self.change_extension(Change::Create { name, schema: &schema, comment }).await?;
+        for script in &scripts {
+            let control = package.control_of(script.to)?;
+            self.install_required(&control, create).await?;
+            self.run_extension_script(name, &control, script).await?;
+        }
+        Ok(())
+    }
+
+    /// Installs the extensions that `control` requires. Fails with 42704 if one is missing and `create` has no CASCADE.
+    async fn install_required(&mut self, control: &Control, create: &CreateExtension) -> SqlResult<()> {
         for required in &control.requires {
-            if schema_of(&self.snapshot(), required).is_some() {
+            let catalog = self.snapshot();
+            if schema_of(&catalog, required).is_some() {
                 continue;
             }
             if !create.cascade {
@@ -217,15 +263,12 @@ impl Session {
                     .with_hint("Use CREATE EXTENSION ... CASCADE to install required extensions too."));
             }
 
-            check_no_cycle(catalog, package)?;
             self.outbox.add_notice(notice(format!("installing required extension \"{required}\"")));
+            check_no_cycle(&catalog, &create.name, required)?;
             let clause = create.schema.as_ref().map(|schema| format!("SCHEMA {}", quoted(schema))).unwrap_or_default();
             self.run_utility(&format!("CREATE EXTENSION {} {clause} CASCADE", quoted(required))).await?;
         }
-
-        let comment = control.comment.as_deref().unwrap_or_default();
-        self.change_extension(Change::Create { name, schema: &schema, comment }).await?;
-        self.run_extension_scripts(package, &scripts).await
+        Ok(())
     }
 
     async fn update_by_scripts(
@@ -247,39 +290,68 @@ impl Session {
         let scripts = package.path(Some(old), new).ok_or_else(|| {
             invalid(format!("extension \"{name}\" has no update path from version \"{old}\" to version \"{new}\""))
         })?;
-        check_may_run(catalog, package, "update")?;
-        self.run_extension_scripts(package, &scripts).await
+        for script in &scripts {
+            self.run_extension_script(name, &package.control_of(script.to)?, script).await?;
+        }
+        Ok(())
     }
 
-    /// Runs scripts of an existing extension. After an error, the rollback restores the settings.
-    async fn run_extension_scripts(&mut self, package: &Package<'_>, scripts: &[Script<'_>]) -> SqlResult<()> {
+    /// Runs a script of the existing extension `name`. After an error, the rollback restores the settings.
+    async fn run_extension_script(&mut self, name: &str, control: &Control, script: &Script<'_>) -> SqlResult<()> {
+        let catalog = self.snapshot();
+        let (sql, path) = expand(&catalog, name, control, script.text)?;
+        let role = script_role(&catalog, name, control, script)?;
+        self.change_extension(Change::BeginScript(name, script.to, control)).await?;
+
         let is_local = true;
-        for script in scripts {
-            let (sql, path) = expand(&self.snapshot(), package, script.text)?;
-            self.change_extension(Change::BeginScript(package.name, script.to, &package.control)).await?;
+        let level = if self.settings.show("client_min_messages")? == "error" { "error" } else { "warning" };
+        let mut replaced = Vec::new();
+        for (name, value) in [("search_path", &*path), ("check_function_bodies", "off"), ("client_min_messages", level)]
+        {
+            let old = self.settings.show(name)?.to_owned();
+            self.settings_editor().apply_setting(name, Some(value), is_local)?;
+            replaced.push((name, old, self.setting_after_commit(name)));
+        }
 
-            let mut replaced = Vec::new();
-            for (name, value) in
-                [("search_path", &*path), ("check_function_bodies", "off"), ("client_min_messages", "warning")]
-            {
-                let old = self.settings.show(name)?.to_owned();
-                self.settings_editor().apply_setting(name, Some(value), is_local)?;
-                replaced.push((name, old, self.setting_after_commit(name)));
+        let depth = self.settings.frame_depth();
+        if role.is_some() {
+            self.settings_editor().enter_function_frame(&[], role)?;
+        }
+        let result = self.run_script_statements(&sql).await;
+        self.settings.leave_function_frames(depth);
+        result?;
+
+        // As in PostgreSQL, the value of a plain SET stays, and that of SET LOCAL does not.
+        for (name, old, lasting) in replaced {
+            let set = self.setting_after_commit(name).filter(|value| Some(value) != lasting.as_ref());
+            self.settings_editor().apply_setting(name, Some(&set.unwrap_or(old)), is_local)?;
+        }
+        self.change_extension(Change::EndScript).await
+    }
+
+    async fn run_script_statements(&mut self, sql: &str) -> SqlResult<()> {
+        for text in split_script(sql)? {
+            let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
+            let result = if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
+            result.map_err(|error| error.in_query(&text))?;
+        }
+        Ok(())
+    }
+
+    /// Moves the members of the extension `name` to its new schema. As in PostgreSQL, the user need not own them, and
+    /// no event trigger learns of the single moves.
+    async fn move_members(&mut self, name: &str, schema: &str) -> SqlResult<()> {
+        let settings = ["event_triggers=off".to_owned()];
+        for member in members_in_order_of_moving(&self.snapshot(), name) {
+            // A member's name has those of its argument types, which may have moved by now.
+            let (kind, Some(identity)) = identify(&self.snapshot(), member)? else { continue };
+            if identity.schema.as_ref().is_none_or(|current| current == schema) {
+                continue;
             }
 
-            for text in split_script(&sql)? {
-                let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
-                let result =
-                    if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
-                result.map_err(|error| error.in_query(&text))?;
-            }
-
-            // As in PostgreSQL, the value of a plain SET stays, and that of SET LOCAL does not.
-            for (name, old, lasting) in replaced {
-                let set = self.setting_after_commit(name).filter(|value| Some(value) != lasting.as_ref());
-                self.settings_editor().apply_setting(name, Some(&set.unwrap_or(old)), is_local)?;
-            }
-            self.change_extension(Change::EndScript).await?;
+            let kind = if member.class == PG_PROC { "routine" } else { kind.trim_start_matches("composite ") };
+            let statement = format!("ALTER {kind} {} SET SCHEMA {}", identity.text, quoted(schema));
+            self.run_as_role(POSTGRES_OID, &settings, &[statement]).await?;
         }
         Ok(())
     }
@@ -313,8 +385,29 @@ impl Session {
     }
 }
 
-/// Returns the text of each statement of a script. Fails with 42601 before any of them runs.
+/// Returns the members of an extension. Those come last that another member takes along, as a table does its row type
+/// and its sequences.
+fn members_in_order_of_moving(catalog: &CatalogSnapshot, name: &str) -> Vec<Address> {
+    let Some(extension) = catalog.extension(name) else { return Vec::new() };
+    let rows = dependency::on(catalog, Address::new(PG_EXTENSION, extension.id));
+    let rows = rows.iter().filter(|row| row.kind == DependencyKind::Extension);
+
+    let mut members = Vec::from_iter(rows.map(|row| row.dependent));
+    members.sort_by_cached_key(|member| {
+        let is_owned = catalog.sequence(member.oid).is_some_and(|sequence| sequence.owner.is_some());
+        let is_part = !catalog.has(member.oid);
+        (is_owned || is_part, member.oid)
+    });
+    members
+}
+
+/// Returns the text of each statement of a script. Fails before any of them runs: with 42601 for a syntax error, and
+/// with 0A000 for a statement that controls the transaction.
 fn split_script(sql: &str) -> SqlResult<Vec<String>> {
     let statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql).in_query(sql))?;
+    if statements.iter().any(|parsed| matches!(parsed.node(), Node::TransactionStmt(_))) {
+        let message = "transaction control statements are not allowed within an extension script";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
     Ok(statements.iter().map(|parsed| parsed.text().to_owned()).collect())
 }
