@@ -20,7 +20,10 @@ PGMQ_CLIENT = "pgmq==1.1.4"
 PGMQ_CONTROL = "default_version = '{}'\nschema = pgmq\nsuperuser = false\n"
 SETUP = """
 CREATE EXTENSION pgmq;
-CREATE EXTENSION pgtap;
+CREATE SCHEMA first;
+CREATE EXTENSION pgtap SCHEMA first;
+ALTER EXTENSION pgtap SET SCHEMA public;
+DROP SCHEMA first;
 SELECT pgmq.create('jobs');
 SELECT pgmq.send('jobs', '{"n": 1}');
 """
@@ -28,6 +31,7 @@ SELECT pgmq.send('jobs', '{"n": 1}');
 CHECKS = [
     ("SELECT queue_name FROM pgmq.list_queues()", "jobs"),
     ("SELECT message ->> 'n' FROM pgmq.read('jobs', 0, 1)", "1"),
+    ("SELECT path FROM pg_extension_update_paths('pgtap') WHERE (source, target) = ('1.0.0', '1.1.0')", "1.0.0--1.1.0"),
     ("SELECT plan(1)", "1..1"),
     ("SELECT has_table('pgmq', 'q_jobs', 'the queue')", "ok 1 - the queue"),
 ]
@@ -43,13 +47,12 @@ def fetch_pgmq(folder):
 
 
 def fetch_pgtap(folder):
-    """Returns the texts of pgTAP's control file and installation script by name."""
+    """Returns the texts of pgTAP's control file and scripts by name."""
     found = subprocess.check_output(["apt-cache", "search", "--names-only", "^postgresql-[0-9]+-pgtap$"], text=True)
     subprocess.run(["apt-get", "download", "-qq", found.split()[0]], cwd=folder, check=True)
     subprocess.run(["dpkg-deb", "-x", next(folder.glob("*-pgtap_*.deb")), folder / "pgtap"], check=True)
     control = next(folder.glob("pgtap/**/pgtap.control"))
-    scripts = [path for path in control.parent.glob("pgtap--*.sql") if path.name.count("--") == 1]
-    return {path.name: path.read_text() for path in [control, *scripts]}
+    return {path.name: path.read_text() for path in [control, *control.parent.glob("pgtap--*.sql")]}
 
 
 def connect(port, database):

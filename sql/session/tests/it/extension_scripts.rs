@@ -58,7 +58,16 @@ async fn an_extension_is_created_updated_and_dropped() {
     assert_eq!(error_of(session, "SELECT pg_extension_config_dump('tally.counts', '')").await, "0A000");
 
     run(session, "BEGIN; CREATE TABLE tally.mine (); ALTER EXTENSION tally UPDATE; COMMIT").await;
-    let members = ["function tally.total()", "sequence tally.counts_id_seq", "table tally.counts", "view tally.names"];
+    let members = [
+        "function tally.total()",
+        "sequence tally.counts_id_seq",
+        "table tally.counts",
+        "type tally.counts",
+        "type tally.counts[]",
+        "type tally.names",
+        "type tally.names[]",
+        "view tally.names",
+    ];
     assert_eq!(run(session, MEMBERS).await, members);
     assert_eq!(error_of(session, "ALTER EXTENSION tally UPDATE TO '1.0'").await, "22023");
 
@@ -185,4 +194,158 @@ async fn a_required_extension_must_last_until_the_commit() {
     run(other, "DROP EXTENSION citext").await;
     error_of(session, "COMMIT").await;
     assert!(run(other, "SELECT extname::text FROM pg_extension WHERE extname = 'a'").await.is_empty());
+}
+
+#[tokio::test]
+async fn members_are_added_and_dropped() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    let first = "CREATE TABLE t (); SELECT pg_extension_config_dump('t', '');
+        CREATE TABLE loose (); ALTER EXTENSION tally DROP TABLE loose";
+    let update = "ALTER EXTENSION tally DROP TABLE t; ALTER EXTENSION tally ADD FUNCTION f;
+        CREATE OR REPLACE FUNCTION f() RETURNS int RETURN 2";
+    store(session, "tally.control", "default_version = 1").await;
+    store(session, "tally--1.sql", first).await;
+    store(session, "tally--1--2.sql", update).await;
+    run(session, "CREATE EXTENSION tally; CREATE EXTENSION citext; CREATE FUNCTION f() RETURNS int RETURN 1").await;
+    assert_eq!(run(session, MEMBERS).await, ["table t", "type t", "type t[]"]);
+
+    run(session, "ALTER EXTENSION tally UPDATE TO '2'").await;
+    assert_eq!(run(session, MEMBERS).await, ["function f()"]);
+    assert!(run(session, "SELECT extname::text FROM pg_extension WHERE extconfig IS NOT NULL").await.is_empty());
+    for (change, state) in [
+        ("ADD FUNCTION f()", "55000"),
+        ("ADD TYPE citext", "55000"),
+        ("ADD SCHEMA public", "55000"),
+        ("DROP TABLE t", "55000"),
+        ("ADD VIEW t", "42809"),
+        ("ADD ROLE postgres", "42P17"),
+    ] {
+        assert_eq!(error_of(session, &format!("ALTER EXTENSION tally {change}")).await, state, "{change}");
+    }
+
+    run(session, "DROP EXTENSION tally; TABLE t; TABLE loose").await;
+    assert_eq!(error_of(session, "SELECT f()").await, "42883");
+}
+
+#[tokio::test]
+async fn members_move_with_their_extension() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    let script =
+        "CREATE TYPE e AS ENUM ('x'); CREATE TABLE t (id serial, e e); CREATE FUNCTION f(e) RETURNS int RETURN 7";
+    store(session, "a.control", "default_version = 1\nrelocatable = true").await;
+    store(session, "a--1.sql", script).await;
+    store(session, "b.control", "default_version = 1\nrequires = a\nno_relocate = a").await;
+    store(session, "b--1.sql", "").await;
+    run(session, "CREATE EXTENSION b CASCADE; CREATE SCHEMA s; CREATE VIEW mine AS SELECT f(e)::text FROM t").await;
+    assert_eq!(error_of(session, "ALTER EXTENSION a SET SCHEMA s").await, "0A000");
+    assert_eq!(error_of(session, "ALTER EXTENSION b SET SCHEMA s").await, "0A000");
+
+    run(session, "DROP EXTENSION b; ALTER EXTENSION a SET SCHEMA s").await;
+    run(session, "INSERT INTO s.t (e) VALUES ('x'::s.e)").await;
+    assert_eq!(run(session, "SELECT f, s.f('x')::text, last_value::text FROM mine, s.t_id_seq").await, ["7", "7", "1"]);
+
+    run(session, "ALTER TABLE s.t SET SCHEMA public; CREATE SCHEMA other").await;
+    assert_eq!(error_of(session, "ALTER EXTENSION a SET SCHEMA other").await, "0A000");
+}
+
+#[tokio::test]
+async fn only_the_script_of_a_trusted_extension_runs_as_a_superuser() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1\ntrusted = true").await;
+    store(session, "a--1.sql", "CREATE TABLE t AS SELECT current_user::text u, '@extowner@' o").await;
+    store(session, "a--1--2.sql", "SELECT 1 / 0").await;
+    store(session, "a--1--3.sql", "").await;
+    store(session, "a--3.control", "trusted = false").await;
+    run(session, "CREATE ROLE ann; CREATE TABLE foreign_table (); SET ROLE ann").await;
+    assert_eq!(error_of(session, "CREATE EXTENSION a").await, "42501");
+
+    let grant = "DO $$ BEGIN EXECUTE format('GRANT CREATE ON DATABASE %I TO ann', current_database()); END $$";
+    run(session, &format!("RESET ROLE; {grant}; SET ROLE ann")).await;
+    run(session, "CREATE EXTENSION a").await;
+    assert_eq!(error_of(session, "ALTER EXTENSION a UPDATE TO '2'").await, "22012");
+    assert_eq!(error_of(session, "ALTER EXTENSION a UPDATE TO '3'").await, "42501");
+    assert_eq!(error_of(session, "ALTER EXTENSION a ADD TABLE foreign_table").await, "42501");
+    assert_eq!(error_of(session, "TABLE t").await, "42501");
+
+    run(session, "RESET ROLE").await;
+    let owners = "SELECT u, o, extowner::regrole::text FROM t, pg_extension WHERE extname = 'a'";
+    assert_eq!(run(session, owners).await, ["postgres", "ann", "ann"]);
+}
+
+#[tokio::test]
+async fn a_version_has_its_own_requirements_and_update_paths() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    store(session, "a--4.control", "requires = citext").await;
+    for versions in ["1", "1--2", "1--3", "2--4", "3--4"] {
+        store(session, &format!("a--{versions}.sql"), "").await;
+    }
+    let paths = "SELECT coalesce(path, 'none') FROM pg_extension_update_paths('a') WHERE target = '4' OR source = '4'";
+    assert_eq!(run(session, paths).await, ["1--2--4", "2--4", "3--4", "none", "none", "none"]);
+
+    run(session, "CREATE EXTENSION a").await;
+    assert_eq!(error_of(session, "ALTER EXTENSION a UPDATE TO '4'").await, "42704");
+    run(session, "DROP EXTENSION a; CREATE EXTENSION a VERSION '4' CASCADE").await;
+    assert_eq!(error_of(session, "DROP EXTENSION citext").await, "2BP01");
+}
+
+#[tokio::test]
+async fn a_script_stays_within_its_extension_and_its_transaction() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    for (script, state) in [
+        ("DROP EXTENSION a", "55000"),
+        ("DROP SCHEMA public CASCADE", "55000"),
+        ("CREATE EXTENSION citext", "0A000"),
+        ("COMMIT", "0A000"),
+        ("VACUUM", "25001"),
+        ("DISCARD ALL", "25001"),
+    ] {
+        store(session, "a--1.sql", &format!("CREATE TABLE t (); {script}")).await;
+        assert_eq!(error_of(session, "CREATE EXTENSION a").await, state, "{script}");
+        assert_eq!(error_of(session, "TABLE t").await, "42P01", "{script}");
+    }
+
+    store(session, "a--1.sql", "CREATE EXTENSION IF NOT EXISTS a").await;
+    run(session, "CREATE EXTENSION a").await;
+}
+
+#[tokio::test]
+async fn the_grants_of_an_update_are_initial_privileges() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    store(session, "a--1.sql", "CREATE TABLE t (x int, y int); GRANT UPDATE (x) ON t TO PUBLIC").await;
+    store(session, "a--1--2.sql", "GRANT SELECT ON t TO PUBLIC").await;
+    run(session, "CREATE EXTENSION a; GRANT UPDATE (y) ON t TO PUBLIC; ALTER EXTENSION a UPDATE TO '2'").await;
+    let privileges = "SELECT objsubid || ' ' || initprivs::text FROM pg_init_privs WHERE privtype = 'e' ORDER BY 1";
+    assert_eq!(run(session, privileges).await, ["0 {postgres=arwdDxtm/postgres,=r/postgres}", "1 {=w/postgres}"]);
+}
+
+#[tokio::test]
+async fn the_files_may_be_larger_than_one_record() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    let store_large = |version: u32, mebibytes: u32| {
+        let script = format!("repeat(' ', {mebibytes} << 20) || 'CREATE TABLE t{version} ()'");
+        format!("SELECT FROM flaredb.install_extension_file('a--{version}.sql', {script})")
+    };
+    store(session, "a.control", "default_version = 1").await;
+    for version in 1..=3 {
+        run(session, &store_large(version, 3)).await;
+    }
+    assert_eq!(error_of(session, &store_large(4, 24)).await, "54000");
+    run(session, "CREATE EXTENSION a VERSION '3'; TABLE t3").await;
 }
