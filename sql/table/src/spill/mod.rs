@@ -10,6 +10,7 @@
 //! Every write to a file has a checksum, which stays in memory. A file has no name, so a crash leaves none behind.
 //! Files are created through a driver, so that the simulator can spill without a disk.
 
+mod cipher;
 mod driver;
 mod multimap;
 mod quicksort;

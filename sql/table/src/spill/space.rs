@@ -11,7 +11,10 @@ use std::{
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 
-use super::driver::{FileDriver, TemporaryFile};
+use super::{
+    cipher::{Seal, SpillCipher},
+    driver::{FileDriver, TemporaryFile},
+};
 use crate::{
     counters::{Counter, Counters},
     memory::{self, OperatorMemory},
@@ -143,7 +146,8 @@ impl SpillSpace {
 
     /// Creates an empty temporary file. Fails with 53100 if the disk is full, and with 58030 on another I/O error.
     pub fn file(&self) -> SqlResult<SpillFile> {
-        Ok(SpillFile { file: self.0.driver.create().map_err(write_error)?, space: self.clone(), bytes: 0 })
+        let cipher = SpillCipher::new().map_err(write_error)?;
+        Ok(SpillFile { file: self.0.driver.create().map_err(write_error)?, cipher, space: self.clone(), bytes: 0 })
     }
 
     /// The size of the pool, in bytes.
@@ -236,18 +240,19 @@ impl Drop for Reservation {
     }
 }
 
-/// The place and the checksum of one write to a [`SpillFile`].
+/// The place and the seal of one write to a [`SpillFile`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Extent {
     offset: u64,
     bytes: usize,
-    checksum: u32,
+    seal: Seal,
 }
 
-/// An append-only temporary file without a buffer. It counts against the disk quota until it is dropped.
+/// An encrypted, append-only temporary file without a buffer. It counts against the disk quota until it is dropped.
 #[derive(Debug)]
 pub struct SpillFile {
     file: TemporaryFile,
+    cipher: SpillCipher,
     space: SpillSpace,
     bytes: u64,
 }
@@ -267,10 +272,11 @@ impl SpillFile {
             return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
         }
 
+        let (ciphertext, seal) = self.cipher.encrypt(bytes).map_err(write_error)?;
         let result = if pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
             Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes)))
         } else {
-            self.file.append(offset, bytes).map_err(write_error)
+            self.file.append(offset, &ciphertext).map_err(write_error)
         };
         if let Err(error) = result {
             pool.on_disk.fetch_sub(length, Relaxed);
@@ -278,7 +284,7 @@ impl SpillFile {
         }
 
         self.bytes += length;
-        Ok(Extent { offset, bytes: bytes.len(), checksum: crc32fast::hash(bytes) })
+        Ok(Extent { offset, bytes: bytes.len(), seal })
     }
 
     /// Replaces `out` with the bytes of one write. Fails with XX001 if the file was changed or truncated, and with 58030
@@ -286,7 +292,7 @@ impl SpillFile {
     pub fn read(&self, extent: Extent, out: &mut Vec<u8>) -> SqlResult<()> {
         out.resize(extent.bytes, 0);
         let reason = match self.file.read_at(extent.offset, out) {
-            Ok(()) if crc32fast::hash(out) == extent.checksum => return Ok(()),
+            Ok(()) if self.cipher.decrypt(extent.seal, out) => return Ok(()),
             Ok(()) => "have a wrong checksum",
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "are missing",
             Err(error) => {
