@@ -1,11 +1,13 @@
 """pgbench on FlareDB and on PostgreSQL with two synchronous standbys, in alternating rounds on one machine.
 
     ./dev bench pgbench [--scale 10] [--seconds 3] [--rounds 5] [--clients 1,8,32] [--mode prepared] [--only NAME,…]
-        [--baseline BINARY]
+        [--baseline BINARY] [--encryption]
 
 FlareDB runs with default placement: PD places the leaders, and clients connect to the first node. The column `pinned`
 is a second cluster, whose first node leads all regions. Prints medians, FlareDB's speed as a multiple of PostgreSQL's,
 and the servers' CPU time per transaction. Fails when a speed is below its limit.
+
+With --encryption, only the workloads run: on a cluster with a key, compared with one that has none.
 """
 
 import argparse
@@ -18,6 +20,7 @@ import time
 from bench import hardware_latency, large_table
 from tests.harness import pgbench
 from tests.harness.comparison import Table
+from tests.harness.encryption import EncryptedFlareDB
 from tests.harness.servers import FlareDB, Postgres
 
 AID = "\\set aid random(1, 100000 * :scale - 100)\n"
@@ -40,6 +43,8 @@ WORKLOADS = {
 SECTIONS = [*WORKLOADS, "planning", "latency", "large"]
 # Seconds of load before the first measurement. Caches fill, and PD moves the leaders.
 WARM_UP = 10
+# The share of its speed that each workload must keep with a key.
+ENCRYPTED_LIMIT = 0.9
 
 
 def arguments():
@@ -56,11 +61,29 @@ def arguments():
     parser.add_argument(
         "--baseline", help="the binary of another build of FlareDB, which takes the place of the pinned cluster"
     )
+    parser.add_argument("--encryption", action="store_true", help="compares FlareDB with a key and without")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     if unknown := set(options.only) - set(SECTIONS):
         parser.error(f"no such section: {', '.join(sorted(unknown))}")
+    if options.encryption:
+        options.only = [name for name in options.only if name in WORKLOADS]
     return options
+
+
+def choose_systems(folder, options):
+    """The first system is measured against the second."""
+    if options.encryption:
+        # Both are pinned, so that their leaders lie alike.
+        return [EncryptedFlareDB(folder / "encrypted", name="encrypted"), FlareDB(folder / "plain", name="plain")]
+
+    third = FlareDB(
+        folder / "third",
+        pinned=not options.baseline,
+        name="baseline" if options.baseline else "pinned",
+        binary=options.baseline,
+    )
+    return [FlareDB(folder / "flaredb", pinned=False), Postgres(folder / "postgres"), third]
 
 
 def main():
@@ -70,16 +93,7 @@ def main():
             stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-bench-", dir=options.dir))
         )
         folder.chmod(0o755)
-        third = FlareDB(
-            folder / "third",
-            pinned=not options.baseline,
-            name="baseline" if options.baseline else "pinned",
-            binary=options.baseline,
-        )
-        systems = [
-            stack.enter_context(system)
-            for system in (FlareDB(folder / "flaredb", pinned=False), Postgres(folder / "postgres"), third)
-        ]
+        systems = [stack.enter_context(system) for system in choose_systems(folder, options)]
         for system in systems:
             pgbench.initialise(system, options.scale)
             pgbench.execute(system, "CREATE TABLE bench_inserts (id bigint PRIMARY KEY, n int, body text)", "ANALYZE")
@@ -93,8 +107,8 @@ def main():
             compare(systems, table, name, options)
         if "latency" in options.only:
             latency(systems, folder)
-            if third.pinned:
-                two_regions(third)
+            if systems[-1].pinned:
+                two_regions(systems[-1])
         if "large" in options.only:
             large_table.compare(systems, table, options.rows, options.rounds)
     table.end()
@@ -102,6 +116,8 @@ def main():
 
 def compare(systems, table, name, options):
     script, limit, own_clients = WORKLOADS[name]
+    if options.encryption:
+        limit = ENCRYPTED_LIMIT
     for clients in own_clients or options.clients:
 
         def measure(system):

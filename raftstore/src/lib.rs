@@ -22,6 +22,7 @@
 //! - [`snapshot`]: building, sending and installing a region's state as files, in production and in the simulator.
 //! - [`verify`]: checks that a region's replicas hold the same data at the same log index.
 //! - [`damage`]: what a store may still do when its files are damaged.
+//! - [`encryption`]: the keys and formats with which both engines encrypt their files.
 //! - [`read_errors`]: reads that the disk has failed, which are repeated before they count as damage.
 //! - [`driver`]: the production threads. The simulator instead calls the same [`StoreCore::turn`] from its events.
 //!
@@ -44,6 +45,7 @@ pub mod config;
 pub mod damage;
 pub mod driver;
 pub mod effect;
+pub mod encryption;
 pub mod engine;
 mod handle;
 pub mod keys;

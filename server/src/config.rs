@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use catalog::store::ids::InitialCounters;
 use clap::Args;
-use platform::{DEFAULT_LISTEN, tls::TlsFiles};
+use platform::{DEFAULT_LISTEN, key_source::KeySource, tls::TlsFiles};
 use proto::wire::Build;
 use serde::{Deserialize, Deserializer};
 use tools::units::{DAY, DURATION_MAX, SECOND, parse_duration, parse_size};
@@ -99,10 +99,10 @@ pub struct StartOptions {
     #[command(flatten)]
     #[serde(flatten)]
     pub checks: CheckOptions,
-    /// TLS for PostgreSQL clients.
+    /// TLS for PostgreSQL clients, and encryption at rest.
     #[command(flatten)]
     #[serde(flatten)]
-    pub sql_tls: SqlTlsOptions,
+    pub security: SecurityOptions,
 }
 
 /// Flags for replica placement.
@@ -150,10 +150,10 @@ pub struct CheckOptions {
     pub scrub_rate: Option<String>,
 }
 
-/// Flags about TLS for PostgreSQL clients.
+/// Flags about TLS for PostgreSQL clients, and about encryption at rest.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct SqlTlsOptions {
+pub struct SecurityOptions {
     /// A PEM certificate chain for the SQL port, instead of node.crt. It is reloaded when it changes.
     #[arg(long, value_name = "FILE")]
     pub sql_tls_cert: Option<PathBuf>,
@@ -163,6 +163,16 @@ pub struct SqlTlsOptions {
     /// Refuses PostgreSQL clients that do not use TLS [default: true with --certs-dir]
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub sql_tls_required: Option<bool>,
+    /// Encrypts the data directory with the master key in this file: 64 hexadecimal digits. Only a new directory can begin
+    /// to be encrypted.
+    #[arg(long, value_name = "FILE")]
+    pub encryption_key_file: Option<PathBuf>,
+    /// Like --encryption-key-file, with a shell command that prints the master key.
+    #[arg(long, value_name = "COMMAND")]
+    pub encryption_key_command: Option<String>,
+    /// A shell command that prints the key for a backup schedule that was set with --key-from-nodes.
+    #[arg(long, value_name = "COMMAND")]
+    pub backup_key_command: Option<String>,
 }
 
 /// Reads a size or a duration from the config file as text, so that the flag's parser can check it.
@@ -212,17 +222,26 @@ impl CheckOptions {
     }
 }
 
-impl SqlTlsOptions {
-    fn or_defaults(self, base: SqlTlsOptions) -> SqlTlsOptions {
-        SqlTlsOptions {
+impl SecurityOptions {
+    fn or_defaults(self, base: SecurityOptions) -> SecurityOptions {
+        // A flag for the master key replaces the file's setting of either kind.
+        let has_master_key = self.encryption_key_file.is_some() || self.encryption_key_command.is_some();
+        SecurityOptions {
             sql_tls_cert: self.sql_tls_cert.or(base.sql_tls_cert),
             sql_tls_key: self.sql_tls_key.or(base.sql_tls_key),
             sql_tls_required: self.sql_tls_required.or(base.sql_tls_required),
+            encryption_key_file: if has_master_key { self.encryption_key_file } else { base.encryption_key_file },
+            encryption_key_command: if has_master_key {
+                self.encryption_key_command
+            } else {
+                base.encryption_key_command
+            },
+            backup_key_command: self.backup_key_command.or(base.backup_key_command),
         }
     }
 }
 
-/// How a node's ports are protected.
+/// How a node's ports and files are protected.
 #[derive(Clone, Debug)]
 pub struct Security {
     /// The certificate files for the gRPC and HTTP ports, and for calls to other nodes.
@@ -233,14 +252,18 @@ pub struct Security {
     pub sql_tls_required: bool,
     /// Whether `--insecure` is set.
     pub insecure: bool,
+    /// Where the master key of the data directory comes from; `None` if that is not encrypted.
+    pub master_key: Option<KeySource>,
+    /// The shell command that prints the key of scheduled backups.
+    pub backup_key_command: Option<String>,
 }
 
 impl Security {
-    fn from_options(insecure: bool, certs_dir: Option<PathBuf>, sql: SqlTlsOptions) -> anyhow::Result<Security> {
+    fn from_options(insecure: bool, certs_dir: Option<PathBuf>, options: SecurityOptions) -> anyhow::Result<Security> {
         ensure!(!insecure || certs_dir.is_none(), "--insecure and --certs-dir exclude each other");
 
         let node_tls = certs_dir.map(|dir| TlsFiles::in_dir(&dir, "node"));
-        let sql_tls = match (sql.sql_tls_cert, sql.sql_tls_key) {
+        let sql_tls = match (options.sql_tls_cert, options.sql_tls_key) {
             (Some(certificate), Some(key)) => {
                 Some(TlsFiles { certificate, key, ca: node_tls.clone().and_then(|node| node.ca) })
             }
@@ -249,12 +272,16 @@ impl Security {
             (None, Some(_)) => bail!("--sql-tls-key needs --sql-tls-cert, the key's certificate"),
         };
 
-        let sql_tls_required = sql.sql_tls_required.unwrap_or(node_tls.is_some());
+        let sql_tls_required = options.sql_tls_required.unwrap_or(node_tls.is_some());
         ensure!(
             !sql_tls_required || sql_tls.is_some(),
             "--sql-tls-required needs --certs-dir, or --sql-tls-cert and --sql-tls-key"
         );
-        Ok(Security { node_tls, sql_tls, sql_tls_required, insecure })
+
+        let master_key = KeySource::from_flags(options.encryption_key_file, options.encryption_key_command)
+            .context("--encryption-key-file and --encryption-key-command")?;
+        let backup_key_command = options.backup_key_command;
+        Ok(Security { node_tls, sql_tls, sql_tls_required, insecure, master_key, backup_key_command })
     }
 }
 
@@ -281,7 +308,7 @@ pub struct NodeSettings {
     pub user_regions: u32,
     /// The node's location labels, and the placement settings that it applies while it is PD.
     pub placement: Placement,
-    /// How the node's ports are protected: its TLS files, and whether `--insecure` is set.
+    /// How the node's ports and files are protected: its TLS files, its keys, and whether `--insecure` is set.
     pub security: Security,
     /// The memory limit of the process.
     pub memory: Budget,
@@ -439,7 +466,7 @@ impl StartOptions {
             cluster_versions: self.cluster_versions.or(base.cluster_versions),
             placement: self.placement.or_defaults(base.placement),
             checks: self.checks.or_defaults(base.checks),
-            sql_tls: self.sql_tls.or_defaults(base.sql_tls),
+            security: self.security.or_defaults(base.security),
         })
     }
 
@@ -479,7 +506,7 @@ impl StartOptions {
             max_connections,
             user_regions,
             placement: Placement::from_options(self.placement)?,
-            security: Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?,
+            security: Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.security)?,
             memory: self.memory.unwrap_or_default(),
             verify_every: verify_every.unwrap_or(VERIFY_EVERY),
             scrub_rate: scrub_rate.unwrap_or(SCRUB_RATE),

@@ -131,7 +131,8 @@ impl Server {
     pub async fn open(mut settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
         let tls = node_tls(&settings)?;
         let sql_listener = sql_listener(&settings, tls.as_ref())?;
-        let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
+        let data_dir =
+            Arc::new(DataDir::open(&settings.data_dir, &settings.build, settings.security.master_key.as_ref())?);
         let engines = query_engines(&settings, &data_dir)?;
         let ports = Listeners::bind(&mut settings).await?;
 
@@ -276,7 +277,8 @@ impl Server {
         let address = settings.advertise.clone();
         let tls = self.tls.clone();
         let routes = self.routes.clone();
-        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
+        let key_command = settings.security.backup_key_command.clone();
+        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes, key_command };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
 
         self.node.serve_gateway(gateway.clone());

@@ -1,6 +1,6 @@
 """Consistency under pgbench, and durability under kill -9, on three nodes.
 
-    ./dev faults crash [--scale 10] [--seconds 30] [--clients 8] [--skip-pgbench]
+    ./dev faults crash [--scale 10] [--seconds 30] [--clients 8] [--skip-pgbench] [--encrypt]
 
 First pgbench runs its three scripts in its three query modes. No transaction may fail, and the sums of the four tables
 must agree. Then PD's leader, another node, and all three nodes are killed and restarted under a write load. Prints the
@@ -18,6 +18,7 @@ import time
 import psycopg
 
 from tests.harness import pgbench
+from tests.harness.encryption import EncryptedFlareDB, rotating_keys
 from tests.harness.servers import FlareDB
 
 MODES = ["simple", "extended", "prepared"]
@@ -35,6 +36,9 @@ def arguments():
     parser.add_argument("--seconds", type=int, default=30)
     parser.add_argument("--clients", type=int, default=8)
     parser.add_argument("--skip-pgbench", action="store_true")
+    parser.add_argument(
+        "--encrypt", action="store_true", help="encrypts the data directories, and rotates all keys during the run"
+    )
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     return parser.parse_args()
 
@@ -45,7 +49,9 @@ def main():
         folder = pathlib.Path(
             stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-crash-", dir=options.dir))
         )
-        cluster = stack.enter_context(FlareDB(folder / "flaredb"))
+        cluster_class = EncryptedFlareDB if options.encrypt else FlareDB
+        cluster = stack.enter_context(cluster_class(folder / "flaredb"))
+        stack.enter_context(rotating_keys(cluster))
         if not options.skip_pgbench:
             print(f"pgbench -i -s {options.scale}: {pgbench.initialise(cluster, options.scale):.1f} s", flush=True)
             # tpcb-like runs first, because only it keeps all four sums equal.

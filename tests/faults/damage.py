@@ -1,6 +1,6 @@
 """Damages a random place of a random file of one node of three, again and again.
 
-    ./dev faults damage [--runs 300] [--clusters 1] [--seed 1]
+    ./dev faults damage [--runs 300] [--clusters 1] [--seed 1] [--encrypt]
 
 Each run writes rows, stops a node, damages one of its files and starts it again. In every other run a second node
 misses the rows, and the third, which then has the only good copy, returns last. No acknowledged row may be lost, no
@@ -23,6 +23,7 @@ import psycopg
 
 from tests.harness.arguments import positive
 from tests.harness.checks import Checks, wait_for
+from tests.harness.encryption import EncryptedFlareDB, rotating_keys
 from tests.harness.servers import FlareDB
 
 BASE_ROWS = 3000
@@ -41,6 +42,9 @@ def arguments():
     parser.add_argument("--runs", type=positive, default=300)
     parser.add_argument("--clusters", type=positive, default=1, help="how many clusters share the runs")
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument(
+        "--encrypt", action="store_true", help="encrypts the data directories, and rotates all keys during the run"
+    )
     return parser.parse_args()
 
 
@@ -198,11 +202,11 @@ class Trial:
         return kind, outcome
 
 
-def run_cluster(folder, seed, runs):
+def run_cluster(cluster_class, folder, seed, runs):
     """Returns the outcomes of the runs that held, and the failure that ended them, if any."""
     outcomes = []
     try:
-        with FlareDB(folder, pinned=False) as cluster:
+        with cluster_class(folder, pinned=False) as cluster, rotating_keys(cluster):
             trial = Trial(cluster, random.Random(seed))
             for run in runs:
                 outcomes.append(trial.run(has_second_down=run % 2 == 1))
@@ -214,6 +218,7 @@ def run_cluster(folder, seed, runs):
 
 def main():
     options, checks = arguments(), Checks()
+    cluster_class = EncryptedFlareDB if options.encrypt else FlareDB
     with (
         tempfile.TemporaryDirectory(prefix="flaredb-damage-") as folder,
         concurrent.futures.ThreadPoolExecutor(options.clusters) as pool,
@@ -221,7 +226,7 @@ def main():
         share = lambda n: range(n * options.runs // options.clusters, (n + 1) * options.runs // options.clusters)
         results = list(
             pool.map(
-                lambda n: run_cluster(pathlib.Path(folder, str(n)), f"{options.seed} {n}", share(n)),
+                lambda n: run_cluster(cluster_class, pathlib.Path(folder, str(n)), f"{options.seed} {n}", share(n)),
                 range(options.clusters),
             )
         )

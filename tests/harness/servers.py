@@ -128,6 +128,10 @@ class FlareDB:
         """Flags for a node whose advertised address differs from its listen address."""
         return []
 
+    def node_flags(self, n: int) -> list[str]:
+        """Further flags that differ between the nodes."""
+        return []
+
     def environment(self, n: int) -> dict[str, str]:
         """Additional environment variables for a node's process."""
         return {}
@@ -190,7 +194,7 @@ class FlareDB:
         command = [self.binary, "start", "--data-dir", str(self.folder / f"node{n + 1}"), "--join", join]
         command += ["--listen", f"127.0.0.1:{self.grpc[n]}", "--sql-listen", f"127.0.0.1:{self.sql[n]}"]
         command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", "warn"]
-        command += [*self.security(), *self.advertised(n), *self.flags]
+        command += [*self.security(), *self.advertised(n), *self.node_flags(n), *self.flags]
         if user_regions := os.environ.get("FLAREDB_USER_REGIONS"):
             command += ["--user-regions", user_regions]
 

@@ -27,6 +27,8 @@ use std::{
 
 use parking_lot::Mutex;
 
+use crate::encryption::Encryption;
+
 /// The size to which a new ledger is padded, in bytes, so that it can be overwritten on a full disk.
 const SYNC_LEDGER_PREALLOCATED_BYTES: usize = 16 << 10;
 /// The size of a write that a power failure cannot tear, in bytes.
@@ -35,7 +37,7 @@ const SECTOR_BYTES: usize = 512;
 const CHECKSUM_READ_BYTES: u64 = 256 << 10;
 
 /// The expected start of a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct FileChecksum {
     /// The file's path.
     pub path: PathBuf,
@@ -43,6 +45,8 @@ pub struct FileChecksum {
     pub bytes: u64,
     /// The CRC-32C (Castagnoli) of these bytes.
     pub crc32c: u32,
+    /// How the file is decrypted first. RocksDB's checksums are of the plain text, and the ledger's of the stored bytes.
+    pub(crate) encryption: Encryption,
 }
 
 impl FileChecksum {
@@ -51,11 +55,15 @@ impl FileChecksum {
     ///
     /// Fails on errors that say nothing about the file's bytes, such as EIO or a lack of file descriptors.
     pub fn defect(&self, pace: &mut dyn FnMut(u64)) -> io::Result<Option<String>> {
-        let defect = match File::open(&self.path).and_then(|file| extend_checksum(0, &file, 0..self.bytes, pace)) {
+        let checksum = self.encryption.open(&self.path).and_then(|file| {
+            extend_checksum(0, &|chunk, offset| file.read_exact_at(chunk, offset), 0..self.bytes, pace)
+        });
+        let defect = match checksum {
             Ok(crc32c) if crc32c == self.crc32c => return Ok(None),
             Ok(crc32c) => format!("has the checksum {crc32c:08x}, not {:08x}", self.crc32c),
             Err(error) if error.kind() == ErrorKind::NotFound => "is missing".into(),
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => format!("has fewer than {} bytes", self.bytes),
+            Err(error) if error.kind() == ErrorKind::InvalidData => format!("cannot be decrypted: {error}"),
             Err(error) => return Err(error),
         };
         Ok(Some(format!("{} {defect}", self.path.display())))
@@ -65,14 +73,14 @@ impl FileChecksum {
 /// Continues the checksum `crc32c` over a range of a file's bytes.
 fn extend_checksum(
     mut crc32c: u32,
-    file: &File,
+    read_exact_at: &dyn Fn(&mut [u8], u64) -> io::Result<()>,
     range: std::ops::Range<u64>,
     pace: &mut dyn FnMut(u64),
 ) -> io::Result<u32> {
     let mut buffer = vec![0; (range.end - range.start).min(CHECKSUM_READ_BYTES) as usize];
     for offset in range.clone().step_by(CHECKSUM_READ_BYTES as usize) {
         let chunk = &mut buffer[..(range.end - offset).min(CHECKSUM_READ_BYTES) as usize];
-        file.read_exact_at(chunk, offset)?;
+        read_exact_at(chunk, offset)?;
         crc32c = crc32c::crc32c_append(crc32c, chunk);
         pace(chunk.len() as u64);
     }
@@ -200,7 +208,12 @@ impl SyncLedger {
 
     /// Returns the synced part of every file in the ledger.
     pub fn files(&self) -> Vec<FileChecksum> {
-        let checksum = |(name, &(bytes, crc32c))| FileChecksum { path: self.directory.join(name), bytes, crc32c };
+        let checksum = |(name, &(bytes, crc32c))| FileChecksum {
+            path: self.directory.join(name),
+            bytes,
+            crc32c,
+            encryption: Encryption::default(),
+        };
         self.contents.lock().synced_prefixes_by_path.iter().map(checksum).collect()
     }
 
@@ -222,8 +235,13 @@ impl SyncLedger {
         }
 
         // The file is append-only, so only its new bytes are read to continue the checksum.
-        let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})
-            .inspect_err(|_| self.has_failed_read.store(true, Ordering::Release))?;
+        let crc32c = extend_checksum(
+            crc32c,
+            &|chunk, offset| file.read_exact_at(chunk, offset),
+            recorded_bytes..bytes,
+            &mut |_| {},
+        )
+        .inspect_err(|_| self.has_failed_read.store(true, Ordering::Release))?;
         self.update_and_write_file(|contents| {
             contents.synced_prefixes_by_path.insert(self.relative_path(path), (bytes, crc32c));
         })

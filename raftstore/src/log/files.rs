@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, io::ErrorKind, panic::AssertUnwindSafe, path::Path, sync::Arc};
 
+use parking_lot::Mutex;
 use proto::{LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
@@ -10,9 +11,11 @@ use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMod
 use super::{
     LogBatch, LogEngine, LogError, LogState, Position, RegionLog,
     file_system::{self, LogFileSystem},
+    sealed_entry::{self, EntrySealer},
 };
 use crate::{
     damage::{DamageSlot, Severity},
+    encryption::{Encryption, KeyId, KeyLookupError, KeyUsage},
     engine::DamageDetection,
     keys,
 };
@@ -27,6 +30,8 @@ const PURGE_THRESHOLD_BYTES: u64 = 512 << 20;
 const COMPRESSION_THRESHOLD_BYTES: u64 = 16 << 10;
 /// raft-engine passes its compression level to LZ4 as the acceleration: higher is faster. The store loop waits for it.
 const LZ4_ACCELERATION: usize = 8;
+/// The size of one read of a log whose entries are counted, in bytes.
+const COUNT_PAGE_BYTES: usize = 4 << 20;
 
 /// Key of a region's hard state in raft-engine's per-region key-value space.
 const HARD_STATE_KEY: &[u8] = b"h";
@@ -52,14 +57,17 @@ impl MessageExt for EntryMessageExt {
 pub struct FileLog {
     engine: Engine<LogFileSystem>,
     detected_corruption: Arc<DamageSlot>,
+    encryption: Encryption,
+    /// Locked for the whole of each write, so that no change comes between the read and the write of a resealed log.
+    sealer: Mutex<Option<EntrySealer>>,
     /// The last field, so that the directory is unlocked only after the engine is dropped.
     _directory_lock: std::fs::File,
 }
 
 impl FileLog {
-    /// Like [`FileLog::open_checked`], but cuts the log at its first bad record. It is for offline tools.
+    /// Like [`FileLog::open_checked`], for a plain log, which it cuts at its first bad record.
     pub fn open(directory: &Path) -> Result<Self, LogError> {
-        Self::open_checked(directory, DamageDetection::default())
+        Self::open_checked(directory, DamageDetection::default(), Encryption::default())
     }
 
     /// Opens or creates the log in `directory`. Records that a crash has torn are discarded, which is safe because they
@@ -67,7 +75,11 @@ impl FileLog {
     ///
     /// Fails with `Corrupt`, and changes no file, if synced records are lost. Fails with `Directory` if another process
     /// has the log open, or if the directory cannot be written.
-    pub fn open_checked(directory: &Path, integrity: DamageDetection) -> Result<Self, LogError> {
+    pub fn open_checked(
+        directory: &Path,
+        integrity: DamageDetection,
+        encryption: Encryption,
+    ) -> Result<Self, LogError> {
         let DamageDetection { ledger, damage } = integrity;
         let directory_lock =
             crate::engine::lock_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
@@ -81,11 +93,13 @@ impl FileLog {
             return Err(LogError::Corrupt(defect));
         }
 
+        // Sealed entries are compressed one by one. A threshold of 0 turns the compression of batches off.
+        let compression_threshold = if encryption.key_ring().is_some() { 0 } else { COMPRESSION_THRESHOLD_BYTES };
         let config = Config {
             dir: directory.to_str().ok_or_else(|| LogError::Directory(format!("{path} is not UTF-8")))?.to_string(),
             target_file_size: ReadableSize(TARGET_FILE_BYTES),
             purge_threshold: ReadableSize(PURGE_THRESHOLD_BYTES),
-            batch_compression_threshold: ReadableSize(COMPRESSION_THRESHOLD_BYTES),
+            batch_compression_threshold: ReadableSize(compression_threshold),
             compression_level: Some(LZ4_ACCELERATION),
             // This mode cuts the last file at its first bad record. `LogFileSystem` refuses that within the synced
             // part.
@@ -111,7 +125,145 @@ impl FileLog {
         if let Some(ledger) = &ledger {
             file_system::record_recovered_files(ledger, directory).map_err(file_error)?;
         }
-        Ok(FileLog { engine, detected_corruption: damage, _directory_lock: directory_lock })
+        Ok(FileLog {
+            engine,
+            detected_corruption: damage,
+            encryption,
+            sealer: Mutex::default(),
+            _directory_lock: directory_lock,
+        })
+    }
+
+    /// Returns the bytes of the entries that are not truncated, by their data keys. It reads them all.
+    pub fn key_usage(&self) -> Result<KeyUsage, LogError> {
+        let mut usage = KeyUsage::default();
+        if self.encryption.key_ring().is_none() {
+            return Ok(usage);
+        }
+
+        for region in self.engine.raft_groups().into_iter().map(RegionId) {
+            let mut next_index = 0;
+            loop {
+                let page = {
+                    let _no_writes = self.sealer.lock();
+                    self.stored_entries_from(region, next_index, Some(COUNT_PAGE_BYTES))?
+                };
+                let Some(last) = page.last() else { break };
+                next_index = last.index + 1;
+                for stored in &page {
+                    usage.add(self.key_id_of(region, stored)?, stored.data.len() as u64);
+                }
+            }
+        }
+        Ok(usage)
+    }
+
+    /// Durably writes each log that has entries under an old data key again, with the current key. So a key can be
+    /// retired without a truncation, which a sleeping region or a lagging peer would hold up. Other writes wait for one
+    /// region's log at a time.
+    pub fn reseal_old_entries(&self) -> Result<(), LogError> {
+        let Some(key_ring) = self.encryption.key_ring() else { return Ok(()) };
+        let current = key_ring.keys().current_id();
+        // A write that has begun under an old key may create a region's log, so the list waits for it.
+        let regions = {
+            let _no_writes = self.sealer.lock();
+            self.engine.raft_groups()
+        };
+
+        for region in regions.into_iter().map(RegionId) {
+            // Entries are written in the order of their indexes, so the first one has the oldest key.
+            let mut sealer = self.sealer.lock();
+            let Some(first) = self.stored_entries_from(region, 0, Some(0))?.pop() else { continue };
+            if self.key_id_of(region, &first)? >= current {
+                continue;
+            }
+
+            // The entries must be in one batch, because an appended entry replaces all later ones.
+            let stored_entries = self.stored_entries_from(region, 0, None)?;
+            let entries = stored_entries.into_iter().map(|stored| self.unseal(region, stored));
+            let change = RegionLog { entries: entries.collect::<Result<_, _>>()?, ..RegionLog::default() };
+            self.seal_and_write(&mut sealer, LogBatch { regions: vec![(region, change)] }, true)?;
+        }
+        Ok(())
+    }
+
+    /// Reads a region's entries from the index `low` on, as they are stored: at least one, unless there is none.
+    fn stored_entries_from(
+        &self,
+        region: RegionId,
+        low: u64,
+        max_bytes: Option<usize>,
+    ) -> Result<Vec<Entry>, LogError> {
+        let mut entries = Vec::new();
+        if let Some(first) = self.engine.first_index(region.0)
+            && let Some(last) = self.engine.last_index(region.0)
+            && low <= last
+        {
+            self.engine
+                .fetch_entries_to::<EntryMessageExt>(region.0, low.max(first), last + 1, max_bytes, &mut entries)
+                .map_err(|e| self.convert_read_error(e))?;
+        }
+        Ok(entries)
+    }
+
+    fn key_id_of(&self, region: RegionId, stored: &Entry) -> Result<KeyId, LogError> {
+        sealed_entry::key_id(stored).map_err(|error| self.convert_key_error(region, stored, error))
+    }
+
+    /// Returns the entry that is stored as `stored`.
+    fn unseal(&self, region: RegionId, stored: Entry) -> Result<Entry, LogError> {
+        let Some(key_ring) = self.encryption.key_ring() else { return Ok(stored) };
+        sealed_entry::unseal(&key_ring.keys(), region, &stored)
+            .map_err(|error| self.convert_key_error(region, &stored, error))
+    }
+
+    /// Converts the error of an entry that cannot be decrypted. A missing key is no damage.
+    fn convert_key_error(&self, region: RegionId, stored: &Entry, error: KeyLookupError) -> LogError {
+        let reason = format!("{region}: entry {} cannot be decrypted: {error}", stored.index);
+        match error {
+            KeyLookupError::Damaged => self.convert_read_error(raft_engine::Error::Corruption(reason)),
+            KeyLookupError::NewerKey(_) => LogError::Directory(reason),
+        }
+    }
+
+    /// Encrypts the entries of `batch` with the current data key, if the log has one.
+    fn seal_entries(&self, last_sealer: &mut Option<EntrySealer>, batch: &mut LogBatch) -> std::io::Result<()> {
+        let Some(key_ring) = self.encryption.key_ring() else { return Ok(()) };
+        let keys = key_ring.keys();
+        let sealer = match last_sealer {
+            Some(sealer) if sealer.key_id() == keys.current_id() => sealer,
+            outdated => outdated.insert(EntrySealer::new(&keys)?),
+        };
+
+        for (region, change) in &mut batch.regions {
+            for entry in &mut change.entries {
+                *entry = sealer.seal(*region, entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn seal_and_write(
+        &self,
+        sealer: &mut Option<EntrySealer>,
+        mut batch: LogBatch,
+        sync: bool,
+    ) -> Result<(), LogError> {
+        self.seal_entries(sealer, &mut batch).map_err(|error| LogError::Io(error.to_string()))?;
+
+        let mut writes = raft_engine::LogBatch::default();
+        for (region, change) in &batch.regions {
+            add_to_log_batch(*region, change, &mut writes)?;
+        }
+
+        if !writes.is_empty() {
+            return catch_fsync_panic(|| self.engine.write(&mut writes, sync));
+        }
+        // An empty batch still has to make the earlier writes durable.
+        if sync {
+            self.sync()?;
+        }
+        Ok(())
     }
 
     /// Converts an error of a read, and reports it as damage or as a failure of the disk.
@@ -227,30 +379,31 @@ impl LogEngine for FileLog {
         let missing =
             |reason: String| LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there: {reason}"));
         let bytes = usize::try_from(max_bytes).ok();
-        match self.engine.fetch_entries_to::<EntryMessageExt>(region.0, low.0, high.0, bytes, into) {
-            Ok(0) => Err(missing("none found".into())),
-            Ok(_) => Ok(()),
+        let mut stored_entries = Vec::new();
+        match self.engine.fetch_entries_to::<EntryMessageExt>(region.0, low.0, high.0, bytes, &mut stored_entries) {
+            Ok(0) => return Err(missing("none found".into())),
+            Ok(_) => {}
             Err(e @ (raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound)) => {
-                Err(missing(e.to_string()))
+                return Err(missing(e.to_string()));
             }
-            Err(e) => Err(self.convert_read_error(e)),
+            Err(e) => return Err(self.convert_read_error(e)),
         }
+
+        // A sealed entry may be compressed, so the limit is applied again.
+        let mut total_bytes = 0;
+        for (position, stored) in stored_entries.into_iter().enumerate() {
+            let entry = self.unseal(region, stored)?;
+            total_bytes += entry.data.len() as u64;
+            if position > 0 && total_bytes > max_bytes {
+                break;
+            }
+            into.push(entry);
+        }
+        Ok(())
     }
 
     fn write(&self, batch: LogBatch, sync: bool) -> Result<(), LogError> {
-        let mut writes = raft_engine::LogBatch::default();
-        for (region, change) in &batch.regions {
-            add_to_log_batch(*region, change, &mut writes)?;
-        }
-
-        if !writes.is_empty() {
-            return catch_fsync_panic(|| self.engine.write(&mut writes, sync));
-        }
-        // An empty batch still has to make the earlier writes durable.
-        if sync {
-            self.sync()?;
-        }
-        Ok(())
+        self.seal_and_write(&mut self.sealer.lock(), batch, sync)
     }
 
     fn sync(&self) -> Result<(), LogError> {

@@ -8,6 +8,7 @@ mod contract;
 mod file_system;
 pub mod files;
 pub mod memory;
+mod sealed_entry;
 
 use std::collections::BTreeMap;
 

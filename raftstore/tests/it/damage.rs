@@ -73,7 +73,7 @@ fn append(log: &FileLog, index: u64, sync: bool) {
 
 /// Opens the log, reads all entries, and returns the last index.
 fn read_log(directory: &Path) -> Result<u64, LogError> {
-    let log = FileLog::open_checked(&directory.join("log"), integrity(directory))?;
+    let log = FileLog::open_checked(&directory.join("log"), integrity(directory), Default::default())?;
     let last = log.load(REGION)?.map_or(0, |state| state.last.index.0);
     log.entries(REGION, LogIndex(FIRST), LogIndex(last + 1), u64::MAX, &mut Vec::new()).map(|()| last)
 }
@@ -83,7 +83,7 @@ fn a_log_loses_no_synced_record_silently_and_may_lose_its_torn_end() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let integrity = integrity(directory.path());
-    let log = FileLog::open_checked(&path.join("log"), integrity.clone()).unwrap();
+    let log = FileLog::open_checked(&path.join("log"), integrity.clone(), Default::default()).unwrap();
     for index in FIRST..=LAST {
         append(&log, index, true);
     }
@@ -106,7 +106,7 @@ fn a_log_loses_no_synced_record_silently_and_may_lose_its_torn_end() {
 
 /// Opens the state engine, and returns whether it has the keys that the test has written.
 fn read_state(directory: &Path) -> Result<bool, EngineError> {
-    let engine = RocksEngine::open_checked(&directory.join("state"), SMALL, integrity(directory))?;
+    let engine = RocksEngine::open_checked(&directory.join("state"), SMALL, integrity(directory), Default::default())?;
     for file in engine.file_checksums()? {
         file.defect(&mut |_| {}).unwrap().map_or(Ok(()), |defect| Err(EngineError::Corrupt(defect)))?;
     }
@@ -118,7 +118,7 @@ fn read_state(directory: &Path) -> Result<bool, EngineError> {
 fn the_state_loses_no_synced_write_and_no_ingested_file_silently() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    let engine = RocksEngine::open_checked(&path.join("state"), SMALL, integrity(path)).unwrap();
+    let engine = RocksEngine::open_checked(&path.join("state"), SMALL, integrity(path), Default::default()).unwrap();
     engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Lock, "written".into(), Bytes::new())] }).unwrap();
     engine.sync().unwrap();
     engine.ingest_file(Cf::Data, engine.sorted_file(&|put| put(b"ingested key", b"1")).unwrap()).unwrap();
@@ -137,7 +137,7 @@ fn the_state_loses_no_synced_write_and_no_ingested_file_silently() {
 fn zeros_in_an_older_file_of_the_write_ahead_log_are_no_padding() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    let engine = RocksEngine::open_checked(&path.join("state"), SMALL, integrity(path)).unwrap();
+    let engine = RocksEngine::open_checked(&path.join("state"), SMALL, integrity(path), Default::default()).unwrap();
 
     let put =
         |cf, key: &'static str| engine.write(WriteBatch { ops: vec![WriteOp::Put(cf, key.into(), Bytes::new())] });

@@ -1,6 +1,7 @@
 //! Stores with their threads and files, in one process.
 
 mod damage;
+mod encryption;
 mod hostile;
 mod many_regions;
 mod threads;

@@ -4,13 +4,15 @@
 //!   file := "FLAREDB" 01 ‖ key id, 8 bytes ‖ salt, 32 bytes ‖ AES-256-GCM of the content ‖ tag, 16 bytes
 //! ```
 //!
-//! Each file has its own key, which HKDF-SHA256 derives from the operator's key and a random salt. So the nonce can be
+//! Each file has its own key, which HKDF-SHA256 derives from the location's key and a random salt. So the nonce can be
 //! constant, however many files there are. The file's path is authenticated too, so files cannot be exchanged.
+//!
+//! The location's key is random, and lies in the location, sealed with the operator's master key. So a new master key
+//! rewrites only that.
 
-use std::{fs, path::Path};
-
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
+use platform::key_source::{Key, MasterKeys, UnsealError};
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Salt},
@@ -18,8 +20,10 @@ use ring::{
     rand::{SecureRandom, SystemRandom},
 };
 
+/// The two files of an encrypted location that each hold its sealed key.
+pub(crate) const KEY_COPIES: [&str; 2] = ["key", "key.copy"];
+
 const MAGIC: &[u8; 8] = b"FLAREDB\x01";
-const KEY_BYTES: usize = 32;
 const ID_BYTES: usize = 8;
 const SALT_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAGIC.len() + ID_BYTES + SALT_BYTES;
@@ -29,38 +33,46 @@ pub(crate) const OVERHEAD_BYTES: u64 = HEADER_BYTES as u64 + 16;
 /// A file was written with another key than the reader's, or only one of the two uses a key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyMismatch {
-    #[error("{0} is encrypted: name its key with --key-file")]
+    #[error("{0} is encrypted: name its key with --key-file or --key-command")]
     Missing(String),
-    #[error("{0} is damaged, or not encrypted although --key-file was given")]
+    #[error("{0} is damaged, or not encrypted although a key was given")]
     Unexpected(String),
     #[error("{0} is encrypted with another key")]
     Different(String),
 }
 
-/// An operator's key for backups.
+/// The key of one backup location.
 #[derive(Clone)]
-pub struct EncryptionKey([u8; KEY_BYTES]);
+pub(crate) struct EncryptionKey(Key);
 
 impl EncryptionKey {
-    /// Reads a file with 64 hexadecimal digits. Errors never show its content.
-    pub fn read(file: &Path) -> anyhow::Result<Self> {
-        let text = fs::read(file).with_context(|| format!("the key file {} cannot be read", file.display()))?;
-        let mut key = [0; KEY_BYTES];
-        ensure!(
-            hex::decode_to_slice(text.trim_ascii(), &mut key).is_ok(),
-            "the key file {} must hold 64 hexadecimal digits, as `openssl rand -hex 32` prints them",
-            file.display()
-        );
-        Ok(EncryptionKey(key))
+    /// Returns a new key. Fails if the system gives no random bytes.
+    pub(crate) fn random() -> anyhow::Result<Self> {
+        Ok(EncryptionKey(Key::random()?))
+    }
+
+    /// Returns the content of the [`KEY_COPIES`], in which the current master key seals this key.
+    pub(crate) fn seal(&self, master_keys: &MasterKeys, generation: u64) -> anyhow::Result<Bytes> {
+        Ok(master_keys.seal(generation, self.0.as_bytes())?.into())
+    }
+
+    /// Returns the key in the newest intact one of the [`KEY_COPIES`] of `location`, and that copy's generation.
+    pub(crate) fn unseal(master_keys: &MasterKeys, copies: &[Vec<u8>], location: &str) -> anyhow::Result<(Self, u64)> {
+        let unsealed = master_keys.unseal(copies).map_err(|error| match error {
+            UnsealError::WrongKey { .. } => anyhow!("{}: {error}", KeyMismatch::Different(location.to_owned())),
+            UnsealError::Damaged => anyhow!("the key of {location} cannot be read: {error}"),
+        })?;
+        let key = unsealed.content[..].try_into().with_context(|| format!("{location} has a key of a wrong length"))?;
+        Ok((EncryptionKey(Key::new(key)), unsealed.generation))
     }
 
     /// Returns a fingerprint, by which a wrong key is told from a damaged file.
     fn fingerprint(&self) -> Vec<u8> {
-        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"key id").as_ref()[..ID_BYTES].to_vec()
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_bytes()), b"key id").as_ref()[..ID_BYTES].to_vec()
     }
 
     fn derive_file_key(&self, salt: &[u8]) -> anyhow::Result<LessSafeKey> {
-        let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
+        let secret = Salt::new(HKDF_SHA256, salt).extract(self.0.as_bytes());
         let purpose = [&MAGIC[..]];
         let derived = secret.expand(&purpose, &AES_256_GCM).map_err(|_| anyhow!("no key can be derived"))?;
         Ok(LessSafeKey::new(UnboundKey::from(derived)))
@@ -118,8 +130,8 @@ mod tests {
 
     #[test]
     fn only_the_right_key_opens_an_unchanged_file_at_its_own_path() {
-        let key = EncryptionKey([1; KEY_BYTES]);
-        let other = EncryptionKey([2; KEY_BYTES]);
+        let key = EncryptionKey::random().unwrap();
+        let other = EncryptionKey::random().unwrap();
         let content = Bytes::from_static(b"a secret row");
         let file = seal(Some(&key), "a", content.clone()).unwrap();
         assert_eq!(file.len() as u64, content.len() as u64 + OVERHEAD_BYTES);

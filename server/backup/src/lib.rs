@@ -32,7 +32,6 @@ mod storage;
 mod timeline;
 
 pub use self::create::{Trigger, take};
-pub use self::encryption::EncryptionKey;
 pub use self::nodes::Nodes;
 pub use self::restore::restore;
 pub use self::restore_point::{RestorePlan, RestorePoint};

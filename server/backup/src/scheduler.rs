@@ -29,6 +29,7 @@ use platform::{
     background,
     channels::Channels,
     clock::{SystemClock, panic_message},
+    key_source::KeySource,
     relay::Routes,
     stubs::admin_client::AdminClient,
     tls::Tls,
@@ -40,7 +41,7 @@ use proto::{
 use tokio::sync::watch;
 
 use super::{
-    EncryptionKey, Nodes, Storage, Trigger,
+    Nodes, Storage, Trigger,
     log_writer::LogWriter,
     retention, take,
     timeline::{self, Span},
@@ -66,17 +67,33 @@ pub struct Scheduler {
     pub tls: Option<Arc<Tls>>,
     /// The node's routes to the other nodes.
     pub routes: Arc<Routes>,
+    /// The node's `--backup-key-command`.
+    pub key_command: Option<String>,
 }
 
 /// Opens the location of a schedule on this node. With `create`, a missing directory is created.
-fn open_location(schedule: &BackupSchedule, create: bool) -> anyhow::Result<Storage> {
-    let key_file = Some(Path::new(&schedule.key_file)).filter(|_| !schedule.key_file.is_empty());
-    Storage::open(&schedule.location, create, key_file.map(EncryptionKey::read).transpose()?)
+///
+/// A schedule names no command: whoever may set it could then run any program on all nodes.
+async fn open_location(schedule: &BackupSchedule, key_command: Option<&str>, create: bool) -> anyhow::Result<Storage> {
+    let key_source = if schedule.uses_key_command {
+        let command =
+            key_command.context("the schedule takes its key from --backup-key-command, which this node lacks")?;
+        Some(KeySource::Command(command.to_owned()))
+    } else if schedule.key_file.is_empty() {
+        None
+    } else {
+        Some(KeySource::File(Path::new(&schedule.key_file).into()))
+    };
+    Storage::open(&schedule.location, create, key_source).await
 }
 
 /// Checks that this node can write to the location of a new schedule, and reserves it for the cluster `cluster`. Fails
 /// if it holds files of another cluster or another key.
-pub fn prepare_location(schedule: &BackupSchedule, cluster: u64) -> BoxFuture<'_, anyhow::Result<()>> {
+pub fn prepare_location<'a>(
+    schedule: &'a BackupSchedule,
+    key_command: Option<&'a str>,
+    cluster: u64,
+) -> BoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         // The location is stored in the cluster and shown in the console.
         let has_secrets = |url: url::Url| url.password().is_some() || url.query().is_some();
@@ -84,7 +101,7 @@ pub fn prepare_location(schedule: &BackupSchedule, cluster: u64) -> BoxFuture<'_
             !url::Url::parse(&schedule.location).is_ok_and(has_secrets),
             "the URL of a schedule may have no password and no query: give the nodes their credentials in the environment"
         );
-        open_location(schedule, true)?.reserve_for(cluster).await
+        open_location(schedule, key_command, true).await?.reserve_for(cluster).await
     })
 }
 
@@ -161,7 +178,8 @@ impl Scheduler {
     async fn run_backups_and_log(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
         let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
         let cluster = self.discover_nodes(&channels).await?.cluster_id;
-        let storage = open_location(term.schedule(), false)?.for_schedule(cluster).await?;
+        let storage = open_location(term.schedule(), self.key_command.as_deref(), false).await?;
+        let storage = storage.for_schedule(cluster).await?;
 
         let since = match term.log_position().await? {
             Some(position) => position,

@@ -5,13 +5,16 @@ use std::{fmt, fs, os::unix::fs::DirBuilderExt, path::PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use object_store::{ObjectStore, ObjectStoreExt, local::LocalFileSystem, path::Path, prefix::PrefixStore};
-use platform::clock::on_thread;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, local::LocalFileSystem, path::Path, prefix::PrefixStore};
+use platform::{
+    clock::on_thread,
+    key_source::{KeySource, MasterKeys},
+};
 use proto::{Timestamp, clock_history::ClockHistory};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    encryption::{self, EncryptionKey},
+    encryption::{self, EncryptionKey, KEY_COPIES},
     format::{self, FORMAT, FileEntry, LocationReservation, Manifest, RESERVATION, SegmentManifest, StandbyMarker},
     local_file,
     timeline::{self, Span},
@@ -47,14 +50,80 @@ fn flatten_error(error: object_store::Error) -> anyhow::Error {
 
 impl Storage {
     /// Opens a backup location: `DIR`, `s3://…`, `gs://…` or `az://…`. Credentials come from the cloud provider's usual
-    /// environment variables. With `create`, a missing local directory is created. With a `key`, all files are
-    /// encrypted.
-    pub fn open(place: &str, create: bool, key: Option<EncryptionKey>) -> anyhow::Result<Storage> {
+    /// environment variables. With `create`, a missing local directory is created. With a `key_source`, all files
+    /// are encrypted, and `create` gives an empty location its key. Fails if the location has another master key.
+    pub async fn open(place: &str, create: bool, key_source: Option<KeySource>) -> anyhow::Result<Storage> {
+        let Some(key_source) = key_source else { return Storage::open_without_key(place, create) };
+        let master_keys = on_thread(move || key_source.read()).await?;
+
+        let storage = Storage::open_without_key(place, create)?;
+        if create {
+            storage.create_missing_key_copies(&master_keys).await?;
+        }
+        let (key, _) = storage.read_key(&master_keys).await?;
+        Ok(Storage { key: Some(key), ..storage })
+    }
+
+    /// Seals the key of a location with the first of the source's master keys, and returns that one's fingerprint. The
+    /// source must also have the master key that seals it now. No other file changes.
+    pub async fn rotate_master_key(place: &str, key_source: KeySource) -> anyhow::Result<String> {
+        let master_keys = on_thread(move || key_source.read()).await?;
+        let storage = Storage::open_without_key(place, false)?;
+        let (key, generation) = storage.read_key(&master_keys).await?;
+
+        let file = key.seal(&master_keys, generation + 1)?;
+        for path in KEY_COPIES {
+            storage.put(path, file.clone()).await?;
+        }
+        Ok(master_keys.fingerprint().to_string())
+    }
+
+    /// Returns the location's key, and the generation of its newest copy.
+    async fn read_key(&self, master_keys: &MasterKeys) -> anyhow::Result<(EncryptionKey, u64)> {
+        let copies = self.read_key_copies().await?;
+        ensure!(
+            copies.iter().any(|copy| !copy.is_empty()),
+            "{self} has no file named key: it is not encrypted, has no backup yet, or is not the place that was meant"
+        );
+        EncryptionKey::unseal(master_keys, &copies, &self.location)
+    }
+
+    /// Returns the files with the location's sealed key. A missing one is empty.
+    async fn read_key_copies(&self) -> anyhow::Result<Vec<Vec<u8>>> {
+        let mut copies = Vec::new();
+        for path in KEY_COPIES {
+            copies.push(self.get_stored(path).await?.map(Vec::from).unwrap_or_default());
+        }
+        Ok(copies)
+    }
+
+    /// Gives an empty location a key, and completes the copies of a key whose creation was interrupted.
+    async fn create_missing_key_copies(&self, master_keys: &MasterKeys) -> anyhow::Result<()> {
+        let [first_path, second_path] = KEY_COPIES;
+        if self.file_size(second_path).await?.is_some() {
+            return Ok(());
+        }
+
+        let is_empty = self.ids().await?.is_empty() && self.file_size(RESERVATION).await?.is_none();
+        if is_empty {
+            // Of two commands that begin at once, only one may choose the key.
+            let file = EncryptionKey::random()?.seal(master_keys, 1)?;
+            match self.store.put_opts(&first_path.into(), file.into(), PutMode::Create.into()).await {
+                Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => self.sync(first_path).await?,
+                Err(error) => return Err(flatten_error(error)),
+            }
+        }
+
+        let (key, generation) = self.read_key(master_keys).await?;
+        self.put(second_path, key.seal(master_keys, generation)?).await
+    }
+
+    fn open_without_key(place: &str, create: bool) -> anyhow::Result<Storage> {
         let storage = |store: Box<dyn ObjectStore>, directory| Storage {
             store,
             directory,
             location: place.to_owned(),
-            key,
+            key: None,
             needs_reservation: false,
         };
 
@@ -284,11 +353,16 @@ impl Storage {
     }
 
     async fn get(&self, path: &str) -> anyhow::Result<Bytes> {
-        let file = match self.store.get(&path.into()).await {
-            Err(object_store::Error::NotFound { .. }) => bail!("{path} is missing in {self}"),
-            found => found.map_err(flatten_error)?.bytes().await.map_err(flatten_error)?,
-        };
+        let Some(file) = self.get_stored(path).await? else { bail!("{path} is missing in {self}") };
         encryption::open(self.key.as_ref(), path, file)
+    }
+
+    /// Returns a file as it is stored, or `None` if it is missing.
+    async fn get_stored(&self, path: &str) -> anyhow::Result<Option<Bytes>> {
+        match self.store.get(&path.into()).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            found => Ok(Some(found.map_err(flatten_error)?.bytes().await.map_err(flatten_error)?)),
+        }
     }
 
     /// Makes a local file and its directories durable. `object_store` syncs nothing.

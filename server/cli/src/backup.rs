@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, anyhow, ensure};
 use backup::{
-    EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
+    Nodes, RestorePlan, RestorePoint, Storage, Trigger,
     cluster::BackupStatus,
     format::{Manifest, rounded_up, time_text, unix_time_text},
     standby::{self, Follower},
@@ -15,7 +15,7 @@ use backup::{
 use catalog::types::FormatSettings;
 use clap::{Args, Subcommand};
 use kv::Clock;
-use platform::{clock::SystemClock, stubs::admin_client::AdminClient};
+use platform::{clock::SystemClock, key_source::KeySource, stubs::admin_client::AdminClient};
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
@@ -44,9 +44,8 @@ pub struct BackupOptions {
     /// Runs at full speed, instead of slowing down while SQL clients are busy.
     #[arg(long)]
     full_speed: bool,
-    /// The file with the key that encrypts the place: 64 hexadecimal digits. A schedule reads it on every node.
-    #[arg(long, value_name = "FILE", global = true)]
-    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
     #[command(flatten)]
     remote: EndpointOptions,
     /// The output format.
@@ -54,6 +53,23 @@ pub struct BackupOptions {
     output: Output,
     #[command(subcommand)]
     verb: Option<BackupCommand>,
+}
+
+/// The flags that name the master key of a place.
+#[derive(Args, Debug)]
+struct KeyOptions {
+    /// The file with the key that encrypts the place: 64 hexadecimal digits. A schedule reads it on every node.
+    #[arg(long, value_name = "FILE", global = true)]
+    key_file: Option<PathBuf>,
+    /// A shell command that prints the key.
+    #[arg(long, value_name = "COMMAND", global = true, conflicts_with = "key_file")]
+    key_command: Option<String>,
+}
+
+impl KeyOptions {
+    fn source(&self) -> anyhow::Result<Option<KeySource>> {
+        KeySource::from_flags(self.key_file.clone(), self.key_command.clone())
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -65,6 +81,13 @@ enum BackupCommand {
         /// The backup location, as given to `backup --to`.
         #[arg(long, value_name = "PLACE")]
         from: String,
+    },
+    /// Seals the place's own key with the first key of --key-file or --key-command, whose later lines must have the old
+    /// key. No backup is written again. Needs no cluster.
+    RotateKey {
+        /// The backup location, as given to `backup --to`.
+        #[arg(long = "in", value_name = "PLACE")]
+        place: String,
     },
     /// Makes the cluster write backups and its change log by itself, so that any moment can be restored.
     #[command(subcommand)]
@@ -98,6 +121,9 @@ struct ScheduleOptions {
     /// How long the cluster keeps old row versions for the log while the place is unreachable.
     #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = parse_interval)]
     catch_up: Duration,
+    /// Encrypts the place with the key that each node's --backup-key-command prints.
+    #[arg(long)]
+    key_from_nodes: bool,
 }
 
 #[derive(Args, Debug)]
@@ -129,9 +155,8 @@ pub struct RestoreOptions {
     /// The name of the restored database. No database may have it yet.
     #[arg(long = "as", value_name = "NAME", requires = "database")]
     new_name: Option<String>,
-    /// The file with the key that encrypts the place.
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
     #[command(flatten)]
     remote: EndpointOptions,
     /// The output format.
@@ -145,9 +170,8 @@ pub struct PromoteOptions {
     /// Applies the rest of the change log in this place first.
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
-    /// The file with the key that encrypts the place.
-    #[arg(long, value_name = "FILE", requires = "from")]
-    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
     #[command(flatten)]
     remote: EndpointOptions,
     /// The output format.
@@ -193,13 +217,9 @@ async fn check_own_clock(nodes: &Nodes) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn open_storage(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::Result<Storage> {
-    Storage::open(place, create, key_file.map(EncryptionKey::read).transpose()?)
-}
-
 impl RestoreSourceOptions {
-    async fn open(&self, key_file: Option<&Path>) -> anyhow::Result<(RestorePlan, Storage)> {
-        let storage = open_storage(&self.from, false, key_file)?;
+    async fn open(&self, key: &KeyOptions) -> anyhow::Result<(RestorePlan, Storage)> {
+        let storage = Storage::open(&self.from, false, key.source()?).await?;
         let ts = match self.to_time {
             Some(time) => Some(resolve_time(time, &storage).await?),
             None => None,
@@ -209,7 +229,13 @@ impl RestoreSourceOptions {
 }
 
 impl ScheduleOptions {
-    fn schedule(&self, key_file: Option<&Path>) -> anyhow::Result<BackupSchedule> {
+    fn schedule(&self, key: &KeyOptions) -> anyhow::Result<BackupSchedule> {
+        ensure!(
+            key.key_command.is_none(),
+            "a schedule stores no command: start the nodes with --backup-key-command, and say --key-from-nodes"
+        );
+        ensure!(!self.key_from_nodes || key.key_file.is_none(), "--key-from-nodes and --key-file exclude each other");
+
         // The nodes have other working directories than this command.
         let absolute = |path: &Path| {
             let text = std::path::absolute(path)?.into_os_string().into_string();
@@ -219,7 +245,8 @@ impl ScheduleOptions {
 
         Ok(BackupSchedule {
             location: if self.to.contains("://") { self.to.clone() } else { absolute(Path::new(&self.to))? },
-            key_file: key_file.map(absolute).transpose()?.unwrap_or_default(),
+            key_file: key.key_file.as_deref().map(absolute).transpose()?.unwrap_or_default(),
+            uses_key_command: self.key_from_nodes,
             backup_interval_ms: ms(self.every)?,
             retention_ms: ms(self.keep)?,
             log_interval_ms: ms(self.log_every)?,
@@ -275,6 +302,7 @@ fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: 
     let fields = [
         ("place", json!(schedule.location)),
         ("key_file", json!(Some(schedule.key_file).filter(|path| !path.is_empty()))),
+        ("key_from_nodes", json!(schedule.uses_key_command)),
         ("every", duration(schedule.backup_interval_ms)),
         ("keep", duration(schedule.retention_ms)),
         ("log_every", duration(schedule.log_interval_ms)),
@@ -291,24 +319,24 @@ fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: 
 
 /// Takes, verifies, lists or schedules backups.
 pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
-    let key_file = options.key_file.as_deref();
+    let key = &options.key;
     let output = options.output;
     match &options.verb {
         None => {
             let nodes = discover_nodes(&options.remote).await?;
-            let storage = open_storage(options.to.as_deref().context("--to is missing")?, true, key_file)?;
+            let storage = Storage::open(options.to.as_deref().context("--to is missing")?, true, key.source()?).await?;
             let trigger = Trigger::Command { full_speed: options.full_speed };
             let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
             let row = manifest_row(&manifest, &manifest.clock_history);
             Ok(render(COLUMNS.into_iter().zip(row).chain([("new_bytes", json!(written))]), output))
         }
         Some(BackupCommand::Verify(source)) => {
-            let (plan, storage) = source.open(key_file).await?;
+            let (plan, storage) = source.open(key).await?;
             plan.verify(&storage).await?;
             Ok(render_restore_outcome(&plan, "verified", output))
         }
         Some(BackupCommand::List { from }) => {
-            let storage = open_storage(from, false, key_file)?;
+            let storage = Storage::open(from, false, key.source()?).await?;
             let mut table = Table::new(&[&COLUMNS[..], &["restorable_from", "restorable_to"]].concat());
             let history = storage.clock_history().await.unwrap_or_default();
             for (id, until) in storage.windows().await? {
@@ -317,10 +345,15 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
             }
             Ok(table.render(output))
         }
+        Some(BackupCommand::RotateKey { place }) => {
+            let source = key.source()?.context("name the new and the old key with --key-file or --key-command")?;
+            let fingerprint = Storage::rotate_master_key(place, source).await?;
+            Ok(render([("master_key", json!(fingerprint)), ("outcome", json!("rotated"))], output))
+        }
         Some(BackupCommand::Schedule(verb)) => {
             let nodes = discover_nodes(&options.remote).await?;
             match verb {
-                ScheduleCommand::Set(new) => nodes.set_schedule(Some(new.schedule(key_file)?)).await?,
+                ScheduleCommand::Set(new) => nodes.set_schedule(Some(new.schedule(key)?)).await?,
                 ScheduleCommand::Show => {}
                 ScheduleCommand::Remove => {
                     nodes.set_schedule(None).await?;
@@ -355,10 +388,12 @@ fn render_promotion(state: &StandbyState, output: Output) -> String {
 
 /// Makes a standby writable.
 pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
+    ensure!(options.from.is_some() || options.key.source()?.is_none(), "a key is of use only with --from");
+
     let nodes = discover_nodes(&options.remote).await?;
     let response = match &options.from {
         Some(place) => {
-            let storage = open_storage(place, false, options.key_file.as_deref())?;
+            let storage = Storage::open(place, false, options.key.source()?).await?;
             Follower::new(&nodes, &storage, &warn).catch_up_and_promote().await?
         }
         None => standby::promote(&nodes).await?,
@@ -370,7 +405,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
 
 /// Keeps a standby up to date until it is promoted.
 async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
-    let storage = open_storage(&options.source.from, false, options.key_file.as_deref())?;
+    let storage = Storage::open(&options.source.from, false, options.key.source()?).await?;
     let nodes = discover_nodes(&options.remote).await?;
     let state = Follower::new(&nodes, &storage, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
@@ -385,7 +420,7 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
         check_own_clock(&discover_nodes(&options.remote).await?).await?;
     }
 
-    let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
+    let (plan, storage) = options.source.open(&options.key).await?;
     let nodes = discover_nodes(&options.remote).await?;
     let point = RestorePoint::open(&storage, &plan).await?;
 

@@ -120,6 +120,8 @@ mod tests {
             "flaredb restore --follow --from d --endpoint h:1",
             "flaredb promote --from d --key-file k --endpoint h:1",
             "flaredb fork --data-dir d --name staging",
+            "flaredb backup rotate-key --in d --key-command c",
+            "flaredb ctl encryption retire-data-keys --store 2 --timeout 1h",
             "flaredb debug bundle --endpoint h:1 --out f",
             "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-seconds 5",
             "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-period 5s",

@@ -3,6 +3,7 @@
 //! ```text
 //!   server ──► tools ──► platform    clock, background   real time, tasks, threads for bulk work
 //!      └───────────────────▲         data_dir            the locked data directory
+//!                                    key_source          master keys, from a file or a command
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //!                                    socket, relay       a socket to a node: direct, or through a third node
@@ -20,6 +21,7 @@ pub mod channels;
 pub mod clock;
 pub mod cores;
 pub mod data_dir;
+pub mod key_source;
 pub mod memory;
 pub mod peer_check;
 pub mod preauth_limit;

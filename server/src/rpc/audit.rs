@@ -7,7 +7,7 @@ use gateway::{Gateway, audit_log::AUDIT_LOG};
 use platform::tls::certificate::{CertificateRole, Subject};
 
 /// The administrators' calls that only report, or that repeat while a logged call's work goes on.
-const UNLOGGED_CALLS: [&str; 16] = [
+const UNLOGGED_CALLS: [&str; 17] = [
     "ClusterStatus",
     "ListStores",
     "ListRegions",
@@ -17,6 +17,7 @@ const UNLOGGED_CALLS: [&str; 16] = [
     "DescribeKeys",
     "VerifyRegion",
     "CheckTables",
+    "ListKeys",
     "GetBackupSchedule",
     "RenewBackup",
     "Activity",
@@ -34,7 +35,7 @@ pub(super) fn log_call<B>(request: &Request<B>, gateway: Option<&Arc<Gateway>>) 
     let call = request.uri().path().strip_prefix("/flaredb.v1.").and_then(|path| path.split_once('/'));
     let Some((service, method)) = call else { return };
     let (required_role, is_selected) = match service {
-        "Admin" | "Integrity" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
+        "Admin" | "Integrity" | "Encryption" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
         "PublicKv" => {
             let is_write = !KV_READS.contains(&method);
             let catalog = gateway.map(|gateway| gateway.known_catalog());

@@ -37,7 +37,9 @@ impl Backup for Services {
             backup::cluster::check_backup_schedule(gateway, schedule).await.map_err(sql_status)?;
             let status = self.node.pd_client().cluster_status().await;
             let cluster = status.map_err(|error| Status::unavailable(error.to_string()))?.cluster_id;
-            let prepared = prepare_location(schedule, cluster).await;
+            let server = self.server.upgrade().ok_or_else(|| Status::unavailable("the node has stopped"))?;
+            let key_command = server.settings.security.backup_key_command.as_deref();
+            let prepared = prepare_location(schedule, key_command, cluster).await;
             prepared.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         }
         done_response(backup::cluster::set_backup_schedule(gateway, schedule).await)

@@ -20,6 +20,7 @@ mod audit;
 mod backup;
 mod call_streams;
 pub mod client;
+mod encryption;
 mod frames;
 mod incoming;
 mod key_text;

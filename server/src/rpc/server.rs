@@ -7,9 +7,9 @@ use platform::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     stubs::{
-        admin_server::AdminServer, backup_server::BackupServer, founding_server::FoundingServer,
-        integrity_server::IntegrityServer, kv_server::KvServer, pd_server::PdServer, public_kv_server::PublicKvServer,
-        raft_server::RaftServer,
+        admin_server::AdminServer, backup_server::BackupServer, encryption_server::EncryptionServer,
+        founding_server::FoundingServer, integrity_server::IntegrityServer, kv_server::KvServer, pd_server::PdServer,
+        public_kv_server::PublicKvServer, raft_server::RaftServer,
     },
     tls::{Tls, certificate::CertificateRole},
 };
@@ -71,6 +71,7 @@ pub async fn serve(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let backup = BackupServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let integrity = IntegrityServer::new(services.clone());
+    let encryption = EncryptionServer::new(services.clone());
     let samples = SamplesServer::new(services.clone());
     let query_tasks = QueryTasks { service: engine.worker().into_worker_server(), engine };
     let connections =
@@ -97,6 +98,7 @@ pub async fn serve(
         .add_service(InterceptedService::new(query_tasks, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(admin, RequireRole(CertificateRole::Admin)))
         .add_service(InterceptedService::new(integrity, RequireRole(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(encryption, RequireRole(CertificateRole::Admin)))
         .add_service(InterceptedService::new(backup, RequireRole(CertificateRole::Admin)))
         .add_service(InterceptedService::new(public, RequireRole(CertificateRole::Client)))
         .add_service(health_service)

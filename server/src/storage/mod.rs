@@ -13,6 +13,7 @@
 //! side. An I/O error is no damage ([`io_errors`]), and a store that was set aside may return ([`set_aside`]).
 
 pub mod io_errors;
+mod keys;
 mod scrubber;
 pub mod set_aside;
 
@@ -27,6 +28,7 @@ use std::{
 use anyhow::Context;
 use kv::Clock;
 use node::{Node, StartError, identity::Identity, replacement};
+use parking_lot::Mutex;
 use platform::{
     clock::SystemClock,
     data_dir::{DataDir, quarantine},
@@ -66,6 +68,8 @@ pub struct Storage {
     /// Verifies the files in the background.
     pub scrubber: Scrubber,
     ledger: Arc<SyncLedger>,
+    /// Locked while a data key is added, and for each step of a retirement.
+    key_change: Mutex<()>,
     /// Set to the reason when the store's threads have stopped at damage.
     failure: watch::Sender<Option<String>>,
     /// Set to the reason when they have stopped at an I/O error that may pass.
@@ -122,8 +126,13 @@ impl Storage {
 
         let options = settings.memory.rocks(settings.placement.rules().split_bytes);
         let open = || {
-            let engine = Arc::new(RocksEngine::open_checked(&data_dir.state(), options, integrity.clone())?);
-            let log = Arc::new(FileLog::open_checked(&data_dir.log(), integrity)?);
+            let engine = Arc::new(RocksEngine::open_checked(
+                &data_dir.state(),
+                options,
+                integrity.clone(),
+                data_dir.encryption(),
+            )?);
+            let log = Arc::new(FileLog::open_checked(&data_dir.log(), integrity, data_dir.encryption())?);
             restore_identity(identity_copy, &engine)?;
             Ok::<_, BootError>((engine, log))
         };
@@ -138,6 +147,7 @@ impl Storage {
             damage,
             scrubber,
             ledger,
+            key_change: Mutex::default(),
             failure: watch::Sender::new(None),
             io_failure: watch::Sender::new(None),
         })

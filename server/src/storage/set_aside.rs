@@ -22,6 +22,7 @@ use platform::{
 };
 use proto::{KeyRange, Region, StoreId, Timestamp, wire::DiskRoom};
 use raftstore::{
+    encryption::Encryption,
     engine::{
         DamageDetection,
         ledger::SyncLedger,
@@ -58,7 +59,8 @@ pub async fn sound_predecessor(server: &Server) -> Restart {
         // A failed read may hide the store for a while, so its absence does not end the loop.
         let Some(store) = server.storage.data_dir.store_to_check_again() else { continue };
         let id = store.id;
-        match on_thread(move || check_soundness(&store, options)).await {
+        let encryption = server.storage.data_dir.encryption();
+        match on_thread(move || check_soundness(&store, options, encryption)).await {
             Ok(()) if is_unregistered() => return Restart::WithPredecessor(id),
             Ok(()) => {}
             Err(error) => tracing::info!(store = id, reason = format!("{error:#}"), "the store is still damaged"),
@@ -72,12 +74,12 @@ fn rocks_options(server: &Server) -> RocksOptions {
 }
 
 /// Fails unless the store passes the checks of a start, and all its files can be read.
-fn check_soundness(store: &SetAsideStore, options: RocksOptions) -> anyhow::Result<()> {
+fn check_soundness(store: &SetAsideStore, options: RocksOptions, encryption: Encryption) -> anyhow::Result<()> {
     let ledger = Arc::new(open_ledger(&store.sync_ledger())?);
     let integrity = DamageDetection { ledger: Some(ledger), ..DamageDetection::default() };
-    FileLog::open_checked(&store.log(), integrity.clone())?;
+    FileLog::open_checked(&store.log(), integrity.clone(), encryption.clone())?;
 
-    let engine = Arc::new(RocksEngine::open_checked(&store.state(), options, integrity)?);
+    let engine = Arc::new(RocksEngine::open_checked(&store.state(), options, integrity, encryption)?);
     let id = Identity::look(engine)?.and_then(|identity| identity.store);
     ensure!(id == Some(StoreId(store.id)), "its state is missing");
 
@@ -134,7 +136,8 @@ async fn clean_up_once(server: Arc<Server>) -> anyhow::Result<Duration> {
 
     tracing::warn!("the rebuild lacks room: the damaged store keeps only the regions that are not rebuilt yet");
     let options = rocks_options(&server);
-    on_thread(move || stores.iter().try_for_each(|store| discard_ranges(store, options, &ranges))).await?;
+    let encryption = data_dir.encryption();
+    on_thread(move || stores.iter().try_for_each(|store| discard_ranges(store, options, &encryption, &ranges))).await?;
     Ok(MAKE_ROOM_PAUSE)
 }
 
@@ -144,9 +147,14 @@ fn lacks_room(server: &Server) -> bool {
         || server.node.store_handle().disk_room() != DiskRoom::Enough
 }
 
-fn discard_ranges(store: &SetAsideStore, options: RocksOptions, ranges: &[KeyRange]) -> anyhow::Result<()> {
+fn discard_ranges(
+    store: &SetAsideStore,
+    options: RocksOptions,
+    encryption: &Encryption,
+    ranges: &[KeyRange],
+) -> anyhow::Result<()> {
     let ledger = open_ledger(&store.sync_ledger())?;
-    Ok(discard_tables(&store.state(), options, &ledger, ranges)?)
+    Ok(discard_tables(&store.state(), options, &ledger, encryption, ranges)?)
 }
 
 /// Returns the regions that PD knows, in key order.

@@ -14,6 +14,8 @@ use raftstore::engine::{
     rocks::{RocksEngine, RocksOptions},
 };
 
+use crate::encryption_key::EncryptionKeyOptions;
+
 /// Flags of `flaredb fork`.
 #[derive(Args, Debug)]
 pub struct ForkOptions {
@@ -23,15 +25,18 @@ pub struct ForkOptions {
     /// The name of the new cluster. Give all its copies the same one, and use it for no other fork of the original.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     name: String,
+    #[command(flatten)]
+    key: EncryptionKeyOptions,
 }
 
 /// Forks the directory, and prints the new cluster's id. May be repeated, also after a crash. Fails if a node runs on
 /// the directory, or if it has no store of a cluster.
 pub fn run(options: &ForkOptions) -> anyhow::Result<()> {
-    let ForkOptions { data_dir: path, name } = options;
+    let ForkOptions { data_dir: path, name, key } = options;
     // Checked first, because `DataDir::open` would create a missing directory.
     ensure!(path.join("state").is_dir(), "{} is no data directory of a node", path.display());
-    let data_dir = DataDir::open(path, &Build::current()).context("the node must be stopped, and of this release")?;
+    let data_dir = DataDir::open(path, &Build::current(), key.source()?.as_ref())
+        .context("the node must be stopped, and of this release and key")?;
 
     // With the ledger, an incomplete copy is refused before RocksDB's recovery can hide what it lacks.
     let ledger_path = data_dir.sync_ledger();
@@ -40,8 +45,9 @@ pub fn run(options: &ForkOptions) -> anyhow::Result<()> {
 
     let ledger = Arc::new(SyncLedger::open(&ledger_path).context("the sync ledger cannot be opened")?);
     let detection = DamageDetection { ledger: Some(ledger.clone()), ..DamageDetection::default() };
-    let engine = RocksEngine::open_checked(&data_dir.state(), RocksOptions::default(), detection)
-        .with_context(|| format!("the store in {} cannot be opened", path.display()))?;
+    let engine =
+        RocksEngine::open_checked(&data_dir.state(), RocksOptions::default(), detection, data_dir.encryption())
+            .with_context(|| format!("the store in {} cannot be opened", path.display()))?;
 
     let no_store = || format!("{} has no store of a cluster yet, so the fork does not need it", path.display());
     let mut identity = Identity::look(Arc::new(engine))?.with_context(no_store)?;

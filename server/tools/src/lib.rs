@@ -15,6 +15,7 @@
 pub mod cert;
 pub mod ctl;
 pub mod debug;
+pub mod encryption_key;
 pub mod fork;
 pub mod migrate;
 pub mod output;

@@ -1,30 +1,33 @@
 //! The on-disk implementation of `Files`.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{ErrorKind, Read, Seek, SeekFrom, Write},
+    fs::{self, File},
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
 
 use super::{EngineError, Files};
+use crate::encryption::Encryption;
 
 /// The on-disk store of snapshot files. Its folders are under one directory, on the same file system as the state
-/// engine.
+/// engine, and its files are encrypted like the engine's, which ingests them by hard links.
 pub struct DiskFiles {
     root: PathBuf,
+    encryption: Encryption,
 }
 
 fn io_error(path: &Path, error: std::io::Error) -> EngineError {
-    EngineError::Io(format!("{}: {error}", path.display()))
+    let reason = format!("{}: {error}", path.display());
+    if error.kind() == ErrorKind::InvalidData { EngineError::Corrupt(reason) } else { EngineError::Io(reason) }
 }
 
 impl DiskFiles {
     /// Opens or creates the directory.
-    pub fn open(root: &Path) -> Result<Self, EngineError> {
+    pub fn open(root: &Path, encryption: Encryption) -> Result<Self, EngineError> {
         fs::create_dir_all(root).map_err(|e| io_error(root, e))?;
-        Ok(DiskFiles { root: root.to_path_buf() })
+        Ok(DiskFiles { root: root.to_path_buf(), encryption })
     }
 
     /// Returns a folder's path. Folder names never come from another store, so they need no sanitizing.
@@ -45,18 +48,13 @@ impl Files for DiskFiles {
 
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError> {
         let path = self.folder_path(folder).join(file);
-        let mut file = OpenOptions::new().create(true).append(true).open(&path).map_err(|e| io_error(&path, e))?;
-        file.write_all(bytes).map_err(|e| io_error(&path, e))
+        self.encryption.append(&path, bytes).map_err(|e| io_error(&path, e))
     }
 
     fn read(&self, folder: &str, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError> {
         let path = self.folder_path(folder).join(file);
-        let mut file = File::open(&path).map_err(|e| io_error(&path, e))?;
-        file.seek(SeekFrom::Start(offset)).map_err(|e| io_error(&path, e))?;
-
-        let mut bytes = Vec::new();
-        file.take(max_bytes as u64).read_to_end(&mut bytes).map_err(|e| io_error(&path, e))?;
-        Ok(bytes.into())
+        let bytes = self.encryption.open(&path).and_then(|file| file.read_up_to(offset, max_bytes));
+        bytes.map(Bytes::from).map_err(|e| io_error(&path, e))
     }
 
     fn sync(&self, folder: &str) -> Result<(), EngineError> {

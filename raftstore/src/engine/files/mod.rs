@@ -33,6 +33,7 @@ pub trait Files: Send + Sync + 'static {
 #[cfg(test)]
 mod contract {
     use super::*;
+    use crate::encryption::{DataKeys, Encryption, KeyRing};
 
     /// Runs the test suite on an empty `Files` implementation.
     pub(super) fn run_contract_tests(files: &dyn Files) {
@@ -73,9 +74,11 @@ mod contract {
 
     #[test]
     fn disk_files_meet_the_contract_and_survive_reopening() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("snapshots");
-        run_contract_tests(&DiskFiles::open(&path).unwrap());
-        assert_eq!(DiskFiles::open(&path).unwrap().folders().unwrap(), ["two"]);
+        for encryption in [Encryption::default(), KeyRing::new(DataKeys::generate(0).unwrap()).into()] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("snapshots");
+            run_contract_tests(&DiskFiles::open(&path, encryption.clone()).unwrap());
+            assert_eq!(DiskFiles::open(&path, encryption).unwrap().folders().unwrap(), ["two"]);
+        }
     }
 }

@@ -6,10 +6,13 @@ use proto::KeyRange;
 use rocksdb::{Cache, ColumnFamilyDescriptor, DB};
 
 use super::{
-    CF_NAMES, RocksOptions, cf_handle, column_family_options, database_options, end_key_or_max, engine_error,
-    integrity, open_error,
+    CF_NAMES, RocksOptions, cf_handle, column_family_options, database_options, encrypted_env, end_key_or_max,
+    engine_error, integrity, open_error,
 };
-use crate::engine::{Cf, EngineError, ledger::SyncLedger, lock_directory};
+use crate::{
+    encryption::Encryption,
+    engine::{Cf, EngineError, ledger::SyncLedger, lock_directory},
+};
 
 /// Deletes the table files below level 0 whose rows all lie in one of `ranges`. What remains of these ranges is
 /// inconsistent, so the store must never run again.
@@ -19,10 +22,11 @@ pub fn discard_tables(
     directory: &Path,
     options: RocksOptions,
     ledger: &SyncLedger,
+    encryption: &Encryption,
     ranges: &[KeyRange],
 ) -> Result<(), EngineError> {
     let _directory_lock = lock_directory(directory)?;
-    integrity::verify_manifest_and_wal(ledger, directory)?;
+    integrity::verify_manifest_and_wal(ledger, directory, encryption)?;
 
     let cache = Cache::new_lru_cache(options.memtable_bytes);
     let families = CF_NAMES.map(|(cf, name)| {
@@ -30,7 +34,7 @@ pub fn discard_tables(
         family.set_disable_auto_compactions(true);
         ColumnFamilyDescriptor::new(name, family)
     });
-    let mut database = database_options(options);
+    let mut database = database_options(options, encrypted_env(encryption).as_ref());
     database.create_if_missing(false);
     let db = DB::open_cf_descriptors(&database, directory, families).map_err(|e| open_error(directory, &e))?;
 
@@ -63,7 +67,7 @@ mod tests {
 
         let ledger = SyncLedger::open(&directory.path().join("SYNCED")).unwrap();
         let range = KeyRange::new(keys[1].to_vec(), keys[2].to_vec());
-        discard_tables(&state, RocksOptions::default(), &ledger, &[range]).unwrap();
+        discard_tables(&state, RocksOptions::default(), &ledger, &Encryption::default(), &[range]).unwrap();
 
         let engine = RocksEngine::open(&state, RocksOptions::default()).unwrap();
         assert_eq!(keys.map(|key| engine.snapshot().get(Cf::Data, key).unwrap().is_some()), [true, false, true]);

@@ -10,7 +10,7 @@ use proto::KeyRange;
 use rocksdb::IngestExternalFileOptions;
 
 use super::{RocksEngine, RocksOptions, damage_reporting_error_mapper, file_error};
-use crate::engine::{Cf, Engine, EngineError, Part, Snapshot, part_name};
+use crate::engine::{Cf, DamageDetection, Engine, EngineError, Part, Snapshot, part_name};
 
 /// The settings of a database that is read once.
 const SCRATCH_OPTIONS: RocksOptions =
@@ -78,7 +78,12 @@ impl RocksEngine {
         read: &dyn Fn(&dyn Snapshot) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
         let directory = self.next_scratch_path();
-        let scratch = RocksEngine::open(&directory, SCRATCH_OPTIONS)?;
+        let scratch = RocksEngine::open_checked(
+            &directory,
+            SCRATCH_OPTIONS,
+            DamageDetection::default(),
+            self.encryption.clone(),
+        )?;
         let outcome = scratch.move_files_into_database(cf, paths).and_then(|()| read(&*scratch.snapshot()));
 
         drop(scratch);

@@ -22,6 +22,7 @@ use rocksdb::{AsRawPtr, DB};
 
 use super::{cf_handle, engine_error, file_error};
 use crate::{
+    encryption::{Encryption, FileHeader},
     engine::{
         Cf, EngineError,
         ledger::{FileChecksum, SyncLedger, sync_parent_directory},
@@ -32,20 +33,21 @@ use crate::{
 /// Enters the state engine's syncs in the ledger.
 pub(super) struct SyncLedgerRecorder {
     ledger: Arc<SyncLedger>,
+    encryption: Encryption,
     /// The number of the last sync. The lock also lets only one thread at a time record files.
     last_sync_sequence_number: Mutex<u64>,
 }
 
-/// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
-pub(super) fn current_manifest_path(directory: &Path) -> io::Result<Option<PathBuf>> {
-    match fs::read(directory.join("CURRENT")) {
+/// Returns the path of the manifest that the file CURRENT names; `None` if either is missing, or if CURRENT is damaged.
+pub(super) fn current_manifest_path(directory: &Path, encryption: &Encryption) -> io::Result<Option<PathBuf>> {
+    match encryption.read(&directory.join("CURRENT")) {
         Ok(name) => Ok(Some(directory.join(String::from_utf8_lossy(&name).trim_end())).filter(|path| path.is_file())),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn manifest_number(path: &Path) -> Option<u64> {
+pub(super) fn manifest_number(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_prefix("MANIFEST-")?.parse().ok()
 }
 
@@ -55,7 +57,11 @@ fn is_wal(path: &Path) -> bool {
 
 /// Fails with `Corrupt` if the manifest or the write-ahead log in `directory` lacks something that was synced. Call it
 /// before the database is opened, because RocksDB then deletes that log, and the files that its manifest does not name.
-pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
+pub(super) fn verify_manifest_and_wal(
+    ledger: &SyncLedger,
+    directory: &Path,
+    encryption: &Encryption,
+) -> Result<(), EngineError> {
     let (wals, manifests): (Vec<_>, Vec<_>) =
         ledger.synced_prefixes_in_directory(directory).into_iter().partition(|file| is_wal(&file.path));
 
@@ -69,7 +75,7 @@ pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> 
     // Only the manifest in use matters. It must be the newest one that was synced, or a later one.
     let newest = manifests.into_iter().max_by_key(|file| manifest_number(&file.path));
     let Some(expected) = newest else { return Ok(()) };
-    let defect = match current_manifest_path(directory).map_err(|e| file_error(directory, &e))? {
+    let defect = match current_manifest_path(directory, encryption).map_err(|e| file_error(directory, &e))? {
         Some(path) if path == expected.path => expected.defect(&mut |_| {}).map_err(|e| file_error(&path, &e))?,
         // RocksDB has begun a new manifest since the last sync.
         Some(path) if manifest_number(&path) > manifest_number(&expected.path) => None,
@@ -81,9 +87,30 @@ pub(super) fn verify_manifest_and_wal(ledger: &SyncLedger, directory: &Path) -> 
     }
 }
 
+/// Empties the files of an encrypted write-ahead log that have no intact header. A power loss leaves such a file if it
+/// was never synced, and RocksDB would refuse to open. Call it after [`verify_manifest_and_wal`], which finds the loss
+/// of a synced header.
+pub(super) fn empty_wals_without_header(directory: &Path, encryption: &Encryption) -> io::Result<()> {
+    if encryption.key_ring().is_none() {
+        return Ok(());
+    }
+
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if is_wal(&path) && FileHeader::read(&path)?.is_none() {
+            File::create(&path)?.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
 impl SyncLedgerRecorder {
     /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
-    pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<SyncLedgerRecorder, EngineError> {
+    pub(super) fn open(
+        db: &DB,
+        ledger: Arc<SyncLedger>,
+        encryption: Encryption,
+    ) -> Result<SyncLedgerRecorder, EngineError> {
         // Each sync writes its number into the database and then into the ledger, so the database cannot be behind.
         let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::ENGINE_SYNC_COUNTER_KEY).map_err(engine_error)?;
         let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
@@ -95,7 +122,7 @@ impl SyncLedgerRecorder {
             )));
         }
 
-        let state_ledger = SyncLedgerRecorder { ledger, last_sync_sequence_number: Mutex::new(syncs) };
+        let state_ledger = SyncLedgerRecorder { ledger, encryption, last_sync_sequence_number: Mutex::new(syncs) };
         state_ledger.sync_and_record_files(db)?;
         Ok(state_ledger)
     }
@@ -132,7 +159,7 @@ impl SyncLedgerRecorder {
 
     /// Syncs the current manifest and write-ahead log files, and records their lengths and checksums in the ledger.
     fn record_manifest_and_wal(&self, directory: &Path) -> io::Result<()> {
-        let Some(manifest) = current_manifest_path(directory)? else { return Ok(()) };
+        let Some(manifest) = current_manifest_path(directory, &self.encryption)? else { return Ok(()) };
         self.sync_and_record_file(&manifest)?;
 
         let mut live_files = vec![manifest];
@@ -180,7 +207,7 @@ impl SyncLedgerRecorder {
 ///
 /// The crate `rocksdb` does not wrap this part of the C API.
 #[allow(unsafe_code)]
-pub(super) fn sst_file_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineError> {
+pub(super) fn sst_file_checksums(db: &DB, encryption: &Encryption) -> Result<Vec<FileChecksum>, EngineError> {
     // SAFETY: `db` is open during the calls. Each object is destroyed once, after its last use. The indexes are below
     // the count, and the strings live as long as `files`.
     unsafe {
@@ -210,6 +237,7 @@ pub(super) fn sst_file_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineErr
                 path: db.path().join(&*name.to_string_lossy()),
                 bytes: ffi::rocksdb_livefiles_storage_info_size(files, index),
                 crc32c: u32::from_be_bytes(crc32c),
+                encryption: encryption.clone(),
             })
         };
 

@@ -6,7 +6,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write as _},
+    io,
     path::{Path, PathBuf},
 };
 
@@ -15,7 +15,10 @@ use prost::encoding::encode_varint;
 use rocksdb::{AsColumnFamilyRef, DB, LiveFile};
 
 use super::{engine_error, file_error, integrity::current_manifest_path};
-use crate::engine::{EngineError, ledger::sync_parent_directory};
+use crate::{
+    encryption::Encryption,
+    engine::{EngineError, ledger::sync_parent_directory},
+};
 
 const MARKER_EXTENSION: &str = "repaired";
 
@@ -47,6 +50,7 @@ pub(super) fn mark_repaired(table: &Path) -> Result<(), EngineError> {
 /// change the files' levels.
 pub(super) fn drop_repaired_tables(
     directory: &Path,
+    encryption: &Encryption,
     open: impl FnOnce() -> Result<DB, EngineError>,
 ) -> Result<(), EngineError> {
     let markers = list_markers(directory).map_err(|e| file_error(directory, &e))?;
@@ -67,7 +71,7 @@ pub(super) fn drop_repaired_tables(
     drop(db);
 
     // The sync ledger stays true, because it covers only a prefix of the manifest.
-    append_to_manifest(directory, &edits).map_err(|e| file_error(directory, &e))?;
+    append_to_manifest(directory, encryption, &edits).map_err(|e| file_error(directory, &e))?;
     for marker in markers {
         fs::remove_file(&marker).map_err(|e| file_error(&marker, &e))?;
     }
@@ -104,17 +108,18 @@ fn encode_file_deletion(db: &DB, file: &LiveFile) -> Result<Vec<u8>, EngineError
 }
 
 /// Replaces the manifest by a longer copy, so that a crash leaves no part of a record.
-fn append_to_manifest(directory: &Path, edits: &[Vec<u8>]) -> io::Result<()> {
-    let manifest = current_manifest_path(directory)?.ok_or(io::ErrorKind::NotFound)?;
-    let mut contents = fs::read(&manifest)?;
+fn append_to_manifest(directory: &Path, encryption: &Encryption, edits: &[Vec<u8>]) -> io::Result<()> {
+    let manifest = current_manifest_path(directory, encryption)?.ok_or(io::ErrorKind::NotFound)?;
+    let mut contents = encryption.read(&manifest)?;
+    let old_length = contents.len();
     for edit in edits {
         append_record(&mut contents, edit);
     }
 
     let temporary = directory.join("manifest.new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&contents)?;
-    file.sync_all()?;
+    fs::copy(&manifest, &temporary)?;
+    encryption.append(&temporary, &contents[old_length..])?;
+    File::open(&temporary)?.sync_all()?;
     fs::rename(&temporary, &manifest)?;
     sync_parent_directory(&manifest)
 }

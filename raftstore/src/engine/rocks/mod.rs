@@ -5,10 +5,12 @@
 //! [`Engine::sync`] advances that point, and with it how far the Raft log may be truncated.
 
 mod discard;
+mod encrypted_env;
 mod ingest;
 mod integrity;
 mod manifest;
 mod reclaim;
+mod rekey;
 mod repair;
 
 use std::{
@@ -36,8 +38,12 @@ use super::{
     parts::{self, PartWriter},
     run::{RunIndex, RunTracker},
 };
-use crate::damage::{DamageSlot, Severity};
+use crate::{
+    damage::{DamageSlot, Severity},
+    encryption::Encryption,
+};
 pub use discard::discard_tables;
+use encrypted_env::encrypted_env;
 use integrity::SyncLedgerRecorder;
 use reclaim::SpaceReclaimer;
 use repair::TableRepair;
@@ -121,6 +127,9 @@ const ROCKSDB_PROPERTY_METRICS: [(&str, &str, &str); 6] = [
 #[derive(Clone)]
 pub struct RocksEngine {
     db: Arc<DB>,
+    encryption: Encryption,
+    /// The environment that encrypts RocksDB's files; `None` if they are plain.
+    env: Option<Env>,
     snapshot_files: Arc<DiskFiles>,
     scratch_file_counter: Arc<AtomicU64>,
     write_observer: Arc<ObserverSlot>,
@@ -142,12 +151,13 @@ const SNAPSHOT_DIRECTORY: &str = "snapshots";
 const SCRATCH_DIRECTORY: &str = "scratch";
 
 impl RocksEngine {
-    /// Like [`RocksEngine::open_checked`], but accepts whatever RocksDB can recover. It is for offline tools.
+    /// Like [`RocksEngine::open_checked`], for plain files, of which it accepts whatever RocksDB can recover.
     pub fn open(directory: &Path, options: RocksOptions) -> Result<Self, EngineError> {
-        Self::open_checked(directory, options, DamageDetection::default())
+        Self::open_checked(directory, options, DamageDetection::default(), Encryption::default())
     }
 
     /// Opens or creates the database in `directory`. If damage is already known, compactions stay off.
+    /// `encryption` must be that of the files, because RocksDB takes any other one for damage.
     ///
     /// Fails with `Corrupt` if synced data is lost. Fails with `Directory` if another process has the database open, or
     /// if the directory cannot be written.
@@ -155,15 +165,18 @@ impl RocksEngine {
         directory: &Path,
         options: RocksOptions,
         integrity: DamageDetection,
+        encryption: Encryption,
     ) -> Result<Self, EngineError> {
         let DamageDetection { ledger, damage } = integrity;
         let directory_lock = super::lock_directory(directory)?;
         // Opening the database deletes files, so the check must come first.
         if let Some(ledger) = &ledger {
-            integrity::verify_manifest_and_wal(ledger, directory)?;
+            integrity::verify_manifest_and_wal(ledger, directory, &encryption)?;
         }
+        integrity::empty_wals_without_header(directory, &encryption).map_err(|e| file_error(directory, &e))?;
 
         start_background_threads();
+        let env = encrypted_env(&encryption);
         // With an estimate of 0, the cache sizes its table by itself.
         let estimated_entry_bytes = 0;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, estimated_entry_bytes);
@@ -173,22 +186,23 @@ impl RocksEngine {
                 family.set_disable_auto_compactions(are_compactions_paused);
                 ColumnFamilyDescriptor::new(name, family)
             });
-            DB::open_cf_descriptors(&database_options(options), directory, families)
+            DB::open_cf_descriptors(&database_options(options, env.as_ref()), directory, families)
                 .map_err(|e| open_error(directory, &e))
         };
 
-        manifest::drop_repaired_tables(directory, || {
+        manifest::drop_repaired_tables(directory, &encryption, || {
             let db = open(true)?;
             // A store that has lost writes may have lost the tombstones that cover the file.
             if let Some(ledger) = &ledger {
-                SyncLedgerRecorder::open(&db, ledger.clone())?;
+                SyncLedgerRecorder::open(&db, ledger.clone(), encryption.clone())?;
             }
             Ok(db)
         })?;
 
         let db = open(damage.is_set())?;
         // The ledger, a separate file that records each sync, shows whether recovery has lost synced writes.
-        let ledger = ledger.map(|ledger| SyncLedgerRecorder::open(&db, ledger)).transpose()?.map(Arc::new);
+        let ledger =
+            ledger.map(|ledger| SyncLedgerRecorder::open(&db, ledger, encryption.clone())).transpose()?.map(Arc::new);
 
         // Temporary files of an earlier process are of no use.
         let scratch = directory.join(SCRATCH_DIRECTORY);
@@ -205,7 +219,9 @@ impl RocksEngine {
             write_observer: Arc::default(),
             space_reclaimer: Arc::default(),
             table_repair: Arc::default(),
-            snapshot_files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY))?),
+            snapshot_files: Arc::new(DiskFiles::open(&directory.join(SNAPSHOT_DIRECTORY), encryption.clone())?),
+            encryption,
+            env,
             sync_recorder: ledger,
             detected_corruption: damage,
             _directory_lock: Arc::new(directory_lock),
@@ -219,7 +235,7 @@ impl RocksEngine {
     /// Returns the checksums of the SST files, and brings those of RocksDB's other files up to date in the ledger.
     pub fn file_checksums(&self) -> Result<Vec<FileChecksum>, EngineError> {
         self.record_files_in_ledger()?;
-        integrity::sst_file_checksums(&self.db)
+        integrity::sst_file_checksums(&self.db, &self.encryption)
     }
 
     /// Returns whether a flush or a compaction has failed. RocksDB may then refuse all writes until it is reopened.
@@ -231,6 +247,15 @@ impl RocksEngine {
     fn record_files_in_ledger(&self) -> Result<(), EngineError> {
         let Some(ledger) = &self.sync_recorder else { return Ok(()) };
         ledger.sync_and_record_files(&self.db)
+    }
+
+    /// Returns the options of an SST file that is written outside of the database, for the family `cf` or for any.
+    fn external_file_options(&self, cf: Option<Cf>) -> Options {
+        let mut options = sst_file_options(table_options(), cf);
+        if let Some(env) = &self.env {
+            options.set_env(env);
+        }
+        options
     }
 
     fn next_scratch_path(&self) -> PathBuf {
@@ -296,9 +321,13 @@ fn start_background_threads() {
     START.call_once(|| crate::driver::try_run_at_low_priority(start));
 }
 
-fn database_options(options: RocksOptions) -> Options {
+fn database_options(options: RocksOptions, env: Option<&Env>) -> Options {
     let settings = [FILE_CHECKSUMS_OPTION, DISABLE_GROUP_COMMIT_OPTION, NO_PREALLOCATION_OPTION].join(";");
     let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
+    if let Some(env) = env {
+        db.set_env(env);
+    }
+
     // A writer that waits must sleep. If it yields on a busy machine, it loses its core for a whole time slice.
     db.set_enable_write_thread_adaptive_yield(false);
     db.create_if_missing(true);
@@ -642,7 +671,7 @@ impl Engine for RocksEngine {
         self.snapshot_files.create(folder)?;
         let directory = self.snapshot_files.folder_path(folder);
         // No column family is given, so that the files have filters for any of them.
-        let options = sst_file_options(table_options(), None);
+        let options = self.external_file_options(None);
         parts::export_range(&*self.snapshot_files, snapshot, range, folder, &mut |file| {
             let writer = SstFileWriter::create(&options);
             writer.open(directory.join(file)).map_err(engine_error)?;
@@ -664,13 +693,13 @@ impl Engine for RocksEngine {
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
         // RocksDB writes an SST file only to a path, so it is built in a temporary file and read back.
         let path = self.next_scratch_path();
-        let options = sst_file_options(table_options(), Some(Cf::Data));
+        let options = self.external_file_options(Some(Cf::Data));
         let mut writer = SstFileWriter::create(&options);
         writer.open(&path).map_err(engine_error)?;
 
         let written = records(&mut |key, value| writer.put(key, value).map_err(engine_error))
             .and_then(|()| writer.finish().map_err(engine_error));
-        let file = written.and_then(|()| fs::read(&path).map_err(|e| file_error(&path, &e)));
+        let file = written.and_then(|()| self.encryption.read(&path).map_err(|e| file_error(&path, &e)));
         // If this fails, the file is removed at the next start.
         let _ = fs::remove_file(&path);
         file.map(Bytes::from)
@@ -678,7 +707,7 @@ impl Engine for RocksEngine {
 
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
         let path = self.next_scratch_path();
-        fs::write(&path, file).map_err(|e| file_error(&path, &e))?;
+        self.encryption.append(&path, &file).map_err(|e| file_error(&path, &e))?;
         self.ingest_files(cf, vec![path])
     }
 }

@@ -100,7 +100,7 @@ impl RocksEngine {
         }
 
         let mut verified_paths = self.table_repair.verified_paths.lock();
-        let mut checksums = integrity::sst_file_checksums(&self.db)?;
+        let mut checksums = integrity::sst_file_checksums(&self.db, &self.encryption)?;
         checksums.retain(|checksum| !verified_paths.contains(&checksum.path));
         for checksum in checksums.iter().take(VERIFICATIONS_PER_STEP) {
             let defect = checksum.defect(&mut |_| {}).map_err(|e| file_error(&checksum.path, &e))?;
@@ -226,20 +226,24 @@ mod tests {
     use proto::{Epoch, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
 
     use super::*;
-    use crate::engine::{DamageDetection, WriteBatch, rocks::RocksOptions};
+    use crate::{
+        encryption::{DataKeys, Encryption, KeyRing},
+        engine::{DamageDetection, WriteBatch, rocks::RocksOptions},
+    };
 
     const TABLES: [u8; 3] = [1, 2, 3];
     const ROWS: u8 = 200;
 
-    fn open(directory: &Path) -> RocksEngine {
-        RocksEngine::open(directory, RocksOptions::default()).unwrap()
+    fn open(directory: &Path, encryption: &Encryption) -> RocksEngine {
+        RocksEngine::open_checked(directory, RocksOptions::default(), DamageDetection::default(), encryption.clone())
+            .unwrap()
     }
 
     /// Opens the engine as after a failed compaction: it compacts nothing, and must search for the damaged file.
-    fn open_damaged(directory: &Path) -> RocksEngine {
+    fn open_damaged(directory: &Path, encryption: &Encryption) -> RocksEngine {
         let detection = DamageDetection::default();
         detection.damage.report(Severity::BadTable, "a compaction has failed");
-        RocksEngine::open_checked(directory, RocksOptions::default(), detection).unwrap()
+        RocksEngine::open_checked(directory, RocksOptions::default(), detection, encryption.clone()).unwrap()
     }
 
     fn key(table: u8, row: u8) -> Bytes {
@@ -292,9 +296,9 @@ mod tests {
     }
 
     /// Flips a bit at `percent` of the file, and repairs it from an export. Returns the tables that needed the export.
-    fn repair_flipped_bit(cf: Cf, percent: usize) -> Vec<u8> {
+    fn repair_flipped_bit(cf: Cf, percent: usize, encryption: &Encryption) -> Vec<u8> {
         let directory = tempfile::tempdir().unwrap();
-        let engine = open(directory.path());
+        let engine = open(directory.path(), encryption);
         let path = fill(&engine, cf);
         let expected = records(&engine, cf).unwrap();
         let export = |table: u8| engine.export(&*engine.snapshot(), &table_range(table), &table.to_string()).unwrap();
@@ -307,9 +311,9 @@ mod tests {
         fs::write(&path, bytes).unwrap();
 
         // A crash in the middle only makes the repair start over.
-        assert!(!open_damaged(directory.path()).repair_table().unwrap().is_empty());
+        assert!(!open_damaged(directory.path(), encryption).repair_table().unwrap().is_empty());
 
-        let engine = open_damaged(directory.path());
+        let engine = open_damaged(directory.path(), encryption);
         assert!(records(&engine, cf).is_err());
         let unreadable = engine.repair_table().unwrap();
         let is_unreadable = |table: &u8| unreadable.iter().any(|range| range.intersect(&table_range(*table)).is_some());
@@ -327,7 +331,7 @@ mod tests {
         assert_eq!(engine.damage().severity(), Some(Severity::RepairedTable));
         drop(engine);
 
-        let engine = open(directory.path());
+        let engine = open(directory.path(), encryption);
         assert!(engine.db.live_files().unwrap().iter().all(|file| manifest::table_path(&engine.db, file) != path));
         assert!(records(&engine, cf).unwrap() == expected && !engine.damage().is_set());
         tables
@@ -335,16 +339,22 @@ mod tests {
 
     #[test]
     fn a_bad_block_costs_only_the_regions_that_have_keys_in_it() {
-        for cf in PART_FAMILIES {
-            assert_eq!(repair_flipped_bit(cf, 1), [1], "the block in which the ingestion looks for an overlap");
-            assert_eq!(repair_flipped_bit(cf, 50), [2]);
+        for encryption in [Encryption::default(), KeyRing::new(DataKeys::generate(0).unwrap()).into()] {
+            for cf in PART_FAMILIES {
+                assert_eq!(
+                    repair_flipped_bit(cf, 1, &encryption),
+                    [1],
+                    "the block in which the ingestion looks for an overlap"
+                );
+                assert_eq!(repair_flipped_bit(cf, 50, &encryption), [2]);
+            }
         }
     }
 
     #[test]
     fn damage_outside_the_tables_is_not_repaired() {
         let directory = tempfile::tempdir().unwrap();
-        let engine = open(directory.path());
+        let engine = open(directory.path(), &Encryption::default());
         fill(&engine, Cf::Data);
         engine.damage().report(Severity::BadTable, "a record of the manifest");
         assert_eq!(engine.repair_table(), Ok(Vec::new()));

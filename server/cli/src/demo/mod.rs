@@ -20,6 +20,7 @@ use clap::Args;
 use platform::clock::Tasks;
 use server::{config::resolve, http, memory::Budget};
 use tokio::net::TcpListener;
+use tools::encryption_key::EncryptionKeyOptions;
 
 pub(super) use self::child::exit_with_parent;
 use self::{load::LoadOptions, nodes::Nodes, ports::PortAllocator};
@@ -57,6 +58,8 @@ pub struct DemoOptions {
     #[arg(long, value_name = "SIZE")]
     memory: Option<Budget>,
     #[command(flatten)]
+    key: EncryptionKeyOptions,
+    #[command(flatten)]
     load: LoadOptions,
     #[command(flatten)]
     log: LogOptions,
@@ -85,7 +88,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     let ports = (0..options.nodes).map(|index| allocator.node(index, options.flight)).collect::<Result<_, _>>()?;
 
     let memory_mib = (options.memory.unwrap_or_default().bytes() >> 20) / usize::from(options.nodes);
-    let nodes = Nodes::new(ports, data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.log);
+    let nodes = Nodes::new(ports, data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.key, options.log);
     // Use a single-threaded runtime, so that the main thread starts all child processes. Linux kills a child
     // (PR_SET_PDEATHSIG) as soon as the thread that started it exits, even if the demo is still running.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

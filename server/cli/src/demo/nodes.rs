@@ -12,6 +12,7 @@ use axum::{body::Body, http::Request};
 use kv::{Clock, Instant, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
+use tools::encryption_key::EncryptionKeyOptions;
 
 use super::{
     child::{ChildProcess, last_line},
@@ -30,6 +31,7 @@ pub(super) struct Nodes {
     ports: Vec<Ports>,
     data_dir: PathBuf,
     memory_mib: usize,
+    key: EncryptionKeyOptions,
     log: LogOptions,
     /// The process of each node that was started, with the time of its start.
     processes: Mutex<Vec<Option<(ChildProcess, Instant)>>>,
@@ -37,9 +39,15 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Creates the set of nodes, without starting their processes. `memory_mib` is the memory limit of each node.
-    pub fn new(ports: Vec<Ports>, data_dir: PathBuf, memory_mib: usize, log: LogOptions) -> Nodes {
+    pub fn new(
+        ports: Vec<Ports>,
+        data_dir: PathBuf,
+        memory_mib: usize,
+        key: EncryptionKeyOptions,
+        log: LogOptions,
+    ) -> Nodes {
         let processes = Mutex::new(ports.iter().map(|_| None).collect());
-        Nodes { ports, data_dir, memory_mib, log, processes }
+        Nodes { ports, data_dir, memory_mib, key, log, processes }
     }
 
     pub fn ports(&self) -> &[Ports] {
@@ -91,6 +99,11 @@ impl Nodes {
         arguments.push(self.data_dir.join(format!("node{}", index + 1)).into());
         arguments.extend(flags.map(OsString::from));
         arguments.extend(flight.map(|address| format!("--flight-listen={address}").into()));
+        arguments
+            .extend(self.key.encryption_key_file.iter().flat_map(|path| ["--encryption-key-file".into(), path.into()]));
+        arguments.extend(
+            self.key.encryption_key_command.iter().map(|line| format!("--encryption-key-command={line}").into()),
+        );
         arguments.extend(self.log.audit_log.iter().map(|path| format!("--audit-log={}", path.display()).into()));
         arguments.extend(self.log.otlp_endpoint.iter().map(|endpoint| format!("--otlp-endpoint={endpoint}").into()));
 

@@ -5,12 +5,14 @@
 //! DIR/VERSION   the cluster version as text, such as "active=5 target=5 crc32=…"; written before the engines' files
 //! DIR/IDENTITY  a copy of the store's identity, with which a successor can join the cluster
 //! DIR/SYNCED    how much of the engines' files was synced (`raftstore::engine::ledger`)
+//! DIR/KEYS      the data keys of an encrypted directory, sealed with the master key; KEYS.copy is the same
 //! DIR/log/      raft-engine
 //! DIR/state/    RocksDB
 //! DIR/spill/    sorts and aggregates larger than their memory
 //! DIR/damaged/  the files of damaged stores, until their replicas are rebuilt
 //! ```
 
+pub mod keys;
 pub mod quarantine;
 pub mod unreadable;
 
@@ -23,8 +25,11 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use proto::wire::{Build, ClusterVersion};
-use raftstore::read_errors::is_device_error;
+use raftstore::{encryption::Encryption, read_errors::is_device_error};
 use rustix::fs::{FlockOperation, flock};
+
+use self::keys::KeyFile;
+use crate::key_source::KeySource;
 
 const VERSION: &str = "VERSION";
 const SYNC_LEDGER: &str = "SYNCED";
@@ -35,6 +40,7 @@ const STATE: &str = "state";
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
+    key_file: Option<KeyFile>,
     _lock: File,
 }
 
@@ -44,9 +50,14 @@ impl DataDir {
     ///
     /// Fails without changing anything if `build` does not support the directory's cluster version. A new directory
     /// gets the oldest version that `build` supports.
-    pub fn open(path: &Path, build: &Build) -> anyhow::Result<DataDir> {
+    ///
+    /// With a `key_source`, a new directory is encrypted. An existing one must be opened as it was created: a wrong,
+    /// missing or needless key fails without changing anything.
+    pub fn open(path: &Path, build: &Build, key_source: Option<&KeySource>) -> anyhow::Result<DataDir> {
         // This check comes before the first write, so that another release still finds the directory as it left it.
         supported_version(path, build)?;
+        let master_keys = key_source.map(KeySource::read).transpose()?;
+        keys::check(path, master_keys.as_ref())?;
 
         fs::create_dir_all(path).with_context(|| format!("data directory {} cannot be made", path.display()))?;
         restrict_to_owner(path)?;
@@ -66,15 +77,21 @@ impl DataDir {
             bail!("data directory {} is in use by another flaredb process (pid {})", path.display(), owner.trim());
         }
 
-        // Check the directory's cluster version again under the lock: the process that held the lock may have raised it
-        // meanwhile.
+        // Check the directory's cluster version and keys again under the lock: the process that held the lock may have
+        // changed them meanwhile.
         let version = supported_version(path, build)?;
+        let stored_keys = keys::check(path, master_keys.as_ref())?;
 
         let written =
             lock.rewind().and_then(|()| lock.set_len(0)).and_then(|()| writeln!(lock, "{}", std::process::id()));
         written.with_context(|| format!("data directory {} is not writable", path.display()))?;
 
-        let data_dir = DataDir { path: path.to_owned(), _lock: lock };
+        let key_file = match key_source.zip(master_keys) {
+            Some((source, master_keys)) => Some(KeyFile::open(path, source.clone(), master_keys, stored_keys)?),
+            None => None,
+        };
+
+        let data_dir = DataDir { path: path.to_owned(), key_file, _lock: lock };
         let is_intact = fs::read_to_string(path.join(VERSION)).is_ok_and(|text| parse_version(&text).is_some());
         match version {
             Some(_) if is_intact => {}
@@ -91,6 +108,14 @@ impl DataDir {
     /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+    /// The keys of the directory; `None` if it is not encrypted.
+    pub fn key_file(&self) -> Option<&KeyFile> {
+        self.key_file.as_ref()
+    }
+    /// How the engines of this directory encrypt their files, also those of the stores that were set aside.
+    pub fn encryption(&self) -> Encryption {
+        self.key_file.as_ref().map(KeyFile::encryption).unwrap_or_default()
     }
     /// The directory of the Raft log (raft-engine).
     pub fn log(&self) -> PathBuf {
@@ -215,11 +240,11 @@ mod tests {
     fn one_process_a_directory() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("deep/er");
-        let first = DataDir::open(&path, &Build::current()).unwrap();
-        let refused = DataDir::open(&path, &Build::current()).unwrap_err().to_string();
+        let first = DataDir::open(&path, &Build::current(), None).unwrap();
+        let refused = DataDir::open(&path, &Build::current(), None).unwrap_err().to_string();
         assert!(refused.contains(&std::process::id().to_string()), "{refused}");
         drop(first);
-        DataDir::open(&path, &Build::current()).unwrap();
+        DataDir::open(&path, &Build::current(), None).unwrap();
     }
 
     #[test]
@@ -228,7 +253,7 @@ mod tests {
         let path = temp.path().join("data");
         for earlier in [None, Some(0o755), Some(0o770)] {
             earlier.into_iter().for_each(|mode| fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap());
-            DataDir::open(&path, &Build::current()).unwrap();
+            DataDir::open(&path, &Build::current(), None).unwrap();
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700, "{earlier:?}");
         }
     }
@@ -245,7 +270,7 @@ mod tests {
             let temp = tempfile::tempdir().unwrap();
             fs::write(temp.path().join(VERSION), &text).unwrap();
 
-            let refusal = DataDir::open(temp.path(), &build).unwrap_err().to_string();
+            let refusal = DataDir::open(temp.path(), &build, None).unwrap_err().to_string();
             assert!(refusal.contains(reason), "{refusal}");
             assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 1);
             assert_eq!(fs::read_to_string(temp.path().join(VERSION)).unwrap(), text);
@@ -255,7 +280,7 @@ mod tests {
     #[test]
     fn a_new_directory_has_a_version_before_it_has_a_store() {
         let temp = tempfile::tempdir().unwrap();
-        let data_dir = DataDir::open(temp.path(), &Build::current()).unwrap();
+        let data_dir = DataDir::open(temp.path(), &Build::current(), None).unwrap();
         assert_eq!(data_dir.version().unwrap(), ClusterVersion::at(OLDEST));
     }
 
@@ -264,10 +289,10 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let version = ClusterVersion::at(LATEST);
         let identity = proto::wire::StoreIdentity { version: Some(version), ..Default::default() };
-        DataDir::open(temp.path(), &Build::current()).unwrap().write_identity(&identity).unwrap();
+        DataDir::open(temp.path(), &Build::current(), None).unwrap().write_identity(&identity).unwrap();
         for text in [version_text(version).replace("target=", "target=1"), "active=".into()] {
             fs::write(temp.path().join(VERSION), text).unwrap();
-            assert_eq!(DataDir::open(temp.path(), &Build::current()).unwrap().version().unwrap(), version);
+            assert_eq!(DataDir::open(temp.path(), &Build::current(), None).unwrap().version().unwrap(), version);
             assert_eq!(fs::read_to_string(temp.path().join(VERSION)).unwrap(), version_text(version));
         }
     }
@@ -275,7 +300,7 @@ mod tests {
     #[test]
     fn a_file_in_the_way_is_named() {
         let temp = tempfile::NamedTempFile::new().unwrap();
-        let refused = format!("{:#}", DataDir::open(&temp.path().join("sub"), &Build::current()).unwrap_err());
+        let refused = format!("{:#}", DataDir::open(&temp.path().join("sub"), &Build::current(), None).unwrap_err());
         assert!(refused.contains(&temp.path().display().to_string()), "{refused}");
     }
 }

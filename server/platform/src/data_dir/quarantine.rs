@@ -27,7 +27,7 @@ const PUT_BACK: &str = "PUT_BACK";
 /// The file that says that a check of the store's files can tell whether it is still damaged. It moves with the store.
 const CHECK_AGAIN: &str = "CHECK_AGAIN";
 /// The folder with a subfolder for each damaged store, named by its id.
-const QUARANTINE: &str = "damaged";
+pub(super) const QUARANTINE: &str = "damaged";
 /// The name of the marker in a damaged store's folder. It stays when the store's files are deleted.
 const REASON: &str = "REASON";
 /// The files and folders that make up a store.
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn a_store_outlives_a_damaged_successor_and_is_put_back() {
         let temp = tempfile::tempdir().unwrap();
-        let data_dir = DataDir::open(temp.path(), &Build::current()).unwrap();
+        let data_dir = DataDir::open(temp.path(), &Build::current(), None).unwrap();
         let identity = StoreIdentity { store_id: 3, predecessors: vec![1], ..StoreIdentity::default() };
         data_dir.write_identity(&identity).unwrap();
         for contents in ["store 3", "a successor"] {
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_marked_store_is_set_aside_once_even_after_a_crash_half_way() {
         let temp = tempfile::tempdir().unwrap();
-        let data_dir = DataDir::open(temp.path(), &Build::current()).unwrap();
+        let data_dir = DataDir::open(temp.path(), &Build::current(), None).unwrap();
         data_dir.write_identity(&StoreIdentity { store_id: 3, ..StoreIdentity::default() }).unwrap();
         let folder = temp.path().join("damaged/3");
         for path in [data_dir.state(), folder.join(LOG)] {

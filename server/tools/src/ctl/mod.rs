@@ -5,6 +5,7 @@
 
 mod check;
 pub(crate) mod cluster;
+mod encryption;
 mod login;
 mod operator;
 pub(crate) mod region;
@@ -72,6 +73,8 @@ enum CtlCommand {
     Pd(cluster::PdCommand),
     /// Checks the rows of tables against their indexes and constraints, while they are in use.
     Check(check::CheckOptions),
+    /// Shows, rotates and retires the keys that encrypt the data directories.
+    Encryption(encryption::EncryptionOptions),
     /// Sets the first SQL password, or restores access after a lock-out.
     #[command(subcommand)]
     Login(login::LoginCommand),
@@ -114,6 +117,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
         CtlCommand::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
         CtlCommand::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
         CtlCommand::Check(check) => check::run(remote, check, output).await,
+        CtlCommand::Encryption(options) => encryption::run(&mut client, remote, options, output).await,
         CtlCommand::Login(verb) => login::run(&mut client, verb, output).await,
         // Unsafe recovery works offline and calls no node.
         CtlCommand::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),

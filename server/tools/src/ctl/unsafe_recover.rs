@@ -21,14 +21,20 @@ use proto::{
     wire::{RecoveryPlan, RecoverySurvey, Region, Rescue},
 };
 use raftstore::{
-    engine::rocks::{RocksEngine, RocksOptions},
+    engine::{
+        DamageDetection,
+        rocks::{RocksEngine, RocksOptions},
+    },
     log::files::FileLog,
 };
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::hex;
-use crate::output::{Output, Table};
+use crate::{
+    encryption_key::EncryptionKeyOptions,
+    output::{Output, Table},
+};
 
 /// The first line of a survey file, which lists the replicas of a stopped store.
 const SURVEY_HEAD: &[u8] = b"flaredb survey\n";
@@ -54,9 +60,11 @@ pub(super) enum UnsafeRecoverCommand {
         /// The stopped node's data directory.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// The survey file to write.
+        /// The survey file to write. It has the keys at which regions begin, and is not encrypted.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
+        #[command(flatten)]
+        key: EncryptionKeyOptions,
     },
     /// Makes a recovery plan from the files that `survey` wrote on all surviving stores, and shows it. Changes nothing.
     Plan {
@@ -88,14 +96,16 @@ pub(super) enum UnsafeRecoverCommand {
         /// Confirms that data held only by the lost stores is given up.
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        key: EncryptionKeyOptions,
     },
 }
 
 pub(super) fn run(verb: &UnsafeRecoverCommand, output: Output) -> anyhow::Result<String> {
     match verb {
-        UnsafeRecoverCommand::Survey { data_dir, out } => write_survey(data_dir, out, output),
+        UnsafeRecoverCommand::Survey { data_dir, out, key } => write_survey(data_dir, key, out, output),
         UnsafeRecoverCommand::Plan { lost, leave, out, surveys } => make_plan(lost, leave, out, surveys, output),
-        UnsafeRecoverCommand::Apply { data_dir, plan, now, yes } => apply(data_dir, plan, *now, *yes, output),
+        UnsafeRecoverCommand::Apply { data_dir, plan, now, yes, key } => apply(data_dir, key, plan, *now, *yes, output),
     }
 }
 
@@ -110,19 +120,27 @@ struct LockedDataDir {
     data_dir: DataDir,
 }
 
-fn open(path: &Path) -> anyhow::Result<LockedDataDir> {
+fn open(path: &Path, key: &EncryptionKeyOptions) -> anyhow::Result<LockedDataDir> {
     // Checked first, because `DataDir::open` would create a missing directory.
     ensure!(path.join("state").is_dir(), "{} is no data directory of a node", path.display());
-    let lock =
-        DataDir::open(path, &proto::wire::Build::current()).context("the node must be stopped, and of this release")?;
-    let engine = Arc::new(RocksEngine::open(&lock.state(), RocksOptions::default())?);
-    let log = Arc::new(FileLog::open(&lock.log())?);
+    let lock = DataDir::open(path, &proto::wire::Build::current(), key.source()?.as_ref())
+        .context("the node must be stopped, and of this release and key")?;
+
+    // Without a ledger, the engines accept whatever they can recover.
+    let detection = DamageDetection::default();
+    let engine = Arc::new(RocksEngine::open_checked(
+        &lock.state(),
+        RocksOptions::default(),
+        detection.clone(),
+        lock.encryption(),
+    )?);
+    let log = Arc::new(FileLog::open_checked(&lock.log(), detection, lock.encryption())?);
     let store = StoppedStore::look(engine, log).with_context(|| format!("in {}", path.display()))?;
     Ok(LockedDataDir { store, data_dir: lock })
 }
 
-fn write_survey(data_dir: &Path, out: &Path, output: Output) -> anyhow::Result<String> {
-    let survey = open(data_dir)?.store.survey()?;
+fn write_survey(data_dir: &Path, key: &EncryptionKeyOptions, out: &Path, output: Output) -> anyhow::Result<String> {
+    let survey = open(data_dir, key)?.store.survey()?;
     write(out, SURVEY_HEAD, &survey)?;
 
     let mut table = Table::new(&["store", "cluster", "replicas", "known_stores", "file"]);
@@ -147,9 +165,16 @@ fn make_plan(lost: &[u64], leave: &[u64], out: &Path, surveys: &[PathBuf], outpu
     Ok(render_plan(&plan, |_| true, output))
 }
 
-fn apply(data_dir: &Path, plan: &Path, now_ms: Option<u64>, yes: bool, output: Output) -> anyhow::Result<String> {
+fn apply(
+    data_dir: &Path,
+    key: &EncryptionKeyOptions,
+    plan: &Path,
+    now_ms: Option<u64>,
+    yes: bool,
+    output: Output,
+) -> anyhow::Result<String> {
     let plan: RecoveryPlan = read(plan, PLAN_HEAD)?;
-    let opened = open(data_dir)?;
+    let opened = open(data_dir, key)?;
     let store = opened.store.survey()?.store_id;
     let here = |rescue: &Rescue| rescue.store_id == store;
 
@@ -301,7 +326,9 @@ mod tests {
     fn what_is_no_data_directory_is_not_made_one() {
         let dir = tempfile::tempdir().unwrap();
         let missing = dir.path().join("nothing");
-        assert!(open(&missing).err().unwrap().to_string().contains("no data directory"));
+        assert!(
+            open(&missing, &EncryptionKeyOptions::default()).err().unwrap().to_string().contains("no data directory")
+        );
         assert!(!missing.exists());
     }
 }

@@ -1,0 +1,146 @@
+//! Where an operator's master keys come from: a file, or the output of a command.
+//!
+//! Both have one key a line, as 64 hexadecimal digits. The first is the current key. The others are earlier ones, with
+//! which a crash in the middle of a rotation does no harm. A command lets any key service work through its own client.
+
+use std::{
+    fmt,
+    fs::File,
+    io::{self, Read},
+    os::unix::process::CommandExt,
+    path::PathBuf,
+    process::{Command, Stdio},
+    sync::mpsc,
+    time::Duration,
+};
+
+use anyhow::{Context, bail, ensure};
+pub use raftstore::encryption::{Key, MasterKeys, UnsealError, Unsealed};
+use rustix::process::{Pid, Signal, kill_process_group};
+use zeroize::Zeroizing;
+
+/// How long a key command may run. One that hangs would otherwise hold up a start for ever.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most that is read from a source, in bytes: about 60 keys. `/dev/urandom` is no key file.
+const MAX_TEXT_BYTES: usize = 4096;
+
+/// A source of master keys. It is asked anew at each [`KeySource::read`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeySource {
+    /// A file.
+    File(PathBuf),
+    /// A command line for `sh -c`, which prints the keys.
+    Command(String),
+}
+
+/// A command line may hold a token, so it is not shown.
+impl fmt::Display for KeySource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            KeySource::File(path) => write!(f, "the key file {}", path.display()),
+            KeySource::Command(_) => f.write_str("the output of the key command"),
+        }
+    }
+}
+
+impl KeySource {
+    /// Returns the source that one of two flags names, if any. Fails if both are set.
+    pub fn from_flags(file: Option<PathBuf>, command: Option<String>) -> anyhow::Result<Option<KeySource>> {
+        ensure!(file.is_none() || command.is_none(), "a key file and a key command exclude each other");
+        Ok(file.map(KeySource::File).or(command.map(KeySource::Command)))
+    }
+
+    /// Reads the keys, which blocks for up to a minute. Errors never show what was read.
+    pub fn read(&self) -> anyhow::Result<MasterKeys> {
+        let text = match self {
+            KeySource::File(path) => {
+                File::open(path).and_then(read_text).with_context(|| format!("{self} cannot be read"))?
+            }
+            KeySource::Command(command) => run_command(command, COMMAND_TIMEOUT)?,
+        };
+        parse_keys(&text).with_context(|| {
+            format!("{self} must hold 64 hexadecimal digits a line, as `openssl rand -hex 32` prints them")
+        })
+    }
+}
+
+/// Reads up to one byte more than [`MAX_TEXT_BYTES`].
+fn read_text(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
+    let mut text = Zeroizing::new(Vec::with_capacity(2 * MAX_TEXT_BYTES));
+    source.take(MAX_TEXT_BYTES as u64 + 1).read_to_end(&mut text)?;
+    Ok(text)
+}
+
+/// Returns what a command prints. Its error messages go to this process's standard error.
+fn run_command(command: &str, timeout: Duration) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);
+    let mut child = shell.spawn().context("the key command cannot be started")?;
+    let process_group = Pid::from_child(&child);
+
+    let (sender, receiver) = mpsc::channel();
+    let wait_for_child = move || {
+        let text = read_text(child.stdout.take().expect("the output is piped"));
+        // After a timeout nobody receives the result.
+        let _ = sender.send((text, child.wait()));
+    };
+    let thread = std::thread::Builder::new().name("key-command".into());
+    thread.spawn(wait_for_child).context("the key command cannot be awaited")?;
+
+    let Ok((text, status)) = receiver.recv_timeout(timeout) else {
+        // The command may have ended just now.
+        let _ = kill_process_group(process_group, Signal::KILL);
+        bail!("the key command has not ended after {} s", timeout.as_secs());
+    };
+    let status = status.context("the key command cannot be awaited")?;
+    ensure!(status.success(), "the key command has failed with {status}");
+    text.context("the output of the key command cannot be read")
+}
+
+fn parse_keys(text: &[u8]) -> Option<MasterKeys> {
+    if text.len() > MAX_TEXT_BYTES {
+        return None;
+    }
+
+    let parse_key = |digits: &[u8]| {
+        let mut bytes = Zeroizing::new([0; Key::BYTES]);
+        hex::decode_to_slice(digits, &mut bytes[..]).ok()?;
+        Some(Key::new(&bytes))
+    };
+    let mut lines = text.split(u8::is_ascii_whitespace).filter(|line| !line.is_empty());
+    let current = parse_key(lines.next()?)?;
+    Some(MasterKeys { current, previous: lines.map(parse_key).collect::<Option<_>>()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_is_the_current_key() {
+        let keys = KeySource::Command(format!("echo {}; echo {}", "01".repeat(32), "Ab".repeat(32))).read().unwrap();
+        assert_eq!(keys.current.as_bytes(), &[1; 32]);
+        assert_eq!(Vec::from_iter(keys.previous.iter().map(Key::as_bytes)), [&[0xab; 32]]);
+    }
+
+    #[test]
+    fn errors_show_no_secret() {
+        let key = "5e".repeat(32);
+        for (command, reason) in [
+            (format!("echo {key}; exit 3"), "exit status: 3"),
+            (format!("echo {key}0"), "64 hexadecimal digits"),
+            (format!("echo {key} 5e5e"), "64 hexadecimal digits"),
+            ("true".to_owned(), "64 hexadecimal digits"),
+        ] {
+            let error = format!("{:#}", KeySource::Command(command).read().unwrap_err());
+            assert!(error.contains(reason) && !error.contains("5e5e"), "{error}");
+        }
+        assert!(KeySource::File("/dev/zero".into()).read().is_err());
+    }
+
+    #[test]
+    fn a_command_that_hangs_is_ended() {
+        let error = run_command("sleep 600", Duration::from_millis(10)).err().unwrap();
+        assert!(error.to_string().contains("has not ended"), "{error}");
+    }
+}
