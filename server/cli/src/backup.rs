@@ -10,7 +10,7 @@ use backup::{
     Nodes, RestorePlan, RestorePoint, Storage, Trigger,
     cluster::BackupStatus,
     format::{Manifest, rounded_up, time_text, unix_time_text},
-    standby::{self, Follower},
+    standby::{self, LogApplier},
 };
 use catalog::types::FormatSettings;
 use clap::{Args, Subcommand};
@@ -394,7 +394,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
     let response = match &options.from {
         Some(place) => {
             let storage = Storage::open(place, false, options.key.source()?).await?;
-            Follower::new(&nodes, &storage, &warn).catch_up_and_promote().await?
+            LogApplier::new(&nodes, &storage, &warn).catch_up_and_promote().await?
         }
         None => standby::promote(&nodes).await?,
     };
@@ -407,7 +407,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
 async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
     let storage = Storage::open(&options.source.from, false, options.key.source()?).await?;
     let nodes = discover_nodes(&options.remote).await?;
-    let state = Follower::new(&nodes, &storage, &warn).follow().await?;
+    let state = LogApplier::new(&nodes, &storage, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
 }
 
