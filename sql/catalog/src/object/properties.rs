@@ -176,12 +176,14 @@ pub struct ScriptExtension {
     /// The members whose contents pg_dump writes.
     #[prost(message, repeated, tag = "5")]
     pub dumped: Vec<DumpedRelation>,
-<<<<<<< HEAD
-    /// The script that runs. No committed descriptor has one.
-    #[prost(message, optional, tag = "6")]
-    pub running: Option<RunningScript>,
+    /// Whether one of its scripts runs. No committed descriptor says so.
+    #[prost(bool, tag = "6")]
+    pub is_running: bool,
+    /// Those of `requires` that must stay in their schemas.
+    #[prost(string, repeated, tag = "7")]
+    pub no_relocate: Vec<String>,
     /// For `postgis`, the rows that users have added to `spatial_ref_sys`, ordered by SRID.
-    #[prost(message, repeated, tag = "7")]
+    #[prost(message, repeated, tag = "8")]
     pub reference_systems: Vec<ReferenceSystem>,
 }
 
@@ -200,14 +202,6 @@ pub struct ReferenceSystem {
     /// Whether the column `srtext` has a definition.
     #[prost(bool, tag = "4")]
     pub has_wkt: bool,
-=======
-    /// Whether one of its scripts runs. No committed descriptor says so.
-    #[prost(bool, tag = "6")]
-    pub is_running: bool,
-    /// Those of `requires` that must stay in their schemas.
-    #[prost(string, repeated, tag = "7")]
-    pub no_relocate: Vec<String>,
->>>>>>> integration
 }
 
 impl ScriptExtension {

@@ -10,11 +10,8 @@ mod dependents;
 pub mod domain;
 pub mod event_trigger;
 pub mod extension;
-<<<<<<< HEAD
-mod reference_systems;
-=======
 pub mod extension_members;
->>>>>>> integration
+mod reference_systems;
 pub(crate) mod relation;
 pub(crate) mod schema;
 pub mod script_extension;

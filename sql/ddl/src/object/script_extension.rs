@@ -12,12 +12,7 @@ use catalog::{
     ObjectDescriptor,
     access::denied,
     error::{SqlError, SqlResult, SqlState},
-<<<<<<< HEAD
-    object::properties::{DumpedRelation, Member, Properties, ReferenceSystem, RunningScript, ScriptExtension},
-    role::ExtensionFile,
-=======
-    object::properties::{DumpedRelation, Properties, ScriptExtension},
->>>>>>> integration
+    object::properties::{DumpedRelation, Properties, ReferenceSystem, ScriptExtension},
     snapshot::extension_files::{CONTROL_SUFFIX, Control, SCRIPT_SUFFIX, SEPARATOR},
 };
 use gateway::Gateway;

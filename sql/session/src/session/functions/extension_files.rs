@@ -4,11 +4,8 @@
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
-<<<<<<< HEAD
     object::properties::ReferenceSystem,
-=======
     snapshot::extension_files::SEPARATOR,
->>>>>>> integration
     types::Datum,
 };
 use ddl::object::script_extension::Change;

@@ -344,20 +344,9 @@ impl Session {
                 continue;
             }
 
-<<<<<<< HEAD
-            self.run_script(&sql).await?;
-
-            // As in PostgreSQL, the value of a plain SET stays, and that of SET LOCAL does not.
-            for (name, old, lasting) in replaced {
-                let set = self.setting_after_commit(name).filter(|value| Some(value) != lasting.as_ref());
-                self.settings_editor().apply_setting(name, Some(&set.unwrap_or(old)), is_local)?;
-            }
-            self.change_extension(Change::EndScript).await?;
-=======
             let kind = if member.class == PG_PROC { "routine" } else { kind.trim_start_matches("composite ") };
             let statement = format!("ALTER {kind} {} SET SCHEMA {}", identity.text, quoted(schema));
             self.run_as_role(POSTGRES_OID, &settings, &[statement]).await?;
->>>>>>> integration
         }
         Ok(())
     }
