@@ -324,7 +324,8 @@ impl Session {
         self.change_extension(Change::EndScript).await
     }
 
-    async fn run_script_statements(&mut self, sql: &str) -> SqlResult<()> {
+    /// Runs the statements of a script. Needs the session's thread.
+    pub(super) async fn run_script_statements(&mut self, sql: &str) -> SqlResult<()> {
         for text in split_script(sql)? {
             let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
             let result = if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
@@ -347,16 +348,6 @@ impl Session {
             let kind = if member.class == PG_PROC { "routine" } else { kind.trim_start_matches("composite ") };
             let statement = format!("ALTER {kind} {} SET SCHEMA {}", identity.text, quoted(schema));
             self.run_as_role(POSTGRES_OID, &settings, &[statement]).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs the statements of a script. Needs the session's thread.
-    pub(super) async fn run_script(&mut self, sql: &str) -> SqlResult<()> {
-        for text in split_script(sql)? {
-            let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
-            let result = if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
-            result.map_err(|error| error.in_query(&text))?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use catalog::{
     role::POSTGRES_OID,
     snapshot::extension_files::Control,
 };
-use ddl::object::script_extension::{Change, is_script_running};
+use ddl::object::script_extension::Change;
 use futures::future::BoxFuture;
 use gateway::thread;
 use pg::{
@@ -37,7 +37,7 @@ impl UtilityStatement for CreatePostgis {
             thread::enter().await?;
             session.ensure_open_transaction()?;
             session.catalog.held().await?;
-            if is_script_running(&session.snapshot()) {
+            if session.snapshot().running_extension().is_some() {
                 return Err(SqlError::unsupported("CREATE or ALTER EXTENSION within an extension's script"));
             }
             session.run_schema_change(SchemaStatement::Define(&self.0, CREATE_TAG), false).await?;
@@ -65,7 +65,7 @@ impl Session {
     /// Creates `spatial_ref_sys` as a member of the extension, and has pg_dump write the rows that users add.
     async fn create_systems_table(&mut self, schema: &str) -> SqlResult<()> {
         self.change_extension(Change::BeginScript(postgis::NAME, postgis::VERSION, &Control::default())).await?;
-        self.run_script(&with_schema(postgis::SYSTEMS_SCRIPT, schema)?).await?;
+        self.run_script_statements(&with_schema(postgis::SYSTEMS_SCRIPT, schema)?).await?;
 
         let table = self.snapshot().relations_named(schema, postgis::SYSTEMS_TABLE).next();
         let table = table.ok_or_else(|| SqlError::internal("the script of postgis has made no table"))?;
