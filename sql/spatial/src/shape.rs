@@ -5,7 +5,7 @@ use crate::{Result, invalid, unsupported};
 /// The greatest magnitude of X and Y. The exact predicates multiply coordinates, and must not overflow.
 const MAX_COORDINATE: f64 = 1e100;
 /// The greatest SRID.
-const MAX_SRID: i32 = 999_999;
+pub(crate) const MAX_SRID: i32 = 999_999;
 /// The greatest depth of nested collections. It bounds the recursion of all functions.
 pub(crate) const MAX_DEPTH: usize = 32;
 
@@ -30,7 +30,12 @@ impl Position {
 
     /// Returns the distance in the plane of X and Y.
     pub(crate) fn distance(self, other: Self) -> f64 {
-        ((self.x - other.x).powi(2) + (self.y - other.y).powi(2)).sqrt()
+        self.squared_distance(other).sqrt()
+    }
+
+    /// Returns the square of [`Position::distance`].
+    pub(crate) fn squared_distance(self, other: Self) -> f64 {
+        (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
     }
 
     /// Returns the position at the share `fraction` of the way to `end`.

@@ -14,74 +14,33 @@ use spatial::{
     modifier::Modifier,
     overlay::{self, OverlayOperation},
     planar::{self, SpatialPredicate},
-    reference,
+    reference::{self, System},
     sphere::{self, Spheroid},
 };
 
-use crate::{
-    extensions::postgis::sql_error,
-    extensions::{NativeFunction, bytes_argument, int_argument, make_array, text_argument},
+use super::{
+    arguments::{Arguments, IntoValue, functions, line, position},
+    systems,
 };
+use crate::extensions::{NativeFunction, bytes_argument, make_array};
 
 /// The version of PostGIS whose behaviour the extension follows.
-pub(super) const VERSION: &str = "3.3.2";
-
-/// A result of the crate `spatial` that has an SQL value.
-pub(super) trait IntoValue {
-    /// Fails for a geometry beyond the limits of the algorithms.
-    fn into_value(self) -> Result<Value>;
-}
-
-macro_rules! into_value {
-    ($($type:ty => $convert:expr),*) => {
-        $(impl IntoValue for $type {
-            fn into_value(self) -> Result<Value> {
-                Ok($convert(self))
-            }
-        })*
-    };
-}
-
-into_value!(
-    bool => Value::Bool, i16 => Value::Int2, i32 => Value::Int4, f64 => Value::Float8, String => Value::Text,
-    &str => Value::text, Vec<u8> => Value::Bytea, Value => std::convert::identity
-);
-
-impl IntoValue for usize {
-    fn into_value(self) -> Result<Value> {
-        Ok(Value::Int4(self.try_into().unwrap_or(i32::MAX)))
-    }
-}
-
-impl IntoValue for Geometry {
-    fn into_value(self) -> Result<Value> {
-        self.check_limits().map(|()| Value::Text(wkb::to_hex(&self)))
-    }
-}
-
-impl<T: IntoValue> IntoValue for Option<T> {
-    fn into_value(self) -> Result<Value> {
-        self.map_or(Ok(Value::Null), T::into_value)
-    }
-}
-
-/// Builds the table of functions. Each body gets the [`Arguments`], and gives a value that has [`IntoValue`].
-macro_rules! functions {
-    ($($symbol:literal => |$arguments:pat_param| $body:expr,)*) => {
-        &[$(($symbol, |call, values| {
-            fn body($arguments: Arguments<'_>) -> Result<Value> {
-                IntoValue::into_value($body)
-            }
-            body(Arguments { types: call.args, values }).map_err(sql_error)
-        })),*]
-    };
-}
+pub const VERSION: &str = "3.3.2";
+/// The versions of the libraries of that PostGIS. None is linked, but programs choose their queries by these numbers.
+const GEOS_VERSION: &str = "3.11.1-CAPI-1.17.1";
+const PROJ_VERSION: &str = "9.1.1";
+const PROTOBUF_VERSION: &str = "1.4.1";
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "postgis_lib_version" => |_| VERSION,
     "postgis_version" => |_| "3.3 USE_GEOS=1 USE_PROJ=1 USE_STATS=1",
-    "postgis_full_version" => |_| format!("POSTGIS=\"{VERSION}\" [EXTENSION] FLAREDB"),
-    "postgis_library_version" => |_| Value::Null,
+    "postgis_full_version" => |_| format!(
+        "POSTGIS=\"{VERSION} FlareDB\" [EXTENSION] PGSQL=\"180\" GEOS=\"{GEOS_VERSION}\" PROJ=\"{PROJ_VERSION}\" \
+         LIBPROTOBUF=\"{PROTOBUF_VERSION}\""
+    ),
+    "postgis_geos_version" => |_| GEOS_VERSION,
+    "postgis_proj_version" => |_| PROJ_VERSION,
+    "postgis_libprotobuf_version" => |_| PROTOBUF_VERSION,
     "postgis_typmod_dims" => |a| Modifier::from_number(a.int(0)).map(|modifier| modifier.axes.count()),
     "postgis_typmod_srid" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().srid,
     "postgis_typmod_type" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().type_name(),
@@ -97,8 +56,8 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_geomfromewkt" => |a| format::parse(a.text(0))?,
     "st_geomfromwkb" => |a| a.with_srid(1, read_wkb(bytes_argument(a.values, 0))?)?,
     "st_geomfromgeojson" => |a| geojson::parse(a.text(0), reference::WGS84)?,
-    "st_geogfromtext" => |a| sphere::to_geography(wkt::parse(a.text(0))?)?,
-    "st_geogfromwkb" => |a| sphere::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
+    "st_geogfromtext" => |a| systems::to_geography(wkt::parse(a.text(0))?)?,
+    "st_geogfromwkb" => |a| systems::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
     "st_astext" => |a| wkt::write(&a.shape(0)?, false, a.int(1)),
     "st_asewkt" => |a| wkt::write(&a.shape(0)?, true, a.int(1)),
     "st_asbinary" => |a| a.binary(false)?,
@@ -107,7 +66,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_asgeojson" => |a| geojson::write(&a.shape(0)?, a.int(1), a.int(2))?,
     "st_asgml" => |a| a.gml(0, 2)?,
     "st_asgml_version" => |a| a.gml(1, a.int(0))?,
-    "st_askml" => |a| markup::xml(&reference::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
+    "st_askml" => |a| markup::xml(&systems::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
     "st_assvg" => |a| markup::svg(&a.shape(0)?.shape, a.int(1) != 0, a.int(2)),
     "st_geohash" => |a| format::geohash(&a.shape(0)?.shape, a.int(1))?,
 
@@ -135,8 +94,20 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
 
     "st_srid" => |a| a.shape(0)?.srid,
     "st_setsrid" => |a| a.shape(0)?.with_srid(a.int(1))?,
-    "geography_setsrid" => |a| sphere::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
-    "st_transform" => |a| reference::transform(a.shape(0)?, a.int(1))?,
+    "geography_setsrid" => |a| systems::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
+    "st_transform" => |a| systems::transform(a.shape(0)?, a.int(1))?,
+    "st_transform_to_text" => |a| {
+        let geom = a.shape(0)?;
+        let source = System::of_srid(geom.srid, systems::user_system)?;
+        reference::transform_between(geom, &source, &System::parse(a.text(1))?, 0)?
+    },
+    "st_transform_from_text" => |a| {
+        let target = System::of_srid(a.int(2), systems::user_system)?;
+        reference::transform_between(a.shape(0)?, &System::parse(a.text(1))?, &target, a.int(2))?
+    },
+    "postgis_transform_geometry" => |a| {
+        reference::transform_between(a.shape(0)?, &System::parse(a.text(1))?, &System::parse(a.text(2))?, a.int(3))?
+    },
     "geometrytype" => |a| a.read(|geom| {
         geom.shape.kind().name().to_ascii_uppercase() + if geom.axes == Axes::XYM { "M" } else { "" }
     })?,
@@ -308,18 +279,20 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         boxes.is_some_and(|(one, other)| one.rounded().overlaps(other.rounded(), 3))
     },
     "geography_azimuth" => |a| {
-        let spheroid = Spheroid::of_srid(a.shape(0)?.srid)?;
+        let spheroid = systems::spheroid_of(a.shape(0)?.srid)?;
         a.positions()?.and_then(|[from, to]| spheroid.azimuth(from, to))
     },
     "geography_project" => |a| {
         let geom = a.shape(0)?;
-        let spheroid = Spheroid::of_srid(geom.srid)?;
+        let spheroid = systems::spheroid_of(geom.srid)?;
         position(&geom)?.map(|from| geom.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
     },
-    "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
+    "geography_buffer" => |a| {
+        systems::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?, systems::user_system)?)?
+    },
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
-    "st_distancespheroid_of_srid" => |a| a.metres(|geom| Spheroid::of_srid(geom.srid))?,
+    "st_distancespheroid_of_srid" => |a| a.metres(|geom| systems::spheroid_of(geom.srid))?,
     "st_lengthspheroid" => |a| {
         let geom = a.edit(sphere::wrap_degrees)?;
         let (spheroid, _) = Spheroid::parse(a.text(1))?;
@@ -327,86 +300,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     },
 };
 
-/// The arguments of a call, with their types.
-#[derive(Clone, Copy)]
-struct Arguments<'a> {
-    types: &'a [u32],
-    values: &'a [Value],
-}
-
-impl<'a> Arguments<'a> {
-    fn text(self, at: usize) -> &'a str {
-        text_argument(self.values, at)
-    }
-
-    /// Returns an integer argument; 0 if the call has none at this place.
-    fn int(self, at: usize) -> i32 {
-        int_argument(self.values, at)
-    }
-
-    /// Returns an argument of the type `double precision`; 0 if the call has none at this place.
-    fn float(self, at: usize) -> f64 {
-        if let Some(Value::Float8(number)) = self.values.get(at) { *number } else { 0.0 }
-    }
-
-    fn shape(self, at: usize) -> Result<Geometry> {
-        format::parse(self.text(at))
-    }
-
-    fn bounds(self, at: usize) -> Result<Option<Bounds>> {
-        Ok(self.shape(at)?.shape.bounds())
-    }
-
-    /// Returns the geometries among the arguments from `first` on, also those in arrays. NULLs are left out.
-    fn members(self, first: usize) -> Result<Vec<Geometry>> {
-        let values = self.values.iter().skip(first).flat_map(|value| match value {
-            Value::Array(array) => array.values.iter().flatten().collect(),
-            other => vec![other],
-        });
-        values.filter_map(Value::as_str).map(format::parse).collect()
-    }
-
-    /// Computes something of the first argument.
-    fn read<T>(self, compute: impl FnOnce(&Geometry) -> T) -> Result<T> {
-        self.shape(0).map(|geometry| compute(&geometry))
-    }
-
-    /// Returns a shape that is derived from the first argument, with its SRID and axes.
-    fn part(self, derive: impl FnOnce(&Shape) -> Option<Shape>) -> Result<Option<Geometry>> {
-        self.read(|geometry| derive(&geometry.shape).map(|part| geometry.with(part)))
-    }
-
-    fn edit(self, change: impl FnOnce(&mut Shape)) -> Result<Geometry> {
-        let mut geometry = self.shape(0)?;
-        change(&mut geometry.shape);
-        Ok(geometry)
-    }
-
-    /// Returns the first two arguments. Fails if their SRIDs differ.
-    fn pair(self) -> Result<[Geometry; 2]> {
-        let one = self.shape(0)?;
-        let other = self.shape(1)?;
-        one.check_same_srid(&other).map(|()| [one, other])
-    }
-
-    fn of_pair<T>(self, compute: impl FnOnce(&Shape, &Shape) -> T) -> Result<T> {
-        self.pair().map(|[one, other]| compute(&one.shape, &other.shape))
-    }
-
-    /// Returns the positions of two points; `None` if one is empty.
-    fn positions(self) -> Result<Option<[Position; 2]>> {
-        let [one, other] = self.pair()?;
-        Ok(position(&one)?.zip(position(&other)?).map(Into::into))
-    }
-
+impl Arguments<'_> {
     /// Compares the boxes of two geometries in single precision. The result is false if one is empty.
     fn boxes(self, test: impl FnOnce(Bounds, Bounds) -> bool) -> Result<bool> {
         Ok(self.bounds(0)?.zip(self.bounds(1)?).is_some_and(|(one, other)| test(one.rounded(), other.rounded())))
-    }
-
-    /// Gives a geometry the SRID in the argument `at`, unless that is unknown.
-    fn with_srid(self, at: usize, geometry: Geometry) -> Result<Geometry> {
-        if self.int(at) > 0 { geometry.with_srid(self.int(at)) } else { Ok(geometry) }
     }
 
     /// Reads WKT and an SRID. Returns `None` for a geometry of another kind.
@@ -456,7 +353,7 @@ impl<'a> Arguments<'a> {
     /// Returns the rows of the type `geometry_dump`.
     fn dump(self, to_points: bool) -> Result<Value> {
         let geom = self.shape(0)?;
-        let types = vec![oid::INT4_ARRAY, self.types.first().copied().unwrap_or_default()];
+        let types = vec![oid::INT4_ARRAY, self.call.args.first().copied().unwrap_or_default()];
         let row = |(path, part): (Vec<i32>, Shape)| {
             let values =
                 vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&geom.with(part)))];
@@ -492,7 +389,11 @@ impl<'a> Arguments<'a> {
 
     /// Returns the ellipsoid of a geography, or its mean sphere if the argument `use_spheroid` at `at` is false.
     fn spheroid(self, geom: &Geometry, at: usize) -> Result<Spheroid> {
-        if self.values.get(at) == Some(&Value::Bool(false)) { mean_sphere(geom) } else { Spheroid::of_srid(geom.srid) }
+        if self.values.get(at) == Some(&Value::Bool(false)) {
+            mean_sphere(geom)
+        } else {
+            systems::spheroid_of(geom.srid)
+        }
     }
 
     /// Returns the distance of the first two arguments on the spheroid that `choose` gives for the first.
@@ -511,26 +412,12 @@ pub(super) fn read_wkb(bytes: &[u8]) -> Result<Geometry> {
 }
 
 fn mean_sphere(geom: &Geometry) -> Result<Spheroid> {
-    Spheroid::of_srid(geom.srid).map(Spheroid::sphere)
+    systems::spheroid_of(geom.srid).map(Spheroid::sphere)
 }
 
 /// Rounds to 10 nanometres, as `ST_Distance` of geographies does.
 fn round_metres(metres: f64) -> f64 {
     (metres * 1e8).round() / 1e8
-}
-
-fn position(point: &Geometry) -> Result<Option<Position>> {
-    match point.shape {
-        Shape::Point(position) => Ok(position),
-        _ => Err(Error::Invalid("the argument must have type POINT".to_owned())),
-    }
-}
-
-fn line(geom: &Geometry) -> Result<&[Position]> {
-    match &geom.shape {
-        Shape::Line(line) => Ok(line),
-        _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
-    }
 }
 
 fn rings(shape: &Shape) -> Option<&[Vec<Position>]> {
