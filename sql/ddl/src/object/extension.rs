@@ -231,6 +231,7 @@ fn set_schema(pending: &mut PendingDdl, name: &str, schema: &str) -> SqlResult<(
     }
 
     check_may_move(&before, &object, extension, &target)?;
+    check_member_owners(&before, &object)?;
 
     let members = Vec::from_iter(members_of(&before, object.id));
     for member in &members {
@@ -295,6 +296,15 @@ fn check_may_move(
         }
     }
     Ok(())
+}
+
+/// Fails with 42501 unless the user owns what an extension's scripts have created in its schema. PostgreSQL exempts
+/// relations and types.
+fn check_member_owners(catalog: &CatalogSnapshot, extension: &ObjectDescriptor) -> SqlResult<()> {
+    let objects = extension.script_members().filter_map(|id| catalog.object(id));
+    let objects = objects.filter(|object| !matches!(object.kind, ObjectKind::View | ObjectKind::Type));
+    let mut members = objects.filter_map(|object| Securable::object(object)).filter(|member| member.schema.is_some());
+    members.try_for_each(|member| catalog.check_owner(&member))
 }
 
 /// Returns the next versions of the members of an extension that has a new schema in `catalog`, and of the members of

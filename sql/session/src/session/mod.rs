@@ -379,6 +379,14 @@ impl Session {
         self.settings.parsed.client_encoding
     }
 
+    /// Discards the notices of commands, after the first `earlier` ones, that `client_min_messages` hides. A function
+    /// or an extension's script may have another level than the client's statement.
+    pub(crate) fn discard_hidden_notices(&mut self, earlier: usize) {
+        let mut notices = self.outbox.take_notices_after(earlier);
+        notices.retain(|notice| self.settings.shows_severity(notice.severity));
+        self.outbox.add_notices(notices);
+    }
+
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
         let mut notices = self.outbox.take_notices(&self.backend);

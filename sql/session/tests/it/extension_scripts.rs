@@ -234,8 +234,8 @@ async fn members_move_with_their_extension() {
     let local = local();
     let node = node(&local).await;
     let session = &mut connect(&node);
-    let script =
-        "CREATE TYPE e AS ENUM ('x'); CREATE TABLE t (id serial, e e); CREATE FUNCTION f(e) RETURNS int RETURN 7";
+    let script = "CREATE TYPE c AS (x int); CREATE TYPE r AS RANGE (subtype = int); CREATE TYPE e AS ENUM ('x');
+        CREATE TABLE t (id serial, e e); CREATE FUNCTION f(e) RETURNS int RETURN 7";
     store(session, "a.control", "default_version = 1\nrelocatable = true").await;
     store(session, "a--1.sql", script).await;
     store(session, "b.control", "default_version = 1\nrequires = a\nno_relocate = a").await;
@@ -248,6 +248,8 @@ async fn members_move_with_their_extension() {
     run(session, "INSERT INTO s.t (e) VALUES ('x'::s.e)").await;
     assert_eq!(run(session, "SELECT f, s.f('x')::text, last_value::text FROM mine, s.t_id_seq").await, ["7", "7", "1"]);
 
+    assert_eq!(run(session, "SELECT s.r_multirange(s.r(1, 2))::text, '{}'::s.c[]::text").await, ["{[1,2)}", "{}"]);
+
     run(session, "ALTER TABLE s.t SET SCHEMA public; CREATE SCHEMA other").await;
     assert_eq!(error_of(session, "ALTER EXTENSION a SET SCHEMA other").await, "0A000");
 }
@@ -257,7 +259,8 @@ async fn only_the_script_of_a_trusted_extension_runs_as_a_superuser() {
     let local = local();
     let node = node(&local).await;
     let session = &mut connect(&node);
-    store(session, "a.control", "default_version = 1\ntrusted = true").await;
+    store(session, "a.control", "default_version = 1\ntrusted = true\nrelocatable = true").await;
+    store(session, "a--1--4.sql", "CREATE FUNCTION f() RETURNS int RETURN 1").await;
     store(session, "a--1.sql", "CREATE TABLE t AS SELECT current_user::text u, '@extowner@' o").await;
     store(session, "a--1--2.sql", "SELECT 1 / 0").await;
     store(session, "a--1--3.sql", "").await;
@@ -272,6 +275,8 @@ async fn only_the_script_of_a_trusted_extension_runs_as_a_superuser() {
     assert_eq!(error_of(session, "ALTER EXTENSION a UPDATE TO '3'").await, "42501");
     assert_eq!(error_of(session, "ALTER EXTENSION a ADD TABLE foreign_table").await, "42501");
     assert_eq!(error_of(session, "TABLE t").await, "42501");
+    run(session, "ALTER EXTENSION a UPDATE TO '4'; CREATE SCHEMA own").await;
+    assert_eq!(error_of(session, "ALTER EXTENSION a SET SCHEMA own").await, "42501");
 
     run(session, "RESET ROLE").await;
     let owners = "SELECT u, o, extowner::regrole::text FROM t, pg_extension WHERE extname = 'a'";

@@ -257,10 +257,12 @@ impl Session {
             // If a rollback does not undo the command, the client's statement can no longer be retried.
             self.transaction.has_lasting_effect |= !is_repeatable;
             let is_autocommit = false;
+            let earlier_notices = self.outbox.notice_count();
             let running = self
                 .run_utility_with_event_triggers(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit)
-                .await?;
-            Ok(running.command_tag_text().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
+                .await;
+            self.discard_hidden_notices(earlier_notices);
+            Ok(running?.command_tag_text().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
         })
     }
 

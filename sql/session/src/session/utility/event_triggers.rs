@@ -230,6 +230,7 @@ impl EventTriggerRunner<'_> {
         self.session
             .outbox
             .drop_repeated_notices(earlier_notices, self.session.transaction.routines.notices_sent_by_dry_run());
+        self.session.discard_hidden_notices(earlier_notices);
         self.session.outbox.order_notices(earlier_notices, &self.session.backend);
         let statement = statement?;
 

@@ -17,7 +17,7 @@ use gateway::thread;
 use pg::{
     DependencyKind, ParsedStatement,
     ast::Node,
-    catalog::{PG_EXTENSION, PG_PROC},
+    catalog::{Catalog, PG_EXTENSION, PG_PROC},
     extensions::{CreateExtension, Statement, available},
     quoted,
 };
@@ -205,6 +205,9 @@ impl Session {
             catalog.securable_schema(named)?;
         }
         let Some(schema) = &control.schema else {
+            if create.schema.as_deref() == Some(PG_CATALOG) {
+                return Ok(PG_CATALOG.to_owned());
+            }
             return ddl::object::extension::target_schema(&catalog, create, &self.view().session_snapshot());
         };
 
@@ -334,8 +337,8 @@ impl Session {
         Ok(())
     }
 
-    /// Moves the members of the extension `name` to its new schema. As in PostgreSQL, the user need not own them, and
-    /// no event trigger learns of the single moves.
+    /// Moves the members of the extension `name` to its new schema. As in PostgreSQL, the user need not own its
+    /// relations and types, and no event trigger learns of the single moves.
     async fn move_members(&mut self, name: &str, schema: &str) -> SqlResult<()> {
         let settings = ["event_triggers=off".to_owned()];
         for member in members_in_order_of_moving(&self.snapshot(), name) {
@@ -381,14 +384,15 @@ impl Session {
     }
 }
 
-/// Returns the members of an extension. Those come last that another member takes along, as a table does its row type
-/// and its sequences.
+/// Returns the members of an extension, except the array types, which follow their elements. Those come last that
+/// another member takes along, as a table does its row type and its sequences.
 fn members_in_order_of_moving(catalog: &CatalogSnapshot, name: &str) -> Vec<Address> {
     let Some(extension) = catalog.extension(name) else { return Vec::new() };
     let rows = dependency::on(catalog, Address::new(PG_EXTENSION, extension.id));
     let rows = rows.iter().filter(|row| row.kind == DependencyKind::Extension);
 
     let mut members = Vec::from_iter(rows.map(|row| row.dependent));
+    members.retain(|member| !Catalog::type_of(catalog, member.oid).is_some_and(|row| row.is_array()));
     members.sort_by_cached_key(|member| {
         let is_owned = catalog.sequence(member.oid).is_some_and(|sequence| sequence.owner.is_some());
         let is_part = !catalog.has(member.oid);
