@@ -13,6 +13,7 @@ use crate::{
         Environment, LazyCompiledExpr, Scalar, SortOrder,
         function::{self, Function},
     },
+    extensions::postgis::clusters,
     parse::parsed::not_yet,
     tree::{self, Aggref, Expr, ExprKind, Frame, FrameBound, FrameMode, Volatility},
 };
@@ -20,6 +21,9 @@ use crate::{
 /// A window function call in a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WindowCall(LazyCompiledExpr<WindowFunction>);
+
+/// Takes the arguments of each row of a partition, and returns the result of each.
+pub type PartitionFunction = fn(&[Vec<Value>], &Runtime<'_>) -> Result<Vec<Value>>;
 
 /// A compiled window function call.
 pub enum WindowFunction {
@@ -50,6 +54,13 @@ pub enum WindowFunction {
     NthValue(Scalar, Option<Scalar>),
     /// A call of the window function `last_value(value)`.
     LastValue(Scalar),
+    /// A call of an extension's function that needs all rows of the partition at once, such as `ST_ClusterDBSCAN`.
+    WholePartition {
+        /// The function.
+        body: PartitionFunction,
+        /// The expressions to evaluate for each row.
+        arguments: Vec<Scalar>,
+    },
     /// A call of an aggregate function over the window frame, such as `sum(x) OVER (…)`.
     Aggregate {
         /// The aggregate function to compute over the rows of the window frame.
@@ -105,6 +116,11 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
     }
 
     let row = function::catalog_row(call.oid, runtime)?;
+    if let Some(body) = clusters::window_function(&row.source) {
+        let arguments = call.args.iter().cloned().map(Scalar::new).collect();
+        return Ok(WindowFunction::WholePartition { body, arguments });
+    }
+
     let [first, second, third] = [0, 1, 2].map(|at| call.args.get(at).cloned().map(Scalar::new));
     let name = row.source.trim_end_matches("_and_default").trim_end_matches("_with_offset");
     Ok(match (name.strip_prefix("window_").unwrap_or_default(), first) {

@@ -1,6 +1,36 @@
-//! Finds the closest pair among two sets of edges: branch and bound over two bounding volume hierarchies.
+//! Searches among boxes. [`BoxIndex`] finds those that overlap another. [`closest_pair`] finds the closest pair among
+//! two sets of edges: branch and bound over two bounding volume hierarchies.
+
+use rstar::{
+    AABB, RTree,
+    primitives::{GeomWithData, Rectangle},
+};
 
 use crate::Bounds;
+
+/// Numbered boxes in X and Y.
+pub(crate) struct BoxIndex(RTree<GeomWithData<Rectangle<[f64; 2]>, usize>>);
+
+impl BoxIndex {
+    /// Takes each box with its number.
+    pub fn new(boxes: impl Iterator<Item = (usize, Bounds)>) -> Self {
+        let entries = boxes.map(|(number, bounds)| GeomWithData::new(envelope(bounds).into(), number));
+        BoxIndex(RTree::bulk_load(entries.collect()))
+    }
+
+    pub fn insert(&mut self, number: usize, bounds: Bounds) {
+        self.0.insert(GeomWithData::new(envelope(bounds).into(), number));
+    }
+
+    /// Returns the numbers of the boxes that have a point in common with `bounds`, in any order.
+    pub fn overlapping(&self, bounds: Bounds) -> impl Iterator<Item = usize> {
+        self.0.locate_in_envelope_intersecting(envelope(bounds)).map(|entry| entry.data)
+    }
+}
+
+fn envelope(Bounds { min, max }: Bounds) -> AABB<[f64; 2]> {
+    AABB::from_corners([min[0], min[1]], [max[0], max[1]])
+}
 
 /// The greatest number of items in a leaf.
 const LEAF_ITEMS: usize = 16;

@@ -1,6 +1,15 @@
-//! Cuts shapes at the sides of a box, in linear time and without noding. The shapes need not be valid.
+//! Cuts shapes at the sides of boxes.
 
-use crate::{Bounds, Position, Shape};
+use crate::{
+    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
+    overlay::{self, OverlayOperation},
+    simplify, unsupported,
+};
+
+/// How often [`subdivide`] halves a shape at most. Many equal vertices cannot be separated.
+const MAX_HALVINGS: usize = 50;
+/// The width that [`subdivide`] adds on each side of a box without one.
+const MIN_MARGIN: f64 = 1e-12;
 
 /// A side of a box, with the half of the plane in which the box lies.
 #[derive(Clone, Copy)]
@@ -78,17 +87,15 @@ pub(crate) fn points_and_lines(shape: &Shape, bounds: Bounds) -> Vec<Shape> {
     shape.parts().into_iter().flat_map(clip).collect()
 }
 
-/// Clips a ring of whole coordinates, and rounds the new ones (Sutherland and Hodgman, 1974). The result lacks its last
-/// position, and may run forth and back along the sides.
-pub(crate) fn integer_ring(ring: &[Position], bounds: Bounds) -> Vec<Position> {
+/// Clips a ring (Sutherland and Hodgman, 1974). The result may be empty, or run forth and back along the sides.
+pub(crate) fn ring(ring: &[Position], bounds: Bounds) -> Vec<Position> {
     let mut ring = ring.to_vec();
     for side in Side::all(bounds) {
         let Some(mut from) = ring.last().copied() else { break };
         for to in std::mem::take(&mut ring) {
             let is_inside = side.depth(to) > 0.0;
             if is_inside != (side.depth(from) > 0.0) {
-                let crossing = side.crossing(from, to);
-                ring.push(Position::xy(crossing.x.round(), crossing.y.round()));
+                ring.push(side.crossing(from, to));
             }
             if is_inside {
                 ring.push(to);
@@ -96,5 +103,98 @@ pub(crate) fn integer_ring(ring: &[Position], bounds: Bounds) -> Vec<Position> {
             from = to;
         }
     }
+
+    ring.extend(ring.first().copied());
     ring
+}
+
+/// Implements `ST_ClipByBox2D`. What only touches the box is left out. Fails if a geometry with Z must be cut.
+pub fn by_box(geometry: &Geometry, bounds: Bounds) -> Result<Geometry> {
+    match geometry.shape.bounds().map(Bounds::rounded) {
+        Some(own) if bounds.contains(own) => return Ok(geometry.clone()),
+        Some(own) if bounds.overlaps(own, 2) => {}
+        _ => return Ok(geometry.with_flat(Shape::empty(geometry.shape.kind()))),
+    }
+    if geometry.axes.has_z {
+        return Err(unsupported("ST_ClipByBox2D of a geometry with Z"));
+    }
+
+    let mut parts = Vec::new();
+    for polygon in geometry.shape.parts().into_iter().filter(|part| part.dimension() == 2) {
+        parts.extend(intersection(polygon, bounds)?.parts().into_iter().cloned());
+    }
+    parts.retain(|part| part.dimension() == 2 && !part.is_empty());
+    parts.extend(points_and_lines(&geometry.shape, bounds));
+    Ok(geometry.with(Shape::simplest(parts, Kind::GeometryCollection)).with_axes(Axes::XY, Position::default()))
+}
+
+fn intersection(shape: &Shape, bounds: Bounds) -> Result<Shape> {
+    let rectangle = Geometry::new(bounds.rectangle());
+    Ok(overlay::overlay(&Geometry::new(shape.clone()), &rectangle, OverlayOperation::Intersection)?.shape)
+}
+
+/// Implements `ST_Subdivide`: halves the parts of the greatest dimension until each has at most `max_vertices`. Fails
+/// for fewer than 5, and if a geometry with Z must be cut.
+pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -> Result<Vec<Geometry>> {
+    if geometry.shape.is_empty() {
+        return Ok(Vec::new());
+    }
+    let max_vertices = usize::try_from(max_vertices).ok().filter(|count| *count >= 5);
+    let max_vertices =
+        max_vertices.ok_or_else(|| invalid("ST_Subdivide: cannot subdivide to fewer than 5 vertices"))?;
+
+    let dimension = geometry.shape.dimension();
+    let mut pieces = Vec::new();
+    let mut pending = vec![(geometry.shape.clone(), 0)];
+    while let Some((shape, halvings)) = pending.pop() {
+        interrupt()?;
+        let Some(bounds) = shape.bounds() else { continue };
+        let is_one_place = bounds.min[..2] == bounds.max[..2];
+
+        match shape {
+            Shape::Multi(kind, members) if kind != Kind::MultiPoint => {
+                pending.extend(members.into_iter().rev().map(|member| (member, halvings)));
+            }
+            _ if shape.dimension() < dimension || (is_one_place && dimension > 0) => {}
+            _ if halvings > MAX_HALVINGS || shape.positions().count() <= max_vertices => {
+                pieces.push(if halvings == 0 { geometry.with(shape) } else { geometry.with_flat(shape) });
+            }
+            _ if geometry.axes.has_z => return Err(unsupported("ST_Subdivide of a geometry with Z")),
+            _ => {
+                for half in halves(&shape, bounds).into_iter().rev() {
+                    let mut piece = intersection(&shape, half)?;
+                    piece.each_line(simplify::remove_collinear);
+                    pending.push((piece, halvings + 1));
+                }
+            }
+        }
+    }
+    Ok(pieces)
+}
+
+/// Cuts the box of a shape across its longer side. A polygon is cut at the vertex nearest to the middle.
+fn halves(shape: &Shape, bounds: Bounds) -> [Bounds; 2] {
+    let margin = |axis: usize| if bounds.min[axis] == bounds.max[axis] { MIN_MARGIN } else { 0.0 };
+    let bounds = bounds.expanded([margin(0), margin(1), 0.0]);
+    let axis = usize::from(bounds.max[0] - bounds.min[0] <= bounds.max[1] - bounds.min[1]);
+    let middle = bounds.min[axis].midpoint(bounds.max[axis]);
+
+    let ring = match shape {
+        // If the holes have most vertices, the cut opens the largest of them.
+        Shape::Polygon(rings) if shape.positions().count() >= 2 * rings[0].len() => {
+            let area = |ring: &[Position]| construct::signed_area(ring).abs();
+            rings[1..].iter().max_by(|one, other| area(one).total_cmp(&area(other)))
+        }
+        Shape::Polygon(rings) => rings.first(),
+        _ => None,
+    };
+    let coordinates = ring.into_iter().flatten().map(|at| [at.x, at.y][axis]);
+    let nearest = coordinates.min_by(|one, other| (one - middle).abs().total_cmp(&(other - middle).abs()));
+    let is_inside = |cut: &f64| bounds.min[axis] + MIN_MARGIN < *cut && *cut < bounds.max[axis] - MIN_MARGIN;
+    let cut = nearest.filter(is_inside).unwrap_or(middle);
+
+    let mut halves = [bounds; 2];
+    halves[0].max[axis] = cut;
+    halves[1].min[axis] = cut;
+    halves
 }

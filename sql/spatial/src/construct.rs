@@ -3,7 +3,7 @@
 use geo::{Area, Kernel, LineString, Orientation, Polygon, kernels::RobustKernel};
 
 use crate::{
-    Axes, Geometry, Kind, Position, Result, Shape, buffer::MAX_QUARTER_SEGMENTS, invalid, linear, planar::coord, shape,
+    Axes, Geometry, Kind, Position, Result, Shape, buffer::MAX_QUARTER_SEGMENTS, invalid, planar::coord, shape,
     unsupported,
 };
 
@@ -125,13 +125,26 @@ pub fn is_closed(shape: &Shape) -> bool {
         && shape.paths().into_iter().all(|path| shape::is_closed(path) && path[0].z == path[path.len() - 1].z)
 }
 
+/// Returns the area of a ring. It is negative if the ring runs clockwise.
+pub(crate) fn signed_area(ring: &[Position]) -> f64 {
+    Polygon::new(LineString::from_iter(ring.iter().map(coord)), Vec::new()).signed_area()
+}
+
+/// Returns whether [`orient`] would leave a shape as it is.
+pub fn is_oriented(shape: &Shape, is_clockwise: bool) -> bool {
+    let is_right = |(at, ring): (usize, &Vec<Position>)| (signed_area(ring) <= 0.0) == (is_clockwise == (at == 0));
+    shape.parts().into_iter().all(|part| match part {
+        Shape::Polygon(rings) => rings.iter().enumerate().all(is_right),
+        _ => true,
+    })
+}
+
 /// Makes the outer rings run clockwise or counter-clockwise, and the holes the other way.
 pub fn orient(shape: &mut Shape, is_clockwise: bool) {
     shape.each_part(&mut |part| {
         let Shape::Polygon(rings) = part else { return };
         for (at, ring) in rings.iter_mut().enumerate() {
-            let area = Polygon::new(LineString::from_iter(ring.iter().map(coord)), Vec::new()).signed_area();
-            if (area <= 0.0) != (is_clockwise == (at == 0)) {
+            if (signed_area(ring) <= 0.0) != (is_clockwise == (at == 0)) {
                 ring.reverse();
             }
         }
@@ -155,10 +168,10 @@ pub(crate) fn drop_collapsed(shape: &mut Shape) {
     }
 }
 
-/// Implements `ST_SnapToGrid` for X and Y. A size of 0 leaves its axis alone.
-pub fn snap_to_grid(shape: &mut Shape, origin: [f64; 2], size: [f64; 2]) {
+/// Implements `ST_SnapToGrid` for the first of X, Y, Z and M. A size of 0 leaves its axis alone.
+pub fn snap_to_grid<const AXES: usize>(shape: &mut Shape, origin: [f64; AXES], size: [f64; AXES]) {
     let snap = |coordinate: f64, axis: usize| {
-        if size[axis] > 0.0 {
+        if axis < AXES && size[axis] > 0.0 {
             ((coordinate - origin[axis]) / size[axis]).round_ties_even() * size[axis] + origin[axis]
         } else {
             coordinate
@@ -168,26 +181,11 @@ pub fn snap_to_grid(shape: &mut Shape, origin: [f64; 2], size: [f64; 2]) {
     shape.each_position(|position| {
         position.x = snap(position.x, 0);
         position.y = snap(position.y, 1);
+        position.z = snap(position.z, 2);
+        position.m = snap(position.m, 3);
     });
     shape.each_line(Vec::dedup);
     drop_collapsed(shape);
-}
-
-/// Implements `ST_Simplify`. Returns `None` if nothing remains.
-pub fn simplify(mut shape: Shape, tolerance: f64) -> Option<Shape> {
-    if shape.is_empty() {
-        return Some(shape);
-    }
-
-    shape.each_line(|line| {
-        linear::simplify(line, tolerance);
-        if line.len() == 2 && shape::is_closed(line) {
-            line.clear();
-        }
-    });
-
-    drop_collapsed(&mut shape);
-    Some(shape).filter(|shape| !shape.is_empty())
 }
 
 /// Applies an affine transform. Each row has the factors of X, Y and Z, and an offset.
@@ -201,7 +199,7 @@ pub fn affine(mut geometry: Geometry, rows: [[f64; 4]; 3]) -> Geometry {
 }
 
 /// Returns the corners of the convex hull, clockwise from the lowest (Andrew's monotone chain, 1979).
-fn hull_corners(shape: &Shape) -> Vec<Position> {
+pub(crate) fn hull_corners(shape: &Shape) -> Vec<Position> {
     let mut sorted = Vec::from_iter(shape.positions());
     sorted.sort_by(|one, other| (one.y + 0.0).total_cmp(&(other.y + 0.0)).then(one.x.total_cmp(&other.x)));
     sorted.dedup_by_key(|at| (at.x, at.y));
@@ -232,7 +230,7 @@ pub fn convex_hull(geometry: &Geometry) -> Geometry {
         [_, _] => Shape::Line(corners),
         [first, ..] => Shape::Polygon(vec![[&corners[..], &[first]].concat()]),
     };
-    geometry.with(hull).with_axes(Axes { has_m: false, ..geometry.axes }, Position::default())
+    geometry.with(hull).without_m()
 }
 
 /// Returns the centre and the radius of the smallest circle around the points (Welzl, 1991).
@@ -268,22 +266,27 @@ fn smallest_circle(points: &[Position]) -> (Position, f64) {
     circle
 }
 
+/// Returns the centre and the radius of the smallest circle around a shape; `None` for an empty one.
+pub fn bounding_radius(shape: &Shape) -> Option<(Position, f64)> {
+    // Corners in their order would make the search cubic.
+    let mut corners = Vec::from_iter((0_u32..).map(u32::reverse_bits).zip(hull_corners(shape)));
+    corners.sort_by_key(|(order, _)| *order);
+    let corners = Vec::from_iter(corners.into_iter().map(|(_, corner)| corner));
+    (!corners.is_empty()).then(|| smallest_circle(&corners))
+}
+
 /// Implements `ST_MinimumBoundingCircle`: a regular polygon around the smallest circle that contains the geometry.
 pub fn bounding_circle(geometry: &Geometry, quarter_segments: i32) -> Result<Geometry> {
     if !(1..=MAX_QUARTER_SEGMENTS).contains(&quarter_segments) {
         return Err(invalid(format!("a quarter circle has 1 to {MAX_QUARTER_SEGMENTS} segments")));
     }
 
-    // Corners in their order would make the search cubic.
-    let mut corners = Vec::from_iter((0_u32..).map(u32::reverse_bits).zip(hull_corners(&geometry.shape)));
-    corners.sort_by_key(|(order, _)| *order);
-    let corners = Vec::from_iter(corners.into_iter().map(|(_, corner)| corner));
-    if corners.len() < 2 {
-        return Ok(geometry.with_flat(Shape::Point(corners.first().copied())));
-    }
+    let (centre, radius) = match bounding_radius(&geometry.shape) {
+        Some((centre, radius)) if radius > 0.0 => (centre, radius),
+        circle => return Ok(geometry.with_flat(Shape::Point(circle.map(|(centre, _)| centre)))),
+    };
 
     let count = 4 * quarter_segments;
-    let (centre, radius) = smallest_circle(&corners);
     let step = std::f64::consts::TAU / f64::from(count);
     let radius = radius / (step / 2.0).cos();
     let angles = (0..=count).map(|number| step * f64::from(number % count));

@@ -2,16 +2,23 @@
 //!
 //! ```text
 //!   shape       points, lines, polygons and collections, with Z, M and an SRID
-//!   format      WKT, WKB, GeoJSON, GML, KML, SVG, geohashes        modifier   `geometry(Point, 4326)`
+//!   format      WKT, WKB, GeoJSON, GML, MVT, TWKB and others       modifier   `geometry(Point, 4326)`
 //!   construct   shapes from parts, and their editors               linear     positions along a line
 //!   planar      measures and predicates in the plane               sphere     the same on the globe, for `geography`
 //!   overlay     intersections, unions and differences              buffer     the area within a distance
 //!   reference   the EPSG's reference systems, and transforms       cells      the cells of spatial indexes
-//!   box_tree    the closest pair of edges of two shapes
+//!   edit        the order and the structure of vertices            simplify   fewer vertices
+//!   distance    the greatest distances, and those in space         cluster    groups of shapes near each other
+//!   linework    merges, splits, snaps and repairs; faces           clip       the parts inside a box
+//!   tile        shapes in the cells of a vector tile               grid       squares and hexagons
+//!   box_tree    searches among the boxes of edges
 //! ```
 //!
 //! The libraries `geo` and `i_overlay` decide the topology, GeographicLib measures on the ellipsoid, and `proj4rs`
 //! projects. Their shapes have only X and Y, so this crate has its own, and its own formats.
+//!
+//! An operation that can take much longer than the size of its input suggests takes an [`Interrupt`]. One whose result
+//! can be much larger fails beyond [`MAX_POSITIONS`].
 //!
 //! Not here: SQL, curved shapes, surfaces in three dimensions, rasters and topologies.
 
@@ -19,9 +26,14 @@ mod box_tree;
 pub mod buffer;
 pub mod cells;
 pub mod clip;
+pub mod cluster;
 pub mod construct;
+pub mod distance;
+pub mod edit;
 pub mod format;
+pub mod grid;
 pub mod linear;
+pub mod linework;
 pub mod modifier;
 pub mod overlay;
 pub mod planar;
@@ -49,6 +61,17 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// A check that a long operation calls between its steps. Its error ends the operation.
 pub type Interrupt<'a> = &'a dyn Fn() -> Result<()>;
+
+/// The greatest number of positions that an operation generates. They take 320 MB.
+pub const MAX_POSITIONS: usize = 10_000_000;
+
+/// Fails if the result of `function` would have more than [`MAX_POSITIONS`], or if `count` is NaN.
+fn check_position_count(function: &str, count: f64) -> Result<()> {
+    if count <= MAX_POSITIONS as f64 {
+        return Ok(());
+    }
+    Err(invalid(format!("{function}: the result would have more than {MAX_POSITIONS} points")))
+}
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::Invalid(message.into())

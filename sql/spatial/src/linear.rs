@@ -3,16 +3,17 @@
 use geo::Line;
 
 use crate::{
-    Position, Result, Shape, invalid,
+    Axes, Geometry, Kind, MAX_POSITIONS, Position, Result, Shape, check_position_count, invalid,
     planar::{coord, nearest_fraction, nearest_on},
 };
 
-/// The greatest number of positions that [`segmentize`] returns.
-const MAX_POSITIONS: f64 = 1e7;
-
 /// Returns the distance of each vertex from the start of a line, along it.
 fn stations(line: &[Position]) -> Vec<f64> {
-    let steps = std::iter::once(0.0).chain(line.windows(2).map(|ends| ends[0].distance(ends[1])));
+    stations_by(line, Position::distance)
+}
+
+fn stations_by(line: &[Position], distance: fn(Position, Position) -> f64) -> Vec<f64> {
+    let steps = std::iter::once(0.0).chain(line.windows(2).map(|ends| distance(ends[0], ends[1])));
     let add = |sum: &mut f64, step: f64| {
         *sum += step;
         Some(*sum)
@@ -22,11 +23,33 @@ fn stations(line: &[Position]) -> Vec<f64> {
 
 /// Returns the position at a share of a line; `None` for an empty line. Fails unless the share is from 0 to 1.
 pub fn interpolate(line: &[Position], fraction: f64) -> Result<Option<Position>> {
+    position_at(line, &stations(line), fraction)
+}
+
+/// Like [`interpolate`], for a share of the length in X, Y and Z.
+pub fn interpolate_in_space(line: &[Position], fraction: f64) -> Result<Option<Position>> {
+    position_at(line, &stations_by(line, Position::distance_in_space), fraction)
+}
+
+/// Implements `ST_LineInterpolatePoints`: the position at a share of a line, and if it `repeats` at each multiple.
+pub fn interpolate_multiples(line: &[Position], fraction: f64, repeats: bool) -> Result<Shape> {
+    let stations = stations(line);
+    let Some(first) = position_at(line, &stations, fraction)? else { return Ok(Shape::Point(None)) };
+    if !repeats || fraction == 0.0 {
+        return Ok(Shape::Point(Some(first)));
+    }
+
+    let count = (1.0 / fraction).floor();
+    check_position_count("ST_LineInterpolatePoints", count)?;
+    let point = |number: u32| position_at(line, &stations, (fraction * f64::from(number)).min(1.0)).map(Shape::Point);
+    Ok(Shape::simplest((1..=count as u32).map(point).collect::<Result<_>>()?, Kind::Point))
+}
+
+fn position_at(line: &[Position], stations: &[f64], fraction: f64) -> Result<Option<Position>> {
     if !(0.0..=1.0).contains(&fraction) {
         return Err(invalid("a fraction of a line must be between 0 and 1"));
     }
 
-    let stations = stations(line);
     let distance = fraction * stations[stations.len() - 1];
     Ok(match stations.partition_point(|station| *station < distance) {
         _ if fraction == 1.0 => line.last().copied(),
@@ -64,7 +87,7 @@ pub fn substring(line: &[Position], from: f64, to: f64) -> Result<Shape> {
 /// Cuts each segment into equal parts of at most `longest`. Fails if that is not positive, or makes millions of them.
 pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     let length = crate::planar::length(shape, false, false) + crate::planar::length(shape, true, false);
-    if longest.is_nan() || longest <= 0.0 || length / longest > MAX_POSITIONS {
+    if longest.is_nan() || longest <= 0.0 || length / longest > MAX_POSITIONS as f64 {
         return Err(invalid(format!("ST_Segmentize: invalid max_distance {longest}")));
     }
 
@@ -80,24 +103,61 @@ pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     Ok(())
 }
 
-/// Removes the vertices that lie within `tolerance` of the rest (Douglas and Peucker, 1973). The ends stay.
-pub(crate) fn simplify(line: &mut Vec<Position>, tolerance: f64) {
-    let Some(last) = line.len().checked_sub(1) else { return };
-
-    let mut is_kept = vec![false; line.len()];
-    let mut pending_spans = vec![(0, last)];
-    while let Some((from, to)) = pending_spans.pop() {
-        is_kept[from] = true;
-        is_kept[to] = true;
-
-        let chord = Line::new(coord(&line[from]), coord(&line[to]));
-        let gaps = (from + 1..to).map(|at| (nearest_on(chord, coord(&line[at])).distance(line[at]), at));
-        let farthest = gaps.reduce(|best, next| if next.0 > best.0 { next } else { best });
-        if let Some((_, at)) = farthest.filter(|(gap, _)| *gap > tolerance) {
-            pending_spans.extend([(from, at), (at, to)]);
-        }
+/// Implements `ST_AddMeasure`: M grows with the length of all lines, from `start` to `end`. Fails for other kinds.
+pub fn add_measure(geometry: Geometry, start: f64, end: f64) -> Result<Geometry> {
+    if !matches!(geometry.shape.kind(), Kind::LineString | Kind::MultiLineString) {
+        return Err(invalid("Only LINESTRING and MULTILINESTRING are supported"));
     }
 
-    let mut is_kept = is_kept.into_iter();
-    line.retain(|_| is_kept.next() == Some(true));
+    let axes = Axes { has_m: true, ..geometry.axes };
+    let mut geometry = geometry.with_axes(axes, Position::default());
+    let length = crate::planar::length(&geometry.shape, false, false);
+    let mut offset = 0.0;
+    geometry.shape.each_line(|line| {
+        let stations = stations(line);
+        let last = line.len().saturating_sub(1).max(1) as f64;
+        for (at, (vertex, station)) in line.iter_mut().zip(&stations).enumerate() {
+            vertex.m = if length > 0.0 {
+                start + (end - start) * (offset + station) / length
+            } else {
+                start + (end - start) * at as f64 / last
+            };
+        }
+        offset += stations[stations.len() - 1];
+    });
+    Ok(geometry)
+}
+
+/// Implements `ST_LocateAlong`: the points whose M is `measure`. Those of lines are moved to the left by `offset`.
+/// Fails for polygons, for a `GeometryCollection`, and without M.
+pub fn locate_measure(geometry: &Geometry, measure: f64, offset: f64) -> Result<Shape> {
+    if !geometry.axes.has_m {
+        return Err(invalid("Input geometry does not have a measure dimension"));
+    }
+    if geometry.shape.dimension() == 2 || geometry.shape.kind() == Kind::GeometryCollection {
+        return Err(invalid("Only linear geometries are supported"));
+    }
+
+    let on_segment = |ends: &[Position]| {
+        let from = ends[0];
+        let to = ends[1];
+        if !(from.m.min(to.m)..=from.m.max(to.m)).contains(&measure) {
+            return None;
+        }
+
+        let at = from.towards(to, if from.m == to.m { 0.5 } else { (measure - from.m) / (to.m - from.m) });
+        let (sin, cos) = (to.y - from.y).atan2(to.x - from.x).sin_cos();
+        Some(Position { x: at.x - sin * offset, y: at.y + cos * offset, z: at.z, m: measure })
+    };
+
+    let mut points = Vec::new();
+    for path in geometry.shape.paths() {
+        let mut matches = match path {
+            [point] if point.m == measure => vec![*point],
+            line => line.windows(2).filter_map(on_segment).collect(),
+        };
+        matches.dedup();
+        points.extend(matches.into_iter().map(|at| Shape::Point(Some(at))));
+    }
+    Ok(Shape::Multi(Kind::MultiPoint, points))
 }

@@ -7,13 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use geo::{Coord, Line, LineIntersection, LineString, line_intersection::line_intersection};
 use i_overlay::{
-    core::{fill_rule::FillRule, overlay::ContourDirection, overlay_rule::OverlayRule, solver::Solver},
+    core::{
+        fill_rule::FillRule,
+        overlay::{ContourDirection, IntOverlayOptions, Overlay},
+        overlay_rule::OverlayRule,
+        solver::Solver,
+    },
     float::overlay::{FloatOverlay, OverlayOptions},
+    i_float::int::point::IntPoint,
 };
 
 use crate::{
     Geometry, Kind, Position, Result, Shape,
-    planar::{self, PlanarComponents, each_near_pair, nearest_fraction, position},
+    planar::{PlanarComponents, each_near_pair, nearest_fraction, position},
     unsupported,
 };
 
@@ -98,6 +104,31 @@ pub(crate) fn overlay_areas(
     polygons.map(|rings| Shape::Polygon(rings.into_iter().filter(|ring| ring.len() > 3).collect())).collect()
 }
 
+/// Returns the valid polygons that rings of whole coordinates enclose, with crossings at whole coordinates too. The
+/// outer rings run clockwise. Fails for a coordinate beyond 2⁵³, where a double lacks some whole numbers.
+pub(crate) fn integer_area(rings: &[Vec<Position>], fill: FillRule, keeps_collinear: bool) -> Result<Vec<Shape>> {
+    const MAX_COORDINATE: f64 = (1_u64 << 53) as f64;
+    if !rings.iter().flatten().all(|at| at.x.abs() <= MAX_COORDINATE && at.y.abs() <= MAX_COORDINATE) {
+        return Err(unsupported("a polygon that lies more than 9e15 cells from the origin of its grid"));
+    }
+
+    let options = IntOverlayOptions {
+        output_direction: ContourDirection::Clockwise,
+        preserve_input_collinear: keeps_collinear,
+        preserve_output_collinear: keeps_collinear,
+        ..IntOverlayOptions::ogc()
+    };
+    let contour = |ring: &Vec<Position>| Vec::from_iter(ring.iter().map(|at| IntPoint::new(at.x as i64, at.y as i64)));
+    let contours = Vec::from_iter(rings.iter().map(contour));
+    let mut overlay = Overlay::<i64>::from_subj_custom(&contours, options, Solver::default());
+
+    let ring = |contour: &Vec<IntPoint<i64>>| {
+        Vec::from_iter(contour.iter().chain(contour.first()).map(|at| Position::xy(at.x as f64, at.y as f64)))
+    };
+    let polygons = overlay.overlay(OverlayRule::Subject, fill);
+    Ok(polygons.iter().map(|contours| Shape::Polygon(contours.iter().map(ring).collect())).collect())
+}
+
 /// Returns the one of the ascending `inputs` from which the grid has made `coordinate`, if there is one.
 fn snap(coordinate: f64, inputs: &[f64]) -> f64 {
     let tolerance = GRID_ERROR * inputs[0].abs().max(inputs[inputs.len() - 1].abs());
@@ -108,14 +139,14 @@ fn snap(coordinate: f64, inputs: &[f64]) -> f64 {
 }
 
 /// The bits of a point's coordinates, with both zeros alike.
-type PointKey = [u64; 2];
+pub(crate) type PointKey = [u64; 2];
 
-fn key(point: Coord) -> PointKey {
+pub(crate) fn key(point: Coord) -> PointKey {
     [point.x, point.y].map(|coordinate| (coordinate + 0.0).to_bits())
 }
 
 /// Returns the keys of the ends of a piece in ascending order, and whether that reverses it.
-fn edge_key(piece: Line) -> ([PointKey; 2], bool) {
+pub(crate) fn edge_key(piece: Line) -> ([PointKey; 2], bool) {
     let start = key(piece.start);
     let end = key(piece.end);
     ([start.min(end), start.max(end)], end < start)
@@ -293,32 +324,6 @@ pub fn overlay(one: &Geometry, other: &Geometry, operation: OverlayOperation) ->
 /// Returns the union of all parts of a geometry. Fails for a geometry with Z.
 pub fn unary_union(geometry: &Geometry) -> Result<Geometry> {
     combine(geometry, &Shape::Point(None), OverlayOperation::Union)
-}
-
-/// Implements `ST_MakeValid`: the area of rings that cross becomes what an odd number of them enclose. Fails if a part
-/// has collapsed, or if rings share a segment.
-pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
-    if planar::invalidity(&geometry.shape).is_none() {
-        return Ok(geometry.clone());
-    }
-
-    let components = PlanarComponents::of(&geometry.shape);
-    let pieces = Noding::new(&Vec::from_iter(paths_of(&components, 0))).pieces;
-    let is_repairable = matches!(geometry.shape.kind(), Kind::Polygon | Kind::MultiPolygon)
-        && !geometry.axes.has_z
-        && components.points.is_empty()
-        && BTreeSet::from_iter(pieces.iter().map(|(_, piece)| edge_key(*piece).0)).len() == pieces.len();
-    if !is_repairable {
-        return Err(unsupported("ST_MakeValid of this geometry"));
-    }
-
-    let polygons =
-        overlay_areas(&[contours(&components), Vec::new()], OverlayOperation::Union, FillRule::EvenOdd, true);
-    let shape = match geometry.shape {
-        Shape::Multi(kind, _) => Shape::Multi(kind, polygons),
-        _ => Shape::simplest(polygons, Kind::Polygon),
-    };
-    Ok(geometry.with_flat(shape))
 }
 
 /// Implements `ST_IsSimple`: no point repeats, and lines meet only at ends that are their boundary.

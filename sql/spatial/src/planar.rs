@@ -21,8 +21,17 @@ pub(crate) fn position(coord: Coord) -> Position {
     Position::xy(coord.x, coord.y)
 }
 
+pub(crate) fn segment(from: Position, to: Position) -> Line {
+    Line::new(coord(&from), coord(&to))
+}
+
+/// Returns the distance of a position from a segment.
+pub(crate) fn distance_from(segment: Line, at: Position) -> f64 {
+    nearest_on(segment, coord(&at)).distance(at)
+}
+
 /// Converts a path, without repeated positions.
-fn line_string(path: &[Position]) -> LineString {
+pub(crate) fn line_string(path: &[Position]) -> LineString {
     let mut coords = Vec::from_iter(path.iter().map(coord));
     coords.dedup();
     LineString(coords)
@@ -60,7 +69,7 @@ impl PlanarComponents {
     }
 
     /// Returns the segments of all lines and rings, and one of length 0 for each point.
-    fn segments(&self) -> Vec<Line> {
+    pub fn segments(&self) -> Vec<Line> {
         let points = self.points.iter().map(|point| Line::new(*point, *point));
         points.chain(self.lines.iter().chain(self.rings()).flat_map(LineString::lines)).collect()
     }
@@ -142,7 +151,7 @@ pub fn nearest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
     box_tree::closest_pair(boxes, &distance).map(|[at, place]| nearest_of_segments(segments[at], others[place]))
 }
 
-fn segment_bounds(segment: Line) -> Bounds {
+pub(crate) fn segment_bounds(segment: Line) -> Bounds {
     Bounds::at([segment.start.x, segment.start.y, 0.0]).union(Bounds::at([segment.end.x, segment.end.y, 0.0]))
 }
 

@@ -1,5 +1,7 @@
 //! Shapes, and their bounding boxes.
 
+use std::cmp::Ordering;
+
 use crate::{Result, invalid, unsupported};
 
 /// The greatest magnitude of X and Y. The exact predicates multiply coordinates, and must not overflow.
@@ -29,13 +31,28 @@ impl Position {
     }
 
     /// Returns the distance in the plane of X and Y.
-    pub(crate) fn distance(self, other: Self) -> f64 {
+    pub fn distance(self, other: Self) -> f64 {
         self.squared_distance(other).sqrt()
     }
 
     /// Returns the square of [`Position::distance`].
     pub(crate) fn squared_distance(self, other: Self) -> f64 {
         (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
+    }
+
+    /// Returns the distance in X, Y and Z.
+    pub(crate) fn distance_in_space(self, other: Self) -> f64 {
+        (self.squared_distance(other) + (self.z - other.z).powi(2)).sqrt()
+    }
+
+    /// Compares by X, and then by Y.
+    pub(crate) fn order(&self, other: &Self) -> Ordering {
+        (self.x + 0.0).total_cmp(&(other.x + 0.0)).then((self.y + 0.0).total_cmp(&(other.y + 0.0)))
+    }
+
+    /// Returns whether X and Y are equal.
+    pub(crate) fn coincides(self, other: Self) -> bool {
+        self.x == other.x && self.y == other.y
     }
 
     /// Returns the position at the share `fraction` of the way to `end`.
@@ -328,6 +345,12 @@ impl Geometry {
             ..=MAX_SRID => Ok(Geometry { srid: srid.max(0), ..self }),
             _ => Err(invalid(format!("SRID value {srid} > {MAX_SRID}"))),
         }
+    }
+
+    /// Removes M.
+    pub fn without_m(self) -> Self {
+        let axes = Axes { has_m: false, ..self.axes };
+        self.with_axes(axes, Position::default())
     }
 
     /// Adds and removes axes. A new axis has the coordinate of `fill` everywhere.

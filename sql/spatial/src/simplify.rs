@@ -1,6 +1,25 @@
 //! Removes vertices from shapes.
 
-use crate::{Interrupt, Kind, Position, Result, Shape};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    ops::Range,
+};
+
+use geo::{
+    Line, LineIntersection,
+    coordinate_position::{CoordPos, coord_pos_relative_to_ring},
+    line_intersection::line_intersection,
+};
+
+use crate::{
+    Geometry, Interrupt, Kind, Position, Result, Shape,
+    box_tree::BoxIndex,
+    construct::drop_collapsed,
+    invalid,
+    planar::{coord, distance_from, line_string, segment, segment_bounds},
+    shape::is_closed,
+};
 
 /// Removes the vertices that lie exactly on the segment between their neighbours.
 pub(crate) fn remove_collinear(line: &mut Vec<Position>) {
@@ -77,4 +96,225 @@ fn distant_points(mut points: Vec<Position>, tolerance: f64, interrupt: Interrup
 
     kept.sort_by(|one, other| one.x.total_cmp(&other.x));
     Ok(kept)
+}
+
+/// Returns the lines and rings of a shape, each with its place in its polygon. A line has `None`.
+fn paths_mut(shape: &mut Shape) -> Vec<(&mut Vec<Position>, Option<usize>)> {
+    match shape {
+        Shape::Point(_) => Vec::new(),
+        Shape::Line(line) => vec![(line, None)],
+        Shape::Polygon(rings) => rings.iter_mut().zip((0..).map(Some)).collect(),
+        Shape::Multi(_, members) => members.iter_mut().flat_map(paths_mut).collect(),
+    }
+}
+
+fn retain_marked(path: &mut Vec<Position>, is_kept: &[bool]) {
+    let mut is_kept = is_kept.iter();
+    path.retain(|_| is_kept.next() == Some(&true));
+}
+
+/// Returns the first vertex between two places that is farthest from their chord, with its distance.
+fn farthest(path: &[Position], from: usize, to: usize) -> Option<(f64, usize)> {
+    let chord = segment(path[from], path[to]);
+    let gaps = (from + 1..to).map(|at| (distance_from(chord, path[at]), at));
+    gaps.reduce(|best, next| if next.0 > best.0 { next } else { best })
+}
+
+/// Implements `ST_Simplify`: removes the vertices that lie within `tolerance` of the rest (Douglas and Peucker, 1973).
+/// With `keeps_collapsed`, each line and outer ring stays. Returns `None` if nothing remains.
+pub fn by_distance(
+    mut shape: Shape,
+    tolerance: f64,
+    keeps_collapsed: bool,
+    interrupt: Interrupt,
+) -> Result<Option<Shape>> {
+    if shape.is_empty() {
+        return Ok(Some(shape));
+    }
+
+    for (path, ring_place) in paths_mut(&mut shape) {
+        let Some(last) = path.len().checked_sub(1) else { continue };
+        let least = if keeps_collapsed && ring_place == Some(0) { 4 } else { 2 };
+
+        let mut is_kept = vec![false; path.len()];
+        let mut kept_count = 2;
+        let mut pending_spans = vec![(0, last)];
+        while let Some((from, to)) = pending_spans.pop() {
+            interrupt()?;
+            is_kept[from] = true;
+            is_kept[to] = true;
+            if let Some((gap, at)) = farthest(path, from, to)
+                && (gap > tolerance.abs() || kept_count < least)
+            {
+                kept_count += 1;
+                pending_spans.extend([(at, to), (from, at)]);
+            }
+        }
+
+        retain_marked(path, &is_kept);
+        if path.len() == 2 && is_closed(path) && !keeps_collapsed {
+            path.clear();
+        }
+    }
+
+    drop_collapsed(&mut shape);
+    Ok(Some(shape).filter(|shape| !shape.is_empty()))
+}
+
+/// Implements `ST_SimplifyVW`: removes the vertex that spans the smallest triangle with its neighbours, while that is
+/// below `min_area` (Visvalingam and Whyatt, 1993). An outer ring keeps four positions, and a hole may vanish.
+pub fn by_area(shape: &mut Shape, min_area: f64) {
+    for (path, ring_place) in paths_mut(shape) {
+        let Some(last) = path.len().checked_sub(1) else { continue };
+        let least = if ring_place == Some(0) { 4 } else { 2 };
+
+        // The bits of an area are ordered like its value, which is never negative.
+        let mut neighbours = Vec::from_iter((0..path.len()).map(|at| [at.saturating_sub(1), last.min(at + 1)]));
+        let area = |at: usize, [before, after]: [usize; 2]| triangle_area(path[before], path[at], path[after]);
+        let entry = |at: usize, sides: [usize; 2]| Reverse((area(at, sides).to_bits(), at, sides));
+        let mut queue = BinaryHeap::from_iter((1..last).map(|at| entry(at, neighbours[at])));
+
+        let mut is_kept = vec![true; path.len()];
+        let mut kept_count = path.len();
+        while let Some(Reverse((bits, at, [before, after]))) = queue.pop()
+            && f64::from_bits(bits) < min_area
+            && kept_count > least
+        {
+            if neighbours[at] != [before, after] {
+                continue;
+            }
+
+            is_kept[at] = false;
+            kept_count -= 1;
+            neighbours[before][1] = after;
+            neighbours[after][0] = before;
+            let inner = [before, after].into_iter().filter(|at| (1..last).contains(at));
+            queue.extend(inner.map(|at| entry(at, neighbours[at])));
+        }
+        retain_marked(path, &is_kept);
+    }
+
+    shape.each_part(&mut |part| {
+        if let Shape::Polygon(rings) = part {
+            rings.retain(|ring| ring.len() >= 4);
+        }
+    });
+}
+
+/// Returns the area of a triangle in X, Y and Z.
+fn triangle_area(before: Position, apex: Position, after: Position) -> f64 {
+    let [[a, b, c], [x, y, z]] = [before, after].map(|at| [at.x - apex.x, at.y - apex.y, at.z - apex.z]);
+    (a * y - b * x).hypot(b * z - c * y).hypot(c * x - a * z) / 2.0
+}
+
+/// Implements `ST_SimplifyPreserveTopology`: like [`by_distance`], but no shortcut crosses a segment or passes over
+/// another ring, and each ring keeps four positions. The result has no M. Fails for a negative tolerance.
+pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interrupt) -> Result<Geometry> {
+    if geometry.shape.is_empty() {
+        return Ok(geometry);
+    }
+    if tolerance < 0.0 || tolerance.is_nan() {
+        return Err(invalid("Tolerance must be non-negative"));
+    }
+
+    let mut geometry = geometry.without_m();
+    drop_collapsed(&mut geometry.shape);
+    let paths = paths_mut(&mut geometry.shape);
+    let mut obstacles = Obstacles::new(&paths);
+
+    let mut first_segment = 0;
+    for (path, _) in paths {
+        let least = if is_closed(path) { 4 } else { 2 };
+        let mut kept = vec![path[0]];
+        let mut pending_spans = vec![(0, path.len() - 1, 1)];
+        while let Some((from, to, depth)) = pending_spans.pop() {
+            interrupt()?;
+            if let Some((gap, at)) = farthest(path, from, to) {
+                // Each level of the recursion adds a vertex, if no other span does.
+                let may_collapse = kept.len() < least && depth + 1 < least;
+                let segments = first_segment + from..first_segment + to;
+                if may_collapse || gap > tolerance || !obstacles.try_shortcut(&path[from..=to], segments) {
+                    pending_spans.extend([(at, to, depth + 1), (from, at, depth + 1)]);
+                    continue;
+                }
+            }
+            kept.push(path[to]);
+        }
+
+        first_segment += path.len() - 1;
+        *path = kept;
+    }
+
+    if let Shape::Multi(kind, members) = geometry.shape {
+        geometry.shape = match kind {
+            Kind::GeometryCollection => Shape::Multi(kind, members),
+            _ => Shape::simplest(members, kind),
+        };
+    }
+    Ok(geometry)
+}
+
+/// The segments that a shape has while it is simplified: first those of its paths in their order, then the shortcuts.
+struct Obstacles {
+    /// `None` for a segment that a shortcut has replaced.
+    segments: Vec<Option<Line>>,
+    index: BoxIndex,
+    /// The start of each ring, by the number of its first segment, with the numbers of all its segments.
+    ring_starts: BTreeMap<usize, (Position, Range<usize>)>,
+}
+
+impl Obstacles {
+    fn new(paths: &[(&mut Vec<Position>, Option<usize>)]) -> Self {
+        let mut segments = Vec::new();
+        let mut ring_starts = BTreeMap::new();
+        for (path, ring_place) in paths {
+            let first = segments.len();
+            segments.extend(path.windows(2).map(|ends| segment(ends[0], ends[1])));
+            if ring_place.is_some() {
+                ring_starts.insert(first, (path[0], first..segments.len()));
+            }
+        }
+
+        let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
+        Obstacles { segments: segments.into_iter().map(Some).collect(), index, ring_starts }
+    }
+
+    /// Replaces the segments with these `numbers`, whose vertices are `span`, by their chord, if nothing is in its way.
+    fn try_shortcut(&mut self, span: &[Position], numbers: Range<usize>) -> bool {
+        let chord = segment(span[0], span[span.len() - 1]);
+        let others = self.index.overlapping(segment_bounds(chord)).filter(|number| !numbers.contains(number));
+        if others.filter_map(|number| self.segments[number]).any(|other| meet_inside(chord, other)) {
+            return false;
+        }
+        if self.encloses_ring(span, numbers.start) {
+            return false;
+        }
+
+        self.segments[numbers].fill(None);
+        self.index.insert(self.segments.len(), segment_bounds(chord));
+        self.segments.push(Some(chord));
+        true
+    }
+
+    /// Returns whether another ring starts between a span and its chord. `number` is that of a segment of the span.
+    fn encloses_ring(&self, span: &[Position], number: usize) -> bool {
+        let outline = [span, &span[..1]].concat();
+        let ring = line_string(&outline);
+        let nearby = Shape::Line(outline).bounds().into_iter().flat_map(|bounds| self.index.overlapping(bounds));
+        nearby.filter_map(|first| self.ring_starts.get(&first)).any(|(start, numbers)| {
+            !numbers.contains(&number) && coord_pos_relative_to_ring(coord(start), &ring) == CoordPos::Inside
+        })
+    }
+}
+
+/// Returns whether two segments have a common point that is not an end of both.
+fn meet_inside(one: Line, other: Line) -> bool {
+    let is_inner = |point| [one, other].iter().any(|line| point != line.start && point != line.end);
+    match line_intersection(one, other) {
+        Some(LineIntersection::SinglePoint { intersection, .. }) => is_inner(intersection),
+        Some(LineIntersection::Collinear { intersection }) => {
+            is_inner(intersection.start) || is_inner(intersection.end)
+        }
+        None => false,
+    }
 }

@@ -93,6 +93,14 @@ impl Vertex {
     fn new(position: Position) -> Self {
         Vertex { position, vector: vector_of(position) }
     }
+
+    /// Returns the middle of the edge to `end`; `None` if they lie opposite each other, or too close to tell apart.
+    fn halfway_to(self, end: Vertex) -> Option<Vertex> {
+        unit(minus(self.vector, end.vector))?;
+        let vector = unit(std::array::from_fn(|axis| self.vector[axis] + end.vector[axis]))?;
+        let Position { x, y, .. } = position_of(vector);
+        Some(Vertex { position: Position { x, y, ..self.position.towards(end.position, 0.5) }, vector })
+    }
 }
 
 /// Returns the length of the straight line between two points of the unit sphere.
@@ -288,6 +296,36 @@ impl Spheroid {
     /// Returns the sphere with the mean radius.
     pub fn sphere(self) -> Self {
         Spheroid { radius: self.radius * (1.0 - self.flattening / 3.0), flattening: 0.0 }
+    }
+
+    /// Implements `ST_Segmentize` on the mean sphere: halves each edge until its parts have at most `metres`.
+    pub fn segmentize(self, shape: &mut Shape, metres: f64) -> Result<()> {
+        if metres.is_nan() || metres <= 0.0 {
+            return Err(invalid("ST_Segmentize: the maximum segment length must be positive"));
+        }
+
+        // Each part is longer than half of the limit.
+        let sphere = self.sphere();
+        let length = sphere.length(shape, false) + sphere.length(shape, true);
+        crate::check_position_count("ST_Segmentize", 2.0 * length / metres)?;
+
+        shape.each_line(|line| {
+            line.dedup();
+            let mut pending = Vec::from_iter(line.drain(..).rev().map(Vertex::new));
+            while let Some(from) = pending.pop() {
+                line.push(from.position);
+                while let Some(to) = pending.last().copied()
+                    && sphere.between(from, to) > metres
+                    && let Some(middle) = from.halfway_to(to)
+                {
+                    pending.push(middle);
+                }
+            }
+            if let [only] = line[..] {
+                line.push(only);
+            }
+        });
+        Ok(())
     }
 
     fn geodesic(self) -> Geodesic {

@@ -1,19 +1,11 @@
 //! The geometry of vector tiles: the square of a tile, and shapes in the cells of its grid. `format::mvt` has the bytes.
 
-use i_overlay::{
-    core::{
-        fill_rule::FillRule,
-        overlay::{ContourDirection, IntOverlayOptions, Overlay},
-        overlay_rule::OverlayRule,
-        solver::Solver,
-    },
-    i_float::int::point::IntPoint,
+use i_overlay::core::fill_rule::FillRule;
+
+use crate::{
+    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, clip, construct, invalid, linework, overlay,
+    simplify,
 };
-
-use crate::{Bounds, Geometry, Kind, Position, Result, Shape, clip, construct, invalid, simplify};
-
-/// The greatest magnitude of a coordinate of a polygon in cells. Beyond it, a double lacks some whole numbers.
-const MAX_CELL: f64 = (1_u64 << 53) as f64;
 
 /// Implements `ST_TileEnvelope`: the tile in a column and a row, counted from the north-west of `world`, which has
 /// 2^`zoom` of each. `margin` is a share of the tile's size, from -0.5 on, and ends at the edge of the world.
@@ -81,7 +73,7 @@ impl TileGrid {
 
     /// Implements `ST_AsMVTGeom`: the parts of the greatest dimension in whole cells. Polygons become valid, and their
     /// outer rings run clockwise on the screen. Returns `None` if nothing remains.
-    pub fn project(self, geometry: Geometry) -> Result<Option<Geometry>> {
+    pub fn project(self, geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geometry>> {
         if self.is_invisible(&geometry.shape) {
             return Ok(None);
         }
@@ -104,11 +96,11 @@ impl TileGrid {
         let Some(bounds) = cells.shape.bounds() else { return Ok(None) };
         let window = self.window.filter(|window| !window.contains(bounds));
         let clipped = match window {
-            _ if cells.shape.dimension() == 2 => cells.with_flat(valid_polygons(&cells.shape, window)?),
+            _ if cells.shape.dimension() == 2 => cells.with_flat(valid_polygons(&cells.shape, window, interrupt)?),
             Some(window) => {
                 let mut inside = Shape::collection(clip::points_and_lines(&cells.shape, window));
                 construct::snap_to_grid(&mut inside, [0.0; 2], [1.0; 2]);
-                cells.with(distinct_parts(&inside)).with_axes(crate::Axes::XY, Position::default())
+                cells.with(distinct_parts(&inside)).with_axes(Axes::XY, Position::default())
             }
             None => cells.with(distinct_parts(&cells.shape)),
         };
@@ -135,31 +127,22 @@ fn distinct_parts(shape: &Shape) -> Shape {
     }
 
     let mut points = Vec::from_iter(shape.positions());
-    points.sort_by(|one, other| one.x.total_cmp(&other.x).then(one.y.total_cmp(&other.y)));
+    points.sort_by(Position::order);
     points.dedup_by_key(|at| (at.x, at.y));
     Shape::simplest(points.into_iter().map(|at| Shape::Point(Some(at))).collect(), Kind::Point)
 }
 
 /// Returns the area within `window` that an odd number of the rings enclose. Crossings move to whole cells.
-fn valid_polygons(shape: &Shape, window: Option<Bounds>) -> Result<Shape> {
-    let clip = |ring: &[Position]| window.map_or_else(|| ring.to_vec(), |window| clip::integer_ring(ring, window));
-    let rings = Vec::from_iter(shape.paths().into_iter().map(clip));
-    if rings.iter().flatten().any(|at| at.x.abs() > MAX_CELL || at.y.abs() > MAX_CELL) {
-        return Err(invalid("ST_AsMVTGeom: the polygon is too far from the tile"));
-    }
+fn valid_polygons(shape: &Shape, window: Option<Bounds>, interrupt: Interrupt) -> Result<Shape> {
+    let clip = |ring: &[Position]| window.map_or_else(|| ring.to_vec(), |window| clip::ring(ring, window));
+    let mut rings = Shape::Polygon(shape.paths().into_iter().map(clip).collect());
 
-    let contour = |ring: &Vec<Position>| Vec::from_iter(ring.iter().map(|at| IntPoint::new(at.x as i64, at.y as i64)));
-    let contours = Vec::from_iter(rings.iter().map(contour));
+    // PostGIS truncates the new vertices, although it has rounded the others.
+    rings.each_position(|at| *at = Position::xy(at.x.trunc(), at.y.trunc()));
+    let rings = linework::snap_round(&rings, interrupt)?;
 
     // The screen's Y axis points down, which mirrors the direction of a ring.
-    let options =
-        IntOverlayOptions { output_direction: ContourDirection::CounterClockwise, ..IntOverlayOptions::ogc() };
-    let mut overlay = Overlay::<i64>::from_subj_custom(&contours, options, Solver::default());
-
-    let ring = |contour: &Vec<IntPoint<i64>>| {
-        Vec::from_iter(contour.iter().chain(contour.first()).map(|at| Position::xy(at.x as f64, at.y as f64)))
-    };
-    let polygons = overlay.overlay(OverlayRule::Subject, FillRule::EvenOdd);
-    let polygons = polygons.iter().map(|contours| Shape::Polygon(contours.iter().map(ring).collect()));
-    Ok(Shape::simplest(polygons.collect(), Kind::Polygon))
+    let mut polygons = Shape::simplest(overlay::integer_area(&rings, FillRule::EvenOdd, false)?, Kind::Polygon);
+    polygons.each_line(|ring| ring.reverse());
+    Ok(polygons)
 }

@@ -1,5 +1,5 @@
 //! Aggregates whose result contains their inputs: strings, arrays, JSON and multiranges (manual, table 9.58), and the
-//! vector tiles of PostGIS.
+//! vector tiles and clusters of PostGIS.
 
 use std::collections::HashSet;
 
@@ -9,7 +9,7 @@ use rupg_types::{Array, Range, Value, oid};
 use crate::{
     Runtime,
     eval::{self, LARGE_VALUE_BYTES},
-    extensions::postgis::tiles::TileAggregate,
+    extensions::postgis::{clusters, tiles::TileAggregate},
     values::io::append_json,
 };
 
@@ -46,6 +46,8 @@ enum Items {
         keys: Option<HashSet<String>>,
     },
     Tile(TileAggregate),
+    /// The state of `ST_ClusterWithin`: the geometries, and the distance of the last row.
+    Clusters(Vec<Value>, Value),
 }
 
 impl CollectingAggregate {
@@ -69,6 +71,7 @@ impl CollectingAggregate {
                 Items::JsonObject { text, types: [key, value], keys }
             }
             ("pgis_asmvt", &[row_type, ..]) => Items::Tile(TileAggregate::new(row_type)),
+            ("pgis_geometry_clusterwithin", _) => Items::Clusters(Vec::new(), Value::Null),
             _ => return None,
         };
 
@@ -128,6 +131,10 @@ impl CollectingAggregate {
                 }
             }
             (Items::Tile(tile), _) => tile.add(arguments, runtime)?,
+            (Items::Clusters(geometries, last_distance), [geometry, distance]) => {
+                geometries.push(geometry.clone());
+                last_distance.clone_from(distance);
+            }
             _ => return Err(super::wrong_input_error()),
         }
 
@@ -155,11 +162,12 @@ impl CollectingAggregate {
         }
     }
 
-    pub fn finish(self) -> Result<Value> {
+    pub fn finish(self, runtime: &Runtime<'_>) -> Result<Value> {
         let json = |text: String| if self.result_type == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
         Ok(match self.items {
             Items::Tile(tile) => Value::Bytea(tile.finish()),
             _ if self.is_empty => Value::Null,
+            Items::Clusters(geometries, distance) => clusters::finish_aggregate(geometries, distance, runtime)?,
             Items::Text(text) => Value::Text(text),
             Items::Bytes(bytes) => Value::Bytea(bytes),
             Items::Elements(elements) => Value::Array(Box::new(Array::one(elements))),

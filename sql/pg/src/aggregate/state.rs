@@ -211,7 +211,7 @@ impl Accumulator {
             }
             AggregateState::Extreme(best, _) => Ok(best.clone()),
             AggregateState::MovingExtreme(extreme) => Ok(extreme.result()),
-            AggregateState::Collection(collection) => CollectingAggregate::clone(collection).finish(),
+            AggregateState::Collection(collection) => CollectingAggregate::clone(collection).finish(runtime),
             AggregateState::OrderedSet(set) => set.result(),
             AggregateState::Transition(transition) => transition.result(runtime),
         }
@@ -220,7 +220,7 @@ impl Accumulator {
     /// Returns the result and frees the state. The accumulator must not be used afterwards.
     pub fn finish(&mut self, runtime: &Runtime<'_>) -> Result<Value> {
         match std::mem::replace(&mut self.0, AggregateState::Count(0)) {
-            AggregateState::Collection(collection) => collection.finish(),
+            AggregateState::Collection(collection) => collection.finish(runtime),
             state => Accumulator(state).result(runtime),
         }
     }

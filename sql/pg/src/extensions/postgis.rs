@@ -4,8 +4,12 @@
 //! A geometry or a geography is held as EWKB in hexadecimal digits. `values::spatial_index` has the indexes.
 
 mod arguments;
+pub(crate) mod clusters;
 mod editors;
+mod formats;
 mod functions;
+mod measures;
+mod pieces;
 mod rows;
 pub(crate) mod tiles;
 
@@ -37,6 +41,10 @@ pub(super) const EXTENSION: Extension = Extension {
     script: concat!(
         include_str!("postgis.sql"),
         include_str!("postgis/editors.sql"),
+        include_str!("postgis/clusters.sql"),
+        include_str!("postgis/formats.sql"),
+        include_str!("postgis/measures.sql"),
+        include_str!("postgis/pieces.sql"),
         include_str!("postgis/tiles.sql"),
         include_str!("postgis/rows.sql")
     ),
@@ -63,7 +71,8 @@ pub(super) const EXTENSION: Extension = Extension {
 };
 
 /// The bodies of the functions, in one table for each subject.
-const TABLES: &[&[(&str, NativeFunction)]] = &[functions::ALL, editors::ALL, rows::ALL, tiles::ALL];
+const TABLES: &[&[(&str, NativeFunction)]] =
+    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, pieces::ALL, rows::ALL, tiles::ALL];
 
 const FUNCTION_COUNT: usize = {
     let mut count = 0;

@@ -191,7 +191,7 @@ CREATE FUNCTION st_simplify(geometry, float8) RETURNS geometry LANGUAGE c IMMUTA
 CREATE FUNCTION st_segmentize(geometry, float8) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_rotate(geometry, float8) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_lineinterpolatepoint(geometry, float8) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
-CREATE FUNCTION st_expand(geometry, float8, float8) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION st_expand(geom geometry, dx float8, dy float8, dz float8 DEFAULT 0) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_snaptogrid(geometry, float8, float8) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_linesubstring(geometry, float8, float8) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_expand(box2d, float8) RETURNS box2d LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'st_expand_box2d';

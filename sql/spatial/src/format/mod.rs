@@ -3,6 +3,8 @@
 pub mod geojson;
 pub mod markup;
 pub mod mvt;
+pub mod polyline;
+pub mod twkb;
 pub mod wkb;
 pub mod wkt;
 
@@ -12,6 +14,9 @@ use crate::{Axes, Bounds, Geometry, Position, Result, Shape, invalid};
 pub const DEFAULT_DECIMALS: i32 = 15;
 /// The number of characters of a point's geohash.
 const MAX_GEOHASH: usize = 20;
+const GEOHASH_ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+/// The cell of the empty geohash.
+const WORLD: Bounds = Bounds { min: [-180.0, -90.0, 0.0], max: [180.0, 90.0, 0.0] };
 
 /// Reads the input of the type `geometry`: EWKB in hexadecimal digits, EWKT or GeoJSON.
 pub fn parse(text: &str) -> Result<Geometry> {
@@ -100,12 +105,11 @@ pub fn box_text(bounds: Bounds, has_z: bool) -> String {
 /// contains the box. Returns `None` for an empty shape. Fails unless the coordinates are degrees, and
 /// for more than 100 characters.
 pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
-    const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     /// Further characters would tell nothing about a double-precision number.
     const MAX_CHARACTERS: usize = 100;
 
     let Some(bounds) = shape.bounds() else { return Ok(None) };
-    let mut cell = Bounds { min: [-180.0, -90.0, 0.0], max: [180.0, 90.0, 0.0] };
+    let mut cell = WORLD;
     if !cell.contains(bounds) {
         return Err(invalid("Geohash requires inputs in decimal degrees"));
     }
@@ -129,7 +133,24 @@ pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
         if requested_length.is_none() && !cell.contains(bounds) {
             break;
         }
-        hash.push(char::from(ALPHABET[code]));
+        hash.push(char::from(GEOHASH_ALPHABET[code]));
     }
     Ok(Some(hash))
+}
+
+/// Returns the cell of a geohash, or of its first `characters`. Fails for a character that geohashes lack.
+pub fn geohash_cell(hash: &str, characters: Option<usize>) -> Result<Bounds> {
+    let mut cell = WORLD;
+    for (place, letter) in hash.chars().take(characters.unwrap_or(usize::MAX)).enumerate() {
+        let code = GEOHASH_ALPHABET.iter().position(|other| char::from(*other) == letter.to_ascii_lowercase());
+        let code = code.ok_or_else(|| invalid(format!("Invalid character '{letter}' in a geohash")))?;
+
+        for bit in 0..5 {
+            let axis = (place + bit) % 2;
+            let middle = cell.min[axis].midpoint(cell.max[axis]);
+            let corner = if code & (16 >> bit) != 0 { &mut cell.min } else { &mut cell.max };
+            corner[axis] = middle;
+        }
+    }
+    Ok(cell)
 }

@@ -12,7 +12,8 @@ use catalog::error::{SqlError, SqlResult, sqlstate};
 use pg::{
     Value,
     aggregate::{Accumulator, AggregateFunction, AggregateInput},
-    window::WindowFunction,
+    eval::{LARGE_VALUE_BYTES, value_bytes},
+    window::{PartitionFunction, WindowFunction},
 };
 use planner::plan::{Scalar, Window};
 
@@ -92,6 +93,8 @@ struct WindowFunctionState {
     /// For `ntile`: the number of buckets, and the position of the first row whose argument was not NULL. The argument
     /// is not evaluated again in this partition.
     ntile_buckets: Option<(usize, usize)>,
+    /// For a function of the whole partition: the result of each row.
+    partition_results: Vec<Value>,
 }
 
 impl WindowFunctionState {
@@ -131,6 +134,12 @@ impl WindowFunctionState {
             }
             WindowFunction::LastValue(value) => {
                 frame.select(None, rows)?.map_or(Ok(Value::Null), |row| rows.eval(value, row))?
+            }
+            WindowFunction::WholePartition { body, arguments } => {
+                if current == 0 {
+                    self.partition_results = call_over_partition(*body, arguments, rows)?;
+                }
+                self.partition_results[current].clone()
             }
             WindowFunction::Aggregate { function, is_moving } => {
                 self.aggregate_over_frame(function, *is_moving, frame.rows(rows)?, rows)?
@@ -205,6 +214,28 @@ impl WindowFunctionState {
         self.previous_result = Some((frame, value.clone()));
         Ok(value)
     }
+}
+
+/// Passes the arguments of all rows of the partition to `body`. They cannot spill, so this fails with 53200 if there is
+/// no memory for them and their decoded forms.
+fn call_over_partition(
+    body: PartitionFunction,
+    arguments: &[Scalar],
+    rows: &mut PartitionReader,
+) -> SqlResult<Vec<Value>> {
+    let runtime = rows.execution.runtime;
+    let mut inputs = Vec::new();
+    let mut bytes = 0;
+    for row in 0..rows.count()? {
+        let values = arguments.iter().map(|argument| rows.eval(argument, row)).collect::<SqlResult<Vec<_>>>()?;
+        let before = bytes;
+        bytes += size_of_val(&values[..]) + values.iter().map(value_bytes).sum::<usize>();
+        if bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES {
+            runtime.host().reserve(3 * bytes)?;
+        }
+        inputs.push(values);
+    }
+    Ok(body(&inputs, runtime)?)
 }
 
 /// Fails with the SQLSTATE `code` unless the argument of the window function `function` is above zero.

@@ -1,14 +1,17 @@
 //! Converts the arguments and the results of the functions of `postgis`.
 
-use rupg_func::Call;
-use rupg_types::Value;
+use rupg_func::{Call, Session};
+use rupg_types::{Record, Value};
 use spatial::{
-    Bounds, Error, Geometry, Position, Result, Shape,
+    Bounds, Error, Geometry, Interrupt, Position, Result, Shape,
     format::{self, wkb},
 };
 
 use super::sql_error;
-use crate::extensions::{int_argument, text_argument};
+use crate::extensions::{int_argument, make_array, text_argument};
+
+/// The oid of the type `geometry` differs between databases. See [`Arguments::row`].
+pub(super) const GEOMETRY_FIELD: u32 = 0;
 
 /// A result of the crate `spatial` that has an SQL value.
 pub(super) trait IntoValue {
@@ -49,6 +52,12 @@ impl<T: IntoValue> IntoValue for Option<T> {
     }
 }
 
+/// Converts the items of an array, or the rows of a set.
+pub(super) fn array_of(items: impl IntoIterator<Item = impl IntoValue>) -> Result<Value> {
+    let values = items.into_iter().map(IntoValue::into_value).collect::<Result<Vec<_>>>()?;
+    Ok(make_array(values.into_iter()))
+}
+
 /// Builds the table of functions. Each body gets the [`Arguments`], and gives a value that has [`IntoValue`].
 macro_rules! functions {
     ($($symbol:literal => |$arguments:pat_param| $body:expr,)*) => {
@@ -76,12 +85,7 @@ impl<'a> Arguments<'a> {
         call: &Call<'_>,
         values: &[Value],
     ) -> rupg_common::Result<Value> {
-        let result = body(Arguments { call, values });
-        if result == Err(Error::Interrupted) {
-            // The session knows whether the cause is a cancel request or a timeout.
-            call.session.interrupted()?;
-        }
-        result.map_err(sql_error)
+        body(Arguments { call, values }).map_err(|error| session_error(call.session, error))
     }
 
     /// Returns the check that a long computation calls. It fails once the statement has been cancelled.
@@ -146,6 +150,24 @@ impl<'a> Arguments<'a> {
         Ok(geometry)
     }
 
+    /// Like [`Arguments::edit`], for a change that can fail.
+    pub fn try_edit(self, change: impl FnOnce(&mut Geometry) -> Result<()>) -> Result<Geometry> {
+        let mut geometry = self.shape(0)?;
+        change(&mut geometry).map(|()| geometry)
+    }
+
+    /// Returns the position of a point. Fails for another kind, and for an empty one.
+    pub fn vertex(self, at: usize) -> Result<Position> {
+        position(&self.shape(at)?)?.ok_or_else(|| Error::Invalid("the point must not be empty".to_owned()))
+    }
+
+    /// Builds a row. [`GEOMETRY_FIELD`] among its `types` stands for the type of the argument `at`.
+    pub fn row<const FIELDS: usize>(self, at: usize, types: [u32; FIELDS], values: [Value; FIELDS]) -> Value {
+        let geometry_type = self.call.args.get(at).copied().unwrap_or_default();
+        let types = types.map(|field_type| if field_type == GEOMETRY_FIELD { geometry_type } else { field_type });
+        Value::Record(Box::new(Record::new(types.into(), values.into())))
+    }
+
     /// Returns the first two arguments. Fails if their SRIDs differ.
     pub fn pair(self) -> Result<[Geometry; 2]> {
         let one = self.shape(0)?;
@@ -161,6 +183,14 @@ impl<'a> Arguments<'a> {
     pub fn positions(self) -> Result<Option<[Position; 2]>> {
         let [one, other] = self.pair()?;
         Ok(position(&one)?.zip(position(&other)?).map(Into::into))
+    }
+
+    /// Compares a distance with the third argument of `ST_DWithin` of geometries.
+    pub fn is_within(self, distance: Option<f64>) -> Result<bool> {
+        match self.float(2) {
+            ..0.0 => Err(Error::Invalid("Tolerance cannot be less than zero".to_owned())),
+            limit => Ok(distance.is_some_and(|distance| distance <= limit)),
+        }
     }
 
     /// Gives a geometry the SRID in the argument `at`, unless that is unknown.
@@ -182,5 +212,21 @@ pub(super) fn line(geom: &Geometry) -> Result<&[Position]> {
     match &geom.shape {
         Shape::Line(line) => Ok(line),
         _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
+    }
+}
+
+/// Runs a long computation, which ends when the session's statement is cancelled.
+pub(super) fn with_interrupt<T>(
+    session: &dyn Session,
+    compute: impl FnOnce(Interrupt) -> Result<T>,
+) -> rupg_common::Result<T> {
+    compute(&|| session.interrupted().map_err(|_| Error::Interrupted)).map_err(|error| session_error(session, error))
+}
+
+/// Like [`sql_error`], but the session tells whether a cancel request or a timeout has interrupted the statement.
+fn session_error(session: &dyn Session, error: Error) -> rupg_common::Error {
+    match (&error, session.interrupted()) {
+        (Error::Interrupted, Err(cause)) => cause,
+        _ => sql_error(error),
     }
 }

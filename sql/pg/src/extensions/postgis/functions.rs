@@ -1,6 +1,6 @@
 //! The bodies of the functions of `postgis`, by their symbols. The script has their signatures and defaults.
 
-use rupg_types::{Record, Value, oid};
+use rupg_types::Value;
 use spatial::{
     Axes, Bounds, Error, Geometry, Kind, Position, Result, Shape,
     buffer::{self, BufferStyle},
@@ -10,7 +10,6 @@ use spatial::{
         markup::{self, Dialect},
         wkb, wkt,
     },
-    linear,
     modifier::Modifier,
     overlay::{self, OverlayOperation},
     planar::{self, SpatialPredicate},
@@ -37,10 +36,6 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "_postgis_proj4text" => |a| reference::definition(a.int(0)).map(|[_, text]| text),
 
     "st_geomfromtext" => |a| a.with_srid(1, wkt::parse(a.text(0))?)?,
-    "st_pointfromtext" => |a| a.parse_kind(Kind::Point)?,
-    "st_linefromtext" => |a| a.parse_kind(Kind::LineString)?,
-    "st_polygonfromtext" => |a| a.parse_kind(Kind::Polygon)?,
-    "st_mpolyfromtext" => |a| a.parse_kind(Kind::MultiPolygon)?,
     "st_geomfromewkt" => |a| format::parse(a.text(0))?,
     "st_geomfromwkb" => |a| a.with_srid(1, read_wkb(bytes_argument(a.values, 0))?)?,
     "st_geomfromgeojson" => |a| geojson::parse(a.text(0), reference::WGS84)?,
@@ -70,6 +65,15 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         let corners = a.positions()?.map(|corners| corners.map(|at| Bounds::at([at.x, at.y, 0.0])));
         corners.map(|[one, other]| format::box_text(one.union(other), false))
     },
+    "st_3dmakebox" => |a| {
+        let corners = a.positions()?.map(|corners| corners.map(|at| Bounds::at([at.x, at.y, at.z])));
+        corners.map(|[one, other]| format::box_text(one.union(other), true))
+    },
+    "st_linefrommultipoint" => |a| match a.shape(0)? {
+        geom if geom.shape.kind() == Kind::MultiPoint => geom.with(Shape::Line(geom.shape.positions().collect())),
+        _ => return Err(Error::Invalid("the argument must have type MULTIPOINT".to_owned())),
+    },
+    "st_polygon" => |a| construct::make_polygon(&a.shape(0)?, &[])?.with_srid(a.int(1))?,
     "st_makeline" => |a| construct::make_line(a.members(0)?)?,
     "st_makepolygon" => |a| construct::make_polygon(&a.shape(0)?, &a.members(1)?)?,
     "st_collect" => |a| match a.values {
@@ -114,6 +118,9 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_npoints" => |a| a.shape(0)?.shape.positions().count(),
     "st_numpoints" => |a| line(&a.shape(0)?).ok().map(<[Position]>::len),
     "st_numinteriorrings" => |a| rings(&a.shape(0)?.shape).map(|rings| rings.len().saturating_sub(1)),
+    "st_nrings" => |a| a.read(|geom| geom.shape.parts().into_iter().filter_map(rings).map(<[_]>::len).sum::<usize>())?,
+    "st_ispolygoncw" => |a| construct::is_oriented(&a.shape(0)?.shape, true),
+    "st_ispolygonccw" => |a| construct::is_oriented(&a.shape(0)?.shape, false),
     "st_numgeometries" => |a| members(&a.shape(0)?.shape).len(),
     "st_geometryn" => |a| a.part(|shape| numbered(members(shape), a.int(1)).cloned())?,
     "st_exteriorring" => |a| a.part(|shape| Some(Shape::Line(rings(shape)?.first().cloned().unwrap_or_default())))?,
@@ -121,8 +128,6 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_pointn" => |a| a.part(|shape| vertex(shape, a.int(1)))?,
     "st_startpoint" => |a| a.part(|shape| shape.positions().next().map(|at| Shape::Point(Some(at))))?,
     "st_endpoint" => |a| a.part(|shape| vertex(shape, -1))?,
-    "st_dump" => |a| a.dump(false)?,
-    "st_dumppoints" => |a| a.dump(true)?,
 
     "st_envelope" => |a| {
         let geom = a.shape(0)?;
@@ -130,61 +135,14 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         flat.shape.bounds().map_or(geom, |bounds| flat.with(bounds.envelope()))
     },
     "st_expand" => |a| a.expand()?,
-    "st_expand_box2d" => |a| format::box_text(format::parse_box(a.text(0), false)?.expanded([a.float(1); 3]), false),
+    "st_expand_box2d" => |a| a.expand_box(false)?,
+    "st_expand_box3d" => |a| a.expand_box(true)?,
     "st_multi" => |a| a.read(|geom| geom.with(construct::multi(geom.shape.clone())))?,
     "st_collectionextract" => |a| {
         let geom = a.shape(0)?;
         Geometry { shape: construct::extract(geom.shape, a.int(1))?, ..geom }
     },
     "st_boundary" => |a| a.read(|geom| construct::boundary(&geom.shape).map(|new| geom.with(new)))??,
-    "st_force2d" => |a| a.shape(0)?.with_axes(Axes::XY, Position::default()),
-    "st_force3d" => |a| a.shape(0)?.with_axes(Axes::XYZ, Position { z: a.float(1), ..Position::default() }),
-    "st_force3dm" => |a| a.shape(0)?.with_axes(Axes::XYM, Position { m: a.float(1), ..Position::default() }),
-    "st_force4d" => |a| a.shape(0)?.with_axes(Axes::XYZM, Position { z: a.float(1), m: a.float(2), x: 0.0, y: 0.0 }),
-    "st_forcepolygoncw" => |a| a.edit(|shape| construct::orient(shape, true))?,
-    "st_forcepolygonccw" => |a| a.edit(|shape| construct::orient(shape, false))?,
-    "st_reverse" => |a| a.edit(|shape| shape.each_line(|line| line.reverse()))?,
-    "st_flipcoordinates" => |a| a.edit(|shape| shape.each_position(|at| (at.x, at.y) = (at.y, at.x)))?,
-    "st_snaptogrid" => |a| a.edit(|shape| match a.values.len() {
-        5 => construct::snap_to_grid(shape, [a.float(1), a.float(2)], [a.float(3), a.float(4)]),
-        count => construct::snap_to_grid(shape, [0.0; 2], [a.float(1), a.float(count - 1)]),
-    })?,
-    "st_simplify" => |a| a.part(|shape| construct::simplify(shape.clone(), a.float(1)))?,
-    "st_segmentize" => |a| {
-        let mut geom = a.shape(0)?;
-        linear::segmentize(&mut geom.shape, a.float(1))?;
-        geom
-    },
-    "st_translate" => |a| {
-        let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
-        construct::affine(a.shape(0)?, [[1.0, 0.0, 0.0, x], [0.0, 1.0, 0.0, y], [0.0, 0.0, 1.0, z]])
-    },
-    "st_scale" => |a| {
-        let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
-        construct::affine(a.shape(0)?, [[x, 0.0, 0.0, 0.0], [0.0, y, 0.0, 0.0], [0.0, 0.0, z, 0.0]])
-    },
-    "st_rotate" => |a| rotate(a.shape(0)?, a.float(1), Position::xy(a.float(2), a.float(3))),
-    "st_rotate_around" => |a| {
-        let geom = a.shape(0)?;
-        position(&a.shape(2)?)?.map(|origin| rotate(geom, a.float(1), origin))
-    },
-    "st_affine" => |a| {
-        let [xx, xy, yx, yy, x, y] = [1, 2, 3, 4, 5, 6].map(|at| a.float(at));
-        construct::affine(a.shape(0)?, [[xx, xy, 0.0, x], [yx, yy, 0.0, y], [0.0, 0.0, 1.0, 0.0]])
-    },
-    "st_lineinterpolatepoint" => |a| {
-        let geom = a.shape(0)?;
-        geom.with(Shape::Point(linear::interpolate(line(&geom)?, a.float(1))?))
-    },
-    "st_linelocatepoint" => |a| {
-        let [geom, point] = a.pair()?;
-        let line = line(&geom)?;
-        position(&point)?.and_then(|point| linear::locate(line, point))
-    },
-    "st_linesubstring" => |a| {
-        let geom = a.shape(0)?;
-        Some(geom.with(linear::substring(line(&geom)?, a.float(1), a.float(2))?)).filter(|part| !part.shape.is_empty())
-    },
 
     "st_area" => |a| planar::area(&a.shape(0)?.shape),
     "st_length" => |a| planar::length(&a.shape(0)?.shape, false, false),
@@ -205,7 +163,6 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_difference" => |a| a.overlay(OverlayOperation::Difference)?,
     "st_symdifference" => |a| a.overlay(OverlayOperation::SymmetricDifference)?,
     "st_unaryunion" => |a| overlay::unary_union(&a.shape(0)?)?,
-    "st_makevalid" => |a| overlay::make_valid(&a.shape(0)?)?,
 
     "st_intersects" => |a| a.of_pair(planar::intersects)?,
     "st_disjoint" => |a| !a.of_pair(planar::intersects)?,
@@ -221,6 +178,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_touches" => |a| a.of_pair(|one, other| SpatialPredicate::Touches.holds(one, other))??,
     "st_relate" => |a| a.of_pair(planar::relate)??,
     "st_relate_pattern" => |a| planar::matches_pattern(&a.of_pair(planar::relate)??, a.text(2))?,
+    "st_relatematch" => |a| planar::matches_pattern(a.text(0), a.text(1))?,
     "geometry_distance_centroid" => |a| a.of_pair(planar::distance)?,
     "geometry_overlaps" => |a| a.boxes(|one, other| one.overlaps(other, 2))?,
     "geometry_contains" => |a| a.boxes(Bounds::contains)?,
@@ -264,6 +222,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         position(&geom)?.map(|from| geom.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
     },
     "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
+    "geography_segmentize" => |a| a.try_edit(|geom| mean_sphere(geom)?.segmentize(&mut geom.shape, a.float(1)))?,
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
     "st_distancespheroid_of_srid" => |a| a.metres(|geom| Spheroid::of_srid(geom.srid))?,
@@ -278,11 +237,6 @@ impl Arguments<'_> {
     /// Compares the boxes of two geometries in single precision. The result is false if one is empty.
     fn boxes(self, test: impl FnOnce(Bounds, Bounds) -> bool) -> Result<bool> {
         Ok(self.bounds(0)?.zip(self.bounds(1)?).is_some_and(|(one, other)| test(one.rounded(), other.rounded())))
-    }
-
-    /// Reads WKT and an SRID. Returns `None` for a geometry of another kind.
-    fn parse_kind(self, kind: Kind) -> Result<Option<Geometry>> {
-        Ok(Some(self.with_srid(1, wkt::parse(self.text(0))?)?).filter(|geometry| geometry.shape.kind() == kind))
     }
 
     /// Builds a point from its coordinates, which an SRID may follow.
@@ -320,20 +274,16 @@ impl Arguments<'_> {
         if geom.axes.has_m {
             return Err(Error::Unsupported("ST_Expand of a geometry with M".to_owned()));
         }
-        let margins = if self.values.len() == 2 { [self.float(1); 3] } else { [self.float(1), self.float(2), 0.0] };
-        Ok(geom.shape.bounds().map_or(geom.clone(), |bounds| geom.with(bounds.expanded(margins).rectangle())))
+        Ok(geom.shape.bounds().map_or(geom.clone(), |bounds| geom.with(bounds.expanded(self.margins()).rectangle())))
     }
 
-    /// Returns the rows of the type `geometry_dump`.
-    fn dump(self, to_points: bool) -> Result<Value> {
-        let geom = self.shape(0)?;
-        let types = vec![oid::INT4_ARRAY, self.call.args.first().copied().unwrap_or_default()];
-        let row = |(path, part): (Vec<i32>, Shape)| {
-            let values =
-                vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&geom.with(part)))];
-            Value::Record(Box::new(Record::new(types.clone(), values)))
-        };
-        Ok(make_array(construct::dump(&geom.shape, to_points).into_iter().map(row)))
+    fn expand_box(self, has_z: bool) -> Result<String> {
+        Ok(format::box_text(format::parse_box(self.text(0), has_z)?.expanded(self.margins()), has_z))
+    }
+
+    /// Reads the margins of `ST_Expand`: one for all axes, or one for each.
+    fn margins(self) -> [f64; 3] {
+        if self.values.len() == 2 { [self.float(1); 3] } else { [1, 2, 3].map(|at| self.float(at)) }
     }
 
     fn nearest(self, make: impl FnOnce([Position; 2]) -> Shape) -> Result<Option<Geometry>> {
@@ -350,14 +300,6 @@ impl Arguments<'_> {
         match self.values.get(2) {
             Some(Value::Int4(count)) => BufferStyle::parse(&format!("quad_segs={count}")),
             _ => BufferStyle::parse(self.text(2)),
-        }
-    }
-
-    /// Compares a distance with the third argument of `ST_DWithin` of geometries.
-    fn is_within(self, distance: Option<f64>) -> Result<bool> {
-        match self.float(2) {
-            ..0.0 => Err(Error::Invalid("Tolerance cannot be less than zero".to_owned())),
-            limit => Ok(distance.is_some_and(|distance| distance <= limit)),
         }
     }
 
@@ -413,12 +355,6 @@ fn vertex(shape: &Shape, number: i32) -> Option<Shape> {
     let Shape::Line(line) = shape else { return None };
     let number = if number < 0 { i32::try_from(line.len()).ok()? + 1 + number } else { number };
     numbered(line, number).map(|at| Shape::Point(Some(*at)))
-}
-
-fn rotate(geom: Geometry, angle: f64, Position { x, y, .. }: Position) -> Geometry {
-    let (sin, cos) = angle.sin_cos();
-    let rows = [[cos, -sin, 0.0, x - cos * x + sin * y], [sin, cos, 0.0, y - sin * x - cos * y], [0.0, 0.0, 1.0, 0.0]];
-    construct::affine(geom, rows)
 }
 
 /// Returns the union of the members of a collection. An only member stays as it is.

@@ -45,7 +45,7 @@ fn project(arguments: Arguments<'_>) -> spatial::Result<Option<Geometry>> {
     let buffer = if arguments.has(3) { arguments.int(3) } else { DEFAULT_BUFFER };
     let clips = arguments.flag(4) || !arguments.has(4);
     let bounds = format::parse_box(arguments.text(1), false)?;
-    TileGrid::new(bounds, extent, clips.then_some(buffer))?.project(arguments.shape(0)?)
+    TileGrid::new(bounds, extent, clips.then_some(buffer))?.project(arguments.shape(0)?, &arguments.interrupt())
 }
 
 /// The state of `ST_AsMVT(row, name, extent, geom_name, feature_id_name)`. The first row decides all but `row`.

@@ -1,0 +1,79 @@
+//! The functions that cut geometries into pieces or join pieces, and the grids.
+
+use rupg_types::{Value, oid};
+use spatial::{Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::Tiling, linework};
+
+use super::arguments::{Arguments, GEOMETRY_FIELD, IntoValue, array_of, functions};
+use crate::extensions::NativeFunction;
+
+pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
+    "st_dump" => |a| dump(a, |shape| Ok(construct::dump(shape, false)))?,
+    "st_dumppoints" => |a| dump(a, |shape| Ok(construct::dump(shape, true)))?,
+    "st_dumpsegments" => |a| dump(a, |shape| Ok(edit::dump_segments(shape)))?,
+    "st_dumprings" => |a| dump(a, |shape| match shape {
+        Shape::Polygon(rings) => {
+            Ok((0..).zip(rings).map(|(number, ring)| (vec![number], Shape::Polygon(vec![ring.clone()]))).collect())
+        }
+        _ => Err(Error::Invalid("Input is not a polygon".to_owned())),
+    })?,
+
+    "st_clipbybox2d" => |a| clip::by_box(&a.shape(0)?, format::parse_box(a.text(1), false)?)?,
+    "st_subdivide" => |a| array_of(clip::subdivide(&a.shape(0)?, a.int(1), &a.interrupt())?)?,
+    "st_split" => |a| linework::split(&a.shape(0)?, &a.shape(1)?, &a.interrupt())?,
+    "st_node" => |a| linework::node(&a.shape(0)?, &a.interrupt())?,
+    "st_linemerge" => |a| linework::merge(a.shape(0)?, a.flag(1)),
+    "st_polygonize" => |a| {
+        construct::collect(a.members(0)?)?.map(|lines| linework::polygonize(lines, &a.interrupt())).transpose()?
+    },
+    "st_buildarea" => |a| linework::build_area(a.shape(0)?, &a.interrupt())?,
+    "st_makevalid" => |a| linework::make_valid(&a.shape(0)?, &a.interrupt())?,
+    "st_snap" => |a| linework::snap(a.shape(0)?, &a.shape(1)?, a.float(2), &a.interrupt())?,
+    "st_reduceprecision" => |a| linework::reduce_precision(a.shape(0)?, a.float(1), &a.interrupt())?,
+
+    "st_square" => |a| cell(a, Tiling::Squares)?,
+    "st_hexagon" => |a| cell(a, Tiling::Hexagons)?,
+    "st_squaregrid" => |a| grid(a, Tiling::Squares)?,
+    "st_hexagongrid" => |a| grid(a, Tiling::Hexagons)?,
+};
+
+/// The numbers that lead to a part of a shape, and that part.
+type DumpRow = (Vec<i32>, Shape);
+
+/// Returns the rows of the type `geometry_dump`.
+fn dump(arguments: Arguments<'_>, parts: impl FnOnce(&Shape) -> Result<Vec<DumpRow>>) -> Result<Value> {
+    let geom = arguments.shape(0)?;
+    let mut rows = Vec::new();
+    for (path, part) in parts(&geom.shape)? {
+        rows.push(arguments.row(
+            0,
+            [oid::INT4_ARRAY, GEOMETRY_FIELD],
+            [array_of(path)?, geom.with(part).into_value()?],
+        ));
+    }
+    array_of(rows)
+}
+
+/// Implements `ST_Square` and `ST_Hexagon`: `(size, cell_i, cell_j, origin)`.
+fn cell(arguments: Arguments<'_>, tiling: Tiling) -> Result<Geometry> {
+    let shape = tiling.cell(arguments.float(0), [arguments.int(1), arguments.int(2)], arguments.vertex(3)?);
+    Ok(arguments.shape(3)?.with_flat(shape))
+}
+
+/// Returns the rows `(geom, i, j)` of the cells that cover the box of the second argument.
+fn grid(arguments: Arguments<'_>, tiling: Tiling) -> Result<Value> {
+    let size = arguments.float(0);
+    let area = arguments.shape(1)?;
+    let cells = area.shape.bounds().map(|bounds| tiling.cover(size, bounds.rounded())).transpose()?;
+
+    let mut rows = Vec::new();
+    for [column, row] in cells.unwrap_or_default() {
+        arguments.interrupt()()?;
+        let geom = area.with_flat(tiling.cell(size, [column, row], Position::default())).into_value()?;
+        rows.push(arguments.row(
+            1,
+            [GEOMETRY_FIELD, oid::INT4, oid::INT4],
+            [geom, Value::Int4(column), Value::Int4(row)],
+        ));
+    }
+    array_of(rows)
+}

@@ -1,0 +1,244 @@
+//! Operations on the lines and rings of shapes as a planar graph.
+//!
+//! ```text
+//!   noding     cuts segments where they meet, so that they share only ends
+//!   graph      joins lines at their ends, into longer lines or into the faces between them
+//!   snapping   moves vertices to those of another shape, or to a grid
+//! ```
+//!
+//! This file combines them: to split a polygon or to repair one, its rings are noded, and some faces are chosen.
+
+mod graph;
+mod noding;
+mod snapping;
+
+use std::collections::BTreeMap;
+
+use geo::{Intersects, Line};
+use i_overlay::core::fill_rule::FillRule;
+
+pub(crate) use self::snapping::snap_round;
+pub use self::snapping::{reduce_precision, snap};
+use self::{graph::Graph, noding::Pieces};
+use crate::{
+    Axes, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
+    overlay::{self, OverlayOperation, contours, edge_key, key, overlay_areas},
+    planar::{self, PlanarComponents, coord, position, segment},
+    unsupported,
+};
+
+/// Returns the lines and rings of a shape.
+fn lines_of(shape: &Shape) -> impl Iterator<Item = Vec<Position>> {
+    shape.paths().into_iter().filter(|path| path.len() > 1).map(<[Position]>::to_vec)
+}
+
+fn line_shapes(lines: Vec<Vec<Position>>) -> Vec<Shape> {
+    lines.into_iter().map(Shape::Line).collect()
+}
+
+fn refuse_z(function: &str, geometry: &Geometry) -> Result<()> {
+    if geometry.axes.has_z { Err(unsupported(format!("{function} of a geometry with Z"))) } else { Ok(()) }
+}
+
+/// Implements `ST_LineMerge`: joins lines where exactly two end. If they `are_directed`, none is reversed.
+pub fn merge(geometry: Geometry, are_directed: bool) -> Geometry {
+    if geometry.shape.is_empty() {
+        return geometry;
+    }
+
+    let geometry = geometry.without_m();
+    let lines = Graph::new(lines_of(&geometry.shape)).merged_lines(are_directed);
+    geometry.with(Shape::simplest(line_shapes(lines), Kind::GeometryCollection))
+}
+
+/// Implements `ST_Node`: cuts lines where they meet, and keeps a common stretch once. Fails for other kinds, and with Z.
+pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
+    if geometry.shape.dimension() != 1 {
+        return Err(invalid("Noding geometries of dimension != 1 is unsupported"));
+    }
+    refuse_z("ST_Node", geometry)?;
+
+    let mut graph = Pieces::new(&Vec::from_iter(lines_of(&geometry.shape)), interrupt)?.graph();
+    graph.separate_at(geometry.shape.paths().into_iter().flat_map(|line| [line[0], line[line.len() - 1]]));
+    let lines = line_shapes(graph.merged_lines(false));
+    let kind = if lines.is_empty() { Kind::GeometryCollection } else { Kind::MultiLineString };
+    Ok(geometry.with_flat(Shape::Multi(kind, lines)))
+}
+
+/// Implements `ST_Polygonize`: the faces between lines that meet only at their ends.
+pub fn polygonize(geometry: Geometry, interrupt: Interrupt) -> Result<Geometry> {
+    let geometry = geometry.without_m();
+    let faces = Graph::new(lines_of(&geometry.shape)).faces(interrupt)?;
+    Ok(geometry.with(Shape::Multi(Kind::GeometryCollection, faces.into_iter().map(Shape::Polygon).collect())))
+}
+
+/// Implements `ST_BuildArea`: the union of the faces, in which inner rings are holes. Returns `None` without a face.
+pub fn build_area(geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geometry>> {
+    if geometry.shape.is_empty() {
+        return Ok(Some(geometry.with_flat(Shape::empty(Kind::Polygon))));
+    }
+
+    let geometry = geometry.without_m();
+    let faces = graph::alternate_faces(Graph::new(lines_of(&geometry.shape)).faces(interrupt)?);
+    let mut faces = Vec::from_iter(faces.into_iter().map(Shape::Polygon));
+    if faces.len() < 2 {
+        return Ok(faces.pop().map(|face| geometry.with(face)));
+    }
+    overlay::unary_union(&geometry.with(Shape::collection(faces))).map(Some)
+}
+
+/// Implements `ST_Split`: cuts lines at points, lines or rings, and polygons at lines. Fails for other kinds, if a line
+/// runs along the blade, and with Z unless the blade has points.
+pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
+    geometry.check_same_srid(blade)?;
+    let is_at_points = blade.shape.dimension() == 0;
+    if !is_at_points {
+        refuse_z("ST_Split", geometry)?;
+        refuse_z("ST_Split", blade)?;
+    }
+
+    let mut pieces = Vec::new();
+    for part in geometry.shape.parts() {
+        match (part, blade.shape.kind()) {
+            (Shape::Line(line), Kind::Point | Kind::MultiPoint) => {
+                pieces.extend(line_shapes(split_at_points(line, &blade.shape, interrupt)?));
+            }
+            (Shape::Line(_), kind) if kind != Kind::GeometryCollection => {
+                pieces.extend(split_line(part, &blade.shape)?)
+            }
+            (Shape::Polygon(_), Kind::LineString | Kind::MultiLineString) => {
+                pieces.extend(split_polygon(part, &blade.shape, interrupt)?);
+            }
+            (_, kind) => {
+                return Err(invalid(format!("Splitting a {} by a {} is unsupported", part.kind().name(), kind.name())));
+            }
+        }
+    }
+
+    let pieces = Shape::Multi(Kind::GeometryCollection, pieces);
+    Ok(if is_at_points { geometry.with(pieces) } else { geometry.with_flat(pieces) })
+}
+
+fn split_at_points(line: &[Position], points: &Shape, interrupt: Interrupt) -> Result<Vec<Vec<Position>>> {
+    let mut pieces = vec![line.to_vec()];
+    for point in points.positions() {
+        interrupt()?;
+        pieces = pieces.into_iter().flat_map(|piece| split_at_point(piece, point)).collect();
+    }
+    Ok(pieces)
+}
+
+/// Cuts a line where it first passes exactly through a point, unless that is an end.
+fn split_at_point(line: Vec<Position>, point: Position) -> Vec<Vec<Position>> {
+    let place = line.windows(2).position(|ends| segment(ends[0], ends[1]).intersects(&coord(&point)));
+    let Some(at) = place.filter(|_| !line[0].coincides(point) && !line[line.len() - 1].coincides(point)) else {
+        return vec![line];
+    };
+
+    let fraction = planar::nearest_fraction(segment(line[at], line[at + 1]), coord(&point));
+    let cut = Position { x: point.x, y: point.y, ..line[at].towards(line[at + 1], fraction) };
+    let rest = at + 1 + usize::from(cut == line[at + 1]);
+    vec![[&line[..=at], &[cut]].concat(), [&[cut], &line[rest..]].concat()]
+}
+
+fn split_line(line: &Shape, blade: &Shape) -> Result<Vec<Shape>> {
+    let blade = Shape::Multi(Kind::MultiLineString, line_shapes(lines_of(blade).collect()));
+    if planar::relate(line, &blade)?.starts_with('1') {
+        return Err(invalid("Splitter line has linear intersection with input"));
+    }
+
+    let pieces = overlay::overlay(&Geometry::new(line.clone()), &Geometry::new(blade), OverlayOperation::Difference)?;
+    Ok(pieces.shape.parts().into_iter().cloned().collect())
+}
+
+fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
+    let area = PlanarComponents::of(polygon);
+    let is_inside = |face: &Shape| {
+        let inner = planar::point_on_surface(&Geometry::new(face.clone()));
+        inner.shape.positions().any(|at| area.area_covers(coord(&at)))
+    };
+
+    let lines = Vec::from_iter(lines_of(polygon).chain(lines_of(blade)));
+    let faces = Pieces::new(&lines, interrupt)?.graph().faces(interrupt)?;
+    Ok(faces.into_iter().map(Shape::Polygon).filter(is_inside).collect())
+}
+
+/// Implements `ST_MakeValid`, which loses no vertex. The area of rings is what an odd number of them enclose. What has
+/// collapsed becomes a line or a point. Fails if a geometry with Z needs a repair.
+pub fn make_valid(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
+    if planar::invalidity(&geometry.shape).is_none() {
+        return Ok(geometry.clone());
+    }
+    refuse_z("ST_MakeValid", geometry)?;
+
+    let shape = match (repair(&geometry.shape, interrupt)?, &geometry.shape) {
+        (repaired, Shape::Multi(..)) => construct::multi(repaired),
+        (repaired, _) => repaired,
+    };
+    Ok(geometry.with(shape).with_axes(Axes::XY, Position::default()))
+}
+
+fn repair(shape: &Shape, interrupt: Interrupt) -> Result<Shape> {
+    if let Shape::Multi(kind @ Kind::GeometryCollection, members) = shape {
+        let members = members.iter().map(|member| repair(member, interrupt));
+        return Ok(Shape::Multi(*kind, members.collect::<Result<_>>()?));
+    }
+    if planar::invalidity(shape).is_none() {
+        return Ok(shape.clone());
+    }
+
+    let is_collapsed = |path: &&[Position]| path.iter().all(|at| at.coincides(path[0]));
+    let (points, lines): (Vec<_>, Vec<_>) = shape.paths().into_iter().partition(is_collapsed);
+    let mut points = Vec::from_iter(points.into_iter().map(|path| path[0]));
+    let lines = Vec::from_iter(lines.into_iter().map(<[Position]>::to_vec));
+
+    let mut groups = if shape.dimension() == 2 {
+        let outlines = PlanarComponents::of(&Shape::collection(line_shapes(lines.clone())));
+        points.retain(|at| !outlines.extent_covers(coord(at)));
+        Vec::from(repair_rings(&lines, interrupt)?)
+    } else {
+        vec![line_shapes(lines)]
+    };
+    groups.push(points.into_iter().map(|at| Shape::Point(Some(at))).collect());
+    groups.retain(|parts| !parts.is_empty());
+
+    let groups = groups.into_iter().map(|parts| Shape::simplest(parts, shape.kind()));
+    Ok(Shape::simplest(groups.collect(), shape.kind()))
+}
+
+/// Returns the polygons of rings, and the lines that bound none of them.
+fn repair_rings(rings: &[Vec<Position>], interrupt: Interrupt) -> Result<[Vec<Shape>; 2]> {
+    let odd_area = |rings: Vec<Shape>| {
+        let rings = contours(&PlanarComponents::of(&Shape::collection(rings)));
+        overlay_areas(&[rings, Vec::new()], OverlayOperation::Union, FillRule::EvenOdd, true)
+    };
+
+    let mut pieces = Pieces::new(rings, interrupt)?;
+    if !pieces.has_overlaps {
+        return Ok([odd_area(rings.iter().map(|ring| Shape::Polygon(vec![ring.clone()])).collect()), Vec::new()]);
+    }
+
+    // A stretch that rings share counts once. Each round takes the outline of an area off the remaining pieces.
+    let mut outline = Vec::new();
+    loop {
+        let faces = graph::alternate_faces(pieces.graph().faces(interrupt)?);
+        if faces.is_empty() {
+            break;
+        }
+
+        let mut uses = BTreeMap::<_, usize>::new();
+        for ends in faces.iter().flatten().flat_map(|ring| ring.windows(2)) {
+            *uses.entry(edge_key(segment(ends[0], ends[1])).0).or_default() += 1;
+        }
+        pieces.segments.retain(|piece| uses.get(&edge_key(*piece).0) != Some(&1));
+        outline.extend(faces.into_iter().map(Shape::Polygon));
+    }
+
+    let line = |piece: &Line| Shape::Line(vec![position(piece.start), position(piece.end)]);
+    Ok([odd_area(outline), pieces.segments.iter().map(line).collect()])
+}
+
+/// Returns the bits of a position's X and Y.
+fn place_key(at: &Position) -> overlay::PointKey {
+    key(coord(at))
+}
