@@ -47,7 +47,7 @@ use self::base_type::BaseType;
 use crate::{
     catalog::{self, Function, Volatility},
     oids::{C, is_user_defined},
-    parse::parsed::{ParsedStatement, not_yet, parse},
+    parse::parsed::{ParsedStatement, not_yet, parse, quoted},
 };
 
 /// The implementation of a function. A STRICT function never gets NULL arguments. A set-returning function returns its
@@ -140,6 +140,26 @@ impl Extension {
     pub fn statements(&self) -> Result<Vec<ParsedStatement>> {
         parse(self.script)
     }
+
+    /// Like [`Extension::statements`], for an installation in `schema`. Fails like [`with_schema`].
+    pub fn statements_in(&self, schema: &str) -> Result<Vec<ParsedStatement>> {
+        parse(&with_schema(self.script, schema)?)
+    }
+}
+
+/// Replaces `@extschema@` in a script by the quoted name of the extension's schema. Fails like [`with_name`].
+pub fn with_schema(script: &str, schema: &str) -> Result<String> {
+    with_name(script, "@extschema@", schema)
+}
+
+/// Replaces a placeholder in a script by a quoted name. Fails with 22P02 if the name has a quote, `$` or a backslash.
+pub fn with_name(script: &str, placeholder: &str, name: &str) -> Result<String> {
+    // No quoting makes such a name safe both within a string and outside of one.
+    if name.contains(['"', '$', '\'', '\\']) && script.contains(placeholder) {
+        let message = format!("the name \"{name}\" cannot replace {placeholder}: it has one of the signs \"$'\\");
+        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+    }
+    Ok(script.replace(placeholder, &quoted(name)))
 }
 
 /// Returns the default of an extension's setting, or `None` if no extension has this setting.
@@ -218,11 +238,27 @@ fn find_option_text(options: &[Option<Node>], option_name: &str) -> Option<Strin
     })
 }
 
+fn check_distinct_options(options: &[Option<Node>]) -> Result<()> {
+    let mut names = HashSet::new();
+    for option in options.iter().flatten() {
+        if let Node::DefElem(option) = option
+            && !names.insert(option.defname.as_deref())
+        {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options"));
+        }
+    }
+    Ok(())
+}
+
 impl Statement {
-    /// Converts a parsed statement, or returns `None` if it is not about an extension. Fails with 0A000 for unsupported
-    /// forms.
+    /// Converts a parsed statement, or returns `None` if it is not about an extension as a whole. Fails with 42601 if
+    /// it has an option twice.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let text_of = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
+        if let Node::CreateExtensionStmt(create) = &parsed.node {
+            check_distinct_options(&create.options)?;
+        }
+
         Ok(Some(match &parsed.node {
             Node::CreateExtensionStmt(create) => Statement::Create(CreateExtension {
                 name: text_of(&create.extname),
@@ -250,7 +286,6 @@ impl Statement {
                 let name = if let Some(Node::String(name)) = object { name.to_string() } else { String::new() };
                 Statement::Comment { name, text: comment.as_deref().map(str::to_owned) }
             }
-            Node::AlterExtensionContentsStmt(_) => return Err(not_yet("ALTER EXTENSION … ADD or DROP")),
             Node::AlterObjectSchemaStmt(alter) if alter.objectType == ObjectType::OBJECT_EXTENSION => {
                 let name = if let Some(Node::String(name)) = &alter.object { name.to_string() } else { String::new() };
                 Statement::SetSchema { name, schema: text_of(&alter.newschema) }
