@@ -19,6 +19,7 @@ import tempfile
 
 import psycopg
 
+from tests.compat import spatial_calls
 from tests.harness import pgbench
 from tests.harness.servers import FlareDB, PostGIS
 
@@ -88,6 +89,7 @@ CALLS = [
     ),
     "ST_Transform(ST_SetSRID(ST_Scale(a, 5e4, 5e5), 32633), 4326)",
     ("ST_Buffer(ST_StartPoint(g::geometry)::geography, 1e3 * r)::geometry", 1e-4),
+    *spatial_calls.CALLS,
 ]
 SAME_SHAPES = """
 SELECT GeometryType(ours) = GeometryType(theirs) AND ST_SRID(ours) = ST_SRID(theirs) AND ST_IsEmpty(ours) = ST_IsEmpty(theirs)
@@ -171,9 +173,8 @@ def inputs(source, reference, count):
         if reference.execute(
             "SELECT bool_and(ST_IsValid(shape::geometry)) FROM unnest(%s::text[]) shape", [planar]
         ).fetchone()[0]:
-            rows.append(
-                (len(rows), *planar, *(on_globe(source, middle, degrees).shape() for _ in range(2)), source.random())
-            )
+            spherical = [on_globe(source, middle, degrees).shape() for _ in range(2)]
+            rows.append((len(rows), *planar, *spherical, source.random(), *spatial_calls.inputs(source, len(rows))))
     return rows
 
 
@@ -231,7 +232,7 @@ def compare_calls(sessions, source, options):
         load(
             session,
             "inputs",
-            "a geometry, b geometry, l geometry, p geometry, g geography, h geography, r float8",
+            f"a geometry, b geometry, l geometry, p geometry, g geography, h geography, r float8, {spatial_calls.COLUMNS}",
             rows,
         )
     for call, tolerance in (call for call in calls if options.only in call[0]):

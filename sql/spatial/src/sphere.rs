@@ -52,6 +52,15 @@ pub(crate) fn position_of([x, y, z]: Vector) -> Position {
     Position::xy(y.atan2(x).to_degrees(), z.atan2(x.hypot(y)).to_degrees())
 }
 
+/// Returns the direction of the sum of positions with weights; `None` if they cancel each other.
+fn weighted_mean(positions: impl Iterator<Item = (Position, f64)>) -> Option<Position> {
+    let add = |sum: Vector, (at, weight): (Position, f64)| {
+        let vector = vector_of(at);
+        std::array::from_fn(|axis| sum[axis] + vector[axis] * weight)
+    };
+    unit(positions.fold([0.0; 3], add)).map(position_of)
+}
+
 /// Makes a geography of a geometry: gives it a geographic SRID, and brings its coordinates into their ranges. Fails
 /// for an edge between antipodes, which has no shorter arc. As in PostGIS, a line of only that edge is accepted.
 pub fn to_geography(mut geometry: Geometry, users: reference::UserSystems) -> Result<Geometry> {
@@ -296,6 +305,28 @@ impl Spheroid {
     /// Returns the sphere with the mean radius.
     pub fn sphere(self) -> Self {
         Spheroid { radius: self.radius * (1.0 - self.flattening / 3.0), flattening: 0.0 }
+    }
+
+    /// Implements `ST_Centroid` of a geography: the weighted mean of its points, of the ends of its segments, or of the
+    /// triangles between its first vertex and each edge. Fails for a `GeometryCollection`.
+    pub fn centroid(self, shape: &Shape) -> Result<Option<Position>> {
+        let Some(first) = shape.positions().next() else { return Ok(None) };
+        if shape.kind() == crate::Kind::GeometryCollection {
+            return Err(invalid("ST_Centroid(geography) unhandled geography type"));
+        }
+
+        let edges = || shape.paths().into_iter().flat_map(|path| path.windows(2)).map(|ends| [ends[0], ends[1]]);
+        Ok(match shape.dimension() {
+            0 => weighted_mean(shape.positions().map(|at| (at, 1.0))),
+            1 => weighted_mean(edges().flat_map(|ends| {
+                let length = self.between(Vertex::new(ends[0]), Vertex::new(ends[1]));
+                ends.map(|end| (end, length))
+            })),
+            _ => weighted_mean(edges().filter_map(|[from, to]| {
+                let centre = weighted_mean([from, to, first].into_iter().map(|at| (at, 1.0)))?;
+                Some((centre, self.area(&Shape::Polygon(vec![vec![from, to, first, from]]))))
+            })),
+        })
     }
 
     /// Implements `ST_Segmentize` on the mean sphere: halves each edge until its parts have at most `metres`.

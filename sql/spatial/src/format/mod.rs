@@ -7,6 +7,7 @@ pub mod polyline;
 pub mod twkb;
 pub mod wkb;
 pub mod wkt;
+pub mod xml;
 
 use crate::{Axes, Bounds, Geometry, Position, Result, Shape, invalid};
 

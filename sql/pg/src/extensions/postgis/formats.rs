@@ -1,8 +1,8 @@
-//! The constructors for one kind of geometry, and the compact formats: TWKB, encoded polylines and geohashes.
+//! The constructors for one kind of geometry, and the rarer formats: GML, KML, TWKB, encoded polylines and geohashes.
 
 use spatial::{
     Bounds, Geometry, Kind, Position, Result, Shape,
-    format::{self, polyline, twkb, wkt},
+    format::{self, polyline, twkb, wkt, xml},
 };
 
 use super::{
@@ -24,6 +24,8 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_mpolyfromtext" => |a| parse_kind(a, Kind::MultiPolygon)?,
     "st_geomcollfromtext" => |a| parse_kind(a, Kind::GeometryCollection)?,
 
+    "st_geomfromgml" => |a| a.with_srid(1, xml::parse_gml(a.text(0))?)?,
+    "st_geomfromkml" => |a| xml::parse_kml(a.text(0))?,
     "st_astwkb" => |a| a.has(0).then(|| write_twkb(a)).transpose()?,
     "st_geomfromtwkb" => |a| twkb::parse(bytes_argument(a.values, 0))?,
     "st_asencodedpolyline" => |a| polyline::write(&a.shape(0)?, a.int(1))?,

@@ -31,3 +31,6 @@ CREATE FUNCTION st_linefromencodedpolyline(txtin text, nprecision integer DEFAUL
 CREATE FUNCTION st_box2dfromgeohash(text, integer DEFAULT NULL) RETURNS box2d LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_geomfromgeohash(text, integer DEFAULT NULL) RETURNS geometry LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_pointfromgeohash(text, integer DEFAULT NULL) RETURNS geometry LANGUAGE c IMMUTABLE PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION st_geomfromgml(text, integer DEFAULT 0) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION st_gmltosql(text, integer DEFAULT 0) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'st_geomfromgml';
+CREATE FUNCTION st_geomfromkml(text) RETURNS geometry LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';

@@ -248,6 +248,11 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "geography_buffer" => |a| {
         systems::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?, systems::user_system)?)?
     },
+    "geography_centroid" => |a| {
+        let geom = a.shape(0)?;
+        let centre = a.spheroid(&geom, 1)?.centroid(&geom.shape)?;
+        geom.with_flat(centre.map_or(Shape::empty(Kind::GeometryCollection), |at| Shape::Point(Some(at))))
+    },
     "geography_segmentize" => |a| a.try_edit(|geom| mean_sphere(geom)?.segmentize(&mut geom.shape, a.float(1)))?,
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,

@@ -26,3 +26,4 @@ CREATE FUNCTION st_pointinsidecircle(geometry, float8, float8, float8) RETURNS b
 CREATE FUNCTION st_minimumboundingradius(geometry, OUT center geometry, OUT radius float8) RETURNS record LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_angle(pt1 geometry, pt2 geometry, pt3 geometry, pt4 geometry DEFAULT 'POINT EMPTY') RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE FUNCTION st_angle(line1 geometry, line2 geometry) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'st_angle_of_lines';
+CREATE FUNCTION st_centroid(geography, use_spheroid boolean DEFAULT true) RETURNS geography LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'geography_centroid';
