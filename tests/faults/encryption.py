@@ -4,7 +4,7 @@
 
 The marker is in rows, keys, an index, a table's name and a split key. The cluster loads rows, spills a sort, moves a
 region to a fourth node, and is killed. Without a key the search must find the marker in each kind of file, and with a
-key in none. Then a wrong key must change no file, all keys are rotated under writes, and the offline tools open a store.
+key in none. Then a wrong key must change no file, all keys are rotated under writes, and offline tools open a store.
 """
 
 import argparse

@@ -5,6 +5,7 @@ mod copies;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
+mod encryption;
 mod fork;
 mod prepared;
 mod read_errors;
