@@ -172,6 +172,9 @@ fn what_a_power_loss_leaves_of_unsynced_writes_is_no_damage() {
         assert_filled(&open_state(directory.path(), keys.clone()).unwrap());
     }
 
+    fs::write(directory.path().join("state/OPTIONS-920000.dbtmp"), []).unwrap();
+    assert!(!open_state(directory.path(), keys.clone()).unwrap().key_usage().unwrap().has_file_without_header);
+
     // The header of a synced file is another matter.
     fs::write(wal_path(directory.path()), [0; 5000]).unwrap();
     assert!(matches!(open_state(directory.path(), keys), Err(EngineError::Corrupt(_))));

@@ -87,18 +87,22 @@ pub(super) fn verify_manifest_and_wal(
     }
 }
 
-/// Empties the files of an encrypted write-ahead log that have no intact header. A power loss leaves such a file if it
-/// was never synced, and RocksDB would refuse to open. Call it after [`verify_manifest_and_wal`], which finds the loss
-/// of a synced header.
-pub(super) fn empty_wals_without_header(directory: &Path, encryption: &Encryption) -> io::Result<()> {
+/// Clears away what a crash has left in a closed, encrypted database. Call it after [`verify_manifest_and_wal`], which
+/// finds the loss of a synced header.
+pub(super) fn clear_unfinished_files(directory: &Path, encryption: &Encryption) -> io::Result<()> {
     if encryption.key_ring().is_none() {
         return Ok(());
     }
 
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
+        // A file that was never synced may lack its header. RocksDB would refuse that, but accepts an empty log.
         if is_wal(&path) && FileHeader::read(&path)?.is_none() {
             File::create(&path)?.sync_all()?;
+        }
+        // RocksDB never deletes an unfinished file of options, whose data key could then not be retired.
+        if path.extension().is_some_and(|extension| extension == "dbtmp") {
+            fs::remove_file(&path)?;
         }
     }
     Ok(())

@@ -173,7 +173,7 @@ impl RocksEngine {
         if let Some(ledger) = &ledger {
             integrity::verify_manifest_and_wal(ledger, directory, &encryption)?;
         }
-        integrity::empty_wals_without_header(directory, &encryption).map_err(|e| file_error(directory, &e))?;
+        integrity::clear_unfinished_files(directory, &encryption).map_err(|e| file_error(directory, &e))?;
 
         start_background_threads();
         let env = encrypted_env(&encryption);

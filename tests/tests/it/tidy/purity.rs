@@ -170,6 +170,7 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
         "std::fs",
         &[
             "server/",
+            "raftstore/src/encryption/file.rs",
             "raftstore/src/engine/",
             "raftstore/src/log/",
             "sql/table/src/spill/driver.rs",
