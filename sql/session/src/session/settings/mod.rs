@@ -9,6 +9,7 @@ mod editor;
 pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
+mod quota_settings;
 mod schema_listing;
 mod session_relay;
 pub(super) mod start_options;
@@ -93,6 +94,8 @@ enum SettingKind {
     DurationOrOff,
     /// Bytes with an optional unit, or -1 for "no limit".
     BytesOrUnlimited,
+    /// A size with an optional unit, or -1 for "no limit"; the default unit is kB.
+    Kilobytes,
     /// A number from 0 to 1.
     Fraction,
     /// A string of plan advice.
@@ -137,7 +140,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, SettingKind::Fixed, false),
     define_setting(SESSION_AUTHORIZATION_SETTING, "postgres", SettingKind::Fixed, true),
     define_setting(ROLE_SETTING, "none", SettingKind::Fixed, false),
-    define_setting("standard_conforming_strings", "on", SettingKind::DefaultOnly, true),
+    define_setting(pg::backslashes::SETTING, "on", BOOLEAN_SETTING_KIND, true),
     define_setting("TimeZone", "UTC", SettingKind::TimeZone, true),
     define_setting("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
     define_setting("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
@@ -206,6 +209,10 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting(DISTRIBUTED_EXECUTION_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     schema_listing::LIST_FLAREDB_SCHEMA_SETTING_DEFINITION,
     session_relay::SESSION_RELAY_SETTING_DEFINITION,
+    quota_settings::CPU_WEIGHT_DEFINITION,
+    quota_settings::define_size_limit(gateway::resources::MEMORY_LIMIT),
+    quota_settings::define_size_limit(gateway::resources::MAX_DATABASE_SIZE),
+    quota_settings::define_size_limit(quota_settings::TEMP_FILE_LIMIT_SETTING),
     define_setting(
         "plan_cache_mode",
         "auto",
@@ -322,7 +329,8 @@ const READ_REPLICA_CHOICE_SETTING: &str = "flaredb.read_from";
 const COLUMNAR_SETTING: &str = "flaredb.columnar";
 pub(crate) const DISTRIBUTED_EXECUTION_SETTING: &str = "flaredb.distribute";
 /// The settings that analysis and constant folding read, beside the search path and the user.
-const PARSE_ANALYSIS_SETTING_NAMES: [&str; 8] = [
+const PARSE_ANALYSIS_SETTING_NAMES: [&str; 9] = [
+    pg::backslashes::SETTING,
     "TimeZone",
     "DateStyle",
     "IntervalStyle",
@@ -370,6 +378,8 @@ pub struct Settings {
     is_plpgsql_prefix_reserved: bool,
     /// The parsed `enable_…` settings and `pg_plan_advice.advice`.
     steering: Steering,
+    /// `temp_file_limit` in bytes; `None` for no limit.
+    pub(super) temp_file_limit: Option<u64>,
 }
 
 /// The functions whose calls are counted: the values of `track_functions`.
@@ -588,6 +598,7 @@ impl Default for Settings {
             socket_settings: ConnectionSettings::parse(default),
             is_plpgsql_prefix_reserved: false,
             steering: Steering::default(),
+            temp_file_limit: None,
         }
     }
 }
@@ -977,9 +988,9 @@ impl Settings {
     /// without access to the session can read them.
     fn expose_custom_settings_to_functions(&mut self) {
         let mut all = self.values.custom.clone();
-        let of_xml = ["xmlbinary", "xmloption"]
+        let exposed = [pg::backslashes::SETTING, "xmlbinary", "xmloption"]
             .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
-        let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
+        let changed = exposed.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
 
         if all != *self.format.extensions {
@@ -1055,6 +1066,9 @@ impl Settings {
                     _ => PlanCacheMode::Auto,
                 }
             }
+            quota_settings::TEMP_FILE_LIMIT_SETTING => {
+                self.temp_file_limit = gateway::setting_units::kilobytes(value).map(|kilobytes| kilobytes << 10)
+            }
             "track_counts" => self.parsed.track_counts = value == "on",
             "track_functions" => {
                 self.parsed.track_functions = match value {
@@ -1067,7 +1081,7 @@ impl Settings {
             "DateStyle" => self.format.date_format = parse_date_style(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH_CONFIG_SETTING => self.format.text_search = value.into(),
-            "xmlbinary" | "xmloption" => self.expose_custom_settings_to_functions(),
+            pg::backslashes::SETTING | "xmlbinary" | "xmloption" => self.expose_custom_settings_to_functions(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             steering::PLAN_ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),
@@ -1145,6 +1159,7 @@ impl Settings {
             SettingKind::BytesOrUnlimited => {
                 log_settings::format_bytes(log_settings::parse_bytes(value).ok_or_else(invalid)?)
             }
+            SettingKind::Kilobytes => format_with_largest_unit(row.name, value.trim())?,
             SettingKind::Fraction => check_between_zero_and_one(row.name, value).map(|()| value.trim().to_owned())?,
             SettingKind::TimeZone => time_zone::canonical_name(value)?,
             SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),

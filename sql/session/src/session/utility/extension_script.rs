@@ -27,7 +27,7 @@ use system::object_address::identify;
 use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, query::QueryOptions};
 
-const CREATE_TAG: &str = "CREATE EXTENSION";
+pub(super) const CREATE_TAG: &str = "CREATE EXTENSION";
 const ALTER_TAG: &str = "ALTER EXTENSION";
 
 /// A statement that creates, updates or moves an extension that is not built in.
@@ -185,12 +185,7 @@ fn expand(catalog: &CatalogSnapshot, name: &str, control: &Control, script: &[u8
     let mut sql =
         Vec::from_iter(text.split('\n').map(|line| if line.starts_with("\\echo") { "" } else { line })).join("\n");
     for (placeholder, name) in names {
-        // No quoting makes such a name safe both within a string and outside of one.
-        if name.contains(['"', '$', '\'', '\\']) && sql.contains(&placeholder) {
-            let message = format!("the name \"{name}\" cannot replace {placeholder}: it has one of the signs \"$'\\");
-            return Err(SqlError::new(SqlState("22P02"), message));
-        }
-        sql = sql.replace(&placeholder, &quoted(name));
+        sql = pg::extensions::with_name(&sql, &placeholder, name)?;
     }
     if let Some(library) = &control.module_pathname {
         sql = sql.replace("MODULE_PATHNAME", library);
@@ -199,7 +194,7 @@ fn expand(catalog: &CatalogSnapshot, name: &str, control: &Control, script: &[u8
 }
 
 impl Session {
-    async fn change_extension(&mut self, change: Change<'_>) -> SqlResult<()> {
+    pub(super) async fn change_extension(&mut self, change: Change<'_>) -> SqlResult<()> {
         Box::pin(self.run_schema_change(SchemaStatement::Extension(change), false)).await.map(drop)
     }
 
@@ -329,7 +324,8 @@ impl Session {
         self.change_extension(Change::EndScript).await
     }
 
-    async fn run_script_statements(&mut self, sql: &str) -> SqlResult<()> {
+    /// Runs the statements of a script. Needs the session's thread.
+    pub(super) async fn run_script_statements(&mut self, sql: &str) -> SqlResult<()> {
         for text in split_script(sql)? {
             let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
             let result = if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
