@@ -24,7 +24,7 @@ pub(super) struct Pieces {
 }
 
 impl Pieces {
-    /// Cuts the segments of paths. Fails if they cross a million times.
+    /// Cuts the segments of paths. Fails if they cross half a million times.
     pub fn new(paths: &[Vec<Position>], interrupt: Interrupt) -> Result<Self> {
         let all = paths.iter().flat_map(|path| path.windows(2)).map(|ends| segment(ends[0], ends[1]));
         let segments = Vec::from_iter(all.filter(|line| line.start != line.end));
