@@ -1,46 +1,96 @@
-"""Plays one script on FlareDB and on the system's PostgreSQL with pgaudit, and compares classes, commands and objects.
+"""Plays scripts on FlareDB and on the system's PostgreSQL with pgaudit, and compares classes, commands and objects.
 
     ./dev compat audit
 
-With --record, pgaudit's entries are written into the script, which a test of the crate `session` plays too.
+A script has one statement a line, with pgaudit's entries in a comment. --record writes these comments, and a test of
+the crate `session` plays the scripts too. Where FlareDB differs, the next line has the reason and its entries:
+
+    -- FlareDB logs the call of an inlined function -- SESSION,FUNCTION,EXECUTE,FUNCTION,public.twice
 """
 
 import argparse
 import csv
+import dataclasses
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
 
 from tests.harness.servers import FlareDB, Postgres, system_bin
 
-SCRIPT = pathlib.Path(__file__).parents[2] / "sql/session/tests/it/audit.sql"
-# pgaudit also reports the index of a primary key, and each view a second time.
-LEFT_OUT = {"SESSION,DDL,CREATE INDEX,INDEX,public.account_pkey", "SESSION,MISC,???,VIEW,public.names"}
+SCRIPTS = pathlib.Path(__file__).parents[2] / "sql/session/tests/it/audit"
+SETUP = "SET client_min_messages = log; SET pgaudit.log_client = on; SET pgaudit.log_catalog = off"
+DIFFERENCE = "-- FlareDB "
 
 
-def play(system, statements):
-    """Returns each statement with its sorted entries in a comment."""
-    command = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres"]
-    command += ["-c", "SET client_min_messages = log"]
-    for statement in statements:
-        command += ["-c", statement, "-c", r"\warn NEXT"]
-    printed = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+@dataclasses.dataclass
+class Case:
+    statement: str
+    of_pgaudit: str
+    # The line with FlareDB's entries, if they differ.
+    difference: str | None = None
 
-    lines = []
-    for statement, part in zip(statements, printed.split("NEXT\n"), strict=False):
+    def of_flaredb(self):
+        return self.difference.partition(" --")[2].strip() if self.difference else self.of_pgaudit
+
+
+def read(script):
+    cases = []
+    for line in script.read_text().splitlines():
+        if line.startswith(DIFFERENCE):
+            cases[-1].difference = line
+        else:
+            statement, _, entries = line.partition(" --")
+            cases.append(Case(statement, entries.strip()))
+    return cases
+
+
+def write(script, cases):
+    lines = [line for case in cases for line in (f"{case.statement} -- {case.of_pgaudit}", case.difference) if line]
+    script.write_text("".join(f"{line.rstrip()}\n" for line in lines))
+
+
+def play(system, database, cases):
+    """Returns the sorted entries of each statement. The oids in the names of a foreign key's triggers are left out."""
+    psql = ["psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres"]
+    subprocess.run([*psql, "-c", f"CREATE DATABASE {database}"], check=True)
+
+    command = [*psql, "-d", database, "-c", "CREATE EXTENSION pgaudit", "-c", SETUP]
+    for case in cases:
+        command += ["-c", case.statement, "-c", r"\warn NEXT"]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    *parts, rest = done.stderr.split("NEXT\n")
+    if done.returncode != 0:
+        sys.exit(f"{system.name}: {cases[len(parts)].statement}\n{rest}")
+
+    entries = []
+    for part in parts:
         rows = csv.reader(line.partition("AUDIT: ")[2] for line in part.splitlines() if "AUDIT: " in line)
-        entries = sorted(entry for row in rows if (entry := ",".join([row[0], *row[3:7]])) not in LEFT_OUT)
-        lines.append(f"{statement} -- {' | '.join(entries)}".rstrip())
-    return lines
+        joined = " | ".join(sorted(",".join([row[0], *row[3:7]]) for row in rows))
+        entries.append(re.sub(r"(RI_ConstraintTrigger_.)_\d+", r"\1", joined))
+    return entries
+
+
+def compare(system, database, cases, expected):
+    """Returns a report for each statement whose entries are not `expected(case)`."""
+    played = zip(cases, play(system, database, cases), strict=True)
+    return [
+        f"{case.statement}\n  expected: {expected(case)}\n  {system.name}: {entries}"
+        for case, entries in played
+        if entries != expected(case)
+    ]
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat audit", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat audit", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--record", action="store_true")
     records = parser.parse_args().record
-    statements = [line.partition(" --")[0] for line in SCRIPT.read_text().splitlines()]
+    scripts = {script: read(script) for script in sorted(SCRIPTS.glob("*.sql"))}
 
+    reports = []
     with tempfile.TemporaryDirectory(prefix="flaredb-audit-") as name:
         folder = pathlib.Path(name)
         folder.chmod(0o755)
@@ -49,18 +99,23 @@ def main():
         with postgres:
             postgres.sql("ALTER SYSTEM SET shared_preload_libraries = pgaudit")
             postgres.crash()
-            postgres.sql("CREATE EXTENSION pgaudit")
-            wanted = play(postgres, statements)
-        if records:
-            SCRIPT.write_text("\n".join(wanted) + "\n")
-            return
-        with FlareDB(folder / "flaredb", pinned=False, count=1) as flaredb:
-            got = play(flaredb, statements)
+            for script, cases in scripts.items():
+                if records:
+                    for case, entries in zip(cases, play(postgres, script.stem, cases), strict=True):
+                        case.of_pgaudit = entries
+                    write(script, cases)
+                else:
+                    reports += compare(postgres, script.stem, cases, lambda case: case.of_pgaudit)
 
-    differences = [f"pgaudit: {a}\nFlareDB: {b}" for a, b in zip(wanted, got, strict=True) if a != b]
-    if differences:
-        sys.exit("\n".join(differences))
-    print(f"{len(statements)} statements have pgaudit's entries")
+        with FlareDB(folder / "flaredb", pinned=False, count=1) as flaredb:
+            for script, cases in scripts.items():
+                reports += compare(flaredb, script.stem, cases, Case.of_flaredb)
+
+    if reports:
+        sys.exit("\n".join(reports))
+    cases = [case for cases in scripts.values() for case in cases]
+    different = sum(case.difference is not None for case in cases)
+    print(f"{len(cases) - different} statements have pgaudit's entries, and {different} differ as their scripts say")
 
 
 if __name__ == "__main__":

@@ -21,6 +21,7 @@ import httpx
 import jwt
 import psycopg
 import pyarrow.flight
+from adbc_driver_flightsql import dbapi as flight_sql
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from tests.harness.arrow_clients import SecuredFlightCluster
@@ -51,7 +52,7 @@ def running(command, port, log):
             process.terminate()
 
 
-def directory(folder, certs, port, users):
+def directory(folder, certs, port, tls_port, users):
     """Runs slapd. Like many directories, it takes a name with an empty password for an anonymous bind."""
     folder.mkdir()
     config = folder / "slapd.conf"
@@ -72,7 +73,8 @@ access to * by users read by anonymous auth
 
     slapd = shutil.which("slapd") or "/usr/sbin/slapd"
     subprocess.run([slapd, "-T", "add", "-f", config], input="\n".join(entries), text=True, check=True)
-    return running([slapd, "-d", "none", "-f", config, "-h", f"ldap://127.0.0.1:{port}"], port, folder / "log")
+    urls = f"ldaps://127.0.0.1:{tls_port} ldaps://127.0.0.2:{tls_port} ldap://127.0.0.1:{port} ldap://127.0.0.2:{port}"
+    return running([slapd, "-d", "none", "-f", config, "-h", urls], port, folder / "log")
 
 
 def real_token(issuer, subject):
@@ -258,16 +260,29 @@ def token_cases(own, real):
     ]
 
 
-def ldap_cases(port):
-    """Role, method of its rule, password, outcome."""
+def ldap_cases(port, tls_port):
+    """Role, method of its rule, password, outcome. The directory's certificate is not for the address 127.0.0.2."""
     server = f"ldap ldapserver=127.0.0.1 ldapport={port}"
-    simple = f'{server} ldapprefix="uid=" ldapsuffix=",{BASE}"'
-    search = f'{server} ldapbasedn="{BASE}" ldapbinddn="uid=reader,{BASE}" ldapbindpasswd=pencil'
-    return [
-        (f"ldap_{name}_{kind}", method, password, outcome)
-        for name, method in [("simple", simple), ("search", search), ("starttls", f"{search} ldaptls=1")]
-        for kind, password, outcome in [("good", "pencil", ACCEPTED), ("wrong", "pen", REFUSED), ("empty", "", REFUSED)]
-    ]
+    template = f'ldapprefix="uid=" ldapsuffix=",{BASE}"'
+    reader = f'ldapbinddn="uid=reader,{BASE}" ldapbindpasswd=pencil'
+    search = f'{server} ldapbasedn="{BASE}" {reader}'
+    methods = {
+        "simple": f"{server} {template}",
+        "search": search,
+        "starttls": f"{search} ldaptls=1",
+        "ldaps": f"ldap ldapscheme=ldaps ldapserver=127.0.0.1 ldapport={tls_port} {template}",
+        "url": f'ldap ldapurl="ldaps://127.0.0.1:{tls_port}/{BASE}?uid?sub" {reader}',
+    }
+    refusing_methods = {
+        "ldaps_other_host": f"ldap ldapscheme=ldaps ldapserver=127.0.0.2:{tls_port} {template}",
+        "starttls_other_host": f"ldap ldaptls=1 ldapserver=127.0.0.2:{port} {template}",
+        "url_base_scope": f'ldap ldapurl="ldap://127.0.0.1:{port}/{BASE}" {reader}',
+    }
+
+    cases = [(f"ldap_{name}", method, "pencil", REFUSED) for name, method in refusing_methods.items()]
+    for kind, password, outcome in [("good", "pencil", ACCEPTED), ("wrong", "pen", REFUSED), ("empty", "", REFUSED)]:
+        cases += [(f"ldap_{name}_{kind}", method, password, outcome) for name, method in methods.items()]
+    return cases
 
 
 def oauth(issuer, options):
@@ -296,6 +311,23 @@ def check_login(checks, node, role, secret, expected, issuer=None):
         outcomes["OAUTHBEARER"] = node.by_oauthbearer(role, secret, issuer)
     wrong = {port: outcome for port, outcome in outcomes.items() if outcome != expected}
     checks.holds(f"{role} is {expected}", not wrong, wrong or ", ".join(outcomes))
+
+
+def check_flight_audit(checks, node, token):
+    """A query over Flight SQL has one audit line, with the identity of the token."""
+    with node.connect("postgres", password=node.login["PGPASSWORD"], autocommit=True) as admin:
+        admin.execute("CREATE TABLE flown (k int); GRANT SELECT ON flown TO rs256")
+        admin.execute("ALTER ROLE rs256 SET pgaudit.log = 'read'")
+
+    options = {"username": "rs256", "password": token, "adbc.flight.sql.rpc.call_header.database": "postgres"}
+    options["adbc.flight.sql.client_option.tls_root_certs"] = (node.certs / "ca.crt").read_text()
+    url = f"grpc+tls://127.0.0.1:{node.flight[0]}"
+    with flight_sql.connect(url, db_kwargs=options, autocommit=True) as connection, connection.cursor() as cursor:
+        cursor.execute("TABLE flown")
+        cursor.fetchall()
+
+    lines = [line for line in (node.folder / "node1.log").read_text().splitlines() if "TABLE flown" in line]
+    checks.holds("a query over Flight SQL is audited", len(lines) == 1 and "oauth:rs256" in lines[0], lines)
 
 
 def check_hanging_issuer(checks, node, own, stuck, others):
@@ -328,9 +360,10 @@ def main():
         own = stack.enter_context(Issuer(node.certs))
         stack.callback(own.shutdown)
 
-        ldap_port, real_port = free_ports(2)
-        passwords = ldap_cases(ldap_port)
-        stack.enter_context(directory(folder / "ldap", node.certs, ldap_port, [role for role, *_ in passwords]))
+        ldap_port, ldaps_port, real_port = free_ports(3)
+        passwords = ldap_cases(ldap_port, ldaps_port)
+        users = [role for role, *_ in passwords]
+        stack.enter_context(directory(folder / "ldap", node.certs, ldap_port, ldaps_port, users))
         command = [sys.executable, "-m", "oidc_provider_mock", "--port", str(real_port)]
         stack.enter_context(running(command, real_port, folder / "issuer.log"))
         tokens = token_cases(own, f"http://127.0.0.1:{real_port}")
@@ -342,6 +375,8 @@ def main():
             check_login(checks, node, role, token, expected, issuer)
         for role, _, password, expected in passwords:
             check_login(checks, node, role, password, expected)
+
+        check_flight_audit(checks, node, own.token("rs256"))
 
         print("while an issuer hangs")
         others = {"postgres": admin, "ldap_search_good": "pencil", "real": tokens[0][3], "rs256": own.token("rs256")}

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{body::Body, extract::State};
+use gateway::audit_log::AUDIT_LOG;
 use kv::PdError;
 use node::PdClient;
 use proto::wire::{
@@ -15,9 +16,10 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
-    login::LoggedInUser,
+    login::{LoggedInUser, TRANSPORT},
     queries,
     reply::{ApiError, Reply, json, read_json},
+    sql::SessionIdentity,
 };
 use crate::Console;
 
@@ -40,6 +42,8 @@ enum Action {
 /// accepted the change; the outcome appears later in the event log.
 pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
     let action: Action = read_json(body).await?;
+    log_action(&viewer, action);
+
     let pd = console.host.node.pd_client();
     match action {
         Action::Cancel { pid } => signal_backend(&console, &viewer, "pg_cancel_backend", pid).await,
@@ -64,8 +68,15 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
         }
     }?;
 
-    tracing::info!(user = viewer.identity.user, from = %viewer.identity.address, ?action, "an action of the console");
     json(&json!({}))
+}
+
+/// Writes the audit line of an action, before it runs or is refused.
+fn log_action(viewer: &LoggedInUser, action: Action) {
+    let SessionIdentity { user, system_user, address: client, .. } = &viewer.identity;
+    let system_user = system_user.as_deref();
+    let admitted = viewer.is_admin() || matches!(action, Action::Cancel { .. } | Action::Terminate { .. });
+    tracing::info!(target: AUDIT_LOG, event = "call", user, system_user, %client, service = TRANSPORT, method = ?action, admitted);
 }
 
 /// Cancels or terminates the session `pid` by calling the SQL `function` as the viewer's role. That function checks the

@@ -16,6 +16,7 @@ use catalog::{
 };
 use gateway::{
     Gateway,
+    audit_log::{AUDIT_LOG, log_refused_login},
     login::{LoginRequest, RequiredCredential},
 };
 use kv::MonotonicClock;
@@ -35,12 +36,17 @@ use super::{
 };
 use crate::Console;
 
+/// The console's name in the audit log.
+pub(super) const TRANSPORT: &str = "console";
+
 /// A browser's login to the web console, as a SQL role in one database.
 pub(super) struct Login {
     user: String,
     /// The role's oid. It invalidates the login if the role is dropped and recreated under the same name.
     role_oid: u32,
     database: String,
+    /// The identity that the client has proven, as SYSTEM_USER shows it.
+    system_user: Option<String>,
     /// The credential that the user had to prove at login, according to the host-based login rules. If the required
     /// credential changes later, for example by a new password, the login ends.
     required_credential: RequiredCredential,
@@ -143,8 +149,12 @@ impl FromRequestParts<Arc<Console>> for LoggedInUser {
             ));
         }
 
-        let identity =
-            SessionIdentity { user: login.user.clone(), database: login.database.clone(), address: peer.address };
+        let identity = SessionIdentity {
+            user: login.user.clone(),
+            system_user: login.system_user.clone(),
+            database: login.database.clone(),
+            address: peer.address,
+        };
         Ok(LoggedInUser { sql_node, identity })
     }
 }
@@ -167,11 +177,14 @@ pub(super) async fn log_in(
 ) -> Reply {
     let credentials: Credentials = read_json(body).await?;
     let user = credentials.user.clone();
-    let from = peer.address;
+    let database = credentials.database.clone();
+    let client = peer.address;
     let login = authenticate(&console, &peer, credentials)
         .await
-        .inspect_err(|error| tracing::info!(%from, reason = error.message, "a console login was refused"))?;
-    tracing::info!(%from, user, "a role has logged in to the console");
+        .inspect_err(|error| log_refused_login(TRANSPORT, client, &user, &database, &error.message))?;
+
+    let system_user = login.system_user.as_deref();
+    tracing::info!(target: AUDIT_LOG, event = "connection", user, system_user, database, %client, transport = TRANSPORT);
 
     let [cookie, token] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
     let secrets = Secrets { cookie: &cookie, token: &token };
@@ -194,15 +207,21 @@ async fn authenticate(console: &Console, peer: &Peer, credentials: Credentials) 
     let request = login_request(&user, &database, peer);
     let proof = gateway.proof(&request).await?;
     let authenticator = console.host.sql_listener.authenticator();
-    authenticator.check_password(&request, &proof, password, &console.password_checks).await.map_err(refusal_error)?;
+    let verdict = authenticator.check_password(&request, &proof, password, &console.password_checks).await;
+    let system_user = verdict.map_err(refusal_error)?;
 
     // Opening a session checks LOGIN, CONNECT and the connection limits.
-    let identity = SessionIdentity { user: user.clone(), database: database.clone(), address: peer.address };
+    let identity = SessionIdentity {
+        user: user.clone(),
+        system_user: system_user.clone(),
+        database: database.clone(),
+        address: peer.address,
+    };
     sql::run(console, sql_node, &identity, sql::ConsoleTask::Connect).await?;
 
     let role_oid = role_oid(gateway, &user).filter(|_| gateway.may_monitor(&user));
     let role_oid = role_oid.ok_or_else(|| ApiError::forbidden("the console needs the privileges of pg_monitor"))?;
-    Ok(Login { user, role_oid, database, required_credential: proof })
+    Ok(Login { user, role_oid, database, system_user, required_credential: proof })
 }
 
 fn refusal_error(refusal: Refusal) -> ApiError {

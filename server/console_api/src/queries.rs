@@ -199,7 +199,7 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
 
-    let author = SessionIdentity { user: role, database, address: viewer.identity.address };
+    let author = SessionIdentity { user: role, database, ..viewer.identity.clone() };
     // Report all errors as status 400. EXPLAIN runs as the role that issued the statement. If that role cannot log in,
     // the browser would mistake the resulting status 401 for the end of its own login.
     let lines =

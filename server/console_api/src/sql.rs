@@ -41,6 +41,8 @@ const SETTINGS: [(&str, &str); 6] = [
 #[derive(Clone, Debug)]
 pub(super) struct SessionIdentity {
     pub user: String,
+    /// The identity of the person at the browser, as SYSTEM_USER shows it.
+    pub system_user: Option<String>,
     pub database: String,
     pub address: SocketAddr,
 }
@@ -79,6 +81,7 @@ pub(super) async fn run(
         database: identity.database.clone(),
         parameters: SETTINGS.into_iter().chain(settings).map(|(name, value)| (name.into(), value.into())).collect(),
         client_address: identity.address.to_string(),
+        system_user: identity.system_user.clone(),
         is_internal: true,
         ..Startup::default()
     };

@@ -11,6 +11,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use catalog::error::{SqlError, SqlResult, SqlState};
 use gateway::{
+    audit_log::log_refused_login,
     config::Startup,
     login::{LoginRequest, RequiredCredential},
 };
@@ -165,15 +166,28 @@ impl Client {
 
     /// Authenticates the client and opens a session. Returns its token. Fails like a login on the SQL port.
     pub async fn log_in(self: &Arc<Self>, headers: &HeaderMap) -> SqlResult<String> {
-        let listener = &self.port.sql_listener;
-        let address = self.permit.address;
-        if listener.config().tls_required && !self.has_tls {
+        if self.port.sql_listener.config().tls_required && !self.has_tls {
             return Err(refusal("connections without TLS are not accepted").with_hint("Connect with grpc+tls://."));
         }
 
         let (user, password) = basic_credentials(headers).ok_or_else(|| refusal("the login has no user name"))?;
         let database = headers.get("database").map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
         let database = database.unwrap_or_else(|| user.clone());
+
+        let token = self.open_session(user.clone(), password, database.clone()).await;
+        if let Err(error) = &token {
+            log_refused_login(self.transport(), self.permit.address, &user, &database, &error.message);
+        }
+        token
+    }
+
+    fn transport(&self) -> &'static str {
+        if self.has_tls { "Flight SQL, TLS" } else { "Flight SQL" }
+    }
+
+    async fn open_session(self: &Arc<Self>, user: String, password: String, database: String) -> SqlResult<String> {
+        let listener = &self.port.sql_listener;
+        let address = self.permit.address;
         let sql_node = listener.sql_node.get().ok_or_else(starting_up)?;
 
         let credential = self.required_credential(&user, &database).await?;
@@ -193,7 +207,7 @@ impl Client {
         };
         sql_node.open_database(&startup.database).await?;
         let session = sql_node.connect(startup)?;
-        session.log().connection(&address.to_string(), if self.has_tls { "Flight SQL, TLS" } else { "Flight SQL" });
+        session.log().connection(&address.to_string(), self.transport());
 
         let (session, serving) = SessionHandle::new(session, user, &self.port);
         let token = Uuid::new_v4().simple().to_string();

@@ -352,6 +352,7 @@ impl SqlListener {
         match AssertUnwindSafe(self.run_session(wire, caller, socket)).catch_unwind().await {
             Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
             Ok(Err(StartupFailure::Tls)) => return true,
+            Ok(Err(StartupFailure::Discovery(error))) => wire.say().report(&error.fatal()),
             Ok(Err(StartupFailure::Refused(error))) => {
                 self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(target: gateway::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
@@ -382,16 +383,21 @@ impl SqlListener {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
-            let system_user = login::authenticate(gateway, &self.authenticator, &hello, wire, caller).await?;
-            Ok::<_, StartupFailure>((hello, sql_node, system_user))
+            let system_user = login::authenticate(gateway, &self.authenticator, &hello, wire, caller).await;
+            if let Err(StartupFailure::Refused(error)) = &system_user {
+                login::log_refusal(&hello, caller, error);
+            }
+            Ok::<_, StartupFailure>((hello, sql_node, system_user?))
         });
         let identified =
             caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
         let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
 
-        let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?)?;
+        let log_refusal = |error: &SqlError| login::log_refusal(&hello, caller, error);
+        let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?).inspect_err(log_refusal)?;
         let parameters = startup::session_parameters(&hello, system_user, caller.permit.address)?;
-        let mut session = Box::pin(startup::open_session(sql_node, parameters.clone())).await?;
+        let mut session =
+            Box::pin(startup::open_session(sql_node, parameters.clone())).await.inspect_err(log_refusal)?;
         caller.permit.leave();
 
         let database = session.backend().database.id;

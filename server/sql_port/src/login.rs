@@ -15,6 +15,7 @@
 use catalog::error::{SqlError, SqlState};
 use gateway::{
     Gateway,
+    audit_log::log_refused_login,
     login::{
         ExternalCredential, LoginRequest, RequiredCredential, Verifier,
         provider::{OAuth, Provider},
@@ -60,6 +61,14 @@ pub struct Caller {
 fn scram_secret(verifier: Verifier) -> ScramSecret {
     let Verifier { iterations, salt, stored_key, server_key } = verifier;
     ScramSecret::Verifier { salt, iterations, stored_key, server_key }
+}
+
+/// Writes the audit line of a login that has ended with `error`.
+pub fn log_refusal(hello: &Startup, caller: &Caller, error: &SqlError) {
+    let user = startup::user(hello).unwrap_or_default();
+    let database = startup::database(hello).unwrap_or_default();
+    let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
+    log_refused_login(transport, caller.permit.address, user, database, &error.message);
 }
 
 /// Authenticates the client, and returns its SYSTEM_USER. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01
@@ -142,18 +151,17 @@ async fn authenticate_externally<S: AsyncRead + AsyncWrite + Unpin>(
     };
 
     let token = read_bearer_token(wire).await?;
-    // A client without a token only asks for the issuer, which is no failed attempt.
-    let error = if token.is_empty() {
-        not_confirmed(&external.provider, applicant.user)
-    } else {
-        match authenticator.check_external(applicant, external, &token).await {
-            Ok(system_user) => return Ok(system_user),
-            Err(refusal) => SqlError::from(refusal),
-        }
-    };
+    if token.is_empty() {
+        send_issuer(wire, options).await?;
+        return Err(StartupFailure::Discovery(not_confirmed(&external.provider, applicant.user)));
+    }
 
-    send_issuer(wire, options).await?;
-    Err(error.into())
+    let verdict = authenticator.check_external(applicant, external, &token).await;
+    if verdict.is_err() {
+        // The login counts as refused even if the client leaves without its acknowledgement.
+        let _ = send_issuer(wire, options).await;
+    }
+    verdict.map_err(|refusal| StartupFailure::from(SqlError::from(refusal)))
 }
 
 async fn read_bearer_token<S: AsyncRead + AsyncWrite + Unpin>(

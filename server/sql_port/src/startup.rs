@@ -31,6 +31,8 @@ pub enum StartupFailure {
     Tls,
     /// The connection is refused with this FATAL error.
     Refused(SqlError),
+    /// The client has only asked where to get a token. It gets this FATAL error, but its login has not failed.
+    Discovery(SqlError),
 }
 
 impl From<WireError> for StartupFailure {

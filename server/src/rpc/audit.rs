@@ -3,8 +3,13 @@
 use std::sync::Arc;
 
 use axum::http::Request;
-use gateway::{Gateway, audit_log::AUDIT_LOG};
-use platform::tls::certificate::{CertificateRole, Subject};
+use gateway::{
+    Gateway,
+    audit_log::{AUDIT_LOG, is_stored},
+};
+use platform::tls::certificate::CertificateRole;
+
+use super::incoming::{Caller, MissingAuditLine};
 
 /// The administrators' calls that only report, or that repeat while a logged call's work goes on.
 const UNLOGGED_CALLS: [&str; 16] = [
@@ -30,7 +35,9 @@ const UNLOGGED_CALLS: [&str; 16] = [
 const KV_READS: [&str; 3] = ["ListNamespaces", "Read", "List"];
 
 /// Logs a call before it is served or refused. Its message is not read, so a line has no password and no key.
-pub(super) fn log_call<B>(request: &Request<B>, gateway: Option<&Arc<Gateway>>) {
+///
+/// A call that reads or writes data is refused if its line cannot be stored. The others may be needed to make room.
+pub(super) fn log_call<B>(request: &mut Request<B>, gateway: Option<&Arc<Gateway>>) {
     let call = request.uri().path().strip_prefix("/flaredb.v1.").and_then(|path| path.split_once('/'));
     let Some((service, method)) = call else { return };
     let (required_role, is_selected) = match service {
@@ -46,10 +53,17 @@ pub(super) fn log_call<B>(request: &Request<B>, gateway: Option<&Arc<Gateway>>) 
         _ => return,
     };
 
-    let caller = request.extensions().get::<Arc<Subject>>();
-    let admitted = caller.is_some_and(|caller| caller.role >= required_role);
-    if is_selected || !admitted {
-        let user = caller.map(|caller| caller.name.as_str());
-        tracing::info!(target: AUDIT_LOG, event = "call", user, service, method, admitted);
+    let caller = request.extensions().get::<Arc<Caller>>();
+    let admitted = caller.is_some_and(|caller| caller.subject.role >= required_role);
+    if admitted && !is_selected {
+        return;
+    }
+
+    let user = caller.map(|caller| caller.subject.name.as_str());
+    let client = caller.map(|caller| caller.address.to_string());
+    let is_logged =
+        is_stored(|| tracing::info!(target: AUDIT_LOG, event = "call", user, client, service, method, admitted));
+    if !is_logged && matches!(service, "PublicKv" | "Backup") {
+        request.extensions_mut().insert(MissingAuditLine);
     }
 }

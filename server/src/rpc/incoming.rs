@@ -4,6 +4,7 @@
 
 use std::{
     io,
+    net::SocketAddr,
     os::fd::{AsFd, OwnedFd},
     pin::Pin,
     sync::Arc,
@@ -43,10 +44,22 @@ const CONNECTIONS: usize = 2048;
 /// The maximum number of handshakes in progress.
 const PREAUTH_CONNECTIONS: usize = 512;
 
+/// The other end of a gRPC connection. Each of its requests has it as an extension.
+pub struct Caller {
+    /// What the caller's certificate says.
+    pub subject: Subject,
+    /// The address from which it has connected.
+    pub address: SocketAddr,
+}
+
+/// The extension of a request that must not be served, because its audit line could not be stored.
+#[derive(Clone, Copy)]
+pub(super) struct MissingAuditLine;
+
 /// An authenticated connection, with its certificate role.
 pub struct AuthenticatedConnection {
     socket: Box<dyn Socket>,
-    caller: Arc<Subject>,
+    caller: Arc<Caller>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -66,8 +79,12 @@ pub struct RequireRole(pub CertificateRole);
 
 impl Interceptor for RequireRole {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        match request.extensions().get::<Arc<Subject>>() {
-            Some(caller) if caller.role >= self.0 => Ok(request),
+        if request.extensions().get::<MissingAuditLine>().is_some() {
+            return Err(Status::unavailable("could not write to the audit log (58030)"));
+        }
+
+        match request.extensions().get::<Arc<Caller>>() {
+            Some(caller) if caller.subject.role >= self.0 => Ok(request),
             _ => Err(Status::permission_denied(format!(
                 "permission denied (42501): this service needs a certificate with the role {}",
                 self.0
@@ -110,7 +127,8 @@ pub fn admitted(
             let slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
             match protocol {
                 Protocol::Grpc => {
-                    return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot }));
+                    let caller = Arc::new(Caller { subject: caller, address: permit.address });
+                    return Some(Ok(AuthenticatedConnection { socket, caller, _slot: slot }));
                 }
                 _ if caller.role != CertificateRole::Node => {}
                 Protocol::Relay => tasks.run("relay", serve_relay(socket, node, slot)),
@@ -187,9 +205,9 @@ async fn handshake(stream: impl Socket + 'static, tls: Option<Arc<Tls>>) -> io::
 }
 
 impl Connected for AuthenticatedConnection {
-    type ConnectInfo = Arc<Subject>;
+    type ConnectInfo = Arc<Caller>;
 
-    fn connect_info(&self) -> Arc<Subject> {
+    fn connect_info(&self) -> Arc<Caller> {
         self.caller.clone()
     }
 }

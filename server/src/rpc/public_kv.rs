@@ -10,11 +10,7 @@ use kv::{
     space::{Mode, Namespace, ScanQuery},
 };
 use node::PublicKv as Core;
-use platform::{
-    clock::SystemClock,
-    stubs::public_kv_server::PublicKv,
-    tls::certificate::{CertificateRole, Subject},
-};
+use platform::{clock::SystemClock, stubs::public_kv_server::PublicKv, tls::certificate::CertificateRole};
 use proto::wire::{
     self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
     ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
@@ -23,7 +19,7 @@ use proto::wire::{
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use self::Privilege::{Select, Update};
-use super::services::Services;
+use super::{incoming::Caller, services::Services};
 
 /// How long before its deadline the server fails a call with DEADLINE_EXCEEDED. At the deadline itself, the gRPC
 /// transport would fail it with the less helpful CANCELLED.
@@ -43,7 +39,8 @@ impl Services {
 
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
-        let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
+        let caller = request.extensions().get::<Arc<Caller>>().ok_or_else(|| Status::internal("an unknown caller"))?;
+        let caller = &caller.subject;
         if caller.role >= CertificateRole::Admin {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }

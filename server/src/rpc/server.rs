@@ -76,8 +76,8 @@ pub async fn serve(
     let connections =
         admitted(listener, tls, services.node.clone(), services.sql_listener.clone(), services.tasks.clone());
     let sql_listener = services.sql_listener.clone();
-    let audit_layer = MapRequestLayer::new(move |request: axum::http::Request<tonic::body::Body>| {
-        audit::log_call(&request, sql_listener.gateway());
+    let audit_layer = MapRequestLayer::new(move |mut request: axum::http::Request<tonic::body::Body>| {
+        audit::log_call(&mut request, sql_listener.gateway());
         request
     });
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);

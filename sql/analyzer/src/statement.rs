@@ -115,6 +115,7 @@ impl Analyzer<'_> {
 
         let authority = self.session.user.authority.as_deref();
         let refusal = authority.and_then(|authority| self.check_relations(&query, authority).err());
+        let mentions = tree::RelationMention::all_in(&query);
 
         self.expand_query(&mut query)?;
         self.lay_out(&mut query)?;
@@ -130,6 +131,7 @@ impl Analyzer<'_> {
         let mut called = statement.function_oids().iter().chain(&of_tables);
         let refusal = refusal.or_else(|| called.find_map(|function| authority?.check_execute(*function).err()));
         statement.privilege_error = refusal;
+        statement.mentions = mentions;
 
         let dependencies = BTreeSet::from_iter(self.lookups.borrow().found().map(|(_, oid)| oid));
         statement.dependencies = dependencies.into_iter().collect();

@@ -45,7 +45,7 @@ pub struct DroppedObjects {
 }
 
 /// The command tag and the object of a row of `pg_event_trigger_ddl_commands()`.
-type CommandRow = (&'static str, Address);
+pub type CommandRow = (&'static str, Address);
 
 /// Returns an object's schema, with `pg_temp` for a temporary one.
 fn schema_value(schema: Option<&String>) -> Value {
@@ -84,7 +84,7 @@ impl ExecutedCommand {
 
     /// Returns the steps in which PostgreSQL runs the command. For example, CREATE TABLE creates the sequences of its
     /// serial columns first, and its indexes afterwards.
-    fn command_rows(&self) -> Vec<CommandRow> {
+    pub fn command_rows(&self) -> Vec<CommandRow> {
         let tag = self.command.tag;
         let addresses = match &self.command.subject {
             CommandSubject::Dropped | CommandSubject::Privileges(_) => Vec::new(),
@@ -247,6 +247,11 @@ impl DroppedObjects {
     /// Returns true if the command has dropped nothing.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()
+    }
+
+    /// Returns the objects in the order of [`Self::rows`].
+    pub fn addresses(&self) -> impl Iterator<Item = Address> {
+        self.objects.iter().map(|(address, ..)| *address)
     }
 
     /// Returns the rows of `pg_event_trigger_dropped_objects()`.

@@ -1,5 +1,6 @@
 //! What the writers of audit lines share with the process that stores them.
 
+use core::net::SocketAddr;
 use std::cell::Cell;
 
 /// The `tracing` target of the audit log. Its lines may contain statement texts and user data.
@@ -19,4 +20,9 @@ pub fn is_stored(log: impl FnOnce()) -> bool {
     HAS_WRITE_FAILED.set(false);
     log();
     !HAS_WRITE_FAILED.get()
+}
+
+/// Logs a login that the port `transport` has refused, whatever the audit settings are.
+pub fn log_refused_login(transport: &str, client: SocketAddr, user: &str, database: &str, reason: &str) {
+    tracing::info!(target: AUDIT_LOG, event = "refusal", user, database, %client, transport, reason);
 }

@@ -123,6 +123,7 @@ impl Statement {
             types,
             catalog: Arc::clone(catalog),
             privilege_error: None,
+            mentions: Vec::new(),
             dependencies: Vec::new(),
             query,
             parameters,

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use rupg_common::Error;
 use rupg_types::Value;
 
-use crate::{catalog::Catalog, node::Query};
+use crate::{
+    catalog::Catalog,
+    node::{Query, RelationMention},
+};
 
 /// A list of rows, each holding one value per column.
 pub type Rows = Vec<Vec<Value>>;
@@ -22,6 +25,8 @@ pub struct Statement {
     pub(crate) collations: Vec<(Option<crate::collation::Collation>, bool)>,
     /// The error for a privilege that the user lacks. As in PostgreSQL, it is raised on execution, not on preparation.
     pub privilege_error: Option<Error>,
+    /// The relations whose privileges are checked. Unlike `query`, they include the views that a write passes through.
+    pub mentions: Vec<RelationMention>,
     /// The oids of the user-defined objects and tables that analysis has found.
     pub dependencies: Vec<u32>,
     /// The user-defined types whose values may reach a kernel.

@@ -13,7 +13,7 @@ use crate::{
 /// Completes the plan of a statement. [`resolve_columns`] must already have run on its subplans and WITH queries.
 pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: output }: Branch) -> Plan {
     resolve_columns(&state, &mut root, &output);
-    let PlannerState { request, columns, sublinks, mut ctes, columnar_refusals, .. } = state;
+    let PlannerState { request, columns, sublinks, mut ctes, inlined_mentions, columnar_refusals, .. } = state;
 
     let subplans = sublinks.iter().map(|_| unused_subplan()).collect();
     let mut numbering = PlanNumberer { sublinks, subplans, columns, node_count: 0 };
@@ -32,6 +32,7 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
         node_count,
         read_ranges: Default::default(),
         nextval_batch_node: None,
+        inlined_mentions,
         columnar_refusals: columnar_refusals.into_inner(),
         steering: request.steering.clone(),
     };

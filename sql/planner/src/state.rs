@@ -64,6 +64,8 @@ pub(crate) struct PlannerState<'a> {
     /// exponentially often.
     pub derived_paths: Vec<DerivedPath>,
     pub ctes: Vec<CtePlan>,
+    /// As [`crate::plan::Plan::inlined_mentions`].
+    pub inlined_mentions: Vec<pg::tree::RelationMention>,
     /// The latest refusal of each query block that the columnar engine was offered.
     pub columnar_refusals: std::cell::RefCell<Vec<crate::plan::ColumnarRefusal>>,
     /// How often each table alias has been used.
@@ -82,6 +84,7 @@ impl<'a> PlannerState<'a> {
             derived: Default::default(),
             derived_paths: Default::default(),
             ctes: Default::default(),
+            inlined_mentions: Vec::new(),
             columnar_refusals: Default::default(),
             alias_counts: Default::default(),
             targets: Vec::new(),

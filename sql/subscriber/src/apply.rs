@@ -166,6 +166,10 @@ impl Applier {
             return Ok(0);
         }
 
+        for (row, mapping) in used.values() {
+            session.audit_applied_changes(&mapping.table, row.operation)?;
+        }
+
         let mut batch = ApplyBatch::begin(session, &locks)?;
         let applied_count = batch.apply(&rows)?;
         self.missing_rows.0 += batch.finish()?;

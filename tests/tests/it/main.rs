@@ -24,6 +24,7 @@ mod overload;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod public_kv;
 mod replication;
+mod review;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use gateway::login::provider::{Ldap as LdapOptions, LdapLookup};
+use gateway::login::provider::{Ldap as LdapOptions, LdapLookup, LdapScope};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, dn_escape, ldap_escape};
 use tokio::time::timeout;
 
@@ -61,17 +61,22 @@ async fn bind_as_user(mut ldap: Ldap, options: &LdapOptions, user: &str, passwor
 }
 
 async fn find_dn(ldap: &mut Ldap, lookup: &LdapLookup, user: &str) -> Result<String, Failure> {
-    let (base_dn, filter, account) = match lookup {
+    let (base_dn, scope, filter, account) = match lookup {
         LdapLookup::Template { prefix, suffix } => return Ok(format!("{prefix}{}{suffix}", dn_escape(user))),
-        LdapLookup::Search { base_dn, filter, account } => (base_dn, filter, account),
+        LdapLookup::Search { base_dn, scope, filter, account } => (base_dn, scope, filter, account),
     };
     if let Some((dn, password)) = account {
         ldap.simple_bind(dn, &password.0).await.map_err(unavailable)?.success().map_err(unavailable)?;
     }
 
+    let scope = match scope {
+        LdapScope::Base => Scope::Base,
+        LdapScope::OneLevel => Scope::OneLevel,
+        LdapScope::Subtree => Scope::Subtree,
+    };
     let filter = filter.replace("$username", &ldap_escape(user));
     let attributes = vec![NO_ATTRIBUTES.to_owned()];
-    let found = ldap.search(base_dn, Scope::Subtree, &filter, attributes).await.map_err(unavailable)?;
+    let found = ldap.search(base_dn, scope, &filter, attributes).await.map_err(unavailable)?;
     let (entries, _) = found.success().map_err(unavailable)?;
 
     let mut names = Vec::from_iter(entries.into_iter().map(|entry| SearchEntry::construct(entry).dn));

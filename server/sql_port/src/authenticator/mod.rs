@@ -20,10 +20,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use catalog::error::{SqlError, SqlState};
 use futures::FutureExt;
-use gateway::{
-    audit_log::AUDIT_LOG,
-    login::{ExternalCredential, LoginRequest, RequiredCredential, provider::Provider, throttle::Throttle},
-};
+use gateway::login::{ExternalCredential, LoginRequest, RequiredCredential, provider::Provider, throttle::Throttle};
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
@@ -166,10 +163,6 @@ impl Authenticator {
 
     /// Records a login attempt, and waits as long as the failed ones before it require.
     pub(crate) async fn record_attempt(&self, address: IpAddr, user: &str, is_right: bool) -> Result<(), Refusal> {
-        if !is_right {
-            tracing::info!(target: AUDIT_LOG, event = "refusal", user, client = %address, reason = "authentication failed");
-        }
-
         let wait = self.throttle.lock().attempt(SystemClock.now(), address, user, is_right);
         let wait = wait.ok_or(Refusal::Throttled)?;
         if !wait.is_zero() {

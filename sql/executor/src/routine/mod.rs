@@ -333,6 +333,7 @@ fn run_in_frame<T>(
     let may_commit = is_do_block(function) || (function.kind == FunctionKind::Procedure && function.language != SQL);
     let scope =
         runtime.call_scope().for_function(may_commit || function.volatility == Volatility::Volatile, may_commit);
+    runtime.host().note_call(function.oid)?;
     run_tracked_call(runtime, function, || body(&CallFrame::new(runtime, &scope)?))
 }
 

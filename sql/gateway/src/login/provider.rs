@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use percent_encoding::percent_decode_str;
+
 /// The option that holds the password with which a node searches a directory.
 pub const BIND_PASSWORD_OPTION: &str = "ldapbindpasswd";
 
@@ -60,11 +62,24 @@ pub enum LdapLookup {
     Search {
         /// The root of the subtree to search.
         base_dn: String,
+        /// How far below the root the search goes.
+        scope: LdapScope,
         /// The filter, in which `$username` stands for the user name.
         filter: String,
         /// The DN and password to search with; `None` searches anonymously.
         account: Option<(String, BindPassword)>,
     },
+}
+
+/// The entries that a search looks at (RFC 4511, section 4.5.1.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LdapScope {
+    /// Only the base DN.
+    Base,
+    /// Its children.
+    OneLevel,
+    /// The base DN and all entries below it.
+    Subtree,
 }
 
 /// The value of [`BIND_PASSWORD_OPTION`]. `Debug` omits it.
@@ -115,9 +130,57 @@ impl OAuth {
     }
 }
 
+/// Returns the options for which `scheme://server/basedn?attribute?scope?filter` stands (RFC 4516), and its scope.
+fn parse_ldap_url(url: &str) -> Result<(Vec<(&'static str, String)>, LdapScope), String> {
+    let invalid = || format!("could not parse LDAP URL \"{url}\"");
+    let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
+    let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
+
+    let mut fields = path.split('?');
+    let [base_dn, attributes, scope, filter] = [(); 4].map(|()| fields.next().unwrap_or_default());
+    if fields.next().is_some() || server.contains('?') {
+        return Err(invalid());
+    }
+    let scope = match scope.to_ascii_lowercase().as_str() {
+        "" | "base" => LdapScope::Base,
+        "one" => LdapScope::OneLevel,
+        "sub" => LdapScope::Subtree,
+        _ => return Err(invalid()),
+    };
+
+    let named_fields = [
+        ("ldapscheme", scheme),
+        ("ldapserver", server),
+        ("ldapbasedn", base_dn),
+        // As in PostgreSQL, only the first attribute counts.
+        ("ldapsearchattribute", attributes.split(',').next().unwrap_or_default()),
+        ("ldapsearchfilter", filter),
+    ];
+    let mut options = Vec::new();
+    for (name, field) in named_fields.into_iter().filter(|(_, field)| !field.is_empty()) {
+        options.push((name, percent_decode_str(field).decode_utf8().map_err(|_| invalid())?.into_owned()));
+    }
+    Ok((options, scope))
+}
+
 impl Ldap {
     /// Takes the method's options out of `options`. Fails with a message if one is missing or invalid.
     pub fn parse(options: &mut Options<'_>) -> Result<Ldap, String> {
+        let Some(url) = options.remove("ldapurl") else { return Ldap::parse_with_scope(options, LdapScope::Subtree) };
+        let (of_url, scope) = parse_ldap_url(url)?;
+
+        let mut all: Options<'_> = options.clone();
+        for (name, value) in &of_url {
+            if all.insert(name, value).is_some() {
+                return Err(format!("the option \"{name}\" repeats a part of \"ldapurl\""));
+            }
+        }
+        let ldap = Ldap::parse_with_scope(&mut all, scope)?;
+        options.retain(|name, _| all.contains_key(*name));
+        Ok(ldap)
+    }
+
+    fn parse_with_scope(options: &mut Options<'_>, scope: LdapScope) -> Result<Ldap, String> {
         let (scheme, default_port) = match options.remove("ldapscheme") {
             None | Some("ldap") => ("ldap", "389"),
             Some("ldaps") => ("ldaps", "636"),
@@ -135,12 +198,12 @@ impl Ldap {
             return Err("the option \"ldapserver\" names no server".into());
         }
 
-        Ok(Ldap { urls, start_tls: take_flag(options, "ldaptls")?, lookup: LdapLookup::parse(options)? })
+        Ok(Ldap { urls, start_tls: take_flag(options, "ldaptls")?, lookup: LdapLookup::parse(options, scope)? })
     }
 }
 
 impl LdapLookup {
-    fn parse(options: &mut Options<'_>) -> Result<LdapLookup, String> {
+    fn parse(options: &mut Options<'_>, scope: LdapScope) -> Result<LdapLookup, String> {
         let template = ["ldapprefix", "ldapsuffix"].map(|name| options.remove(name));
         let search = ["ldapbasedn", "ldapbinddn", BIND_PASSWORD_OPTION, "ldapsearchattribute", "ldapsearchfilter"]
             .map(|name| options.remove(name));
@@ -161,13 +224,25 @@ impl LdapLookup {
         };
 
         let account = bind_dn.map(|dn| (dn.to_owned(), BindPassword(password.unwrap_or_default().to_owned())));
-        Ok(LdapLookup::Search { base_dn: base_dn.to_owned(), filter, account })
+        Ok(LdapLookup::Search { base_dn: base_dn.to_owned(), scope, filter, account })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_ldap_url_stands_for_its_options() {
+        let parse = |url| Ldap::parse(&mut [("ldapurl", url)].into());
+        let options =
+            [("ldapscheme", "ldaps"), ("ldapserver", "a"), ("ldapbasedn", "o=b c"), ("ldapsearchattribute", "cn")];
+        assert_eq!(parse("ldaps://a/o=b%20c?cn,sn?sub").unwrap(), Ldap::parse(&mut options.into()).unwrap());
+
+        for url in ["a/o=b", "http://a/o=b", "ldap:///o=b", "ldap://a/o=b??all", "ldap://a/o=b?cn?sub?(sn=$username)"] {
+            assert!(parse(url).is_err(), "{url}");
+        }
+    }
 
     #[test]
     fn keys_travel_without_tls_only_on_this_machine() {

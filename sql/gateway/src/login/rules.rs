@@ -240,9 +240,6 @@ impl Rule {
         let shown_options = show_options(&options);
         let has_identity = matches!(method, Method::Cert | Method::OAuth);
         let map = if has_identity { options.remove("map").map(str::to_owned) } else { None };
-        if method == Method::Ldap && options.contains_key("ldapurl") {
-            return Err(BadRule::Unsupported("the option \"ldapurl\"".into()));
-        }
 
         let provider = match method {
             Method::OAuth => Some(Provider::OAuth(OAuth::parse(&mut options).map_err(BadRule::Invalid)?)),

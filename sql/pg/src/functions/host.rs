@@ -151,6 +151,11 @@ pub trait Host {
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
     /// Called on exit from a function, to undo the matching [`Host::enter_function`].
     fn leave_function(&self) -> Result<()>;
+    /// Called before a function, a procedure or a DO block runs, other than as a trigger. Fails with 58030 if the audit
+    /// log cannot store the call.
+    fn note_call(&self, _function: u32) -> Result<()> {
+        Ok(())
+    }
     /// Called before the body of a user's function runs. Returns whether `track_functions` counts the call, which then
     /// ends with [`Host::end_tracked_call`].
     fn begin_tracked_call(&self, _is_sql: bool) -> bool {

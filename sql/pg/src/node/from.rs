@@ -98,6 +98,32 @@ pub struct Permissions {
     pub updated: BTreeSet<i16>,
 }
 
+/// One mention of a table, view or sequence that needs a privilege.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelationMention {
+    /// The relation's oid.
+    pub oid: u32,
+    /// ONLY.
+    pub only: bool,
+    /// The privileges that the mention needs.
+    pub permissions: Permissions,
+}
+
+impl RelationMention {
+    /// Lists the mentions in a query and in all that are nested in it.
+    pub fn all_in(query: &Query) -> Vec<Self> {
+        let mut mentions = Vec::new();
+        super::visit_queries(query, &mut |query| {
+            for Relation { oid, only, permissions, .. } in &query.relations {
+                if *oid != 0 && permissions.required != 0 {
+                    mentions.push(RelationMention { oid: *oid, only: *only, permissions: permissions.clone() });
+                }
+            }
+        });
+        mentions
+    }
+}
+
 impl Permissions {
     /// The privilege INSERT.
     pub const INSERT: u32 = 1;

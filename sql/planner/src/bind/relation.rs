@@ -123,6 +123,7 @@ impl Binder<'_, '_> {
 
     fn bind_functions(&mut self, relation: &Relation, function: &FromFunction) -> SqlResult<NonTableSource> {
         if let Some(body) = pg::fold::inline_set_function(relation, self.state.request.runtime)? {
+            self.state.inlined_mentions.extend(pg::tree::RelationMention::all_in(&body));
             return self.bind_query(&body).map(NonTableSource::Block);
         }
 

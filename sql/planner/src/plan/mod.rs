@@ -44,6 +44,8 @@ pub struct Plan {
     pub nextval_batch_node: Option<usize>,
     /// The key range of each index that a scan reads; twice if the scan is likely to need several requests.
     pub read_ranges: std::sync::Arc<[proto::KeyRange]>,
+    /// The relations in the bodies of the inlined functions, which the statement itself does not mention.
+    pub inlined_mentions: Vec<pg::tree::RelationMention>,
     /// Why query blocks over large tables are not run by the columnar engine.
     pub columnar_refusals: Vec<ColumnarRefusal>,
     /// The settings and the advice under which the plan was made.

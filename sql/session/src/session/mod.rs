@@ -422,11 +422,11 @@ impl Session {
         })
     }
 
-    /// Counts a deadlock in `pg_stat_database`, if `error` reports one, and audits a refusal. Call it once for each
+    /// Counts a deadlock in `pg_stat_database`, if `error` reports one, and audits the error. Call it once for each
     /// error that leaves the session, for the client or for a function.
     pub fn count_error(&self, error: &SqlError) {
         if self.is_audited() {
-            self.audit_refusal(error);
+            self.audit_error(error);
         }
         if error.is_new_deadlock {
             self.transaction.cumulative.counters.count_event(Counter::Deadlocks);

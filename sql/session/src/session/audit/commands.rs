@@ -1,41 +1,54 @@
-//! The audit entries of utility statements, from their parse trees and the catalog before they run. Pure logic, without
-//! I/O.
+//! The class and the tag of a utility statement, from its parse tree. Pure logic, without I/O.
 
-use std::sync::Arc;
-
-use analyzer::ddl::{CommandSubject, DdlCommand, ObjectReference, RelationName, object::DropStatement};
-use catalog::{Address, CatalogSnapshot};
-use ddl::drop::Request;
+use analyzer::ddl::{CommandSubject, DdlCommand};
 use pg::{
     ParsedStatement,
-    ast::{Node, ObjectType, RangeVar, TransactionStmtKind, VariableSetKind},
-    parsed::qualified_name,
-    quoted,
+    ast::{DiscardMode, Node, ObjectType, TransactionStmtKind, VariableSetKind},
 };
 use syntax::{Command, namespace_grant, parse_one, split_points};
-use system::object_address::{identify, resolve};
 
-use super::entry::Entry;
+use super::entry::{Entry, UNKNOWN_COMMAND};
 use crate::{
     plan::PlanKind,
     session::settings::audit_settings::AuditClass::{self, Ddl, Misc, MiscSet, Read, Role, Write},
 };
 
-/// `RangeVar::relpersistence` of a temporary relation.
-const TEMPORARY_PERSISTENCE: u8 = b't';
+/// A utility statement as the audit log sees it.
+pub(super) struct AuditedCommand {
+    /// The statement's entry without an object.
+    pub entry: Entry,
+    /// The parse tree, unless PostgreSQL's grammar lacks the statement.
+    pub parsed: Option<ParsedStatement>,
+    /// What the statement defines, if its objects are logged.
+    pub definition: Option<DdlCommand>,
+}
 
-/// Returns a statement's text without passwords. Login rules are left out as a whole, because their options may have
-/// some.
-pub(super) fn without_secrets(sql: &str) -> &str {
-    if let Some(parsed) = parse_statement(sql)
-        && let Node::AlterSystemStmt(alter) = parsed.node()
-        && let Some(set) = &alter.setstmt
-        && !set.args.is_empty()
-        && set.name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case("hba"))
-    {
-        return "ALTER SYSTEM SET hba";
+impl AuditedCommand {
+    /// Describes the statement `sql`. Returns `None` if only the queries that it runs are logged.
+    pub fn of(sql: &str, kind: &PlanKind) -> Option<Self> {
+        let without_tree = |class, command| Self { entry: Entry::new(class, command), parsed: None, definition: None };
+        match kind {
+            PlanKind::Empty | PlanKind::InsertAsOf(_) => return None,
+            PlanKind::Copy(copy) => return Some(without_tree(if copy.what.from { Write } else { Read }, "COPY")),
+            _ => {}
+        }
+
+        let Some(parsed) = parse_statement(sql) else {
+            // Only grants on namespaces and SPLIT have no tree.
+            let is_grant = namespace_grant::parse(sql).is_some();
+            return Some(if is_grant { without_tree(Role, "GRANT") } else { without_tree(Ddl, "ALTER TABLE") });
+        };
+
+        let is_analyzed = matches!(kind, PlanKind::Explain(explain) if explain.options.analyze);
+        let of_session = session_command(parsed.node(), is_analyzed);
+        let definition = if of_session.is_some() { None } else { DdlCommand::of(&parsed) };
+        let (class, command) = match &definition {
+            Some(DdlCommand { tag, subject: CommandSubject::Privileges(_), .. }) => (Role, *tag),
+            Some(definition) => (Ddl, definition.tag),
+            None => of_session.unwrap_or_else(|| cluster_command(parsed.node())),
+        };
+        Some(Self { entry: Entry::new(class, command), parsed: Some(parsed), definition })
     }
-    pg::without_passwords(sql)
 }
 
 /// Parses a statement without the clauses that PostgreSQL's grammar lacks.
@@ -49,35 +62,15 @@ fn parse_statement(sql: &str) -> Option<ParsedStatement> {
     }
 }
 
-/// Returns the entries of the utility statement `sql`. The queries that it runs have their own.
-pub(super) fn command_entries(sql: &str, kind: &PlanKind, catalog: &Arc<CatalogSnapshot>) -> Vec<Entry> {
-    match kind {
-        PlanKind::Empty | PlanKind::InsertAsOf(_) => return Vec::new(),
-        PlanKind::Copy(copy) if copy.what.table.is_some() && copy.url.is_none() => return Vec::new(),
-        PlanKind::Copy(copy) => return vec![Entry::new(if copy.what.from { Write } else { Read }, "COPY")],
-        _ => {}
-    }
-
-    let Some(parsed) = parse_statement(sql) else {
-        // Only grants on namespaces and SPLIT have no tree.
-        let is_grant = namespace_grant::parse(sql).is_some();
-        return vec![if is_grant { Entry::new(Role, "GRANT") } else { Entry::new(Ddl, "ALTER TABLE") }];
-    };
-
-    let is_analyzed = matches!(kind, PlanKind::Explain(explain) if explain.options.analyze);
-    let known = session_command(parsed.node(), is_analyzed).or_else(|| cluster_command(parsed.node()));
-    if let Some((class, command)) = known {
-        return vec![Entry::new(class, command)];
-    }
-
-    match DdlCommand::of(&parsed) {
-        Some(command) => ddl_entries(&parsed, &command, catalog),
-        None => vec![Entry::new(Ddl, if matches!(parsed.node(), Node::DropStmt(_)) { "DROP" } else { "ALTER" })],
-    }
-}
-
 fn is_write(query: Option<&Node>) -> bool {
     matches!(query, Some(Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) | Node::MergeStmt(_)))
+}
+
+fn creates_table(query: Option<&Node>) -> bool {
+    match query {
+        Some(Node::SelectStmt(select)) => select.intoClause.is_some(),
+        other => matches!(other, Some(Node::CreateTableAsStmt(_))),
+    }
 }
 
 /// Returns the class and the tag of a statement that defines nothing. `is_analyzed` is true for EXPLAIN ANALYZE.
@@ -90,14 +83,19 @@ fn session_command(node: &Node, is_analyzed: bool) -> Option<(AuditClass, &'stat
         },
         Node::PrepareStmt(prepare) => (if is_write(prepare.query.as_ref()) { Write } else { Read }, "PREPARE"),
         Node::ExplainStmt(explain) if is_analyzed && is_write(explain.query.as_ref()) => (Write, "EXPLAIN"),
+        Node::ExplainStmt(explain) if is_analyzed && creates_table(explain.query.as_ref()) => (Ddl, "EXPLAIN"),
         Node::ExplainStmt(_) => (Misc, "EXPLAIN"),
         Node::DeclareCursorStmt(_) => (Read, "DECLARE CURSOR"),
         Node::FetchStmt(fetch) => (Misc, if fetch.ismove { "MOVE" } else { "FETCH" }),
-        Node::ClosePortalStmt(_) => (Misc, "CLOSE CURSOR"),
+        Node::ClosePortalStmt(close) => {
+            (Misc, if close.portalname.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" })
+        }
         Node::ExecuteStmt(_) => (Misc, "EXECUTE"),
-        Node::DeallocateStmt(_) => (Misc, "DEALLOCATE"),
+        Node::DeallocateStmt(deallocate) => {
+            (Misc, if deallocate.name.is_some() { "DEALLOCATE" } else { "DEALLOCATE ALL" })
+        }
         Node::VariableShowStmt(_) => (Misc, "SHOW"),
-        Node::DiscardStmt(_) => (Misc, "DISCARD"),
+        Node::DiscardStmt(discard) => (Misc, discard_tag(discard.target)),
         Node::NotifyStmt(_) => (Misc, "NOTIFY"),
         Node::ListenStmt(_) => (Misc, "LISTEN"),
         Node::UnlistenStmt(_) => (Misc, "UNLISTEN"),
@@ -111,6 +109,15 @@ fn session_command(node: &Node, is_analyzed: bool) -> Option<(AuditClass, &'stat
         Node::TruncateStmt(_) => (Write, "TRUNCATE TABLE"),
         _ => return None,
     })
+}
+
+fn discard_tag(target: DiscardMode) -> &'static str {
+    match target {
+        DiscardMode::DISCARD_PLANS => "DISCARD PLANS",
+        DiscardMode::DISCARD_SEQUENCES => "DISCARD SEQUENCES",
+        DiscardMode::DISCARD_TEMP => "DISCARD TEMP",
+        _ => "DISCARD ALL",
+    }
 }
 
 fn transaction_tag(kind: TransactionStmtKind) -> &'static str {
@@ -128,96 +135,33 @@ fn transaction_tag(kind: TransactionStmtKind) -> &'static str {
 }
 
 /// Returns the class and the tag of a statement about roles, databases or the like, which [`DdlCommand`] leaves out.
-fn cluster_command(node: &Node) -> Option<(AuditClass, &'static str)> {
-    Some(match node {
+fn cluster_command(node: &Node) -> (AuditClass, &'static str) {
+    let alteration = |kind: ObjectType| match kind {
+        ObjectType::OBJECT_ROLE => (Role, "ALTER ROLE"),
+        ObjectType::OBJECT_DATABASE => (Ddl, "ALTER DATABASE"),
+        ObjectType::OBJECT_EVENT_TRIGGER => (Ddl, "ALTER EVENT TRIGGER"),
+        _ => (Ddl, UNKNOWN_COMMAND),
+    };
+
+    match node {
         Node::CreateRoleStmt(_) => (Role, "CREATE ROLE"),
         Node::AlterRoleStmt(_) | Node::AlterRoleSetStmt(_) => (Role, "ALTER ROLE"),
-        Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => (Role, "ALTER ROLE"),
         Node::DropRoleStmt(_) => (Role, "DROP ROLE"),
         Node::GrantRoleStmt(grant) => (Role, if grant.is_grant { "GRANT ROLE" } else { "REVOKE ROLE" }),
-        Node::GrantStmt(grant) if grant.objtype != ObjectType::OBJECT_TABLE => {
-            (Role, if grant.is_grant { "GRANT" } else { "REVOKE" })
-        }
+        Node::GrantStmt(grant) => (Role, if grant.is_grant { "GRANT" } else { "REVOKE" }),
+        Node::RenameStmt(rename) => alteration(rename.renameType),
+        Node::AlterOwnerStmt(alter) => alteration(alter.objectType),
+        Node::CommentStmt(_) => (Ddl, "COMMENT"),
         Node::CreatedbStmt(_) => (Ddl, "CREATE DATABASE"),
-        Node::AlterDatabaseStmt(_) | Node::AlterDatabaseSetStmt(_) => (Ddl, "ALTER DATABASE"),
-        Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DATABASE => (Ddl, "ALTER DATABASE"),
+        Node::AlterDatabaseStmt(_) | Node::AlterDatabaseSetStmt(_) | Node::AlterDatabaseRefreshCollStmt(_) => {
+            (Ddl, "ALTER DATABASE")
+        }
         Node::DropdbStmt(_) => (Ddl, "DROP DATABASE"),
         Node::AlterSystemStmt(_) => (Ddl, "ALTER SYSTEM"),
         Node::ReassignOwnedStmt(_) => (Ddl, "REASSIGN OWNED"),
         Node::CreateEventTrigStmt(_) => (Ddl, "CREATE EVENT TRIGGER"),
         Node::AlterEventTrigStmt(_) => (Ddl, "ALTER EVENT TRIGGER"),
-        _ => return None,
-    })
-}
-
-/// Returns an entry for each object that a DDL command names, or one without an object.
-fn ddl_entries(parsed: &ParsedStatement, command: &DdlCommand, catalog: &Arc<CatalogSnapshot>) -> Vec<Entry> {
-    let entry = Entry::new(Ddl, command.tag);
-    let addresses: Vec<Address> = match &command.subject {
-        CommandSubject::Privileges(kind) => return vec![Entry::new(Role, command.tag).about(kind, String::new())],
-        CommandSubject::Created(reference) => {
-            let kind = command.tag.strip_prefix("CREATE ").map_or("TABLE", |kind| kind.trim_end_matches(" AS"));
-            let name = created_name(parsed, reference.as_ref(), catalog);
-            return vec![entry.about(kind, name.unwrap_or_default())];
-        }
-        CommandSubject::Altered(reference) => Vec::from_iter(resolve(catalog, reference).ok()),
-        CommandSubject::Dropped if command.dropped_parts.is_empty() && DropStatement::of(parsed).is_some() => {
-            Request::read(catalog, parsed.text()).map(|request| request.named).unwrap_or_default()
-        }
-        CommandSubject::Dropped | CommandSubject::Indexes(_) => {
-            command.dropped_parts.iter().filter_map(|part| resolve(catalog, part).ok()).collect()
-        }
-    };
-
-    let mut entries = Vec::new();
-    for address in addresses {
-        if let Ok((kind, Some(identity))) = identify(catalog, address) {
-            entries.push(entry.clone().about(&kind, identity.text));
-        }
-    }
-    if entries.is_empty() { vec![entry] } else { entries }
-}
-
-/// Returns the qualified name that the object of a CREATE will have.
-fn created_name(
-    parsed: &ParsedStatement,
-    reference: Option<&ObjectReference>,
-    catalog: &CatalogSnapshot,
-) -> Option<String> {
-    let schema_for = |schema: Option<&str>, name: &str, is_temporary: bool| {
-        let name = RelationName { schema: schema.map(str::to_owned), name: name.to_owned() };
-        catalog.creation_schema(&name, is_temporary).ok()
-    };
-    let new_relation = |relation: &RangeVar| {
-        let name = relation.relname.as_deref()?;
-        let is_temporary = relation.relpersistence == TEMPORARY_PERSISTENCE;
-        Some(qualified_name(&schema_for(relation.schemaname.as_deref(), name, is_temporary)?, name))
-    };
-
-    match parsed.node() {
-        Node::CreateStmt(create) => new_relation(create.relation.as_deref()?),
-        Node::ViewStmt(create) => new_relation(create.view.as_deref()?),
-        Node::CreateSeqStmt(create) => new_relation(create.sequence.as_deref()?),
-        Node::CreateTableAsStmt(create) => new_relation(create.into.as_deref()?.rel.as_deref()?),
-        Node::SelectStmt(_) => new_relation(parsed.select_into()?.rel.as_deref()?),
-        Node::CreateSchemaStmt(create) => create.schemaname.as_deref().map(quoted),
-        Node::CreateExtensionStmt(create) => create.extname.as_deref().map(quoted),
-        Node::IndexStmt(create) => {
-            let table = create.relation.as_deref()?;
-            let schema = catalog.schema_of_relation(table.schemaname.as_deref(), table.relname.as_deref()?)?;
-            Some(qualified_name(schema, create.idxname.as_deref()?))
-        }
-        Node::CreateFunctionStmt(_) => {
-            let ObjectReference { names, arguments, .. } = reference?;
-            let (name, qualifiers) = names.split_last()?;
-            let schema = schema_for(qualifiers.last().map(String::as_str), name, false)?;
-            Some(format!("{}({})", qualified_name(&schema, name), arguments.as_ref()?.join(",")))
-        }
-        Node::CreateTrigStmt(_) | Node::RuleStmt(_) | Node::CreatePolicyStmt(_) => {
-            let [qualifiers @ .., table, name] = &reference?.names[..] else { return None };
-            let schema = catalog.schema_of_relation(qualifiers.last().map(String::as_str), table)?;
-            Some(format!("{} on {}", quoted(name), qualified_name(schema, table)))
-        }
-        _ => None,
+        Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_EVENT_TRIGGER => (Ddl, "DROP EVENT TRIGGER"),
+        _ => (Ddl, UNKNOWN_COMMAND),
     }
 }

@@ -5,6 +5,9 @@ use pg::parsed::qualified_name;
 
 use crate::session::settings::audit_settings::AuditClass;
 
+/// pgaudit's tag for a command that it cannot name.
+pub(super) const UNKNOWN_COMMAND: &str = "???";
+
 /// The fields of a line that differ between the lines of one statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -28,6 +31,11 @@ impl Entry {
     /// Returns this entry with an object.
     pub fn about(self, kind: &str, object_name: String) -> Self {
         Entry { object_type: kind.to_uppercase(), object_name, ..self }
+    }
+
+    /// Returns this entry with a table, view or sequence.
+    pub fn about_relation(self, relation: &Securable) -> Self {
+        self.about(&relation.class.noun(), name_of(relation))
     }
 
     /// Returns the field `audit_type`.

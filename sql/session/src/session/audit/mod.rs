@@ -1,50 +1,52 @@
 //! The audit log, with the settings and the fields of pgaudit.
 //!
-//! A statement is logged before it runs, so a line stands for an attempt, and no effect lacks its line. A statement
-//! whose line cannot be stored fails.
+//! No effect lacks its line: a statement is logged before it runs, and fails if its line cannot be stored. The objects
+//! of DDL are known only afterwards, so it first gets a line `attempt`, and pgaudit's lines once it has run.
 //!
 //! | what runs | logged by |
 //! | --- | --- |
 //! | a portal's query or write, by key plan or in the executor | [`Session::audit_portal`] |
 //! | any other query in the executor, such as one of a function | [`Session::audit_query`] |
-//! | a utility statement | [`Session::audit_command`] |
+//! | a function that no query names | [`Session::audit_call`] |
+//! | a utility statement | [`Session::run_audited_command`] |
 //! | COPY FROM | [`Session::audit_copy_from`] |
 //! | a replication command | [`Session::audit_replication_command`] |
+//! | the changes of a subscription | [`Session::audit_applied_changes`] |
 //!
 //! A retry or a failed speculation returns to an earlier [`AuditPosition`]. Lines that then come again in the same
 //! order are not written twice. So the log has all that any attempt has done, once.
 
 mod commands;
+mod definitions;
 mod entry;
+mod foreign_keys;
+mod queries;
+mod redaction;
 mod relations;
+mod utility;
 
 use std::{
     cell::Cell,
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use catalog::{
-    CatalogSnapshot, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
-    types::text,
-};
-use executor::plan_cache::CachedQuery;
+use catalog::error::{SqlError, SqlResult, SqlState};
+use ddl::object::script_extension::is_script_running;
 use gateway::{
     audit_log::{AUDIT_LOG, is_stored},
     backend::Backend,
 };
 
 use self::{
-    commands::{command_entries, without_secrets},
+    definitions::CatalogChange,
     entry::Entry,
-    relations::{RelationAccess, function_entries, relation_entries},
+    redaction::{REDACTED, Redacted, redact},
+    relations::RelationAccess,
 };
 use super::{
     Session,
-    protocol::portal::Portal,
     settings::{Settings, audit_settings::AuditClass},
 };
-use crate::plan::PlanKind;
 
 /// The lines of one message that are remembered for its retries. Further ones are written again.
 const MAX_REMEMBERED_LINES: usize = 1 << 16;
@@ -74,13 +76,34 @@ macro_rules! audit_log {
 /// How a query that starts in the executor is logged.
 #[derive(Default)]
 pub(super) enum AuditAs {
-    /// With the text for which it was analysed.
+    /// With the text for which it was analysed, if it uses a relation or a function.
     #[default]
     Query,
+    /// With that text in any case, as the statement of EXPLAIN.
+    Explained,
     /// With this text, as a statement of a function.
     Nested(String),
     /// Not at all, because its caller has logged it.
     Logged,
+}
+
+/// The parameters of a logged statement.
+enum Parameters {
+    /// The texts of the values that the client has sent.
+    Values(Vec<String>),
+    /// The variables of a function, which are not logged.
+    Variables,
+}
+
+/// A utility statement that has not ended yet.
+#[derive(Default)]
+struct RunningCommand {
+    sql: String,
+    /// The entry of a COPY whose table is not logged yet.
+    copy_entry: Option<Entry>,
+    /// The id of the table or materialized view that the command is about to fill.
+    filled_table: Option<u32>,
+    change: Option<CatalogChange>,
 }
 
 /// How far a session's audit log has come.
@@ -92,6 +115,8 @@ pub(super) struct AuditPosition {
     substatement_id: u32,
     /// The number of lines of the client's running message.
     line_count: u32,
+    /// The number of functions that have a line in the client's running statement.
+    function_count: u32,
 }
 
 /// What a session remembers between the lines of its audit log.
@@ -100,10 +125,12 @@ pub(super) struct AuditTrail {
     pub position: AuditPosition,
     /// The hashes of the running message's lines. Those after `position` belong to an abandoned attempt.
     line_hashes: Vec<u64>,
-    /// The text of a COPY whose relations are not logged yet.
-    copy_text: Option<String>,
-    /// The hash of the last logged refusal, which is reported again by each function that it leaves.
-    last_refusal: Cell<Option<u64>>,
+    /// The oids of the functions that have a line. Those after `position` belong to an abandoned attempt.
+    functions: Vec<u32>,
+    /// The running utility statements, the innermost last.
+    commands: Vec<RunningCommand>,
+    /// The hash of the last logged error, which is reported again by each function that it leaves.
+    last_error: Cell<Option<u64>>,
     is_in_message: bool,
 }
 
@@ -112,20 +139,45 @@ impl AuditTrail {
     pub fn begin_message(&mut self) {
         self.position.line_count = 0;
         self.line_hashes.clear();
-        self.last_refusal.set(None);
+        self.last_error.set(None);
         self.is_in_message = true;
     }
 
     /// Notes that the session waits for its client.
     pub fn rest(&mut self) {
-        self.last_refusal.set(None);
+        self.last_error.set(None);
         self.is_in_message = false;
     }
 
     /// Starts a statement of the client.
     pub fn begin_statement(&mut self) {
         self.position.substatement_id = 0;
-        self.copy_text = None;
+        self.position.function_count = 0;
+        self.commands.clear();
+    }
+
+    /// Notes that `function` gets a line. Returns false if the client's statement has one for it already.
+    fn note_function(&mut self, function: u32) -> bool {
+        self.functions.truncate(self.position.function_count as usize);
+        if self.functions.contains(&function) {
+            return false;
+        }
+        self.functions.push(function);
+        self.position.function_count += 1;
+        true
+    }
+
+    /// Returns the entry and the text of the running COPY, once, for the lines of its table.
+    fn take_copy(&mut self) -> Option<(Entry, String)> {
+        let command = self.commands.last_mut()?;
+        Some((command.copy_entry.take()?, command.sql.clone()))
+    }
+
+    /// Returns the table and the text of the running command, once, if `accesses` are those of the write that fills it.
+    fn take_fill(&mut self, accesses: &[RelationAccess]) -> Option<(u32, String)> {
+        let command = self.commands.last_mut()?;
+        let is_written = |table: &mut u32| accesses.iter().any(|access| access.oid() == *table && access.is_write());
+        Some((command.filled_table.take_if(is_written)?, command.sql.clone()))
     }
 
     /// Returns the statement id and the substatement id of the next logged statement.
@@ -173,47 +225,25 @@ fn csv_line<'a>(fields: impl IntoIterator<Item = &'a str>) -> String {
     Vec::from_iter(fields.into_iter().map(quote)).join(",")
 }
 
-/// Returns the text of a query in which all strings are masked from the first that may hold a password. Unlike a cut,
-/// that leaves the rest of the statement in the log.
-fn with_masked_passwords(text: &str) -> String {
-    let mut masked = pg::without_passwords(text).to_owned();
-    let rest = &text[masked.len()..];
-
-    let mut lexer = pg::Lexer::new(rest);
-    while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
-        let is_string = matches!(token.kind, pg::token::SCONST | pg::token::USCONST);
-        masked.push(' ');
-        masked.push_str(if is_string { "<redacted>" } else { &rest[token.start..token.end] });
-    }
-    masked
-}
-
-/// Returns the field `parameter` of a portal's lines.
-fn format_parameters(portal: &Portal, settings: &Settings) -> String {
-    // The parameters of a simple-protocol statement are only its own literals.
-    if portal.prepared.simple || portal.params.is_empty() {
-        return NO_PARAMETERS.to_owned();
-    }
-
-    let mut values = Vec::new();
-    for (datum, pg_type) in portal.params.iter().zip(&portal.prepared.plan.param_types) {
-        let mut value = String::new();
-        if !datum.is_null() {
-            text::format(datum, pg_type.plain(), &settings.format, &mut value);
+/// Returns the field `parameter` of a statement's lines.
+fn format_parameters(parameters: &Parameters, statement: &Redacted) -> String {
+    match parameters {
+        Parameters::Variables => NOT_LOGGED.to_owned(),
+        Parameters::Values(values) if values.is_empty() => NO_PARAMETERS.to_owned(),
+        Parameters::Values(values) => {
+            let is_secret = |number: i32| statement.secret_parameters.contains(&number);
+            csv_line((1..).zip(values).map(|(number, value)| if is_secret(number) { REDACTED } else { value.as_str() }))
         }
-        values.push(value);
     }
-    csv_line(values.iter().map(String::as_str))
 }
 
-/// Returns the client's running message without passwords, unless `pgaudit.log_statement` is off.
-fn message_text(backend: &Backend, settings: &Settings) -> String {
-    if !settings.parsed.log.audit.logs_statement {
-        return NOT_LOGGED.to_owned();
-    }
-    let message = backend.current_query();
-    let statements = syntax::split(&message).into_iter().map(|statement| without_secrets(statement).trim());
-    Vec::from_iter(statements).join("; ")
+/// Returns `sql` without secrets, unless `pgaudit.log_statement` is off.
+fn shown_text(sql: &str, settings: &Settings) -> String {
+    if settings.parsed.log.audit.logs_statement { redact(sql.trim()).text } else { NOT_LOGGED.to_owned() }
+}
+
+fn write_error() -> SqlError {
+    SqlError::new(SqlState("58030"), "could not write to the audit log")
 }
 
 /// Logs the start of an audited session. `transport` says how its client has connected.
@@ -225,131 +255,69 @@ pub(super) fn log_connection(backend: &Backend, settings: &Settings, transport: 
 
 /// Logs the change of an audit setting, whether or not the session is audited. A `value` of `None` resets it.
 pub(super) fn log_setting_change(backend: &Backend, settings: &Settings, setting: &str, value: Option<&str>) {
-    let statement = message_text(backend, settings);
+    let statement = shown_text(&backend.current_query(), settings);
     audit_log!(backend, settings, "setting", setting, value, statement = statement.as_str());
 }
 
 impl Session {
-    /// Returns whether the session's statements may have to be logged. The methods below expect that.
+    /// Returns whether the session's statements may have to be logged. The other methods expect that.
     pub(super) fn is_audited(&self) -> bool {
         self.settings.parsed.log.audit.is_on
     }
 
-    /// Logs the query or write of a portal whose plan is current. Like the following methods, fails with 58030 if a
-    /// line cannot be stored.
-    pub(super) fn audit_portal(&mut self, portal: &Portal) -> SqlResult<()> {
-        let mut entries = Vec::new();
-        match &portal.plan.kind {
-            PlanKind::Key(plan) => {
-                entries = relation_entries(vec![RelationAccess::of_key_plan(plan)], &self.snapshot(), &self.settings);
-            }
-            PlanKind::Query(statement) => {
-                let plain = match (statement.tag, statement.write_kind) {
-                    (Some("DO"), _) => Entry::new(AuditClass::Function, "DO"),
-                    (Some(tag), _) => Entry::new(AuditClass::Misc, tag),
-                    (None, Some(kind)) => Entry::new(AuditClass::Write, kind.name()),
-                    (None, None) => Entry::new(AuditClass::Read, "SELECT"),
-                };
-                if statement.queries.iter().all(|query| RelationAccess::of_statement(query.statement()).is_empty()) {
-                    entries.push(plain);
-                }
-                entries.extend(statement.queries.iter().flat_map(|query| self.query_entries(query)));
-            }
-            _ => {}
-        }
-
-        let logs_parameters = self.settings.parsed.log.audit.logs_parameters;
-        let parameters = logs_parameters.then(|| format_parameters(portal, &self.settings));
-        let copy_text = self.audit.copy_text.take();
-        let statement = with_masked_passwords(copy_text.as_deref().unwrap_or(portal.prepared.sql.as_str()));
-        self.write_entries(entries, &statement, parameters.as_deref())
-    }
-
-    /// Logs a query that starts in the executor. One that names no relation and no function has no line.
-    pub(super) fn audit_query(&mut self, query: &CachedQuery, audit_as: &AuditAs) -> SqlResult<()> {
-        let statement: &str = match audit_as {
-            AuditAs::Query => query.text(),
-            AuditAs::Nested(statement) => statement,
-            AuditAs::Logged => return Ok(()),
-        };
-        // The parameters are a function's variables, which the client has not sent.
-        let entries = self.query_entries(query);
-        self.write_entries(entries, &with_masked_passwords(statement), None)
-    }
-
-    /// Logs the tables that a plan scans for the SQL functions which the planner has inlined.
-    pub(super) fn audit_inlined_functions(&mut self, query: &CachedQuery, scanned: &[Table]) -> SqlResult<()> {
-        let accesses = RelationAccess::of_inlined_functions(query.statement(), scanned, query.catalog());
-        let entries = relation_entries(accesses, query.catalog(), &self.settings);
-        self.write_entries(entries, &with_masked_passwords(query.text()), None)
-    }
-
-    /// Logs a statement of the client or of a function that is neither a query nor a write.
-    pub(super) fn audit_command(&mut self, sql: &str, kind: &PlanKind) -> SqlResult<()> {
-        if matches!(kind, PlanKind::Copy(_)) {
-            self.audit.copy_text = Some(sql.to_owned());
-        }
-        let entries = command_entries(sql, kind, &self.snapshot());
-        self.write_entries(entries, without_secrets(sql), Some(NO_PARAMETERS))
-    }
-
-    /// Logs the target of a COPY FROM.
-    pub(super) fn audit_copy_from(&mut self, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<()> {
-        let entries = relation_entries(vec![RelationAccess::of_copy_from(table)], catalog, &self.settings);
-        let statement = self.audit.copy_text.take().unwrap_or_default();
-        self.write_entries(entries, &statement, Some(NO_PARAMETERS))
-    }
-
-    /// Logs a command of a replication connection, which may be about a slot.
-    pub(super) fn audit_replication_command(
-        &mut self,
-        statement: &str,
-        class: AuditClass,
-        command: &'static str,
-        slot: Option<&str>,
-    ) -> SqlResult<()> {
-        let entry = Entry::new(class, command);
-        let entry = match slot {
-            Some(slot) => entry.about("replication slot", slot.to_owned()),
-            None => entry,
-        };
-        self.audit.begin_statement();
-        self.write_entries(vec![entry], statement, Some(NO_PARAMETERS))
-    }
-
-    /// Logs `error` if it reports a missing privilege.
-    pub(super) fn audit_refusal(&self, error: &SqlError) {
-        if error.sqlstate != SqlState::INSUFFICIENT_PRIVILEGE {
-            return;
-        }
-        let reason = error.message.as_str();
-        let hash = Some(hash_of(reason));
-        if self.audit.last_refusal.replace(hash) == hash {
+    /// Logs `error` if it reports a missing privilege, or ends a message of the client that has lines.
+    pub(super) fn audit_error(&self, error: &SqlError) {
+        let is_refusal = error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE;
+        let has_lines = self.audit.is_in_message && self.audit.position.line_count > 0;
+        let is_failure = has_lines && !self.transaction.is_in_function();
+        let hash = Some(hash_of(error.message.as_str()));
+        if !(is_refusal || is_failure) || self.audit.last_error.replace(hash) == hash {
             return;
         }
 
         // During a Parse message the session still shows its previous statement.
-        let statement = self.audit.is_in_message.then(|| message_text(&self.backend, &self.settings));
+        let statement = self.audit.is_in_message.then(|| shown_text(&self.backend.current_query(), &self.settings));
         let statement = statement.as_deref();
-        audit_log!(self.backend, self.settings, "refusal", sqlstate = error.sqlstate.0, reason, statement);
+        let sqlstate = error.sqlstate.0;
+        if is_refusal {
+            audit_log!(self.backend, self.settings, "refusal", sqlstate, reason = error.message.as_str(), statement);
+        } else {
+            // The message of any other error may quote the values of a row.
+            audit_log!(self.backend, self.settings, "failure", sqlstate, statement);
+        }
     }
 
-    fn query_entries(&self, query: &CachedQuery) -> Vec<Entry> {
-        let accesses = RelationAccess::of_statement(query.statement());
-        let mut entries = relation_entries(accesses, query.catalog(), &self.settings);
-        entries.extend(function_entries(query.statement(), query.catalog()));
-        entries
+    /// Returns whether an extension's script runs. As in pgaudit, only the command that has started it is logged.
+    fn is_in_extension_script(&self) -> bool {
+        self.audit.commands.iter().any(|command| command.change.is_some()) && is_script_running(&self.snapshot())
     }
 
-    /// Writes the lines of one statement, as far as the settings select them.
-    fn write_entries(&mut self, mut entries: Vec<Entry>, statement: &str, parameters: Option<&str>) -> SqlResult<()> {
-        let Session { audit: trail, backend, settings, .. } = self;
-        let audit = settings.parsed.log.audit;
-        entries.retain(|entry| entry.is_by_object || audit.logs(entry.class));
-        if entries.is_empty() {
+    /// Logs that a command is about to run whose own lines come afterwards.
+    fn write_attempt(&mut self, entry: &Entry, sql: &str) -> SqlResult<()> {
+        if !self.settings.parsed.log.audit.logs(entry.class) || self.is_in_extension_script() {
             return Ok(());
         }
 
+        let Session { audit: trail, backend, settings, .. } = self;
+        let statement = shown_text(sql, settings);
+        let write =
+            || audit_log!(backend, settings, "attempt", command = entry.command, statement = statement.as_str());
+        if trail.store_once(&statement, write) { Ok(()) } else { Err(write_error()) }
+    }
+
+    /// Writes the lines of one statement, as far as the settings select them.
+    fn write_entries(&mut self, mut entries: Vec<Entry>, sql: &str, parameters: &Parameters) -> SqlResult<()> {
+        let audit = self.settings.parsed.log.audit;
+        entries.retain(|entry| entry.is_by_object || audit.logs(entry.class));
+        if entries.is_empty() || self.is_in_extension_script() {
+            return Ok(());
+        }
+
+        let redacted = redact(sql.trim());
+        let parameters =
+            if audit.logs_parameters { format_parameters(parameters, &redacted) } else { NOT_LOGGED.to_owned() };
+
+        let Session { audit: trail, backend, settings, .. } = self;
         let (statement_id, substatement_id) = trail.next_ids();
         for (index, entry) in entries.iter().enumerate() {
             let (statement, parameter) = if !audit.logs_statement {
@@ -357,7 +325,7 @@ impl Session {
             } else if audit.logs_statement_once && index > 0 {
                 (LOGGED_BEFORE, LOGGED_BEFORE)
             } else {
-                (statement.trim(), parameters.filter(|_| audit.logs_parameters).unwrap_or(NOT_LOGGED))
+                (redacted.text.as_str(), parameters.as_str())
             };
 
             let audit_type = entry.audit_type();
@@ -386,7 +354,7 @@ impl Session {
             });
             // A session must still be able to end its transaction, and a superuser to turn the log off.
             if !is_in_log && !matches!(entry.class, AuditClass::Misc | AuditClass::MiscSet) {
-                return Err(SqlError::new(SqlState("58030"), "could not write to the audit log"));
+                return Err(write_error());
             }
 
             // A retry drops the notices of its abandoned attempt, so each attempt raises them.

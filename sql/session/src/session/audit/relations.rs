@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
-    access::Securable,
+    access::{Class, Securable},
     role::acl::{self, Acl},
 };
 use pg::{
-    Statement, WriteKind,
+    Statement,
     oids::{is_system, is_user_defined},
-    tree::{self, Permissions},
+    tree::{self, Permissions, RelationMention},
 };
 
-use super::entry::{Entry, name_of};
+use super::entry::{Entry, UNKNOWN_COMMAND, name_of};
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
     session::settings::{
@@ -25,24 +25,33 @@ use crate::{
 /// The number that stands for all columns of a row.
 const WHOLE_ROW: i16 = 0;
 
+/// The position of EXCLUDED among the relations of [`tree::OnConflict::update`].
+const EXCLUDED_RELATION: usize = 1;
+
 /// One use of a table or view by a statement.
-pub(super) struct RelationAccess {
-    oid: u32,
-    name: String,
-    permissions: Permissions,
+pub(super) struct RelationAccess(pub RelationMention);
+
+/// Returns the numbers that [`Permissions`] has for the columns at these positions of `table`.
+fn column_numbers(table: &TableDescriptor, positions: &[usize]) -> BTreeSet<i16> {
+    let columns = (1_i16..).zip(table.visible());
+    columns.filter(|(_, (at, _))| positions.contains(at)).map(|(number, _)| number).collect()
 }
 
 impl RelationAccess {
     /// Describes a use whose columns are not known. It counts as a use of all.
-    fn of_rows(oid: u32, name: &str, required: u32) -> Self {
+    pub fn of_rows(oid: u32, required: u32) -> Self {
         let updated = BTreeSet::from_iter((required & acl::UPDATE != 0).then_some(WHOLE_ROW));
         let permissions = Permissions { required, updated, ..Permissions::default() };
-        RelationAccess { oid, name: name.to_owned(), permissions }
+        RelationAccess(RelationMention { oid, only: false, permissions })
     }
 
-    /// Describes the use of its table by COPY FROM.
-    pub fn of_copy_from(table: &TableDescriptor) -> Self {
-        Self::of_rows(table.id, &table.name, acl::INSERT)
+    /// Describes a use of the columns at these positions, for each of the `required` privileges.
+    pub fn of_columns(table: &TableDescriptor, required: u32, positions: &[usize]) -> Self {
+        let columns = column_numbers(table, positions);
+        let [selected, inserted, updated] = [acl::SELECT, acl::INSERT, acl::UPDATE]
+            .map(|privilege| if required & privilege != 0 { columns.clone() } else { BTreeSet::new() });
+        let permissions = Permissions { check_as: None, required, selected, inserted, updated };
+        RelationAccess(RelationMention { oid: table.id, only: false, permissions })
     }
 
     /// Describes the use of its table by a key plan.
@@ -56,95 +65,80 @@ impl RelationAccess {
         };
 
         let table = &plan.target().table;
-        let mut access = Self::of_rows(table.id, &table.name, required);
-        if plan.locks() {
-            access.permissions.required |= acl::UPDATE;
+        let mut access = Self::of_rows(table.id, required);
+        match plan {
+            KeyPlan::Modify(ModifyPlan { assignments: Some(assignments), .. }) => {
+                let positions = Vec::from_iter(assignments.iter().map(|(at, _)| *at));
+                access.0.permissions.updated = column_numbers(table, &positions);
+            }
+            KeyPlan::Read(_) if plan.locks() => access.0.permissions.required |= acl::UPDATE,
+            _ => {}
         }
         access
     }
 
-    /// Lists the relations of an analysed statement, also those that it reads through views.
-    pub fn of_statement(statement: &Statement) -> Vec<Self> {
-        let mut accesses = Vec::new();
-        tree::visit_queries(statement.query(), &mut |query| {
-            let first = accesses.len();
-            for relation in query.relations.iter().filter(|relation| relation.oid != 0) {
-                if relation.permissions.required != 0 {
-                    let permissions = relation.permissions.clone();
-                    accesses.push(RelationAccess { oid: relation.oid, name: relation.name.clone(), permissions });
-                }
-            }
-
-            // A query keeps only the relations that it scans, which the target of an INSERT is not.
-            let Some(write) = &query.write else { return };
-            if accesses[first..].iter().any(|access| access.oid == write.table && access.is_write()) {
-                return;
-            }
-            let written = match write.kind {
-                WriteKind::Insert if write.on_conflict.is_some() => acl::INSERT | acl::UPDATE,
-                WriteKind::Insert => acl::INSERT,
-                WriteKind::Update => acl::UPDATE,
-                WriteKind::Delete => acl::DELETE,
-                WriteKind::Merge => acl::INSERT | acl::UPDATE | acl::DELETE,
-            };
-            let read = if write.returning.is_some() { acl::SELECT } else { 0 };
-            accesses.push(Self::of_rows(write.table, &write.name, written | read));
-        });
-        accesses
+    pub fn oid(&self) -> u32 {
+        self.0.oid
     }
 
-    /// Lists the tables that a plan of `statement` scans although it names neither them nor an ancestor.
-    pub fn of_inlined_functions(statement: &Statement, scanned: &[Table], catalog: &CatalogSnapshot) -> Vec<Self> {
-        if !statement.calls_users() {
-            return Vec::new();
-        }
-
-        let named = Self::of_statement(statement);
-        let reached = named.iter().flat_map(|access| catalog.descendants(access.oid));
-        let reached = BTreeSet::from_iter(reached.map(|table| table.id));
-        let hidden = scanned.iter().filter(|table| !reached.contains(&table.id));
-
-        // Privileges, and so the audit of objects, may be on a partitioned ancestor.
-        let hidden =
-            BTreeMap::from_iter(hidden.flat_map(|table| catalog.upwards(table.id)).map(|table| (table.id, table)));
-        hidden.into_values().map(|table| Self::of_rows(table.id, &table.name, acl::SELECT)).collect()
+    pub fn requires(&self, privilege: u32) -> bool {
+        self.0.permissions.required & privilege != 0
     }
 
-    fn is_write(&self) -> bool {
+    /// Returns whether the column with this number is assigned.
+    pub fn updates(&self, column: i16) -> bool {
+        let updated = &self.0.permissions.updated;
+        updated.contains(&WHOLE_ROW) || updated.contains(&column)
+    }
+
+    pub fn is_write(&self) -> bool {
         self.entry().class == AuditClass::Write
     }
 
-    fn entry(&self) -> Entry {
-        let Permissions { required, updated, .. } = &self.permissions;
-        if required & acl::INSERT != 0 {
+    /// Returns the use's entry without an object.
+    pub fn entry(&self) -> Entry {
+        if self.requires(acl::INSERT) {
             Entry::new(AuditClass::Write, "INSERT")
-        } else if required & acl::UPDATE != 0 && !updated.is_empty() {
+        } else if self.requires(acl::UPDATE) && !self.0.permissions.updated.is_empty() {
             // A locking clause needs the privilege too, but assigns no column.
             Entry::new(AuditClass::Write, "UPDATE")
-        } else if required & acl::DELETE != 0 {
+        } else if self.requires(acl::DELETE) {
             Entry::new(AuditClass::Write, "DELETE")
+        } else if self.requires(acl::TRUNCATE) {
+            Entry::new(AuditClass::Write, "TRUNCATE TABLE")
         } else {
             Entry::new(AuditClass::Read, "SELECT")
         }
     }
 
-    /// Returns whether one of `roles` was granted a privilege that this use needs, on the relation or on a used column.
-    /// Grants to PUBLIC do not count.
-    fn is_granted_to(&self, roles: &[u32], relation: &Securable, catalog: &CatalogSnapshot) -> bool {
-        let Permissions { required, selected, inserted, updated, .. } = &self.permissions;
+    /// Returns whether one of `roles` was granted a privilege that this use of `relation` needs, on `holder` or on a
+    /// used column of it. `holder` is that relation, or shares its rows. Grants to PUBLIC do not count.
+    fn is_granted_to(
+        &self,
+        roles: &[u32],
+        relation: &Securable,
+        holder: &Securable,
+        catalog: &CatalogSnapshot,
+    ) -> bool {
+        let Permissions { required, selected, inserted, updated, .. } = &self.0.permissions;
         let grants = |list: &Acl, privileges: u32| {
             list.items.iter().any(|item| roles.contains(&item.grantee) && item.privileges & privileges & *required != 0)
         };
-        let protection = catalog.protection(relation);
+        let protection = catalog.protection(holder);
         if protection.acl.as_ref().is_some_and(|list| grants(list, *required)) {
             return true;
         }
+        if protection.columns.is_empty() {
+            return false;
+        }
 
-        for (place, (number, _)) in (1_i16..).zip(catalog.columns_of(relation)) {
-            let Some(list) = protection.columns.get(&number) else { continue };
+        // A partition may have its columns in another order, so they are matched by name.
+        let numbers = BTreeMap::from_iter(catalog.columns_of(relation).into_iter().map(|(_, name)| name).zip(1_i16..));
+        for (id, name) in catalog.columns_of(holder) {
+            let (Some(list), Some(number)) = (protection.columns.get(&id), numbers.get(&name)) else { continue };
             for (privilege, used) in [(acl::SELECT, selected), (acl::INSERT, inserted), (acl::UPDATE, updated)] {
                 // As in `count(*)`, a use without columns may rest on the privilege for any of them.
-                let is_used = used.is_empty() || used.contains(&WHOLE_ROW) || used.contains(&place);
+                let is_used = used.is_empty() || used.contains(&WHOLE_ROW) || used.contains(number);
                 if is_used && grants(list, privilege) {
                     return true;
                 }
@@ -152,51 +146,122 @@ impl RelationAccess {
         }
         false
     }
+
+    /// Returns the entries that the privileges of `roles` select for this use of `relation`. The rows of an audited
+    /// table are also reached through its partitions, and through its parent.
+    fn object_entries(&self, roles: &[u32], relation: &Securable, catalog: &CatalogSnapshot) -> Vec<Entry> {
+        let entry_about = |object: &Securable| Entry { is_by_object: true, ..self.entry().about_relation(object) };
+        let is_granted = |holder: &Securable| self.is_granted_to(roles, relation, holder, catalog);
+        let mut ancestors = catalog.upwards(self.oid()).skip(1).map(|table| Securable::table(table));
+        if is_granted(relation) || ancestors.any(|ancestor| is_granted(&ancestor)) {
+            return vec![entry_about(relation)];
+        }
+
+        let reached = if self.requires(acl::INSERT) {
+            catalog.with_partitions(self.oid())
+        } else if self.0.only {
+            Vec::new()
+        } else {
+            catalog.descendants(self.oid())
+        };
+        let descendants = reached.into_iter().skip(1).map(|table| Securable::table(table));
+        descendants.filter(is_granted).map(|descendant| entry_about(&descendant)).collect()
+    }
 }
 
-/// Returns the entries of a statement that uses these relations. Those of writes come first.
+/// Returns `pgaudit.role` and the roles whose privileges it inherits.
+fn audit_roles(catalog: &CatalogSnapshot, settings: &Settings) -> Vec<u32> {
+    let role = settings.show(AUDIT_ROLE_SETTING).ok().and_then(|name| catalog.roles().named(name));
+    let is_inheriting = true;
+    role.map_or_else(Vec::new, |role| catalog.roles_of(role.oid, is_inheriting))
+}
+
+/// Returns the entries of a statement that uses these relations. `own` is the statement's entry without an object.
 pub(super) fn relation_entries(
-    mut accesses: Vec<RelationAccess>,
+    own: Entry,
+    accesses: &[RelationAccess],
     catalog: &CatalogSnapshot,
     settings: &Settings,
 ) -> Vec<Entry> {
+    if accesses.is_empty() {
+        return vec![own];
+    }
     let audit = settings.parsed.log.audit;
-    let role = settings.show(AUDIT_ROLE_SETTING).ok().and_then(|name| catalog.roles().named(name));
-    let is_inheriting = true;
-    let audit_roles = role.map_or_else(Vec::new, |role| catalog.roles_of(role.oid, is_inheriting));
-    accesses.retain(|access| audit.logs_catalog || !is_system(access.oid));
-    accesses.sort_by_key(|access| !access.is_write());
+    let accesses = Vec::from_iter(accesses.iter().filter(|access| audit.logs_catalog || !is_system(access.oid())));
 
-    // Without `pgaudit.log_relation` a statement has one entry by its class, which names no object.
+    // Without `pgaudit.log_relation` a statement has one entry by its class. A query does not hide a write in its WITH.
     let mut entries = Vec::new();
-    if !audit.logs_relations {
-        entries.extend(accesses.iter().map(RelationAccess::entry).find(|entry| audit.logs(entry.class)));
+    if !audit.logs_relations && !accesses.is_empty() {
+        let write = accesses.iter().find(|access| access.is_write() && !audit.logs(own.class));
+        entries.push(write.map_or(own, |write| write.entry()));
     }
 
-    for access in &accesses {
-        let relation = catalog.securable(access.oid);
-        let entry = match &relation {
-            Some(relation) => access.entry().about(&relation.class.noun(), name_of(relation)),
-            None => access.entry().about("view", access.name.clone()),
-        };
-
-        let is_granted = !audit_roles.is_empty()
-            && relation.is_some_and(|relation| access.is_granted_to(&audit_roles, &relation, catalog));
-        let by_object = is_granted.then(|| Entry { is_by_object: true, ..entry.clone() });
-        for entry in by_object.into_iter().chain(audit.logs_relations.then_some(entry)) {
-            if !entries.contains(&entry) {
-                entries.push(entry);
+    let roles = audit_roles(catalog, settings);
+    for access in accesses {
+        // The hidden view with the query of a materialized view is no object of its own.
+        let Some(relation) = catalog.securable(access.oid()) else { continue };
+        if !roles.is_empty() {
+            entries.extend(access.object_entries(&roles, &relation, catalog));
+        }
+        if audit.logs_relations {
+            entries.push(access.entry().about_relation(&relation));
+            if relation.class == Class::View && !access.is_write() {
+                entries.push(expansion_entry(&relation));
             }
         }
     }
     entries
 }
 
-/// Returns an entry for each user-defined function or procedure that a statement names.
-pub(super) fn function_entries(statement: &Statement, catalog: &CatalogSnapshot) -> Vec<Entry> {
-    let oids = statement.function_oids().iter().filter(|oid| is_user_defined(**oid));
-    let functions = oids.filter_map(|oid| catalog.securable(*oid));
-    functions
-        .map(|function| Entry::new(AuditClass::Function, "EXECUTE").about("function", name_of(&function)))
-        .collect()
+/// Returns the entries that `pgaudit.role` selects for TRUNCATE of these tables, which include their partitions.
+pub(super) fn truncation_entries(tables: &[Table], catalog: &CatalogSnapshot, settings: &Settings) -> Vec<Entry> {
+    let roles = audit_roles(catalog, settings);
+    let mut entries = Vec::new();
+    for table in tables {
+        let mut access = RelationAccess::of_rows(table.id, acl::TRUNCATE);
+        access.0.only = true;
+        entries.extend(access.object_entries(&roles, &Securable::table(table), catalog));
+    }
+    entries
+}
+
+/// Returns pgaudit's entry for a relation that needs no privilege, because it stands for another one.
+fn expansion_entry(relation: &Securable) -> Entry {
+    Entry::new(AuditClass::Misc, UNKNOWN_COMMAND).about_relation(relation)
+}
+
+/// Returns the entries of the partitions and inheritance children that a plan of `statement` scans.
+pub(super) fn descendant_entries(statement: &Statement, scanned: &[Table], catalog: &CatalogSnapshot) -> Vec<Entry> {
+    let reached = scanned.iter().flat_map(|table| catalog.upwards(table.id));
+    let reached = BTreeSet::from_iter(reached.map(|table| table.id));
+
+    let mut entries = Vec::new();
+    for mention in statement.mentions.iter().filter(|mention| !mention.only) {
+        let family = catalog.descendants(mention.oid);
+        let [parent, _, ..] = &family[..] else { continue };
+
+        // A parent with rows of its own is scanned like one of its children.
+        let members = &family[usize::from(parent.family.partitioned_by.is_some())..];
+        let members = members.iter().filter(|table| reached.contains(&table.id));
+        entries.extend(members.map(|table| expansion_entry(&Securable::table(table))));
+    }
+    entries
+}
+
+/// Returns pgaudit's entry for the row EXCLUDED, if `statement` has an ON CONFLICT that reads it.
+pub(super) fn excluded_row_entry(statement: &Statement, catalog: &CatalogSnapshot) -> Option<Entry> {
+    let write = statement.query().write.as_ref()?;
+    let mut is_read = false;
+    tree::visit_exprs(write.on_conflict.as_ref()?.update.as_deref()?, &mut |expr| {
+        is_read |= expr.as_var().is_some_and(|var| var.relation == EXCLUDED_RELATION && var.levels_up == 0);
+    });
+
+    let table = catalog.securable(write.table).filter(|_| is_read)?;
+    Some(Entry::new(AuditClass::Read, "SELECT").about("composite type", name_of(&table)))
+}
+
+/// Returns the entry for a call of the function or procedure `oid`, if it is user-defined.
+pub(super) fn function_entry(oid: u32, catalog: &CatalogSnapshot) -> Option<Entry> {
+    let function = Some(oid).filter(|oid| is_user_defined(*oid)).and_then(|oid| catalog.securable(oid))?;
+    Some(Entry::new(AuditClass::Function, "EXECUTE").about("function", name_of(&function)))
 }

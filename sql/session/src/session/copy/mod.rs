@@ -487,7 +487,7 @@ impl Session {
         self.catalog.held().await?;
         let (table, snapshot) = resolve_and_lock_target(&mut self.transaction(), named, &copy.what.columns).await?;
         if self.is_audited() {
-            self.audit_copy_from(&table, &snapshot)?;
+            self.audit_copy_from(&table, &copy.what.columns)?;
         }
         self.transaction().txn().await?;
         self.transaction().admit_write("COPY FROM", table.is_temporary())?;

@@ -181,6 +181,13 @@ impl pg::Host for SessionHost<'_> {
         })
     }
 
+    fn note_call(&self, function: u32) -> pg::Result<()> {
+        match self.session.try_borrow_mut() {
+            Ok(mut session) if session.is_audited() => session.audit_call(function).map_err(outside),
+            _ => Ok(()),
+        }
+    }
+
     fn begin_tracked_call(&self, is_sql: bool) -> bool {
         let Ok(mut session) = self.session.try_borrow_mut() else { return false };
         let Session { transaction, settings, gateway, .. } = &mut **session;

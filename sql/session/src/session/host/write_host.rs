@@ -30,6 +30,7 @@ use table::{
 use super::SessionHost;
 use crate::session::{
     TransactionAccess,
+    audit::AuditAs,
     copy::staging::{finish_bulk_load, try_begin_bulk_load},
     query::QueryOptions,
 };
@@ -130,9 +131,12 @@ impl WriteBackend for SessionHost<'_> {
 
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
+        // The action was logged with the statement that has caused it, but not what rules make of it.
+        let has_rules = session.is_audited() && session.snapshot().has_rules(statement.child);
         for query in prepare_fk_action(&mut session.transaction(), &statement)? {
             let scope = self.scope.call.of_foreign_key_action();
-            let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
+            let audit_as = if has_rules { AuditAs::Query } else { AuditAs::Logged };
+            let options = QueryOptions { scope, reads_latest: true, audit_as, ..QueryOptions::default() };
             let mut running = session.start_query(&query, parameters.clone(), options)?;
             // The action's AFTER triggers join the queue of the statement that has caused it.
             running.executor.state.writes.queue = queue.take();

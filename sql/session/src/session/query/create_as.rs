@@ -90,6 +90,7 @@ impl Session {
 
         let saved_protection = grant_owner_write_privileges(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
+            self.audit_fill(&name);
             let (text, insert) = build_fill_insert(create, &name)?;
             let insert = over_stored_rows(insert, arguments.stored_rows.as_ref());
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, arguments).await?)

@@ -33,6 +33,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session, Step,
+        audit::AuditAs,
         host::HostScope,
         protocol::{
             portal::{CommandTag, CursorOptions, Portal, PortalState, RunningStatement},
@@ -198,6 +199,7 @@ impl Session {
         let name = self.create_result_table(&create, &types, None, is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
+            self.audit_fill(&name);
             let (sql, command) = build_fill_insert(&create, &name)?;
             inner.sql = sql;
             inner.command = command;
@@ -281,7 +283,8 @@ impl Session {
         let trips = RoundTrips::default();
         let mut executor = if options.analyze {
             self.transaction.round_trips = Some(trips.clone());
-            let query_options = QueryOptions { plan, view, instruments: true, ..QueryOptions::default() };
+            let query_options =
+                QueryOptions { plan, view, instruments: true, audit_as: AuditAs::Explained, ..QueryOptions::default() };
             let mut running = self.start_query(query, parameters.to_vec(), query_options)?;
             running.fetch_rows(self, |_, _| Ok(true))?;
             running.finish(self)?;
@@ -291,6 +294,9 @@ impl Session {
                 Some(cached) => Arc::clone(&cached.plan),
                 None => self.plan_query(query, parameters)?,
             };
+            if self.is_audited() {
+                self.audit_query(query, &AuditAs::Explained)?;
+            }
             executor::check_replica_identities(&plan, &self.snapshot())?;
             let reader = self.guard().block_on(self.transaction().reader())??;
             let spill = self.transaction.cumulative.spill.clone();
@@ -377,6 +383,9 @@ impl Session {
         let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();
         if !options.analyze {
+            if self.is_audited() {
+                self.audit_portal(&portal)?;
+            }
             return Ok(ExplainedQuery { plan, execution_time: Duration::ZERO, round_trips: trips, advice: Vec::new() });
         }
 

@@ -328,7 +328,7 @@ impl Session {
 
         if self.is_audited() {
             self.audit_query(&query, &options.audit_as)?;
-            self.audit_inlined_functions(&query, &plan.scanned)?;
+            self.audit_plan(&query, &plan)?;
         }
 
         self.transaction().check_query_access_mode(&query)?;

@@ -114,12 +114,7 @@ impl Session {
         }
 
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
-        if self.is_audited()
-            && let Err(error) = self.audit_command(&portal.prepared.sql, &portal.plan.kind)
-        {
-            self.abort_after_error(single);
-            return Err(error);
-        }
+        let was_audited = self.is_audited();
 
         // A command of several steps that is its own transaction runs again after a conflict.
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
@@ -127,7 +122,7 @@ impl Session {
         let checkpoint = (single && has_steps).then(|| Box::new(self.take_retry_checkpoint()));
         let mut retries = 0;
         loop {
-            match (self.run_utility_with_event_triggers(portal, single).await, &checkpoint) {
+            match (self.run_and_audit_utility(portal, single).await, &checkpoint) {
                 (Err(error), Some(checkpoint))
                     if self.transaction.may_retry(&error) && retries < MAX_MULTI_STEP_DDL_RETRIES =>
                 {
@@ -140,8 +135,24 @@ impl Session {
                     self.abort_after_error(single);
                     return Err(error);
                 }
+                (Ok(running), _) if !was_audited && self.is_audited() => {
+                    return self.audit_first_set(portal).map(|()| running);
+                }
                 (Ok(running), _) => return Ok(running),
             }
+        }
+    }
+
+    /// Like [`Self::run_utility_with_event_triggers`], and logs the statement if the session is audited.
+    fn run_and_audit_utility<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        if self.is_audited() {
+            Box::pin(self.run_audited_command(portal, single))
+        } else {
+            self.run_utility_with_event_triggers(portal, single)
         }
     }
 
@@ -245,16 +256,11 @@ impl Session {
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
 
-            if self.is_audited() {
-                self.audit_command(text, &prepared.plan.kind)?;
-            }
-
             // If a rollback does not undo the command, the client's statement can no longer be retried.
             self.transaction.has_lasting_effect |= !is_repeatable;
             let is_autocommit = false;
-            let running = self
-                .run_utility_with_event_triggers(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit)
-                .await?;
+            let running =
+                self.run_and_audit_utility(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit).await?;
             Ok(running.command_tag_text().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
         })
     }

@@ -53,6 +53,12 @@ impl AuditClass {
         1 << (self as u8)
     }
 
+    /// Returns whether a statement of this class gets its lines once it has run: under the new names of its objects, or
+    /// under its new settings.
+    pub fn is_logged_afterwards(self) -> bool {
+        matches!(self, AuditClass::Ddl | AuditClass::Role | AuditClass::MiscSet)
+    }
+
     /// Returns the class as a line shows it.
     pub fn name(self) -> &'static str {
         match self {
@@ -76,6 +82,8 @@ pub(crate) struct AuditSettings {
     pub logs_catalog: bool,
     pub logs_relations: bool,
     pub logs_parameters: bool,
+    /// The length of the longest parameter that is logged, in bytes of its text; `None` for any.
+    pub max_parameter_bytes: Option<usize>,
     pub logs_statement: bool,
     pub logs_statement_once: bool,
     /// The severity with which the client gets each line; `None` unless `pgaudit.log_client` is on.
@@ -102,6 +110,7 @@ impl AuditSettings {
             logs_catalog: show("pgaudit.log_catalog") == "on",
             logs_relations: show("pgaudit.log_relation") == "on",
             logs_parameters: show("pgaudit.log_parameter") == "on",
+            max_parameter_bytes: show("pgaudit.log_parameter_max_size").parse().ok().filter(|bytes| *bytes > 0),
             logs_statement: show("pgaudit.log_statement") == "on",
             logs_statement_once: show("pgaudit.log_statement_once") == "on",
             client_severity: (show("pgaudit.log_client") == "on").then_some(severity),

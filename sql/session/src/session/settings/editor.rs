@@ -194,7 +194,12 @@ impl SettingsEditor<'_> {
             changed.committed.reset_all(self.settings);
         }
 
+        let old_audit_values = self.settings.audit_values();
         let changes = self.settings.reset_all();
+        for (name, _) in self.settings.audit_values().into_iter().filter(|new| !old_audit_values.contains(new)) {
+            audit::log_setting_change(self.backend, self.settings, name, None);
+        }
+
         self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
         self.outbox.add_parameter_changes(changes);
     }

@@ -15,9 +15,10 @@ use catalog::{
 use pg::settings::Assignment;
 
 use super::{
-    ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name, needs_superuser,
+    ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
+    audit_settings::is_audit_setting, needs_superuser,
 };
-use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
+use crate::session::{SessionView, SettingsEditor, audit, transaction::Transaction};
 
 impl Transaction {
     /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
@@ -145,6 +146,10 @@ impl SettingsEditor<'_> {
         if let Err(error) = entered {
             self.settings.leave_function_frames(depth);
             return Err(error);
+        }
+
+        for (name, value) in values.iter().filter(|(name, _)| is_audit_setting(name)) {
+            audit::log_setting_change(self.backend, self.settings, name, Some(value));
         }
         Ok(depth)
     }

@@ -248,7 +248,9 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("pgaudit.log_client", "off", BOOLEAN_SETTING_KIND, false),
     define_setting("pgaudit.log_level", "log", SettingKind::OneOf(audit_settings::LEVELS), false),
     define_setting("pgaudit.log_parameter", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_parameter_max_size", "0", SettingKind::Integer(0, (1 << 30) - 1), false),
     define_setting("pgaudit.log_relation", "off", BOOLEAN_SETTING_KIND, false),
+    define_setting("pgaudit.log_rows", "off", SettingKind::DefaultOnly, false),
     define_setting("pgaudit.log_statement", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("pgaudit.log_statement_once", "off", BOOLEAN_SETTING_KIND, false),
     define_setting(audit_settings::AUDIT_ROLE_SETTING, "", SettingKind::Free, false),
@@ -905,6 +907,14 @@ impl Settings {
                 Ok(None)
             }
         }
+    }
+
+    /// Returns the name and the value of each audit setting.
+    pub(super) fn audit_values(&self) -> Vec<(&'static str, String)> {
+        let names = POSITIONS.keys().copied().filter(|name| audit_settings::is_audit_setting(name));
+        let mut values = Vec::from_iter(names.map(|name| (name, self.values.builtin[POSITIONS[name]].to_string())));
+        values.sort();
+        values
     }
 
     /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.

@@ -287,6 +287,7 @@ impl Session {
             return Ok(None);
         }
 
+        self.audit_schema_change(&before, &pending);
         self.transaction().set_pending_schema_changes(pending)?;
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.transaction().record_truncate(&before, truncate).boxed().await?;

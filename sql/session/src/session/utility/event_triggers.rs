@@ -7,13 +7,16 @@
 //! All of that is one transaction. A command with CONCURRENTLY has its own transactions, so its first and last events
 //! have theirs too.
 
+use std::sync::Arc;
+
 use analyzer::ddl::{CommandSubject, CreateIndex, Ddl, DdlCommand, DdlEvent, Utility, access::AccessStatement};
 use catalog::{
-    Address,
+    Address, CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     types::Datum,
 };
 use ddl::{
+    PendingDdl,
     command_report::{DroppedObjects, ExecutedCommand},
     drop::Request,
     object::event_trigger,
@@ -65,6 +68,34 @@ fn parse_event_trigger_command(sql: &str) -> Option<(ParsedStatement, DdlCommand
     let command = DdlCommand::of(&parsed)?;
     // Like CONCURRENTLY, CREATE TABLE … SPLIT commits by itself.
     Some((parsed, DdlCommand { is_concurrent: command.is_concurrent || has_split, ..command }))
+}
+
+/// Returns whether the command is a DROP, other than of a part of a table.
+fn is_drop_of_objects(parsed: &ParsedStatement, command: &DdlCommand) -> bool {
+    analyzer::ddl::object::DropStatement::of(parsed).is_some() && command.dropped_parts.is_empty()
+}
+
+/// Returns the objects that DROP or DROP OWNED names; none for any other command, or if it would fail.
+pub(crate) fn named_in_drop(
+    catalog: &Arc<CatalogSnapshot>,
+    parsed: &ParsedStatement,
+    command: &DdlCommand,
+) -> Vec<Address> {
+    let request = match AccessStatement::of(parsed) {
+        Ok(Some(AccessStatement::DropOwned { roles, cascade })) => access::owned_objects(catalog, &roles, cascade),
+        _ if is_drop_of_objects(parsed, command) => Request::read(catalog, parsed.text()),
+        _ => return Vec::new(),
+    };
+    request.map(|request| request.named).unwrap_or_default()
+}
+
+/// Returns the ids for [`ExecutedCommand::written`].
+pub(crate) fn written_ids(pending: &PendingDdl) -> Vec<u32> {
+    let mut ids = Vec::from_iter(pending.changes.put.iter().map(|table| table.id));
+    ids.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
+    ids.extend(pending.changes.put_objects.iter().map(|object| object.id));
+    ids.sort_unstable();
+    ids
 }
 
 impl FunctionAndTriggerState {
@@ -235,37 +266,21 @@ impl EventTriggerRunner<'_> {
 
         // Collect the ids of the objects that the command may have changed, for `pg_event_trigger_ddl_commands`.
         // One that has committed itself creates no table, sequence or object.
-        let mut written_ids = Vec::new();
-        if let Some(pending) = &self.session.ensure_open_transaction()?.pending {
-            written_ids.extend(pending.changes.put.iter().map(|table| table.id));
-            written_ids.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
-            written_ids.extend(pending.changes.put_objects.iter().map(|object| object.id));
-        }
-        written_ids.sort_unstable();
+        let written = self.session.ensure_open_transaction()?.pending.as_deref().map(written_ids).unwrap_or_default();
 
         let command = self.command.clone();
         let replaces = self.parsed.replaces();
         let after = self.session.snapshot();
-        Ok((statement, ExecutedCommand { command, replaces, before, after, written: written_ids }))
+        Ok((statement, ExecutedCommand { command, replaces, before, after, written }))
     }
 
     /// Returns the objects that DROP or DROP OWNED names, after locking their tables. The command reports any error.
     async fn objects_to_drop(&mut self) -> SqlResult<Vec<Address>> {
-        if let Ok(Some(AccessStatement::DropOwned { roles, cascade })) = AccessStatement::of(self.parsed) {
-            return Ok(access::owned_objects(&self.session.snapshot(), &roles, cascade)
-                .map(|request| request.named)
-                .unwrap_or_default());
-        }
-
-        if analyzer::ddl::object::DropStatement::of(self.parsed).is_none() || !self.command.dropped_parts.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        if !self.command.is_concurrent {
+        if is_drop_of_objects(self.parsed, self.command) && !self.command.is_concurrent {
             let statement = SchemaStatement::Define(self.parsed.text(), self.command.tag);
             self.session.transaction().begin_schema_change(statement).await?;
         }
-        Ok(Request::read(&self.session.snapshot(), self.parsed.text()).map(|request| request.named).unwrap_or_default())
+        Ok(named_in_drop(&self.session.snapshot(), self.parsed, self.command))
     }
 
     /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal

@@ -165,6 +165,8 @@ impl Session {
         self.run_schema_change(SchemaStatement::Materialized(&open), false).await?;
         let original_protection = grant_owner_write_privileges(&mut self.transaction(), &shown)?;
 
+        self.audit_fill(&shown);
+
         // The query runs as the view's owner, whoever asks for the refresh.
         let deferred = self.ensure_open_transaction()?.deferred.lock().count();
         let depth =

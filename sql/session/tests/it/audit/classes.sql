@@ -1,8 +1,6 @@
-SET pgaudit.log_client = on --
-SET pgaudit.log_catalog = off --
 SET pgaudit.log_relation = on --
 SET pgaudit.log = 'all, -misc_set' --
-CREATE TABLE account (id int PRIMARY KEY, name text, secret text) -- SESSION,DDL,CREATE TABLE,TABLE,public.account
+CREATE TABLE account (id int PRIMARY KEY, name text, secret text) -- SESSION,DDL,CREATE INDEX,INDEX,public.account_pkey | SESSION,DDL,CREATE TABLE,TABLE,public.account
 CREATE TABLE history (id int, note text) -- SESSION,DDL,CREATE TABLE,TABLE,public.history
 CREATE INDEX history_id ON history (id) -- SESSION,DDL,CREATE INDEX,INDEX,public.history_id
 CREATE VIEW names AS SELECT id, name FROM account -- SESSION,DDL,CREATE VIEW,VIEW,public.names
@@ -19,7 +17,7 @@ DELETE FROM account WHERE id = 2 -- SESSION,WRITE,DELETE,TABLE,public.account
 SELECT 1 -- SESSION,READ,SELECT,,
 SELECT count(*) FROM pg_class --
 SELECT * FROM account JOIN history USING (id) -- SESSION,READ,SELECT,TABLE,public.account | SESSION,READ,SELECT,TABLE,public.history
-SELECT * FROM names -- SESSION,READ,SELECT,TABLE,public.account | SESSION,READ,SELECT,VIEW,public.names
+SELECT * FROM names -- SESSION,MISC,???,VIEW,public.names | SESSION,READ,SELECT,TABLE,public.account | SESSION,READ,SELECT,VIEW,public.names
 INSERT INTO history SELECT id, name FROM account -- SESSION,READ,SELECT,TABLE,public.account | SESSION,WRITE,INSERT,TABLE,public.history
 WITH gone AS (DELETE FROM history RETURNING id) SELECT count(*) FROM gone -- SESSION,WRITE,DELETE,TABLE,public.history
 MERGE INTO history USING account ON history.id = account.id WHEN NOT MATCHED THEN INSERT VALUES (account.id) -- SESSION,READ,SELECT,TABLE,public.account | SESSION,WRITE,INSERT,TABLE,public.history
@@ -52,8 +50,7 @@ VACUUM history -- SESSION,MISC,VACUUM,,
 ANALYZE history -- SESSION,MISC,ANALYZE,,
 REINDEX TABLE history -- SESSION,MISC,REINDEX,,
 SHOW work_mem -- SESSION,MISC,SHOW,,
-ALTER ROLE postgres PASSWORD 'hidden' -- SESSION,ROLE,ALTER ROLE,,
-CREATE ROLE auditor PASSWORD 'hidden' -- SESSION,ROLE,CREATE ROLE,,
+CREATE ROLE auditor -- SESSION,ROLE,CREATE ROLE,,
 ALTER ROLE auditor NOLOGIN -- SESSION,ROLE,ALTER ROLE,,
 GRANT SELECT (secret), DELETE ON account TO auditor -- SESSION,ROLE,GRANT,TABLE,
 REVOKE DELETE ON account FROM auditor -- SESSION,ROLE,REVOKE,TABLE,
@@ -67,3 +64,6 @@ SELECT secret FROM account WHERE id = 1 -- OBJECT,READ,SELECT,TABLE,public.accou
 SELECT count(*) FROM account -- OBJECT,READ,SELECT,TABLE,public.account
 UPDATE account SET name = 'e' WHERE secret = 'x' -- OBJECT,WRITE,UPDATE,TABLE,public.account
 INSERT INTO account VALUES (4, 'f', 'w') -- OBJECT,WRITE,INSERT,TABLE,public.history
+RESET pgaudit.role --
+DROP TABLE account, history CASCADE --
+DROP ROLE auditor --

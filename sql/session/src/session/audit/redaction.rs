@@ -1,0 +1,301 @@
+//! Replaces the secrets in a statement's text by `<REDACTED>`, and keeps everything else. Pure logic, without I/O.
+//!
+//! | secret | example |
+//! | --- | --- |
+//! | the password of a role | `ALTER ROLE ann PASSWORD <REDACTED> SUPERUSER` |
+//! | the connection string of a subscription | `CREATE SUBSCRIPTION s CONNECTION <REDACTED> PUBLICATION p` |
+//! | a login rule from its bind password on | `ldapbindpasswd<REDACTED>` |
+//! | a key or password for `pgcrypto` | `crypt(<REDACTED>, gen_salt('bf'))` |
+//! | a value for a *template*: a string with an unfinished command of these kinds | `format('ALTER ROLE ann PASSWORD %L', <REDACTED>)` |
+//!
+//! A string may hold code, so its contents are treated in the same way. Only tokens are read, because the body of a
+//! function and a template have no parse tree.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use gateway::login::provider::BIND_PASSWORD_OPTION;
+use pg::{Lexer, Token, TokenValue, token};
+
+/// The replacement of a secret, as in pgaudit.
+pub(super) const REDACTED: &str = "<REDACTED>";
+
+/// The deepest nesting of strings that is searched. A deeper string that may hold a secret is replaced as a whole.
+const MAX_STRING_DEPTH: usize = 8;
+
+/// A text without any of these has no secret.
+const CLUES: [&str; 4] = ["passw", "subscription", "crypt", "hmac"];
+
+/// A text without its secrets.
+#[derive(Default)]
+pub(super) struct Redacted {
+    pub text: String,
+    /// The numbers of the parameters that stand in the place of a secret.
+    pub secret_parameters: BTreeSet<i32>,
+    /// Whether the text is a command whose secret has yet to be filled in.
+    is_template: bool,
+    /// What the text's last statement is about.
+    subject: Subject,
+}
+
+/// The kinds of statements that may have a secret.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Subject {
+    #[default]
+    Other,
+    Role,
+    Subscription,
+    System,
+}
+
+/// What is known about the tokens between a pair of parentheses.
+#[derive(Default)]
+struct Level {
+    /// The position of the current argument, from 0.
+    argument: usize,
+    /// The positions of the arguments that are secret.
+    secret_arguments: Range<usize>,
+    is_format_call: bool,
+    /// Whether the current expression has had a template, to which `||` appends values.
+    has_template: bool,
+    /// What the last string of the current expression is about. A string after `||` continues it.
+    string_subject: Subject,
+}
+
+/// One pass over the tokens of a text.
+struct Scan<'a> {
+    code: &'a str,
+    tokens: &'a [Token<'a>],
+    /// The number of strings around `code`.
+    depth: usize,
+    level: Level,
+    outer_levels: Vec<Level>,
+    /// The new texts of tokens, by their positions.
+    replacements: Vec<(usize, String)>,
+    has_template: bool,
+    result: Redacted,
+}
+
+/// Returns `sql` without its secrets.
+pub(super) fn redact(sql: &str) -> Redacted {
+    redact_code(sql, Subject::Other, 0)
+}
+
+fn has_clue(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    CLUES.iter().any(|clue| text.contains(clue))
+}
+
+fn is_string(token: &Token<'_>) -> bool {
+    matches!(token.kind, token::SCONST | token::USCONST)
+}
+
+/// Returns the positions of the secret arguments of a function.
+fn secret_arguments(function: &str) -> Range<usize> {
+    match function {
+        "crypt" => 0..1,
+        "hmac" | "encrypt" | "decrypt" | "encrypt_iv" | "decrypt_iv" => 1..2,
+        "pgp_sym_encrypt" | "pgp_sym_encrypt_bytea" | "pgp_sym_decrypt" | "pgp_sym_decrypt_bytea" => 1..2,
+        "pgp_pub_decrypt" | "pgp_pub_decrypt_bytea" => 1..3,
+        _ => 0..0,
+    }
+}
+
+/// Cuts each login rule before its bind password. A backslash at the end of a line continues the rule.
+fn redact_login_rules(rules: &str) -> String {
+    let mut lines = Vec::new();
+    let mut is_cut = false;
+    for line in rules.lines() {
+        if !is_cut {
+            let head = line.split_once(BIND_PASSWORD_OPTION).map(|(head, _)| head);
+            lines.push(head.map_or_else(|| line.to_owned(), |head| format!("{head}{BIND_PASSWORD_OPTION}{REDACTED}")));
+            is_cut = head.is_some();
+        }
+        is_cut &= line.ends_with('\\');
+    }
+    lines.join("\n")
+}
+
+/// Returns a string constant with the value `value`. It keeps the dollar quotes of the constant `original`.
+fn requote(original: &str, value: &str) -> String {
+    match original.strip_prefix('$').and_then(|rest| rest.split_once('$')) {
+        Some((tag, _)) => format!("${tag}${value}${tag}$"),
+        None => format!("'{}'", value.replace('\'', "''")),
+    }
+}
+
+/// Redacts `code`, which lies within `depth` strings and continues a statement about `subject`.
+fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
+    if depth == 0 && !has_clue(code) {
+        return Redacted { text: code.to_owned(), ..Redacted::default() };
+    }
+    if depth > MAX_STRING_DEPTH {
+        return Redacted { text: (if has_clue(code) { REDACTED } else { code }).to_owned(), ..Redacted::default() };
+    }
+
+    let mut lexer = Lexer::new(code);
+    let mut tokens = Vec::new();
+    let is_complete = loop {
+        match lexer.next_token() {
+            Ok(token) if token.kind == 0 => break true,
+            Ok(token) => tokens.push(token),
+            Err(_) => break false,
+        }
+    };
+
+    let mut scan = Scan {
+        code,
+        tokens: &tokens,
+        depth,
+        level: Level::default(),
+        outer_levels: Vec::new(),
+        replacements: Vec::new(),
+        has_template: false,
+        result: Redacted { subject, ..Redacted::default() },
+    };
+    (0..tokens.len()).for_each(|at| scan.step(at));
+    scan.finish(is_complete)
+}
+
+impl Scan<'_> {
+    /// Returns the token `distance` places before the position `at`.
+    fn before(&self, at: usize, distance: usize) -> Option<&Token<'_>> {
+        self.tokens.get(at.checked_sub(distance)?)
+    }
+
+    fn text_before(&self, at: usize, distance: usize) -> &str {
+        self.before(at, distance).map_or("", |token| &self.code[token.start..token.end])
+    }
+
+    /// Returns whether the grammar puts a secret at the position `at`.
+    fn is_place_of_secret(&self, at: usize) -> bool {
+        let keyword = self.before(at, 1).map(|token| token.kind);
+        matches!(
+            (self.result.subject, keyword),
+            (Subject::Role, Some(token::PASSWORD)) | (Subject::Subscription, Some(token::CONNECTION))
+        )
+    }
+
+    /// Returns whether a value at the position `at` is an argument that is secret, or is appended to a template.
+    fn is_secret_value(&self, at: usize) -> bool {
+        let is_appended = self.level.has_template && self.text_before(at, 1) == "||";
+        is_appended || self.level.secret_arguments.contains(&self.level.argument)
+    }
+
+    fn step(&mut self, at: usize) {
+        let tokens = self.tokens;
+        let token = &tokens[at];
+        let code = self.code;
+        if self.is_place_of_secret(at) && token.kind != token::NULL_P {
+            // A string with a percent sign may be a pattern of `format`.
+            self.result.is_template |= !is_string(token) || code[token.start..token.end].contains('%');
+        }
+
+        let follows_verb = self.before(at, 1).is_some_and(|verb| matches!(verb.kind, token::CREATE | token::ALTER));
+        match (token.kind, &code[token.start..token.end]) {
+            (token::ROLE | token::USER | token::GROUP_P, _) if follows_verb => self.result.subject = Subject::Role,
+            (token::SUBSCRIPTION, _) if follows_verb => self.result.subject = Subject::Subscription,
+            (token::SYSTEM_P, _) if follows_verb => self.result.subject = Subject::System,
+            (token::SCONST | token::USCONST, _) => self.redact_string(at),
+            (token::PARAM, _) if self.is_secret_value(at) => {
+                if let TokenValue::Integer(number) = token.value {
+                    self.result.secret_parameters.insert(number);
+                }
+            }
+            // The strings of a subquery choose rows, and are no secrets themselves.
+            (token::SELECT, _) => self.level = Level::default(),
+            (_, "(" | "[") => self.open_level(at),
+            (_, ")" | "]") => self.level = self.outer_levels.pop().unwrap_or_default(),
+            (_, ",") => {
+                self.level.argument += 1;
+                self.level.has_template = false;
+            }
+            (_, ";") => {
+                self.level = Level::default();
+                self.result.subject = Subject::Other;
+            }
+            _ => {}
+        }
+    }
+
+    fn open_level(&mut self, at: usize) {
+        let function = self.text_before(at, 1).trim_matches('"').to_ascii_lowercase();
+        // The parenthesis may follow the name of a function, as in `|| quote_literal('…')`.
+        let is_secret = self.is_secret_value(at) || self.is_secret_value(at.saturating_sub(1));
+        let secret_arguments = if is_secret { 0..usize::MAX } else { secret_arguments(&function) };
+
+        let inner = Level { secret_arguments, is_format_call: function == "format", ..Level::default() };
+        self.outer_levels.push(std::mem::replace(&mut self.level, inner));
+    }
+
+    fn redact_string(&mut self, at: usize) {
+        if self.is_place_of_secret(at) || self.is_secret_value(at) {
+            self.replacements.push((at, REDACTED.to_owned()));
+            return;
+        }
+
+        let tokens = self.tokens;
+        let token = &tokens[at];
+        let value = token.text().unwrap_or_default();
+        let new_value = if self.result.subject == Subject::System && value.contains(BIND_PASSWORD_OPTION) {
+            redact_login_rules(value)
+        } else {
+            self.redact_contents(at, value)
+        };
+        if new_value != value {
+            self.replacements.push((at, requote(&self.code[token.start..token.end], &new_value)));
+        }
+    }
+
+    /// Redacts the `value` of the string at the position `at` as code, and notes whether it is a template.
+    fn redact_contents(&mut self, at: usize, value: &str) -> String {
+        let subject = if self.text_before(at, 1) == "||" { self.level.string_subject } else { Subject::Other };
+        let contents = redact_code(value, subject, self.depth + 1);
+
+        self.level.string_subject = contents.subject;
+        if contents.is_template {
+            self.has_template = true;
+            self.level.has_template = true;
+            if self.level.is_format_call {
+                self.level.secret_arguments = 1..usize::MAX;
+            }
+        }
+        contents.text
+    }
+
+    /// Returns the result. `is_complete` is false if the text goes on with something that is no token.
+    fn finish(mut self, is_complete: bool) -> Redacted {
+        // Code that fills in a template may take the secret from any of its variables.
+        if self.has_template && self.depth > 0 {
+            let is_assigned = |at: &usize| {
+                is_string(&self.tokens[*at])
+                    && self.before(*at, 1).is_some_and(|sign| matches!(sign.kind, token::COLON_EQUALS | token::DEFAULT))
+            };
+            let assigned = Vec::from_iter((0..self.tokens.len()).filter(is_assigned));
+            self.replacements.retain(|(at, _)| assigned.binary_search(at).is_err());
+            self.replacements.extend(assigned.into_iter().map(|at| (at, REDACTED.to_owned())));
+            self.replacements.sort_by_key(|(at, _)| *at);
+        }
+
+        let mut text = String::new();
+        let mut copied = 0;
+        for (at, replacement) in &self.replacements {
+            text.push_str(&self.code[copied..self.tokens[*at].start]);
+            text.push_str(replacement);
+            copied = self.tokens[*at].end;
+        }
+
+        let end = self.tokens.last().map_or(0, |token| token.end);
+        let is_place_of_secret = self.is_place_of_secret(self.tokens.len());
+        let is_rest_secret = !is_complete
+            && self.result.subject != Subject::Other
+            && (is_place_of_secret || has_clue(&self.code[end..]));
+        if is_rest_secret {
+            text.push_str(&format!("{} {REDACTED}", &self.code[copied..end]));
+        } else {
+            text.push_str(&self.code[copied..]);
+        }
+
+        let is_template = self.result.is_template || is_place_of_secret || is_rest_secret;
+        Redacted { text, is_template, ..self.result }
+    }
+}
