@@ -131,7 +131,8 @@ impl Server {
     pub async fn open(mut settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
         let tls = node_tls(&settings)?;
         let sql_listener = sql_listener(&settings, tls.as_ref())?;
-        let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
+        let data_dir =
+            Arc::new(DataDir::open(&settings.data_dir, &settings.build, settings.security.master_key.as_ref())?);
         let engines = query_engines(&settings, &data_dir)?;
         let ports = Listeners::bind(&mut settings).await?;
 
@@ -276,10 +277,12 @@ impl Server {
         let address = settings.advertise.clone();
         let tls = self.tls.clone();
         let routes = self.routes.clone();
-        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
+        let key_command = settings.security.backup_key_command.clone();
+        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes, key_command };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
 
         self.node.serve_gateway(gateway.clone());
+        self.tasks.run("CPU shares", share_cpu(&gateway));
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
 
         // Subscription workers end with the clients' sessions, so that they can still release their origins.
@@ -393,6 +396,20 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .thread_stack_size(pg::stack::THREAD_STACK_BYTES)
         .on_thread_start(raftstore::driver::become_worker)
         .build()
+}
+
+/// Starts to measure the CPU time of resource groups. Returns the task that divides the cores among those of `gateway`.
+fn share_cpu(gateway: &Gateway) -> futures::future::BoxFuture<'static, ()> {
+    kv::resource_group::measure_with(kv::resource_group::CpuClocks {
+        thread_time: platform::clock::thread_cpu_time,
+        now: || kv::MonotonicClock::now(&SystemClock),
+    });
+    let gauge = gateway::resources::CpuGauge {
+        cores: platform::cores::available_cores(),
+        process_time: platform::clock::process_cpu_time,
+        machine_idle_time: platform::cores::machine_idle_time,
+    };
+    gateway.resource_groups().share_cpu(gauge, Arc::new(SystemClock))
 }
 
 /// Creates the state of the SQL port. It shares the node's certificate, unless it has one of its own.

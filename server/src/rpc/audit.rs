@@ -12,7 +12,7 @@ use platform::tls::certificate::CertificateRole;
 use super::incoming::{Caller, MissingAuditLine};
 
 /// The administrators' calls that only report, or that repeat while a logged call's work goes on.
-const UNLOGGED_CALLS: [&str; 16] = [
+const UNLOGGED_CALLS: [&str; 17] = [
     "ClusterStatus",
     "ListStores",
     "ListRegions",
@@ -22,6 +22,7 @@ const UNLOGGED_CALLS: [&str; 16] = [
     "DescribeKeys",
     "VerifyRegion",
     "CheckTables",
+    "ListKeys",
     "GetBackupSchedule",
     "RenewBackup",
     "Activity",
@@ -41,7 +42,7 @@ pub(super) fn log_call<B>(request: &mut Request<B>, gateway: Option<&Arc<Gateway
     let call = request.uri().path().strip_prefix("/flaredb.v1.").and_then(|path| path.split_once('/'));
     let Some((service, method)) = call else { return };
     let (required_role, is_selected) = match service {
-        "Admin" | "Integrity" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
+        "Admin" | "Integrity" | "Encryption" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
         "PublicKv" => {
             let is_write = !KV_READS.contains(&method);
             let catalog = gateway.map(|gateway| gateway.known_catalog());

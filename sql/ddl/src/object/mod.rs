@@ -11,6 +11,7 @@ pub mod domain;
 pub mod event_trigger;
 pub mod extension;
 pub mod extension_members;
+mod reference_systems;
 pub(crate) mod relation;
 pub(crate) mod schema;
 pub mod script_extension;

@@ -12,7 +12,7 @@ use catalog::{
     ObjectDescriptor,
     access::denied,
     error::{SqlError, SqlResult, SqlState},
-    object::properties::{DumpedRelation, Properties, ScriptExtension},
+    object::properties::{DumpedRelation, Properties, ReferenceSystem, ScriptExtension},
     snapshot::extension_files::{CONTROL_SUFFIX, Control, SCRIPT_SUFFIX, SEPARATOR},
 };
 use gateway::Gateway;
@@ -44,6 +44,8 @@ pub enum Change<'a> {
     EndScript,
     /// `pg_extension_config_dump`: pg_dump is to write the rows of this relation that meet this condition.
     DumpRelation(u32, &'a str),
+    /// Replaces or removes the user's reference system with this SRID. Without an SRID, removes all.
+    ReferenceSystem(Option<i32>, Option<&'a ReferenceSystem>),
 }
 
 /// Adds a change to `pending`.
@@ -79,6 +81,7 @@ pub async fn run(gateway: &Gateway, pending: &mut PendingDdl, change: Change<'_>
         }
         Change::EndScript => end_script(pending),
         Change::DumpRelation(id, condition) => dump_relation(pending, id, condition),
+        Change::ReferenceSystem(srid, new) => super::reference_systems::replace(pending, srid, new),
     }
 }
 

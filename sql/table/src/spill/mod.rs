@@ -10,6 +10,7 @@
 //! Every write to a file has a checksum, which stays in memory. A file has no name, so a crash leaves none behind.
 //! Files are created through a driver, so that the simulator can spill without a disk.
 
+mod cipher;
 mod driver;
 mod multimap;
 mod quicksort;
@@ -22,4 +23,4 @@ pub use multimap::SpillMultimap;
 pub use records::{RecordCursor, RecordStore};
 pub use rows::RowStore;
 pub use sorter::{Sorter, pack, unpack};
-pub use space::{Extent, Reservation, SpillFile, SpillSpace};
+pub use space::{Extent, Reservation, SessionQuota, SpillFile, SpillSpace};

@@ -36,7 +36,9 @@ def check_statements(checks, node, folder):
 
 def check_background_work(checks, node, publisher):
     tables = ["expired", "scheduled", "subscribed"]
-    node.query(*(f"CREATE TABLE {name} (k int PRIMARY KEY, e timestamptz); GRANT ALL ON {name} TO auditor" for name in tables))
+    node.query(
+        *(f"CREATE TABLE {name} (k int PRIMARY KEY, e timestamptz); GRANT ALL ON {name} TO auditor" for name in tables)
+    )
     node.query("INSERT INTO expired VALUES (1, '2001-01-01')")
     node.query("ALTER TABLE expired SET (ttl_expiration_expression = 'e', ttl_job_interval = '1s')")
     node.query("CREATE EXTENSION pg_cron", "SELECT cron.schedule('1 seconds', 'DELETE FROM scheduled')")
@@ -61,11 +63,17 @@ def list_namespaces(node):
 
 def check_other_ports(checks, node, folder):
     node.query("ALTER SYSTEM SET pgaudit.log = 'read, ddl'")
-    node.query("CREATE_REPLICATION_SLOT feed TEMPORARY LOGICAL pgoutput", database="dbname=postgres replication=database")
+    node.query(
+        "CREATE_REPLICATION_SLOT feed TEMPORARY LOGICAL pgoutput", database="dbname=postgres replication=database"
+    )
     list_namespaces(node)
-    subprocess.run(node.command(0, "backup", "--to", folder / "backup", "--full-speed"), capture_output=True, check=True)
+    subprocess.run(
+        node.command(0, "backup", "--to", folder / "backup", "--full-speed"), capture_output=True, check=True
+    )
 
-    login = node.console("/api/login", {"user": "postgres", "password": node.login["PGPASSWORD"], "database": "postgres"})
+    login = node.console(
+        "/api/login", {"user": "postgres", "password": node.login["PGPASSWORD"], "database": "postgres"}
+    )
     cookie = re.search("set-cookie: ([^;]*)", login)[1]
     token = json.loads(login.partition("\r\n\r\n")[2])["token"]
     node.console("/api/action", {"action": "undrain", "store": 99}, f"Cookie: {cookie}", f"X-FlareDB-Token: {token}")
@@ -82,7 +90,11 @@ def check_other_ports(checks, node, folder):
 
 def check_settings_and_outcomes(checks, node):
     node.query("CREATE FUNCTION quiet() RETURNS int LANGUAGE sql SET pgaudit.log = 'none' AS 'SELECT 1'")
-    for statements in [["SELECT quiet()"], ["SET pgaudit.log = 'all'", "RESET ALL"], ["SET pgaudit.role = ''", "DISCARD ALL"]]:
+    for statements in [
+        ["SELECT quiet()"],
+        ["SET pgaudit.log = 'all'", "RESET ALL"],
+        ["SET pgaudit.role = ''", "DISCARD ALL"],
+    ]:
         node.query(*statements)
         checks.holds(f"{statements[-1]} changes a setting", node.audit_lines(event="setting", statement=statements[-1]))
 

@@ -127,7 +127,9 @@ def check_refusals(checks, node, issuer, foreign_key):
         # One token serves for several logins, as it must for a client with several hosts.
         ports = PASSWORD_PORTS if role in DIRECTORY_ROLES else TOKEN_PORTS
         outcomes = {log_in.__name__: log_in(node, role, secret) for log_in in ports}
-        checks.holds(f"{role} is {'accepted' if expected else 'refused'}", set(outcomes.values()) == {expected}, outcomes)
+        checks.holds(
+            f"{role} is {'accepted' if expected else 'refused'}", set(outcomes.values()) == {expected}, outcomes
+        )
 
         lines = node.audit_lines(event="connection" if expected else "refusal", user=role, client="127.0.0.1:")
         checks.holds("each of these logins has an audit line", len(lines) == len(ports), f"{len(lines)} found")

@@ -31,7 +31,6 @@ use std::{
 };
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use ddl::object::script_extension::is_script_running;
 use gateway::{
     audit_log::{AUDIT_LOG, is_stored},
     backend::Backend,
@@ -287,14 +286,9 @@ impl Session {
         }
     }
 
-    /// Returns whether an extension's script runs. As in pgaudit, only the command that has started it is logged.
-    fn is_in_extension_script(&self) -> bool {
-        self.audit.commands.iter().any(|command| command.change.is_some()) && is_script_running(&self.snapshot())
-    }
-
     /// Logs that a command is about to run whose own lines come afterwards.
     fn write_attempt(&mut self, entry: &Entry, sql: &str) -> SqlResult<()> {
-        if !self.settings.parsed.log.audit.logs(entry.class) || self.is_in_extension_script() {
+        if !self.settings.parsed.log.audit.logs(entry.class) || self.transaction.is_in_extension_script() {
             return Ok(());
         }
 
@@ -309,7 +303,8 @@ impl Session {
     fn write_entries(&mut self, mut entries: Vec<Entry>, sql: &str, parameters: &Parameters) -> SqlResult<()> {
         let audit = self.settings.parsed.log.audit;
         entries.retain(|entry| entry.is_by_object || audit.logs(entry.class));
-        if entries.is_empty() || self.is_in_extension_script() {
+        // As in pgaudit, of an extension's script only the command that has started it is logged.
+        if entries.is_empty() || self.transaction.is_in_extension_script() {
             return Ok(());
         }
 
