@@ -1,6 +1,6 @@
 """Flips one bit in a table file of a large store, and counts the bytes that its repair copies from other nodes.
 
-    ./dev faults repair [--mib 2048] [--regions 128] [--baseline BINARY] [--seed 1]
+    ./dev faults repair [--mib 2048] [--regions 128] [--baseline BINARY] [--seed 1] [--encrypt]
 
 The bytes are those of the Raft snapshots that the two other nodes send. They are compared with what `--baseline`
 copies for the same damage, or else with the size of the store's table files, which a replacement of the store copies.
@@ -18,6 +18,7 @@ import psycopg
 
 from tests.harness.arguments import positive
 from tests.harness.checks import Checks, wait_for
+from tests.harness.encryption import EncryptedFlareDB
 from tests.harness.servers import FlareDB
 
 ROW_BYTES = 1024
@@ -35,6 +36,7 @@ def arguments():
     parser.add_argument("--regions", type=positive, default=128, help="the least number of regions")
     parser.add_argument("--baseline", help="another binary, which gets the same damage")
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--encrypt", action="store_true", help="encrypts the data directories")
     return parser.parse_args()
 
 
@@ -87,7 +89,8 @@ def measure(folder, binary, options, checks):
     rows = (options.mib << 20) // ROW_BYTES
     split_kib = max(1024, (options.mib << 10) // options.regions)
     flags = ["--split-size", f"{split_kib}KiB", "--scrub-rate", "256MiB", "--verify-every", "0"]
-    with FlareDB(folder, flags, pinned=False, binary=binary) as cluster:
+    cluster_class = EncryptedFlareDB if options.encrypt else FlareDB
+    with cluster_class(folder, flags, pinned=False, binary=binary) as cluster:
         with connect(cluster, 0) as session:
             session.execute("CREATE TABLE t (id bigint PRIMARY KEY, pad bytea)")
             for first in range(1, rows + 1, ROWS_A_STATEMENT):
