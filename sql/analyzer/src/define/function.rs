@@ -298,6 +298,7 @@ fn apply_options(definer: &Definer<'_>, function: &mut Function, list: &List) ->
             ("set", Some(Node::VariableSetStmt(set))) => {
                 assign(&mut function.options.settings, Assignment::from_node(set)?)
             }
+            ("window", _) if function.language == oids::C => function.kind = FunctionKind::Window,
             ("as" | "language", _) => {}
             _ => {
                 return Err(
@@ -433,8 +434,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateFunctionStmt) -> 
     }
 
     function.options.cost = 0.0;
-    apply_options(definer, &mut function, &create.options)?;
     function.language = language(create)?;
+    apply_options(definer, &mut function, &create.options)?;
     add_arguments(definer, &mut function, &create.parameters)?;
     set_result(definer, &mut function, create.returnType.as_deref())?;
     set_body(definer, &mut function, create)?;
@@ -622,6 +623,7 @@ fn option_clauses(writer: &Writer<'_>, function: &Function) -> Result<Vec<String
     let flags = [
         (function.volatility == Volatility::Immutable, "IMMUTABLE"),
         (function.volatility == Volatility::Stable, "STABLE"),
+        (function.kind == FunctionKind::Window, "WINDOW"),
         (function.is_strict, "STRICT"),
         (options.is_security_definer, "SECURITY DEFINER"),
         (options.is_leakproof, "LEAKPROOF"),
