@@ -105,6 +105,8 @@ pub struct RelationMention {
     pub oid: u32,
     /// ONLY.
     pub only: bool,
+    /// True for the row EXCLUDED of ON CONFLICT, which has the oid of its table.
+    pub is_excluded_row: bool,
     /// The privileges that the mention needs.
     pub permissions: Permissions,
 }
@@ -114,9 +116,12 @@ impl RelationMention {
     pub fn all_in(query: &Query) -> Vec<Self> {
         let mut mentions = Vec::new();
         super::visit_queries(query, &mut |query| {
-            for Relation { oid, only, permissions, .. } in &query.relations {
+            let excluded = query.modify.as_ref().and_then(|modify| modify.on_conflict.as_ref()?.excluded);
+            for (at, Relation { oid, only, permissions, .. }) in query.relations.iter().enumerate() {
                 if *oid != 0 && permissions.required != 0 {
-                    mentions.push(RelationMention { oid: *oid, only: *only, permissions: permissions.clone() });
+                    let is_excluded_row = excluded == Some(at);
+                    let permissions = permissions.clone();
+                    mentions.push(RelationMention { oid: *oid, only: *only, is_excluded_row, permissions });
                 }
             }
         });

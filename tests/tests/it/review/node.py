@@ -31,7 +31,8 @@ class AuditedNode(SecuredFlightCluster):
         """Returns the headers, the body and the trailers of the answer."""
         command = ["curl", "-si", "--noproxy", "*", "--max-time", "60", "--cacert", str(self.certs / "ca.crt")]
         command += ["--data-binary", "@-", *map(str, options), f"https://127.0.0.1:{port}{path}"]
-        return subprocess.run(command, input=body, capture_output=True, check=True).stdout.decode("latin-1")
+        # curl fails if a refusal comes before its request has ended, but prints that answer.
+        return subprocess.run(command, input=body, capture_output=True).stdout.decode("latin-1")
 
     def call(self, port, method, message=b"", *options):
         """Makes a gRPC call with one encoded message."""

@@ -49,17 +49,21 @@ fn dropped_entry(entry: &Entry, catalog: &Arc<CatalogSnapshot>, address: Address
 }
 
 /// Returns `entry` for each object that a command has dropped, created or changed. Without any, returns it as it is.
+/// `present` is the session's catalog after the command.
 pub(super) fn definition_entries(
     entry: Entry,
     parsed: &ParsedStatement,
     command: DdlCommand,
     change: Option<CatalogChange>,
+    present: Arc<CatalogSnapshot>,
 ) -> Vec<Entry> {
     if let CommandSubject::Privileges(kind) = command.subject {
         return vec![entry.about(kind, String::new())];
     }
     let Some(CatalogChange { before, after, written }) = change else { return vec![entry] };
 
+    // A command with CONCURRENTLY stores its changes in transactions of its own.
+    let after = if command.is_concurrent { present } else { after };
     let named = named_in_drop(&before, parsed, &command);
     let executed = ExecutedCommand { command, replaces: parsed.replaces(), before, after, written };
     let dropped = executed.dropped(named);

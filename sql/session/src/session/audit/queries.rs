@@ -8,7 +8,7 @@ use super::{
     AuditAs, Parameters,
     entry::Entry,
     foreign_keys::accesses_by_keys,
-    relations::{RelationAccess, descendant_entries, excluded_row_entry, function_entry, relation_entries},
+    relations::{RelationAccess, descendant_entries, function_entry, relation_entries},
 };
 use crate::{
     plan::PlanKind,
@@ -174,9 +174,6 @@ impl Session {
         let mut entries = Vec::new();
         if own.is_some() || !accesses.is_empty() {
             entries = relation_entries(own.unwrap_or_else(|| own_entry(query)), &accesses, &catalog, &self.settings);
-        }
-        if audit.logs_relations {
-            entries.extend(excluded_row_entry(statement, &catalog));
         }
         if audit.logs(AuditClass::Function) {
             for function in statement.function_oids() {

@@ -10,7 +10,7 @@ use catalog::{
 use pg::{
     Statement,
     oids::{is_system, is_user_defined},
-    tree::{self, Permissions, RelationMention},
+    tree::{Permissions, RelationMention},
 };
 
 use super::entry::{Entry, UNKNOWN_COMMAND, name_of};
@@ -24,9 +24,6 @@ use crate::{
 
 /// The number that stands for all columns of a row.
 const WHOLE_ROW: i16 = 0;
-
-/// The position of EXCLUDED among the relations of [`tree::OnConflict::update`].
-const EXCLUDED_RELATION: usize = 1;
 
 /// One use of a table or view by a statement.
 pub(super) struct RelationAccess(pub RelationMention);
@@ -42,7 +39,7 @@ impl RelationAccess {
     pub fn of_rows(oid: u32, required: u32) -> Self {
         let updated = BTreeSet::from_iter((required & acl::UPDATE != 0).then_some(WHOLE_ROW));
         let permissions = Permissions { required, updated, ..Permissions::default() };
-        RelationAccess(RelationMention { oid, only: false, permissions })
+        RelationAccess(RelationMention { oid, only: false, is_excluded_row: false, permissions })
     }
 
     /// Describes a use of the columns at these positions, for each of the `required` privileges.
@@ -51,7 +48,7 @@ impl RelationAccess {
         let [selected, inserted, updated] = [acl::SELECT, acl::INSERT, acl::UPDATE]
             .map(|privilege| if required & privilege != 0 { columns.clone() } else { BTreeSet::new() });
         let permissions = Permissions { check_as: None, required, selected, inserted, updated };
-        RelationAccess(RelationMention { oid: table.id, only: false, permissions })
+        RelationAccess(RelationMention { oid: table.id, only: false, is_excluded_row: false, permissions })
     }
 
     /// Describes the use of its table by a key plan.
@@ -111,6 +108,13 @@ impl RelationAccess {
         }
     }
 
+    fn entry_about(&self, relation: &Securable) -> Entry {
+        if self.0.is_excluded_row {
+            return self.entry().about("composite type", name_of(relation));
+        }
+        self.entry().about_relation(relation)
+    }
+
     /// Returns whether one of `roles` was granted a privilege that this use of `relation` needs, on `holder` or on a
     /// used column of it. `holder` is that relation, or shares its rows. Grants to PUBLIC do not count.
     fn is_granted_to(
@@ -150,7 +154,7 @@ impl RelationAccess {
     /// Returns the entries that the privileges of `roles` select for this use of `relation`. The rows of an audited
     /// table are also reached through its partitions, and through its parent.
     fn object_entries(&self, roles: &[u32], relation: &Securable, catalog: &CatalogSnapshot) -> Vec<Entry> {
-        let entry_about = |object: &Securable| Entry { is_by_object: true, ..self.entry().about_relation(object) };
+        let entry_about = |object: &Securable| Entry { is_by_object: true, ..self.entry_about(object) };
         let is_granted = |holder: &Securable| self.is_granted_to(roles, relation, holder, catalog);
         let mut ancestors = catalog.upwards(self.oid()).skip(1).map(|table| Securable::table(table));
         if is_granted(relation) || ancestors.any(|ancestor| is_granted(&ancestor)) {
@@ -204,7 +208,7 @@ pub(super) fn relation_entries(
             entries.extend(access.object_entries(&roles, &relation, catalog));
         }
         if audit.logs_relations {
-            entries.push(access.entry().about_relation(&relation));
+            entries.push(access.entry_about(&relation));
             if relation.class == Class::View && !access.is_write() {
                 entries.push(expansion_entry(&relation));
             }
@@ -246,18 +250,6 @@ pub(super) fn descendant_entries(statement: &Statement, scanned: &[Table], catal
         entries.extend(members.map(|table| expansion_entry(&Securable::table(table))));
     }
     entries
-}
-
-/// Returns pgaudit's entry for the row EXCLUDED, if `statement` has an ON CONFLICT that reads it.
-pub(super) fn excluded_row_entry(statement: &Statement, catalog: &CatalogSnapshot) -> Option<Entry> {
-    let write = statement.query().write.as_ref()?;
-    let mut is_read = false;
-    tree::visit_exprs(write.on_conflict.as_ref()?.update.as_deref()?, &mut |expr| {
-        is_read |= expr.as_var().is_some_and(|var| var.relation == EXCLUDED_RELATION && var.levels_up == 0);
-    });
-
-    let table = catalog.securable(write.table).filter(|_| is_read)?;
-    Some(Entry::new(AuditClass::Read, "SELECT").about("composite type", name_of(&table)))
 }
 
 /// Returns the entry for a call of the function or procedure `oid`, if it is user-defined.

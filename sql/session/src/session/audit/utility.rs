@@ -64,7 +64,7 @@ impl Session {
             AuditedCommand { entry, .. } if !entry.class.is_logged_afterwards() => Vec::new(),
             AuditedCommand { entry, .. } if !self.settings.parsed.log.audit.logs(entry.class) => Vec::new(),
             AuditedCommand { entry, parsed: Some(parsed), definition: Some(definition) } => {
-                definition_entries(entry, &parsed, definition, change)
+                definition_entries(entry, &parsed, definition, change, self.snapshot())
             }
             AuditedCommand { entry, .. } => vec![entry],
         };
