@@ -52,7 +52,7 @@ def write(script, cases):
 
 
 def play(system, database, cases):
-    """Returns the sorted entries of each statement. The oids in the names of a foreign key's triggers are left out."""
+    """Returns the sorted entries of each statement. The oids in PostgreSQL's inner names are left out."""
     psql = ["psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres"]
     subprocess.run([*psql, "-c", f"CREATE DATABASE {database}"], check=True)
 
@@ -68,7 +68,7 @@ def play(system, database, cases):
     for part in parts:
         rows = csv.reader(line.partition("AUDIT: ")[2] for line in part.splitlines() if "AUDIT: " in line)
         joined = " | ".join(sorted(",".join([row[0], *row[3:7]]) for row in rows))
-        entries.append(re.sub(r"(RI_ConstraintTrigger_.)_\d+", r"\1", joined))
+        entries.append(re.sub(r"(RI_ConstraintTrigger_.|pg_temp)_\d+", r"\1", joined))
     return entries
 
 
