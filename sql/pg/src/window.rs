@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
+pub use crate::extensions::postgis::clusters::PartitionFunction;
 use crate::{
     Runtime,
     aggregate::AggregateFunction,
@@ -21,9 +22,6 @@ use crate::{
 /// A window function call in a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WindowCall(LazyCompiledExpr<WindowFunction>);
-
-/// Takes the arguments of each row of a partition, and returns the result of each.
-pub type PartitionFunction = fn(&[Vec<Value>], &Runtime<'_>) -> Result<Vec<Value>>;
 
 /// A compiled window function call.
 pub enum WindowFunction {

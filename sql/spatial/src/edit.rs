@@ -2,7 +2,9 @@
 
 use std::cmp::Ordering;
 
-use crate::{Geometry, Kind, Position, Result, Shape, check_position_count, construct, invalid, shape::is_closed};
+use crate::{
+    Bounds, Geometry, Kind, Position, Result, Shape, check_position_count, construct, invalid, shape::is_closed,
+};
 
 /// Implements `ST_Scroll`: starts a closed line at one of its vertices. Fails for an open line, and for another point.
 pub fn scroll(line: &[Position], start: Position) -> Result<Vec<Position>> {
@@ -167,15 +169,13 @@ pub fn dump_segments(shape: &Shape) -> Vec<(Vec<i32>, Shape)> {
     segments
 }
 
-/// Implements `ST_BoundingDiagonal`: the line from the least coordinates to the greatest, on all four axes.
-pub fn bounding_diagonal(shape: &Shape) -> Vec<Position> {
-    let corner = |choose: fn(f64, f64) -> f64| {
-        shape.positions().reduce(|one, other| Position {
-            x: choose(one.x, other.x),
-            y: choose(one.y, other.y),
-            z: choose(one.z, other.z),
-            m: choose(one.m, other.m),
-        })
-    };
-    corner(f64::min).into_iter().chain(corner(f64::max)).collect()
+/// Implements `ST_BoundingDiagonal`: the line from the least coordinates to the greatest, on all four axes. Unless it
+/// `is_exact`, they are rounded outwards to single precision.
+pub fn bounding_diagonal(shape: &Shape, is_exact: bool) -> Vec<Position> {
+    let measures = shape.positions().map(|at| Bounds::at([at.m; 3])).reduce(Bounds::union);
+    let Some(boxes) = shape.bounds().zip(measures) else { return Vec::new() };
+
+    let [space, measures] = <[Bounds; 2]>::from(boxes).map(|bounds| if is_exact { bounds } else { bounds.rounded() });
+    let corner = |[x, y, z]: [f64; 3], [m, ..]: [f64; 3]| Position { x, y, z, m };
+    vec![corner(space.min, measures.min), corner(space.max, measures.max)]
 }

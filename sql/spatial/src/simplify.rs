@@ -152,7 +152,7 @@ pub fn by_distance(
         }
 
         retain_marked(path, &is_kept);
-        if path.len() == 2 && is_closed(path) && !keeps_collapsed {
+        if last > 1 && path.len() == 2 && is_closed(path) && !keeps_collapsed {
             path.clear();
         }
     }
@@ -171,8 +171,9 @@ pub fn by_area(shape: &mut Shape, min_area: f64) {
         // The bits of an area are ordered like its value, which is never negative.
         let mut neighbours = Vec::from_iter((0..path.len()).map(|at| [at.saturating_sub(1), last.min(at + 1)]));
         let area = |at: usize, [before, after]: [usize; 2]| triangle_area(path[before], path[at], path[after]);
-        let entry = |at: usize, sides: [usize; 2]| Reverse((area(at, sides).to_bits(), at, sides));
-        let mut queue = BinaryHeap::from_iter((1..last).map(|at| entry(at, neighbours[at])));
+        let entry =
+            |at: usize, sides: [usize; 2], floor: u64| Reverse((area(at, sides).to_bits().max(floor), at, sides));
+        let mut queue = BinaryHeap::from_iter((1..last).map(|at| entry(at, neighbours[at], 0)));
 
         let mut is_kept = vec![true; path.len()];
         let mut kept_count = path.len();
@@ -188,8 +189,10 @@ pub fn by_area(shape: &mut Shape, min_area: f64) {
             kept_count -= 1;
             neighbours[before][1] = after;
             neighbours[after][0] = before;
+
+            // A neighbour counts at least as much as the vertex that has gone.
             let inner = [before, after].into_iter().filter(|at| (1..last).contains(at));
-            queue.extend(inner.map(|at| entry(at, neighbours[at])));
+            queue.extend(inner.map(|at| entry(at, neighbours[at], bits)));
         }
         retain_marked(path, &is_kept);
     }

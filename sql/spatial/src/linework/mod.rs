@@ -45,6 +45,9 @@ pub fn merge(geometry: Geometry, are_directed: bool) -> Geometry {
     if geometry.shape.is_empty() {
         return geometry;
     }
+    if !matches!(geometry.shape.kind(), Kind::LineString | Kind::MultiLineString) {
+        return geometry.with_flat(Shape::empty(Kind::GeometryCollection));
+    }
 
     let geometry = geometry.without_m();
     let lines = Graph::new(lines_of(&geometry.shape)).merged_lines(are_directed);
@@ -60,9 +63,7 @@ pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
 
     let mut graph = Pieces::new(&Vec::from_iter(lines_of(&geometry.shape)), interrupt)?.graph();
     graph.separate_at(geometry.shape.paths().into_iter().flat_map(|line| [line[0], line[line.len() - 1]]));
-    let lines = line_shapes(graph.merged_lines(false));
-    let kind = if lines.is_empty() { Kind::GeometryCollection } else { Kind::MultiLineString };
-    Ok(geometry.with_flat(Shape::Multi(kind, lines)))
+    Ok(geometry.with_flat(Shape::simplest(line_shapes(graph.merged_lines(false)), Kind::GeometryCollection)))
 }
 
 /// Implements `ST_Polygonize`: the faces between lines that meet only at their ends.
@@ -100,7 +101,11 @@ pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Res
     let mut pieces = Vec::new();
     for part in geometry.shape.parts() {
         match (part, blade.shape.kind()) {
-            (Shape::Line(line), Kind::Point | Kind::MultiPoint) => {
+            (Shape::Line(line), Kind::Point) => {
+                let halves = blade.shape.positions().find_map(|point| split_at_point(line, point));
+                pieces.extend(line_shapes(halves.map_or_else(|| vec![line.clone()], Vec::from)));
+            }
+            (Shape::Line(line), Kind::MultiPoint) => {
                 pieces.extend(line_shapes(split_at_points(line, &blade.shape, interrupt)?));
             }
             (Shape::Line(_), kind) if kind != Kind::GeometryCollection => {
@@ -119,26 +124,34 @@ pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Res
     Ok(if is_at_points { geometry.with(pieces) } else { geometry.with_flat(pieces) })
 }
 
+/// The second half of a piece takes its place, and the first goes to the end, which gives the order of PostGIS.
 fn split_at_points(line: &[Position], points: &Shape, interrupt: Interrupt) -> Result<Vec<Vec<Position>>> {
     let mut pieces = vec![line.to_vec()];
     for point in points.positions() {
-        interrupt()?;
-        pieces = pieces.into_iter().flat_map(|piece| split_at_point(piece, point)).collect();
+        let mut at = 0;
+        while at < pieces.len() {
+            interrupt()?;
+            if let Some([first, second]) = split_at_point(&pieces[at], point) {
+                pieces[at] = second;
+                pieces.push(first);
+            }
+            at += 1;
+        }
     }
     Ok(pieces)
 }
 
 /// Cuts a line where it first passes exactly through a point, unless that is an end.
-fn split_at_point(line: Vec<Position>, point: Position) -> Vec<Vec<Position>> {
-    let place = line.windows(2).position(|ends| segment(ends[0], ends[1]).intersects(&coord(&point)));
-    let Some(at) = place.filter(|_| !line[0].coincides(point) && !line[line.len() - 1].coincides(point)) else {
-        return vec![line];
-    };
+fn split_at_point(line: &[Position], point: Position) -> Option<[Vec<Position>; 2]> {
+    let at = line.windows(2).position(|ends| segment(ends[0], ends[1]).intersects(&coord(&point)))?;
+    if line[0].coincides(point) || line[line.len() - 1].coincides(point) {
+        return None;
+    }
 
     let fraction = planar::nearest_fraction(segment(line[at], line[at + 1]), coord(&point));
     let cut = Position { x: point.x, y: point.y, ..line[at].towards(line[at + 1], fraction) };
     let rest = at + 1 + usize::from(cut == line[at + 1]);
-    vec![[&line[..=at], &[cut]].concat(), [&[cut], &line[rest..]].concat()]
+    Some([[&line[..=at], &[cut]].concat(), [&[cut], &line[rest..]].concat()])
 }
 
 fn split_line(line: &Shape, blade: &Shape) -> Result<Vec<Shape>> {
@@ -164,10 +177,10 @@ fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result
 }
 
 /// Implements `ST_MakeValid`, which loses no vertex. The area of rings is what an odd number of them enclose. What has
-/// collapsed becomes a line or a point. Fails if a geometry with Z needs a repair.
+/// collapsed becomes a line or a point. The result has no M. Fails if a geometry with Z needs a repair.
 pub fn make_valid(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     if planar::invalidity(&geometry.shape).is_none() {
-        return Ok(geometry.clone());
+        return Ok(geometry.clone().without_m());
     }
     refuse_z("ST_MakeValid", geometry)?;
 

@@ -6,13 +6,15 @@ use geo::{Coord, Line, LineIntersection, line_intersection::line_intersection};
 
 use super::graph::Graph;
 use crate::{
-    Interrupt, Position, Result,
+    Bounds, Interrupt, Position, Result,
     box_tree::BoxIndex,
     check_position_count,
     overlay::edge_key,
     planar::{nearest_fraction, position, segment, segment_bounds},
 };
 
+/// The error of a computed crossing, relative to the greatest coordinate.
+const CROSSING_ERROR: f64 = 16.0 * f64::EPSILON;
 /// The memory that a piece takes in a [`Graph`], in positions.
 const PIECE_COST: f64 = 10.0;
 
@@ -30,15 +32,26 @@ impl Pieces {
         let segments = Vec::from_iter(all.filter(|line| line.start != line.end));
         let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
 
+        let mut crossings = Crossings::new(&segments);
         let mut pieces = Vec::new();
         for (at, line) in segments.iter().copied().enumerate() {
             interrupt()?;
 
-            // Both segments of a pair must get the same point, so they are always passed in the same order.
-            let others = index.overlapping(segment_bounds(line)).filter(|other| *other != at);
-            let mut cuts = Vec::from_iter(others.flat_map(|other| {
-                common_points(segments[at.min(other)], segments[at.max(other)]).into_iter().flatten()
-            }));
+            let mut cuts = Vec::new();
+            for other in index.overlapping(segment_bounds(line)).filter(|other| *other != at) {
+                // Both segments of a pair must get the same point, so they are always passed in the same order.
+                match line_intersection(segments[at.min(other)], segments[at.max(other)]) {
+                    Some(LineIntersection::SinglePoint { intersection, is_proper: true }) => {
+                        cuts.push(crossings.unify(intersection));
+                    }
+                    Some(LineIntersection::SinglePoint { intersection, .. }) => cuts.push(intersection),
+                    Some(LineIntersection::Collinear { intersection }) => {
+                        cuts.extend([intersection.start, intersection.end]);
+                    }
+                    None => {}
+                }
+            }
+
             cuts.retain(|cut| *cut != line.start && *cut != line.end);
             cuts.sort_by(|one, other| nearest_fraction(line, *one).total_cmp(&nearest_fraction(line, *other)));
             cuts.dedup();
@@ -59,10 +72,34 @@ impl Pieces {
     }
 }
 
-/// Returns the ends of what two segments have in common.
-fn common_points(one: Line, other: Line) -> Option<[Coord; 2]> {
-    Some(match line_intersection(one, other)? {
-        LineIntersection::SinglePoint { intersection, .. } => [intersection; 2],
-        LineIntersection::Collinear { intersection } => [intersection.start, intersection.end],
-    })
+/// The points at which segments end or cross. Where three cross, each pair computes a slightly different point.
+struct Crossings {
+    points: Vec<Coord>,
+    index: BoxIndex,
+    /// The distance on each axis within which two points are the same.
+    tolerance: f64,
+}
+
+impl Crossings {
+    fn new(segments: &[Line]) -> Self {
+        let points = Vec::from_iter(segments.iter().flat_map(|line| [line.start, line.end]));
+        let index = BoxIndex::new(points.iter().copied().map(point_bounds).enumerate());
+        let magnitude = points.iter().map(|point| point.x.abs().max(point.y.abs())).fold(0.0, f64::max);
+        Crossings { points, index, tolerance: CROSSING_ERROR * magnitude }
+    }
+
+    /// Returns the first known point near `point`. Without one, `point` becomes known.
+    fn unify(&mut self, point: Coord) -> Coord {
+        if let Some(at) = self.index.overlapping(point_bounds(point).expanded([self.tolerance; 3])).min() {
+            return self.points[at];
+        }
+
+        self.index.insert(self.points.len(), point_bounds(point));
+        self.points.push(point);
+        point
+    }
+}
+
+fn point_bounds(point: Coord) -> Bounds {
+    Bounds::at([point.x, point.y, 0.0])
 }

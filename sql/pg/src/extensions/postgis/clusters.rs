@@ -1,6 +1,7 @@
 //! Groups of geometries near each other: as arrays of collections, and as the numbers that window functions give.
 
 use rupg_common::Result;
+use rupg_func::Session;
 use rupg_types::Value;
 use spatial::{Error, Geometry, Interrupt, Kind, Shape, cluster};
 
@@ -8,15 +9,18 @@ use super::{
     arguments::{Arguments, IntoValue, array_of, functions, with_interrupt},
     decode,
 };
-use crate::{Runtime, extensions::NativeFunction, window::PartitionFunction};
+use crate::extensions::NativeFunction;
+
+/// Takes the arguments of each row of a partition, and returns the result of each.
+pub type PartitionFunction = fn(&[Vec<Value>], &dyn Session) -> Result<Vec<Value>>;
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_clusterwithin" => |a| collections(a.members(0)?, a.float(1), &a.interrupt())?,
 };
 
 /// Returns the result of the aggregate `ST_ClusterWithin`.
-pub(crate) fn finish_aggregate(geometries: Vec<Value>, distance: Value, runtime: &Runtime<'_>) -> Result<Value> {
-    with_interrupt(runtime, |interrupt| {
+pub(crate) fn finish_aggregate(geometries: Vec<Value>, distance: Value, session: &dyn Session) -> Result<Value> {
+    with_interrupt(session, |interrupt| {
         let geometries = geometries.iter().filter(|value| !value.is_null()).map(decode);
         collections(geometries.collect::<spatial::Result<_>>()?, radius(Some(&distance))?, interrupt)
     })
@@ -25,8 +29,8 @@ pub(crate) fn finish_aggregate(geometries: Vec<Value>, distance: Value, runtime:
 /// Returns the window function with this symbol.
 pub(crate) fn window_function(symbol: &str) -> Option<PartitionFunction> {
     match symbol {
-        "st_clusterdbscan" => Some(|rows, runtime| with_interrupt(runtime, |interrupt| dbscan(rows, interrupt))),
-        "st_clusterkmeans" => Some(|rows, runtime| with_interrupt(runtime, |interrupt| k_means(rows, interrupt))),
+        "st_clusterdbscan" => Some(|rows, session| with_interrupt(session, |interrupt| dbscan(rows, interrupt))),
+        "st_clusterkmeans" => Some(|rows, session| with_interrupt(session, |interrupt| k_means(rows, interrupt))),
         _ => None,
     }
 }
@@ -67,10 +71,11 @@ fn geometries_of(rows: &[Vec<Value>]) -> spatial::Result<Vec<Geometry>> {
     rows.iter().filter_map(|row| row.first()).filter(|value| !value.is_null()).map(decode).collect()
 }
 
-/// Gives the `results` of [`geometries_of`] to their rows, and NULL to the others.
-fn spread(rows: &[Vec<Value>], mut results: impl Iterator<Item = impl IntoValue>) -> spatial::Result<Vec<Value>> {
+/// Gives the `clusters` of [`geometries_of`] to their rows. The other rows have none.
+fn spread(rows: &[Vec<Value>], clusters: Vec<Option<usize>>) -> impl Iterator<Item = Option<usize>> {
+    let mut clusters = clusters.into_iter();
     let has_geometry = |row: &Vec<Value>| row.first().is_some_and(|value| !value.is_null());
-    rows.iter().map(|row| if has_geometry(row) { results.next().into_value() } else { Ok(Value::Null) }).collect()
+    rows.iter().map(move |row| if has_geometry(row) { clusters.next().flatten() } else { None })
 }
 
 /// Implements `ST_ClusterDBSCAN(geom, eps, minpoints)`.
@@ -80,10 +85,10 @@ fn dbscan(rows: &[Vec<Value>], interrupt: Interrupt) -> spatial::Result<Vec<Valu
     let min_neighbours = min_neighbours.ok_or_else(|| Error::Invalid("Minpoints must be a positive integer".into()))?;
 
     let shapes = Vec::from_iter(geometries_of(rows)?.into_iter().map(|geometry| geometry.shape));
-    spread(rows, cluster::dbscan(&shapes, radius, min_neighbours, interrupt)?.into_iter())
+    spread(rows, cluster::dbscan(&shapes, radius, min_neighbours, interrupt)?).map(IntoValue::into_value).collect()
 }
 
-/// Implements `ST_ClusterKMeans(geom, k)`. An empty geometry is in the cluster -1.
+/// Implements `ST_ClusterKMeans(geom, k)`. NULL and an empty geometry are in the cluster -1.
 fn k_means(rows: &[Vec<Value>], interrupt: Interrupt) -> spatial::Result<Vec<Value>> {
     let Some(count) = count_argument(rows, 1).filter(|count| *count > 0) else {
         return Ok(vec![Value::Null; rows.len()]);
@@ -93,5 +98,5 @@ fn k_means(rows: &[Vec<Value>], interrupt: Interrupt) -> spatial::Result<Vec<Val
     }
 
     let clusters = cluster::k_means(&geometries_of(rows)?, count, interrupt)?;
-    spread(rows, clusters.into_iter().map(|cluster| cluster.map_or(-1, |number| number as i32)))
+    Ok(spread(rows, clusters).map(|cluster| Value::Int4(cluster.map_or(-1, |number| number as i32))).collect())
 }

@@ -18,7 +18,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_points" => |a| a.part(|shape| {
         Some(Shape::Multi(Kind::MultiPoint, shape.positions().map(|at| Shape::Point(Some(at))).collect()))
     })?,
-    "st_boundingdiagonal" => |a| a.part(|shape| Some(Shape::Line(edit::bounding_diagonal(shape))))?,
+    "st_boundingdiagonal" => |a| a.part(|shape| Some(Shape::Line(edit::bounding_diagonal(shape, a.flag(1)))))?,
     "st_normalize" => |a| a.edit(edit::normalize)?.without_m(),
     "st_swapordinates" => |a| edit::swap_axes(a.shape(0)?, a.text(1))?,
     "st_shiftlongitude" => |a| a.edit(edit::shift_longitude)?,

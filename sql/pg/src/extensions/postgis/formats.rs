@@ -1,7 +1,7 @@
 //! The constructors for one kind of geometry, and the rarer formats: GML, KML, TWKB, encoded polylines and geohashes.
 
 use spatial::{
-    Bounds, Geometry, Kind, Position, Result, Shape,
+    Axes, Bounds, Geometry, Kind, Position, Result, Shape,
     format::{self, polyline, twkb, wkt, xml},
 };
 
@@ -38,13 +38,15 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     }),
 };
 
-/// Reads WKT or WKB, and an SRID. Returns `None` for a geometry of another kind.
+/// Reads WKT or WKB, and an SRID. Returns `None` for a geometry of another kind. As in `GeometryType`, M without Z
+/// makes another kind.
 fn parse_kind(arguments: Arguments<'_>, kind: Kind) -> Result<Option<Geometry>> {
     let geometry = match arguments.values.first().and_then(|value| value.as_str()) {
         Some(text) => wkt::parse(text)?,
         None => read_wkb(bytes_argument(arguments.values, 0))?,
     };
-    Ok(Some(arguments.with_srid(1, geometry)?).filter(|geometry| geometry.shape.kind() == kind))
+    Ok(Some(arguments.with_srid(1, geometry)?)
+        .filter(|geometry| geometry.shape.kind() == kind && geometry.axes != Axes::XYM))
 }
 
 /// Implements `ST_AsTWKB(geom, prec, prec_z, prec_m, with_sizes, with_boxes)`.

@@ -1,6 +1,7 @@
 //! Vector tiles: `ST_TileEnvelope`, `ST_AsMVTGeom` and the aggregate `ST_AsMVT`.
 
 use rupg_common::Result;
+use rupg_func::Session;
 use rupg_types::{JsonItem, JsonTree, Value, oid};
 use spatial::{
     Error, Geometry,
@@ -18,9 +19,8 @@ use super::{
     sql_error,
 };
 use crate::{
-    Runtime,
     extensions::{NativeFunction, int_argument, invalid_parameter_error},
-    kernel::below_domains,
+    kernel::{self, below_domains},
 };
 
 /// What a NULL argument stands for.
@@ -62,14 +62,14 @@ impl TileAggregate {
     }
 
     /// Adds the feature of a row, unless the row or its geometry is NULL. Fails with 22023 if a named column is missing.
-    pub fn add(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+    pub fn add(&mut self, arguments: &[Value], session: &dyn Session) -> Result<()> {
         let Some(row) = arguments.first().filter(|row| !row.is_null()) else { return Ok(()) };
         let fields = rows::fields(self.row_type, row)?;
         let writer = match &mut self.writer {
             Some(writer) => writer,
             None => self.writer.insert(Box::new(LayerWriter::new(&fields, arguments)?)),
         };
-        writer.add(fields, runtime)
+        writer.add(fields, session)
     }
 
     /// Returns the approximate memory use in bytes.
@@ -115,7 +115,7 @@ impl LayerWriter {
         Ok(LayerWriter { layer, geometry_place, id_place })
     }
 
-    fn add(&mut self, fields: Vec<Field<'_>>, runtime: &Runtime<'_>) -> Result<()> {
+    fn add(&mut self, fields: Vec<Field<'_>>, session: &dyn Session) -> Result<()> {
         // Values of the type `record` may differ in their fields.
         let geometry = fields.get(self.geometry_place).filter(|field| super::space_of(field.type_oid).is_some());
         let geometry = geometry.ok_or_else(|| invalid_parameter_error("no geometry column found"))?.value;
@@ -131,7 +131,7 @@ impl LayerWriter {
                 _ if at == self.geometry_place || field.value.is_null() => {}
                 (_, value) if Some(at) == self.id_place => id = value.as_i64().and_then(|id| u64::try_from(id).ok()),
                 (oid::JSONB, Value::Text(json)) => json_properties.extend(scalar_members(json)?),
-                (base_type, value) => properties.push((field.name, property(base_type, value, runtime)?)),
+                (base_type, value) => properties.push((field.name, property(base_type, value, session)?)),
             }
         }
 
@@ -146,13 +146,18 @@ fn is_integer(type_oid: u32) -> bool {
 }
 
 /// Converts a value other than NULL. A type that tiles lack becomes its text.
-fn property(base_type: u32, value: &Value, runtime: &Runtime<'_>) -> Result<Property> {
+fn property(base_type: u32, value: &Value, session: &dyn Session) -> Result<Property> {
     Ok(match (value, value.as_i64()) {
         (Value::Bool(truth), _) => Property::Bool(*truth),
         (Value::Float4(number), _) => Property::Float(*number),
         (Value::Float8(number), _) => Property::Double(*number),
         (_, Some(number)) if is_integer(base_type) => Property::integer(number),
-        _ => Property::Text(runtime.output(base_type, value)?),
+        _ => {
+            let (printed_type, value) = kernel::to_printable(base_type, value, session);
+            let mut text = Vec::new();
+            rupg_func::output(printed_type, &value, session, &mut text)?;
+            Property::Text(String::from_utf8_lossy(&text).into_owned())
+        }
     })
 }
 
