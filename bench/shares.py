@@ -1,6 +1,6 @@
 """The throughput that a database with 4 busy sessions keeps beside one with 64, on FlareDB and on PostgreSQL in turns.
 
-    ./dev bench shares [--nodes 1,3] [--workloads select-only,tpcb-like,join,copy] [--seconds 5] [--rounds 3]
+    ./dev bench shares [--nodes 1,3] [--workloads select-only,tpcb-like,join,copy] [--seconds 8] [--rounds 3]
         [--only flaredb]
 
 No weight or limit is set. Both databases run the same workload, and spread their sessions over the nodes. Each round
@@ -91,10 +91,15 @@ def load(system, options):
             session.execute("ANALYZE")
 
 
+def delayed_transactions(cluster):
+    with connect(cluster.sql_port(), "large") as session:
+        return session.execute("SELECT sum(delayed_transactions) FROM flaredb.usage").fetchone()[0]
+
+
 def check_lone_database(cluster, options, checks):
+    before = delayed_transactions(cluster)
     throughput(cluster, options, "select-only", "large", options.seconds)
-    with pgbench.connect(cluster) as session:
-        [delayed] = session.execute("SELECT sum(delayed_transactions) FROM flaredb.usage").fetchone()
+    delayed = delayed_transactions(cluster) - before
     checks.holds("a database that is alone is never delayed", delayed == 0, f"{delayed} transactions")
 
 
@@ -124,7 +129,7 @@ def arguments():
     parser.add_argument("--nodes", type=lambda text: [positive(count) for count in text.split(",")], default=[1, 3])
     parser.add_argument("--workloads", type=lambda text: text.split(","), default=WORKLOADS, help=", ".join(WORKLOADS))
     parser.add_argument("--scale", type=positive, default=10, help="of pgbench's tables in each database")
-    parser.add_argument("--seconds", type=positive, default=5)
+    parser.add_argument("--seconds", type=positive, default=8)
     parser.add_argument("--rounds", type=positive, default=3)
     parser.add_argument("--only", choices=["flaredb"], help="leaves PostgreSQL out")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")

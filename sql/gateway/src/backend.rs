@@ -232,7 +232,7 @@ impl Backends {
             database,
             sequences: Arc::new(sequences(pid)),
             advisory: advisory(pid),
-            cancel: CancelToken::with_account(Account::in_group(Arc::clone(resources.memory()))),
+            cancel: CancelToken::with_account(Account::of_session(Arc::clone(resources.memory()))),
             resources,
             client: ClientConnection {
                 address: startup.client_address.clone(),

@@ -15,7 +15,7 @@ const MAX_CREDIT: Duration = Duration::from_millis(20);
 /// The most that starts may fall behind their schedule and still catch up. Timers are about this coarse.
 const MAX_BURST: Duration = Duration::from_millis(2);
 /// The longest time for which a group must wait after one start. Further debt is forgiven.
-const MAX_DEBT: Duration = Duration::from_millis(500);
+const MAX_DEBT: Duration = Duration::from_secs(2);
 /// The part of an average transaction's cost by which starts are spaced.
 const SPACING: f64 = 0.75;
 
@@ -56,7 +56,11 @@ impl Budget {
         self.cores
     }
 
-    pub fn set_cores(&mut self, cores: f64) {
+    /// Changes the limit. The rest of the debt is paid at the new rate.
+    pub fn set_cores(&mut self, cores: f64, now: Instant) {
+        for time in [&mut self.paid_at, &mut self.next_start_at].into_iter().filter(|time| **time > now) {
+            *time = now + time.since(now).mul_f64(self.cores / cores).min(MAX_DEBT);
+        }
         self.cores = cores;
     }
 
@@ -151,5 +155,8 @@ mod tests {
         assert_eq!(budget.try_start(MAX_CREDIT, at(100)), Ok(()));
         assert_eq!(budget.try_start(MAX_CREDIT * 2, at(100)), Err(MAX_CREDIT));
         assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT));
+
+        budget.set_cores(2.0, at(100));
+        assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT / 2));
     }
 }

@@ -16,8 +16,10 @@
 
 /// A group is taken to want this multiple of the CPU time that it uses.
 const DEMAND_FACTOR: f64 = 3.0;
-/// A group that uses fewer cores than this is idle, and causes no limit.
-const IDLE_CORES: f64 = 0.001;
+/// A group competes for the CPU if it was busy in this many of the last [`RECENT_PERIODS`]. So a single query, such as
+/// that of a monitor, causes no limit.
+const BUSY_PERIODS: u32 = 3;
+const RECENT_PERIODS: u32 = 6;
 /// How far a group may exceed its share if it is the only one at the level, and how much further if there are many.
 /// Without this, noise would limit equal groups in turns.
 const TOLERANCE: (f64, f64) = (0.02, 0.2);
@@ -39,11 +41,25 @@ pub(super) struct GroupLoad {
     pub weight: f64,
     /// CPU time per second.
     pub cores: f64,
+    /// A bit for each period, the latest lowest: whether the group has used CPU time or waited for it.
+    busy_periods: u8,
 }
 
 impl GroupLoad {
+    pub const IDLE: GroupLoad = GroupLoad { weight: 1.0, cores: 0.0, busy_periods: 0 };
+
+    /// Adds a period in which the group has used `cores`. The load is a moving average.
+    pub fn record(&mut self, cores: f64, has_waited: bool) {
+        self.cores = f64::midpoint(self.cores, cores);
+        self.busy_periods = (self.busy_periods << 1 | u8::from(cores > 0.0 || has_waited)) % (1 << RECENT_PERIODS);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.busy_periods == 0
+    }
+
     pub fn is_active(&self) -> bool {
-        self.cores >= IDLE_CORES
+        self.busy_periods.count_ones() >= BUSY_PERIODS
     }
 
     fn level(&self) -> f64 {
@@ -84,7 +100,7 @@ impl FairShares {
         loads.sort_by(|left, right| left.level().total_cmp(&right.level()));
 
         self.limit = match self.limit {
-            _ if loads.len() < 2 => None,
+            _ if loads.len() < 2 || total_cores(&loads) == 0.0 => None,
             Some(limit) => limit.adjust(&loads, period),
             None if period.is_cpu_scarce => Limit::begin(&loads),
             None => None,
@@ -167,6 +183,12 @@ mod tests {
         wanted_cores: f64,
     }
 
+    fn steady_load(weight: f64, cores: f64) -> GroupLoad {
+        let mut load = GroupLoad { weight, ..GroupLoad::IDLE };
+        (0..30).for_each(|_| load.record(cores, false));
+        load
+    }
+
     fn busy(sessions: f64) -> Tenant {
         Tenant { sessions, weight: 100.0, wanted_cores: f64::INFINITY }
     }
@@ -196,7 +218,7 @@ mod tests {
         let mut percents = vec![0.0; tenants.len()];
         for number in 0..110 {
             let cores = share_by_sessions(tenants, 1.0, level);
-            let load = |(tenant, cores): (&Tenant, &f64)| GroupLoad { weight: tenant.weight, cores: *cores };
+            let load = |(tenant, cores): (&Tenant, &f64)| steady_load(tenant.weight, *cores);
             let loads = Vec::from_iter(tenants.iter().zip(&cores).map(load));
             if number >= 10 {
                 percents.iter_mut().zip(&cores).for_each(|(percent, cores)| *percent += cores);
@@ -226,7 +248,7 @@ mod tests {
     fn nobody_is_limited_alone_among_equals_or_on_idle_cores() {
         let scarce = Period { is_cpu_scarce: true, has_delayed: false };
         let level = |cores: &[f64], period| {
-            let loads = Vec::from_iter(cores.iter().map(|cores| GroupLoad { weight: 100.0, cores: *cores }));
+            let loads = Vec::from_iter(cores.iter().map(|cores| steady_load(100.0, *cores)));
             FairShares::default().update(&loads, period)
         };
 
@@ -235,6 +257,16 @@ mod tests {
         assert_eq!(level(&[0.55, 0.5, 0.45], scarce), None);
         assert_eq!(level(&[1.0, 0.1], Period { is_cpu_scarce: false, ..scarce }), None);
         assert!(level(&[1.0, 0.1], scarce).is_some());
+    }
+
+    #[test]
+    fn a_single_query_does_not_compete() {
+        let mut load = GroupLoad::IDLE;
+        let is_active = [1, 1, 0, 0, 0, 0, 0, 1, 1, 0, 1, 0, 0, 0].map(|cores| {
+            load.record(cores.into(), false);
+            u8::from(load.is_active())
+        });
+        assert_eq!(is_active, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 1, 0]);
     }
 
     #[test]

@@ -39,8 +39,8 @@ pub(super) struct ResourceGroup {
     /// Held by the first of the waiting transactions. The others queue for it in arrival order.
     turn: tokio::sync::Mutex<()>,
     delayed_transactions: AtomicU64,
-    /// The group's CPU time at the end of the last period, and the moving average of its use, in cores.
-    recent_use: Mutex<(Duration, f64)>,
+    /// The group's CPU time at the end of the last period, and its load until then.
+    recent_use: Mutex<(Duration, GroupLoad)>,
 }
 
 impl ResourceGroup {
@@ -53,7 +53,7 @@ impl ResourceGroup {
             budget: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
             delayed_transactions: AtomicU64::new(0),
-            recent_use: Mutex::default(),
+            recent_use: Mutex::new((Duration::ZERO, GroupLoad::IDLE)),
         }
     }
 
@@ -93,23 +93,25 @@ impl ResourceGroup {
     /// held it back.
     pub fn end_period(&self, length: Duration, now: Instant) -> (GroupLoad, bool) {
         let used = self.cpu.used();
-        let (used_before, cores) = &mut *self.recent_use.lock();
-        *cores = f64::midpoint(*cores, (used - std::mem::replace(used_before, used)).div_duration_f64(length));
-
         let has_delayed = self.budget.lock().as_mut().is_some_and(|budget| budget.end_period(used, now));
-        (GroupLoad { weight: self.cpu.share().weight.into(), cores: *cores }, has_delayed)
+
+        let (used_before, load) = &mut *self.recent_use.lock();
+        let time = used - std::mem::replace(used_before, used);
+        load.weight = self.cpu.share().weight.into();
+        load.record(time.div_duration_f64(length), has_delayed);
+        (*load, has_delayed)
     }
 
     /// Applies the controller's `level`, in cores for each unit of weight, to a group with this `load`.
     pub fn set_limit(&self, level: Option<f64>, load: GroupLoad, has_delayed: bool, now: Instant) {
         let cores = level.map(|level| (level * load.weight).max(MIN_CORES));
-        let cores = cores.filter(|cores| has_delayed || load.cores >= cores * BUDGET_FROM);
+        let cores = cores.filter(|cores| load.is_active() && (has_delayed || load.cores >= cores * BUDGET_FROM));
 
         let mut budget = self.budget.lock();
         match (cores, budget.as_mut()) {
             (None, None) => return,
             (None, Some(_)) => *budget = None,
-            (Some(cores), Some(budget)) => budget.set_cores(cores),
+            (Some(cores), Some(budget)) => budget.set_cores(cores, now),
             (Some(cores), None) => *budget = Some(Budget::new(cores, self.cpu.used(), now)),
         }
         self.is_limited.store(budget.is_some(), Relaxed);
@@ -121,7 +123,7 @@ impl ResourceGroup {
 
     /// Returns the group's row of `flaredb.usage`, without what only the registry knows.
     pub fn usage(&self) -> GroupUsage {
-        let cpu_cores = self.recent_use.lock().1;
+        let cpu_cores = self.recent_use.lock().1.cores;
         let cpu_limit_cores = self.budget.lock().as_ref().map(Budget::cores);
         GroupUsage {
             role_oid: self.key.role,

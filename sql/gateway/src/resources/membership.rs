@@ -11,7 +11,7 @@ use catalog::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use proto::wire::AdmissionWait;
-use table::{memory::GroupMemory, spill::SessionQuota};
+use table::{memory::SessionMemory, spill::SessionQuota};
 
 use super::{
     group::ResourceGroup,
@@ -31,13 +31,15 @@ pub struct Membership {
     login: GroupKey,
     database_size: Arc<DatabaseSize>,
     max_database_bytes: AtomicU64,
+    memory: Arc<SessionMemory>,
     spill_quota: Arc<SessionQuota>,
 }
 
 impl Membership {
     pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<DatabaseSize>) -> Self {
-        let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&group.memory)));
-        Membership { group, login, database_size, max_database_bytes: AtomicU64::new(UNLIMITED), spill_quota }
+        let memory = SessionMemory::new(Arc::clone(&group.memory));
+        let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&memory)));
+        Membership { group, login, database_size, max_database_bytes: AtomicU64::new(UNLIMITED), memory, spill_quota }
     }
 
     /// Takes the limits of the session and of its group from `roles`. Call it whenever that record has changed.
@@ -46,8 +48,8 @@ impl Membership {
         self.max_database_bytes.store(self.login.byte_limit(roles, MAX_DATABASE_SIZE).unwrap_or(UNLIMITED), Relaxed);
     }
 
-    pub(crate) fn memory(&self) -> &Arc<GroupMemory> {
-        &self.group.memory
+    pub(crate) fn memory(&self) -> &Arc<SessionMemory> {
+        &self.memory
     }
 
     /// Returns the limits on the session's operators and temporary files.

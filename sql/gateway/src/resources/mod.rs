@@ -186,11 +186,11 @@ async fn adjust_limits_forever(registry: Weak<ResourceGroups>, gauge: CpuGauge, 
         let now = clock.now();
         let length = now.since(began).max(pause);
         let (loads, delays): (Vec<_>, Vec<_>) = groups.iter().map(|group| group.end_period(length, now)).unzip();
-        let active_groups = loads.iter().filter(|load| load.is_active()).count();
-        pause = if active_groups == 0 { IDLE_PERIOD } else { PERIOD };
+        let busy_groups = loads.iter().filter(|load| !load.is_idle()).count();
+        pause = if busy_groups == 0 { IDLE_PERIOD } else { PERIOD };
 
-        // The gauge reads a file, which is needless while no groups compete.
-        let reading = (active_groups > 1).then(|| gauge.read(now));
+        // The gauge reads a file, which is needless while no groups can compete.
+        let reading = (busy_groups > 1).then(|| gauge.read(now));
         let readings = std::mem::replace(&mut last_reading, reading).zip(reading);
         let is_cpu_scarce = readings.is_some_and(|(before, after)| gauge.is_scarce(before, after));
 

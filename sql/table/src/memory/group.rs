@@ -6,7 +6,7 @@
 use std::{
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -155,6 +155,30 @@ impl GroupMemory {
         let valid_until = self.evict_until.lock().take()?;
         let detail = "This node has no memory left, and this database or role is furthest above its share.";
         (now < valid_until).then(|| self.refuse(detail.to_owned()))
+    }
+}
+
+/// The memory of one session of a resource group.
+#[derive(Debug)]
+pub struct SessionMemory {
+    pub(crate) group: Arc<GroupMemory>,
+    /// The bytes that the open transaction has allocated and not freed; at least 0.
+    net_bytes: AtomicI64,
+}
+
+impl SessionMemory {
+    /// Creates the record of a new session of `group`.
+    pub fn new(group: Arc<GroupMemory>) -> Arc<Self> {
+        Arc::new(SessionMemory { group, net_bytes: AtomicI64::new(0) })
+    }
+
+    pub(crate) fn net_bytes(&self) -> i64 {
+        self.net_bytes.load(Relaxed)
+    }
+
+    /// One thread uses a session at a time, so a read and this write need not be atomic together.
+    pub(crate) fn set_net_bytes(&self, bytes: i64) {
+        self.net_bytes.store(bytes.max(0), Relaxed);
     }
 }
 

@@ -26,7 +26,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use parking_lot::Mutex;
 
-pub use group::GroupMemory;
+pub use group::{GroupMemory, SessionMemory};
 pub use queue::MemoryPressure;
 use queue::MemoryQueue;
 
@@ -200,30 +200,35 @@ pub struct Account {
     overdraft_bytes: AtomicI64,
     /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
     queue_number: AtomicU64,
-    /// Bytes that the transaction has allocated and not freed itself.
-    net_bytes: AtomicI64,
-    /// The resource group whose limit applies, if any.
-    group: Option<Arc<GroupMemory>>,
-    /// Bytes with which `group` is charged for the transaction.
+    /// The session whose resource group's limit applies, if any.
+    session: Option<Arc<SessionMemory>>,
+    /// Bytes with which that group is charged for the transaction.
     group_bytes: AtomicU64,
     /// The process's memory use without the transaction, in bytes; 0 while the transaction uses little memory.
     baseline_bytes: AtomicU64,
 }
 
 impl Account {
-    /// Creates the account of a session of `group`.
-    pub fn in_group(group: Arc<GroupMemory>) -> Self {
+    /// Creates the account of a session in a resource group.
+    pub fn of_session(session: Arc<SessionMemory>) -> Self {
         let mut account = Account::default();
-        account.group = Some(group);
+        account.session = Some(session);
         account
+    }
+
+    fn group(&self) -> Option<&GroupMemory> {
+        self.session.as_ref().map(|session| &*session.group)
     }
 
     /// Charges the transaction with `bytes` of allocated memory. A negative number means that memory was freed.
     pub fn add(&self, bytes: i64) {
         // Clamp at 0, so that freeing memory which was never charged here cannot hide later growth. The update need not
         // be atomic: a lost update only delays the next check.
-        for growth in [&self.unchecked_bytes, &self.unrequested_bytes, &self.overdraft_bytes, &self.net_bytes] {
+        for growth in [&self.unchecked_bytes, &self.unrequested_bytes, &self.overdraft_bytes] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
+        }
+        if let Some(session) = &self.session {
+            session.set_net_bytes(session.net_bytes() + bytes);
         }
     }
 
@@ -267,8 +272,9 @@ impl Account {
     /// Charges the group with the transaction's memory. Fails with 53200 if `more` bytes would exceed the group's limit.
     /// A small transaction never fails, so that a group at its limit can still look for the cause.
     fn check_group_limit(&self, meter: &dyn Meter, more: usize) -> SqlResult<()> {
-        let Some(group) = &self.group else { return Ok(()) };
-        let bytes = self.resident_bytes(meter, group);
+        let Some(session) = &self.session else { return Ok(()) };
+        let group = &session.group;
+        let bytes = self.resident_bytes(meter, session);
         group.resize_transaction(self.group_bytes.swap(bytes, Relaxed), bytes);
 
         let is_large = bytes.saturating_add(more as u64) >= LARGE_BYTES as u64;
@@ -277,15 +283,15 @@ impl Account {
 
     /// Estimates the memory that the transaction still holds. What it has handed to other threads, such as the rows of
     /// a COPY, is freed there unseen. So it is charged with no more than the process has grown meanwhile.
-    fn resident_bytes(&self, meter: &dyn Meter, group: &GroupMemory) -> u64 {
-        let net_bytes = self.net_bytes.load(Relaxed).cast_unsigned();
+    fn resident_bytes(&self, meter: &dyn Meter, session: &SessionMemory) -> u64 {
+        let net_bytes = session.net_bytes().cast_unsigned();
         if net_bytes < LARGE_BYTES as u64 {
             return net_bytes;
         }
 
         // Pages that are free but resident could be filled without any growth of the process.
         let baseline = self.baseline_bytes.load(Relaxed);
-        if baseline == 0 && group.limit().is_some() {
+        if baseline == 0 && session.group.limit().is_some() {
             meter.release_free_pages();
         }
 
@@ -297,9 +303,7 @@ impl Account {
 
     /// Returns the transaction's group if it must give up memory for another group, and this transaction holds much.
     fn evicted_group(&self) -> Option<&GroupMemory> {
-        self.group
-            .as_deref()
-            .filter(|group| self.group_bytes.load(Relaxed) >= LARGE_BYTES as u64 && group.has_eviction())
+        self.group().filter(|group| self.group_bytes.load(Relaxed) >= LARGE_BYTES as u64 && group.has_eviction())
     }
 
     /// Whether `more` bytes fit below the process's limit, or into what is left of `OVERDRAFT_BYTES`.
@@ -351,7 +355,7 @@ impl Account {
         if !QUEUE.lock().waits_at_limit(number, now) {
             return Err(out_of_memory());
         }
-        if let Some(group) = &self.group {
+        if let Some(group) = self.group() {
             group.evict_largest_group(more, now);
         }
         Ok(false)
@@ -378,9 +382,11 @@ impl Account {
     pub fn end_transaction(&self) {
         self.unchecked_bytes.store(0, Relaxed);
         self.overdraft_bytes.store(0, Relaxed);
-        self.net_bytes.store(0, Relaxed);
+        if let Some(session) = &self.session {
+            session.set_net_bytes(0);
+        }
         self.baseline_bytes.store(0, Relaxed);
-        if let Some(group) = self.group.as_ref().filter(|_| self.group_bytes.load(Relaxed) > 0) {
+        if let Some(group) = self.group().filter(|_| self.group_bytes.load(Relaxed) > 0) {
             group.resize_transaction(self.group_bytes.swap(0, Relaxed), 0);
         }
         self.end_statement();

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     counters::{Counter, Counters},
-    memory::{self, GroupMemory, OperatorMemory},
+    memory::{self, OperatorMemory, SessionMemory},
 };
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
@@ -55,16 +55,16 @@ struct SpaceUser {
 /// Limits the operators and the temporary files of one session.
 #[derive(Debug)]
 pub struct SessionQuota {
-    group: Arc<GroupMemory>,
+    memory: Arc<SessionMemory>,
     /// `temp_file_limit` in bytes; `u64::MAX` for no limit.
     max_file_bytes: AtomicU64,
     file_bytes: AtomicU64,
 }
 
 impl SessionQuota {
-    /// Creates the quota of a session of `group`, whose files have no limit yet.
-    pub fn new(group: Arc<GroupMemory>) -> Self {
-        SessionQuota { group, max_file_bytes: AtomicU64::new(u64::MAX), file_bytes: AtomicU64::new(0) }
+    /// Creates the quota of a session, whose files have no limit yet.
+    pub fn new(memory: Arc<SessionMemory>) -> Self {
+        SessionQuota { memory, max_file_bytes: AtomicU64::new(u64::MAX), file_bytes: AtomicU64::new(0) }
     }
 
     /// Limits the total size of the session's open temporary files, in bytes. `None` lifts the limit.
@@ -80,13 +80,13 @@ impl SessionQuota {
             let message = format!("temporary file size exceeds \"temp_file_limit\" ({}kB)", limit >> 10);
             return Err(SqlError::new(SqlState("53400"), message));
         }
-        self.group.resize_file(0, bytes);
+        self.memory.group.resize_file(0, bytes);
         Ok(())
     }
 
     fn return_file_bytes(&self, bytes: u64) {
         self.file_bytes.fetch_sub(bytes, Relaxed);
-        self.group.resize_file(bytes, 0);
+        self.memory.group.resize_file(bytes, 0);
     }
 }
 
@@ -179,12 +179,12 @@ impl SpillSpace {
     }
 
     fn has_room_in_group(&self, more: usize) -> bool {
-        self.quota().is_none_or(|quota| quota.group.has_room_for_operator(more))
+        self.quota().is_none_or(|quota| quota.memory.group.has_room_for_operator(more))
     }
 
     fn charge_group(&self, before: usize, after: usize) {
         if let Some(quota) = self.quota() {
-            quota.group.resize_operator(before, after);
+            quota.memory.group.resize_operator(before, after);
         }
     }
 
@@ -206,8 +206,17 @@ impl SpillSpace {
 
     /// The size of the pool, or the part of it that the session's resource group may use, in bytes.
     pub fn limit(&self) -> usize {
-        let group_bytes = self.quota().and_then(|quota| usize::try_from(quota.group.limit()? / 2).ok());
-        self.0.memory_bytes.min(group_bytes.unwrap_or(usize::MAX))
+        self.0.memory_bytes.min(self.group_limit().map_or(usize::MAX, |limit| limit / 2))
+    }
+
+    /// Returns the memory limit of the session's resource group, in bytes.
+    pub(crate) fn group_limit(&self) -> Option<usize> {
+        self.session_memory()?.group.limit()?.try_into().ok()
+    }
+
+    /// Returns the memory of the session that uses the pool, if there is one.
+    pub(crate) fn session_memory(&self) -> Option<&SessionMemory> {
+        self.quota().map(|quota| &*quota.memory)
     }
 
     /// Takes `bytes` from the pool, or returns false if they are not available. Meant for DataFusion, which tracks its
@@ -432,7 +441,7 @@ mod tests {
     #[test]
     fn a_closed_file_counts_for_its_database() {
         let counters = Arc::new(Counters::default());
-        let quota = Arc::new(SessionQuota::new(GroupMemory::new()));
+        let quota = Arc::new(SessionQuota::new(SessionMemory::new(memory::GroupMemory::new())));
         let space = SpillSpace::in_memory(0).for_session(Arc::clone(&counters), 5, quota);
         space.file().unwrap().append(b"abc").unwrap();
         assert_eq!(

@@ -17,7 +17,10 @@ use futures::future::BoxFuture;
 use kv::{Client, SortedRun, SortedRunBuilder};
 
 use super::Target;
-use crate::spill::{Extent, SpillFile, SpillSpace};
+use crate::{
+    memory::SessionMemory,
+    spill::{Extent, SpillFile, SpillSpace},
+};
 
 /// The maximum size, in bytes, of a chunk of keys that is sorted in memory. It is limited because the statement cannot
 /// be cancelled during that sort.
@@ -32,6 +35,8 @@ const PART_BYTES: (usize, usize) = (2 << 20, 5 << 20);
 const PARTS_IN_FLIGHT: usize = 3;
 /// A chunk that outgrows this many bytes gets all its memory at once.
 const SMALL_BYTES: usize = 256 << 10;
+/// A chunk takes at most the memory limit of the session's resource group divided by this number.
+const CHUNKS_IN_GROUP_LIMIT: usize = 10;
 
 /// Loads keys into a range that no other transaction reads yet. After a failure the loaded keys remain.
 pub struct Loader {
@@ -52,6 +57,8 @@ pub struct Loader {
     /// check each for duplicates against all earlier keys.
     pending_loads: VecDeque<BoxFuture<'static, Result<(), kv::Error>>>,
     sent_bytes: usize,
+    /// The memory of the session's transaction before the load, in bytes.
+    transaction_bytes: i64,
 }
 
 /// Converts a KV error of a bulk load to an SQL error. A duplicate key becomes a unique violation (23505).
@@ -66,7 +73,11 @@ impl Loader {
     /// Creates a loader that sorts keys in chunks of `chunk_bytes`, and uses about five times that much memory. With
     /// `distinct`, duplicate keys are detected across all chunks, not only among keys that are sorted together.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
+        let affordable = space.group_limit().map(|limit| (limit / CHUNKS_IN_GROUP_LIMIT).max(SMALL_BYTES));
+        let chunk_bytes = chunk_bytes.min(affordable.unwrap_or(usize::MAX));
+        let transaction_bytes = space.session_memory().map_or(0, SessionMemory::net_bytes);
         Loader {
+            transaction_bytes,
             client,
             target,
             space,
@@ -117,6 +128,7 @@ impl Loader {
         }
 
         let previous = self.wait_for_sort().await?;
+        self.uncharge_handed_off_keys();
         self.pending_sort = Some(self.client.sort_in_background(chunk));
         if self.first_run.is_none() && self.spilled_runs.is_none() {
             self.first_run = previous;
@@ -151,6 +163,14 @@ impl Loader {
             self.load_runs(runs).await?;
         }
         self.wait_for_loads(0).await
+    }
+
+    /// Other threads free the keys that are handed to them. The session's resource group would otherwise be charged for
+    /// all keys of the load, and not only for the current chunk.
+    fn uncharge_handed_off_keys(&self) {
+        if let Some(session) = self.space.session_memory() {
+            session.set_net_bytes(session.net_bytes().min(self.transaction_bytes));
+        }
     }
 
     async fn wait_for_sort(&mut self) -> SqlResult<Option<SortedRun>> {
@@ -190,6 +210,7 @@ impl Loader {
         if !keys.is_empty() {
             self.wait_for_loads(parallelism - 1).await?;
             self.sent_bytes += keys.bytes();
+            self.uncharge_handed_off_keys();
             self.pending_loads.push_back(self.client.load_in_background(keys, self.rejects_duplicates));
         }
         Ok(())

@@ -89,9 +89,10 @@ async fn a_group_spills_and_fails_at_its_own_limits() {
     assert_eq!(rows(&tenant, LARGE_SORT).await, "20000");
     assert_eq!(usage_of_shop(&admin, "memory_refusals, memory_bytes, temp_bytes").await, "1|0|0");
 
-    // The rows of a load pass through the session, and do not stay in its memory.
-    rows(&tenant, "CREATE TABLE t (n int PRIMARY KEY, body text); INSERT INTO t VALUES (0, '')").await;
-    rows(&tenant, "INSERT INTO t SELECT n, repeat(md5(n::text), 32) FROM generate_series(1, 150000) n").await;
+    // The 60 MB of an index pass through the session, and do not stay in its memory.
+    rows(&tenant, "CREATE TABLE t (n int PRIMARY KEY, body text)").await;
+    rows(&tenant, "INSERT INTO t SELECT n, md5(n::text) FROM generate_series(1, 30000) n").await;
+    rows(&tenant, "CREATE INDEX ON t (repeat(body, 60))").await;
 
     rows(&admin, "ALTER DATABASE shop SET temp_file_limit = '4MB'").await;
     let limited = connect_tenant(node, "").await.unwrap();

@@ -9,7 +9,7 @@ use tests::{
 
 use super::client::{Client, request};
 
-const READS: [&str; 12] = [
+const READS: [&str; 13] = [
     "/api/session",
     "/api/cluster",
     "/api/region?id=1",
