@@ -18,8 +18,8 @@ const SHARED_TABLES: &str = "
 /// Selects a row if the current database has `pg_cron`.
 const CRON: &str = "SELECT '' FROM pg_extension WHERE extname = 'pg_cron'";
 
-/// Describes the rows that users have added to tables which an extension fills, such as `spatial_ref_sys`. The cluster
-/// cannot store them.
+/// Describes the rows that users have added to tables which an extension fills, such as `spatial_ref_sys`. A migration
+/// does not move them.
 pub(super) async fn added_rows(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
     let mut descriptions = Vec::new();
     for row in source.client.query(SHARED_TABLES, &[]).await? {
