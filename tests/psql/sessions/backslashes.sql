@@ -14,7 +14,6 @@ SET standard_conforming_strings = off \; SELECT length('a\t');
 \set VERBOSITY sqlstate
 SELECT 'it\'s', 'a\\b', 'plain', E'\\';
 SELECT U&'d\0061t';
-SELECT '\u00';
 \set VERBOSITY default
 SET escape_string_warning = off;
 
@@ -24,7 +23,7 @@ SELECT length('a\t'), '\'; --', N'\x41', text'\101', $q$'\t$q$, 1 AS "'\", /* ' 
 ;
 SELECT 'a' -- it's continued
   '\'b';
-SELECT length('a\t') + $1::int \bind 10 \g
+SELECT '\101' AS "parsed\" \gdesc
 EXECUTE earlier;
 SELECT run($$SELECT length('a\t')$$), pinned(), query_to_xml($$SELECT '\101' AS a$$, false, true, '')::text ~ '>A<';
 

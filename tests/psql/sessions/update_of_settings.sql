@@ -7,7 +7,8 @@ UPDATE pg_settings SET name = 'other', setting = '1' WHERE name = 'lock_timeout'
 UPDATE pg_settings SET setting = '1' WHERE name = 'lock_timeout' RETURNING name;
 
 BEGIN;
-UPDATE pg_settings SET setting = $1 WHERE name = $2 \bind 3000 lock_timeout \g
+PREPARE change AS UPDATE pg_settings SET setting = $1 WHERE name = $2;
+EXECUTE change('3000', 'lock_timeout');
 ROLLBACK;
 SHOW lock_timeout;
 

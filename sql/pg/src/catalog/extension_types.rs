@@ -38,7 +38,7 @@ const MATCHES: [(&str, &str); 8] = [
     ("!~~*", "texticnlike"),
 ];
 /// The source type, the target type, `castcontext` and the function of each cast. A binary cast has no function.
-const CASTS: [(&str, &str, u8, &str); 50] = [
+const CASTS: [(&str, &str, u8, &str); 52] = [
     ("citext", "text", b'i', ""),
     ("citext", "varchar", b'i', ""),
     ("citext", "bpchar", b'a', ""),
@@ -89,6 +89,8 @@ const CASTS: [(&str, &str, u8, &str); 50] = [
     ("geometry", "json", b'e', "json"),
     ("geometry", "jsonb", b'e', "jsonb"),
     ("geometry", "text", b'i', "text"),
+    ("geometry", "point", b'e', "point"),
+    ("point", "geometry", b'e', "geometry"),
 ];
 
 /// The symbols of the functions that lowering calls. The first four are strict.

@@ -54,8 +54,8 @@ pub(super) const EXTENSION: Extension = Extension {
         GEOMETRY,
         BaseType {
             name: "geography",
-            input: |text| encode(format::parse(text).and_then(systems::to_geography)),
-            receive: |bytes| encode(wkb::parse(bytes.rest()).and_then(systems::to_geography)),
+            input: |text| encode(systems::parse_geography(text)),
+            receive: |bytes| encode(systems::receive_geography(bytes.rest())),
             casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(systems::to_geography)))],
             casts_to: &[(oid::BYTEA, to_bytes)],
             ..GEOMETRY
@@ -118,8 +118,9 @@ const GEOMETRY: BaseType = BaseType {
     receive: |bytes| encode(wkb::parse(bytes.rest())),
     send: |text| wkb::from_hex(text).map(|geometry| wkb::write(&geometry, true, true)).map_err(sql_error),
     modifier: Some(TypmodChecks { parse: parse_modifier, show: show_modifier, fit }),
-    casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value)))],
+    casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value))), (oid::POINT, from_point)],
     casts_to: &[
+        (oid::POINT, to_point),
         (oid::BYTEA, to_bytes),
         (oid::JSON, |value| to_json(value).map(Value::Text)),
         (oid::JSONB, |value| Ok(Value::Text(rupg_types::jsonb_in(&to_json(value)?)?))),
@@ -157,6 +158,20 @@ fn from_bytes(value: &Value) -> spatial::Result<Geometry> {
 
 fn to_bytes(value: &Value) -> Result<Value> {
     convert(decode(value).map(|geometry| wkb::write(&geometry, true, true)))
+}
+
+/// Converts a `point`, which is held as X and Y in network byte order.
+fn from_point(value: &Value) -> Result<Value> {
+    let ([x, y], []) = super::bytes_argument(std::slice::from_ref(value), 0).as_chunks() else {
+        return Err(Error::internal("a point has no two coordinates"));
+    };
+    let position = spatial::Position::xy(f64::from_be_bytes(*x), f64::from_be_bytes(*y));
+    convert(Ok(Geometry::new(spatial::Shape::Point(Some(position)))))
+}
+
+fn to_point(value: &Value) -> Result<Value> {
+    let position = decode(value).and_then(|geometry| arguments::position(&geometry));
+    convert(position.map(|position| position.map(|at| [at.x.to_be_bytes(), at.y.to_be_bytes()].concat())))
 }
 
 fn to_json(value: &Value) -> Result<String> {
@@ -203,7 +218,7 @@ fn parse_modifier(type_name: &str, words: &[String]) -> Result<i32> {
         _ => return Err(invalid_parameter_error("invalid type modifier")),
     };
     let number =
-        Modifier::parse(kind, srid, type_name == "geography", systems::user_system).map_err(sql_error)?.number();
+        Modifier::parse(kind, srid, type_name == "geography", systems::presumed_system).map_err(sql_error)?.number();
     Ok(if number == 0 { -1 } else { number })
 }
 

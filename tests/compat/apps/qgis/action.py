@@ -110,7 +110,7 @@ def main():
     connection.dropVectorTable("public", "new_parks")
 
     application.processEvents()
-    assert not complaints, complaints
+    assert not complaints, complaints[0]
 
 
 main()

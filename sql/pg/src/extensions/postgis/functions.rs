@@ -247,6 +247,14 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_relate_pattern" => |a| planar::matches_pattern(&a.of_pair(planar::relate)??, a.text(2))?,
     "geometry_distance_centroid" => |a| a.of_pair(planar::distance)?,
     "geometry_overlaps" => |a| a.boxes(|one, other| one.overlaps(other, 2))?,
+    "geometry_overlaps_nd" => |a| {
+        let [one, other] = [a.shape(0)?.axes, a.shape(1)?.axes];
+        if one.has_m && other.has_m {
+            return Err(Error::Unsupported("the operator &&& for two geometries with M".to_owned()));
+        }
+        let axes = if one.has_z && other.has_z { 3 } else { 2 };
+        a.boxes(|one, other| one.overlaps(other, axes))?
+    },
     "geometry_contains" => |a| a.boxes(Bounds::contains)?,
     "geometry_within" => |a| a.boxes(|one, other| other.contains(one))?,
     "geometry_same" => |a| {

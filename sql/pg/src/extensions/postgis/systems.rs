@@ -9,6 +9,7 @@
 
 use spatial::{
     Geometry, Result,
+    format::{self, wkb},
     reference::{self, UserSystem},
     sphere::{self, Spheroid},
 };
@@ -31,6 +32,24 @@ pub(super) fn user_system(srid: i32) -> Option<UserSystem> {
 
 pub(super) fn to_geography(geometry: Geometry) -> Result<Geometry> {
     sphere::to_geography(geometry, user_system)
+}
+
+/// Like [`user_system`], but takes an unknown SRID as geographic. It serves to check the types and the values that were
+/// stored before: their system may have been deleted since, or may come later in a dump.
+pub(super) fn presumed_system(srid: i32) -> Option<UserSystem> {
+    let geographic = UserSystem { epsg_code: Some(reference::WGS84), ..UserSystem::default() };
+    user_system(srid).or(Some(geographic).filter(|_| reference::definition(srid).is_none()))
+}
+
+/// Reads a geography from EWKB, in which it is stored and dumped; see [`presumed_system`].
+pub(super) fn receive_geography(bytes: &[u8]) -> Result<Geometry> {
+    sphere::to_geography(wkb::parse(bytes)?, presumed_system)
+}
+
+/// Reads a geography from any of its texts. The hexadecimal one of dumps is checked like [`receive_geography`].
+pub(super) fn parse_geography(text: &str) -> Result<Geometry> {
+    let is_hexadecimal = text.starts_with('0');
+    sphere::to_geography(format::parse(text)?, if is_hexadecimal { presumed_system } else { user_system })
 }
 
 /// Returns the ellipsoid of a geographic system.
