@@ -1,8 +1,8 @@
 """Writes the data of the map tools into the current folder. Each run writes the same.
 
-    shops, roads, parks.geojson    points, lines and polygons around Vienna
-    layers.sql                     the same as tables
-    town.osm, changes.osc          a town in OpenStreetMap's format, and an update of it
+shops, roads, parks.geojson    points, lines and polygons around Vienna
+layers.sql                     the same as tables
+town.osm, changes.osc          a town in OpenStreetMap's format, and an update of it
 """
 
 import json

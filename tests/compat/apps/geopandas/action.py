@@ -35,7 +35,9 @@ raised.geometry = raised.force_3d(5)
 for _ in range(2):
     raised.to_postgis("Roads", engine, schema="survey", if_exists="append")
 show('SELECT id, ST_Transform(geometry, 4326) AS geometry FROM survey."Roads" ORDER BY id')
-show("SELECT p.id AS park, s.id, s.geometry FROM parks p JOIN shops s ON ST_Contains(p.geometry, s.geometry) ORDER BY 1, 2")
+show(
+    "SELECT p.id AS park, s.id, s.geometry FROM parks p JOIN shops s ON ST_Contains(p.geometry, s.geometry) ORDER BY 1, 2"
+)
 
 chunks = geopandas.read_postgis("shops", engine, geom_col="geometry", chunksize=70)
 print([len(chunk) for chunk in chunks])

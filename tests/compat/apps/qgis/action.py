@@ -78,8 +78,10 @@ def edit(layer):
 
 def import_file(name, kind):
     source = QgsVectorLayer(f"{name}.geojson", name, "ogr")
-    target = f"{DATABASE} key='id' type={kind} table=\"public\".\"new_{name}\" (geom)"
-    error, message = QgsVectorLayerExporter.exportLayer(source, target, "postgres", source.crs(), False, {"overwrite": True})
+    target = f'{DATABASE} key=\'id\' type={kind} table="public"."new_{name}" (geom)'
+    error, message = QgsVectorLayerExporter.exportLayer(
+        source, target, "postgres", source.crs(), False, {"overwrite": True}
+    )
     assert error == QgsVectorLayerExporter.NoError, message
     show("imported", open_layer(f"new_{name}"), QgsFeatureRequest())
 
