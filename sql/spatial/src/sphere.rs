@@ -52,6 +52,15 @@ pub(crate) fn position_of([x, y, z]: Vector) -> Position {
     Position::xy(y.atan2(x).to_degrees(), z.atan2(x.hypot(y)).to_degrees())
 }
 
+/// Returns the direction of the sum of positions with weights; `None` if they cancel each other.
+fn weighted_mean(positions: impl Iterator<Item = (Position, f64)>) -> Option<Position> {
+    let add = |sum: Vector, (at, weight): (Position, f64)| {
+        let vector = vector_of(at);
+        std::array::from_fn(|axis| sum[axis] + vector[axis] * weight)
+    };
+    unit(positions.fold([0.0; 3], add)).map(position_of)
+}
+
 /// Makes a geography of a geometry: gives it a geographic SRID, and brings its coordinates into their ranges. Fails
 /// for an edge between antipodes, which has no shorter arc. As in PostGIS, a line of only that edge is accepted.
 pub fn to_geography(mut geometry: Geometry, users: reference::UserSystems) -> Result<Geometry> {
@@ -92,6 +101,14 @@ struct Vertex {
 impl Vertex {
     fn new(position: Position) -> Self {
         Vertex { position, vector: vector_of(position) }
+    }
+
+    /// Returns the middle of the edge to `end`; `None` if they lie opposite each other, or too close to tell apart.
+    fn halfway_to(self, end: Vertex) -> Option<Vertex> {
+        unit(minus(self.vector, end.vector))?;
+        let vector = unit(std::array::from_fn(|axis| self.vector[axis] + end.vector[axis]))?;
+        let Position { x, y, .. } = position_of(vector);
+        Some(Vertex { position: Position { x, y, ..self.position.towards(end.position, 0.5) }, vector })
     }
 }
 
@@ -288,6 +305,58 @@ impl Spheroid {
     /// Returns the sphere with the mean radius.
     pub fn sphere(self) -> Self {
         Spheroid { radius: self.radius * (1.0 - self.flattening / 3.0), flattening: 0.0 }
+    }
+
+    /// Implements `ST_Centroid` of a geography: the weighted mean of its points, of the ends of its segments, or of the
+    /// triangles between its first vertex and each edge. Fails for a `GeometryCollection`.
+    pub fn centroid(self, shape: &Shape) -> Result<Option<Position>> {
+        let Some(first) = shape.positions().next() else { return Ok(None) };
+        if shape.kind() == crate::Kind::GeometryCollection {
+            return Err(invalid("ST_Centroid(geography) unhandled geography type"));
+        }
+
+        let edges = || shape.paths().into_iter().flat_map(|path| path.windows(2)).map(|ends| [ends[0], ends[1]]);
+        Ok(match shape.dimension() {
+            0 => weighted_mean(shape.positions().map(|at| (at, 1.0))),
+            1 => weighted_mean(edges().flat_map(|ends| {
+                let length = self.between(Vertex::new(ends[0]), Vertex::new(ends[1]));
+                ends.map(|end| (end, length))
+            })),
+            _ => weighted_mean(edges().filter_map(|[from, to]| {
+                let centre = weighted_mean([from, to, first].into_iter().map(|at| (at, 1.0)))?;
+                Some((centre, self.area(&Shape::Polygon(vec![vec![from, to, first, from]]))))
+            })),
+        })
+    }
+
+    /// Implements `ST_Segmentize` on the mean sphere: halves each edge until its parts have at most `metres`.
+    pub fn segmentize(self, shape: &mut Shape, metres: f64) -> Result<()> {
+        if metres.is_nan() || metres <= 0.0 {
+            return Err(invalid("ST_Segmentize: the maximum segment length must be positive"));
+        }
+
+        // Each part is longer than half of the limit.
+        let sphere = self.sphere();
+        let length = sphere.length(shape, false) + sphere.length(shape, true);
+        crate::check_position_count("ST_Segmentize", 2.0 * length / metres)?;
+
+        shape.each_line(|line| {
+            line.dedup();
+            let mut pending = Vec::from_iter(line.drain(..).rev().map(Vertex::new));
+            while let Some(from) = pending.pop() {
+                line.push(from.position);
+                while let Some(to) = pending.last().copied()
+                    && sphere.between(from, to) > metres
+                    && let Some(middle) = from.halfway_to(to)
+                {
+                    pending.push(middle);
+                }
+            }
+            if let [only] = line[..] {
+                line.push(only);
+            }
+        });
+        Ok(())
     }
 
     fn geodesic(self) -> Geodesic {

@@ -5,8 +5,12 @@
 //! The functions that manage tables and columns are written in SQL, in `postgis/management.sql`.
 
 mod arguments;
+pub(crate) mod clusters;
 mod editors;
+mod formats;
 mod functions;
+mod measures;
+mod pieces;
 mod rows;
 pub(crate) mod systems;
 pub(crate) mod tiles;
@@ -46,6 +50,10 @@ pub(super) const EXTENSION: Extension = Extension {
         include_str!("postgis.sql"),
         include_str!("postgis/management.sql"),
         include_str!("postgis/editors.sql"),
+        include_str!("postgis/clusters.sql"),
+        include_str!("postgis/formats.sql"),
+        include_str!("postgis/measures.sql"),
+        include_str!("postgis/pieces.sql"),
         include_str!("postgis/tiles.sql"),
         include_str!("postgis/rows.sql")
     ),
@@ -72,7 +80,8 @@ pub(super) const EXTENSION: Extension = Extension {
 };
 
 /// The bodies of the functions, in one table for each subject.
-const TABLES: &[&[(&str, NativeFunction)]] = &[functions::ALL, editors::ALL, rows::ALL, tiles::ALL];
+const TABLES: &[&[(&str, NativeFunction)]] =
+    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, pieces::ALL, rows::ALL, tiles::ALL];
 
 const FUNCTION_COUNT: usize = {
     let mut count = 0;
@@ -162,7 +171,7 @@ fn to_bytes(value: &Value) -> Result<Value> {
 
 /// Converts a `point`, which is held as X and Y in network byte order.
 fn from_point(value: &Value) -> Result<Value> {
-    let ([x, y], []) = super::bytes_argument(std::slice::from_ref(value), 0).as_chunks() else {
+    let ([x, y], []) = super::bytes_argument(std::slice::from_ref(value), 0).as_chunks::<8>() else {
         return Err(Error::internal("a point has no two coordinates"));
     };
     let position = spatial::Position::xy(f64::from_be_bytes(*x), f64::from_be_bytes(*y));

@@ -416,7 +416,8 @@ impl Transaction {
         !self.active_queries.is_empty()
     }
 
-    fn is_in_extension_script(&self) -> bool {
+    /// Returns whether the script of an extension is running.
+    pub(crate) fn is_in_extension_script(&self) -> bool {
         let TransactionState::Open(open) = &self.state else { return false };
         open.pending.as_ref().is_some_and(|pending| pending.catalog.running_extension().is_some())
     }
