@@ -91,8 +91,8 @@ impl Graph {
     pub fn merged_lines(&self, are_directed: bool) -> Vec<Vec<Position>> {
         let is_joint = |node: &[usize]| match *node {
             [one, other] => {
-                !(are_directed && is_forward(one) == is_forward(other))
-                    && !self.separations.contains(&place_key(&self.departure(one)[0]))
+                let is_passable = !are_directed || is_forward(one) != is_forward(other);
+                is_passable && !self.separations.contains(&place_key(&self.departure(one)[0]))
             }
             _ => false,
         };
