@@ -56,7 +56,7 @@ def rows_of(call, row):
 EDITORS = """
     ST_CurveToLine(@) ST_ForceCollection(@) ST_ForceSFS(@) ST_CollectionHomogenize(@) ST_Points(@) ST_Normalize(@)
     ST_BoundingDiagonal(@) ST_ShiftLongitude(@) ST_SwapOrdinates(@,'yx') ST_RemoveRepeatedPoints(@)
-    ST_RemoveRepeatedPoints(@,2*r) ST_Simplify(@,4*r) ST_Simplify(@,9*r,true) ST_SimplifyVW(@,3*r)
+    ST_RemoveRepeatedPoints(@,2*r) ST_Simplify(@,4*r) ST_Simplify(@,9*r,true)
     ST_SimplifyPreserveTopology(@,3*r) ST_ChaikinSmoothing(ST_Force2D(@)) ST_ChaikinSmoothing(ST_Force4D(@),2,true) ST_RotateX(@,r)
     ST_RotateY(@,r) ST_RotateZ(@,r) ST_TransScale(@,1,2,r,3) ST_Affine(@,1,2,3,4,5,6,7,8,9,r,2,3)
     ST_Scale(@,ST_MakePoint(r,2,3,4)) ST_Scale(@,ST_MakePoint(r,2),p) ST_SnapToGrid(@,ST_MakePoint(r,r,r,r),1,2,1,2)
@@ -68,6 +68,8 @@ LINE_EDITORS = """
 """.split()
 CALLS = [
     *map(exactly, of_each("aemw", *EDITORS)),
+    # On winding lines, several vertices can count the same area, and PostGIS then removes them in another order.
+    *map(exactly, of_each("ae", "ST_SimplifyVW(@, 3 * r)")),
     *map(exactly, of_each("em", *LINE_EDITORS)),
     *map(exactly, of_each("en", "ST_LineMerge(@)", "ST_LineMerge(@, true)")),
     *map(exactly, of_each("es", "ST_LineFromMultiPoint(@)", "ST_RemoveRepeatedPoints(@, r)")),
@@ -106,14 +108,17 @@ CALLS = [
     *((call, 1) for call in of_each("aemw", "ST_AsMVTGeom(@, ST_MakeEnvelope(r, 0, 5, 4 + r), 4096, 64)")),
     *of_each("mw", "ST_Snap(@, l, r)", "ST_Snap(@, s, r)"),
     *of_each("ex", "ST_MakeValid(@)", "ST_BuildArea(@)"),
-    *of_each("en", "ST_Node(@)"),
+    "ST_Node(n)",
+    "ST_Node(ST_CollectionExtract(e, 2))",
     "ST_NumGeometries(ST_Node(m))",
     # PostGIS 3.3 often misses the farthest vertex, unless one shape is a point.
     *of_each("p", "ST_MaxDistance(@, l)", "ST_DFullyWithin(@, l, 9 * r)", "ST_Length(ST_LongestLine(@, l))"),
     "ST_3DMaxDistance(ST_Force3D(m, 1), ST_Force3D(l, r))",
-    "ST_Polygonize(ARRAY[ST_Node(n)])",
+    # Where three lines of n cross, PostGIS makes faces without an area.
+    "ST_Area(ST_Polygonize(ARRAY[ST_Node(n)]))",
+    "ST_Polygonize(ARRAY[ST_Node(m)])",
     "ST_NumGeometries(ST_Polygonize(ARRAY[ST_Node(m)]))",
-    "ST_BuildArea(ST_Node(n))",
+    "ST_BuildArea(ST_Node(m))",
     "ST_BuildArea(ST_Boundary(w))",
     "ST_NumGeometries(ST_Split(w, l))",
     "ST_IsValid(ST_AsMVTGeom(x, ST_MakeEnvelope(r, 0, 3, 3), 16, 1)) IS NOT FALSE",

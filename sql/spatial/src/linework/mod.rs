@@ -45,12 +45,10 @@ pub fn merge(geometry: Geometry, are_directed: bool) -> Geometry {
     if geometry.shape.is_empty() {
         return geometry;
     }
-    if !matches!(geometry.shape.kind(), Kind::LineString | Kind::MultiLineString) {
-        return geometry.with_flat(Shape::empty(Kind::GeometryCollection));
-    }
 
     let geometry = geometry.without_m();
-    let lines = Graph::new(lines_of(&geometry.shape)).merged_lines(are_directed);
+    let parts = geometry.shape.parts().into_iter().filter(|part| part.kind() == Kind::LineString);
+    let lines = Graph::new(parts.flat_map(lines_of)).merged_lines(are_directed);
     geometry.with(Shape::simplest(line_shapes(lines), Kind::GeometryCollection))
 }
 
