@@ -23,12 +23,23 @@ use crate::{
 
 /// Removes the vertices that lie exactly on the segment between their neighbours.
 pub(crate) fn remove_collinear(line: &mut Vec<Position>) {
+    remove_vertices(line, false);
+}
+
+/// Like [`remove_collinear`], but also removes the tip of a spike: a vertex whose neighbours coincide.
+pub(crate) fn remove_collinear_and_spikes(line: &mut Vec<Position>) {
+    remove_vertices(line, true);
+    line.dedup_by(|one, other| one.x == other.x && one.y == other.y);
+}
+
+fn remove_vertices(line: &mut Vec<Position>, removes_spikes: bool) {
     let mut kept = Vec::<Position>::with_capacity(line.len());
     for next in line.drain(..) {
         if let [.., from, over] = kept[..] {
             let across = (over.x - from.x) * (next.y - from.y) - (over.y - from.y) * (next.x - from.x);
             let along = (over.x - from.x) * (next.x - over.x) + (over.y - from.y) * (next.y - over.y);
-            if across == 0.0 && along >= 0.0 {
+            let is_spike = from.x == next.x && from.y == next.y;
+            if (across == 0.0 && along >= 0.0) || (removes_spikes && is_spike) {
                 kept.pop();
             }
         }

@@ -90,7 +90,7 @@ impl TileGrid {
         cells.check_limits()?;
 
         construct::snap_to_grid(&mut cells.shape, [0.0; 2], [1.0; 2]);
-        cells.shape.each_line(simplify::remove_collinear);
+        cells.shape.each_line(simplify::remove_collinear_and_spikes);
         construct::drop_collapsed(&mut cells.shape);
 
         let Some(bounds) = cells.shape.bounds() else { return Ok(None) };
