@@ -34,6 +34,8 @@ pub(super) struct Budget {
     recent_starts: f64,
     /// The CPU time of an average transaction; zero until it is known.
     mean_cost: Duration,
+    /// Whether the group has used CPU time in this period.
+    has_run: bool,
     has_delayed: bool,
 }
 
@@ -48,6 +50,7 @@ impl Budget {
             recent_time: Duration::ZERO,
             recent_starts: 0.0,
             mean_cost: Duration::ZERO,
+            has_run: false,
             has_delayed: false,
         }
     }
@@ -82,9 +85,12 @@ impl Budget {
     /// Ends a period of the controller. Returns whether the limit has held the group back in it.
     pub fn end_period(&mut self, used: Duration, now: Instant) -> bool {
         self.settle(used, now);
-        self.mean_cost = self.recent_time.div_f64(self.recent_starts.max(1.0));
-        self.recent_time /= 2;
-        self.recent_starts /= 2.0;
+        // The cost must outlast a debt, during which nothing runs.
+        if std::mem::take(&mut self.has_run) {
+            self.mean_cost = self.recent_time.div_f64(self.recent_starts.max(1.0));
+            self.recent_time /= 2;
+            self.recent_starts /= 2.0;
+        }
         std::mem::take(&mut self.has_delayed) || self.is_in_debt(now)
     }
 
@@ -97,8 +103,11 @@ impl Budget {
         let time = used.saturating_sub(self.settled);
         self.settled += time;
         self.recent_time += time;
+        self.has_run |= !time.is_zero();
 
-        let earliest = Instant(now.0.saturating_sub(MAX_CREDIT));
+        // A transaction may be charged only at its end, so the time since its start is credit too.
+        let credit = MAX_CREDIT + self.mean_cost.div_f64(self.cores).min(MAX_DEBT);
+        let earliest = Instant(now.0.saturating_sub(credit));
         self.paid_at = (self.paid_at.max(earliest) + time.div_f64(self.cores)).min(now + MAX_DEBT);
     }
 }

@@ -23,6 +23,8 @@ const RECENT_PERIODS: u32 = 6;
 /// How far a group may exceed its share if it is the only one at the level, and how much further if there are many.
 /// Without this, noise would limit equal groups in turns.
 const TOLERANCE: (f64, f64) = (0.02, 0.2);
+/// The further tolerance ends once the small groups are offered this part of the capacity, which it would take back.
+const TOLERANCE_ENDS_AT: f64 = 0.05;
 /// The growth of the level in a period with idle cores.
 const GROWTH_WHILE_IDLE: f64 = 1.1;
 /// The growth of the capacity in a period in which the limit costs more than it is worth.
@@ -157,6 +159,7 @@ fn cores_of_small_groups(loads: &[GroupLoad], level: f64) -> f64 {
 /// Divides `capacity`, in cores, among `loads`, which are sorted by level. Groups that want less than their share get
 /// what they want. Returns the level at which the others share the rest.
 fn fair_level(mut loads: &[GroupLoad], mut capacity: f64) -> f64 {
+    let whole_capacity = capacity;
     let mut weight: f64 = loads.iter().map(|load| load.weight).sum();
     while let [smallest, others @ ..] = loads
         && !others.is_empty()
@@ -167,7 +170,9 @@ fn fair_level(mut loads: &[GroupLoad], mut capacity: f64) -> f64 {
         loads = others;
     }
 
-    let tolerance = TOLERANCE.0 + TOLERANCE.1 * (1.0 - 1.0 / loads.len() as f64);
+    let offered = 1.0 - capacity / whole_capacity;
+    let further_tolerance = TOLERANCE.1 * (1.0 - 1.0 / loads.len() as f64);
+    let tolerance = TOLERANCE.0 + further_tolerance * (1.0 - offered / TOLERANCE_ENDS_AT).max(0.0);
     capacity / weight * (1.0 + tolerance)
 }
 

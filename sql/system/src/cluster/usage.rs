@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    role::READ_ALL_STATS,
     system_table::{SystemTable, text},
     types::Datum,
 };
@@ -18,20 +17,11 @@ pub(super) async fn add_usage_rows(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<()> {
     for gateway in client.ask_gateways(Body::Usage(UsageRequest {})).await? {
-        for usage in gateway.usage.iter().filter(|usage| may_see_group(catalog, usage)) {
+        for usage in &gateway.usage {
             add_usage_row(rows, catalog, usage);
         }
     }
     Ok(())
-}
-
-/// Without `pg_read_all_stats`, a user sees the group of the current database, and those of its own roles.
-fn may_see_group(catalog: &CatalogSnapshot, usage: &GroupUsage) -> bool {
-    let is_own = match usage.role_oid {
-        Some(role) => catalog.acts_as(catalog.user(), role),
-        None => usage.database_oid == Some(catalog.database_id()),
-    };
-    is_own || catalog.acts_as(catalog.user(), READ_ALL_STATS)
 }
 
 fn add_usage_row(rows: &mut SystemTable, catalog: &CatalogSnapshot, usage: &GroupUsage) {

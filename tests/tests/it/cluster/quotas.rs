@@ -65,8 +65,8 @@ async fn a_tenant_cannot_lift_its_limits() {
     let tenant = connect_tenant(node, "").await.unwrap();
     rows(&tenant, "RESET ALL; SET ROLE favoured").await;
     assert_eq!(rows(&tenant, "SHOW temp_file_limit").await, "5000kB");
-    let limits = "SELECT database_name, cpu_weight, memory_limit, max_database_size FROM flaredb.usage";
-    assert_eq!(rows(&tenant, limits).await, "shop|5000|5120000|5120000", "and no other database");
+    assert_eq!(usage_of_shop(&admin, "cpu_weight, memory_limit, max_database_size").await, "5000|5120000|5120000");
+    assert_eq!(refusal(&tenant, "TABLE flaredb.usage").await, "42501");
 
     assert_eq!(refusal(&admin, "SET flaredb.cpu_weight = 1").await, "55P02");
     assert_eq!(refusal(&admin, "ALTER DATABASE shop SET flaredb.cpu_weight = 0").await, "22023");
