@@ -18,6 +18,8 @@ const MAX_BURST: Duration = Duration::from_millis(2);
 const MAX_DEBT: Duration = Duration::from_secs(2);
 /// The part of an average transaction's cost by which starts are spaced.
 const SPACING: f64 = 0.75;
+/// The weight that earlier transactions keep in the average cost after a period. A period may see only one.
+const DECAY: f64 = 0.8;
 
 /// The CPU budget of one group, while it has a limit.
 #[derive(Debug)]
@@ -88,8 +90,8 @@ impl Budget {
         // The cost must outlast a debt, during which nothing runs.
         if std::mem::take(&mut self.has_run) {
             self.mean_cost = self.recent_time.div_f64(self.recent_starts.max(1.0));
-            self.recent_time /= 2;
-            self.recent_starts /= 2.0;
+            self.recent_time = self.recent_time.mul_f64(DECAY);
+            self.recent_starts *= DECAY;
         }
         std::mem::take(&mut self.has_delayed) || self.is_in_debt(now)
     }

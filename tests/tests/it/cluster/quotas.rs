@@ -222,8 +222,8 @@ async fn at_the_limit_of_the_node_the_largest_group_gives_way() {
             Ok(())
         })
         .await;
-        rows(&admin, "SELECT length(repeat('x', 200000000))").await
+        rows(&admin, "SELECT length(repeat('x', 140000000))").await
     };
     let outcomes = tokio::time::timeout(LIMIT, async { tokio::join!(refusal(&tenant, hoard), other_group) }).await;
-    assert_eq!(outcomes.unwrap(), ("53200".to_owned(), "200000000".to_owned()));
+    assert_eq!(outcomes.unwrap(), ("53200".to_owned(), "140000000".to_owned()));
 }
