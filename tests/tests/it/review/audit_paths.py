@@ -58,7 +58,7 @@ def check_background_work(checks, node, publisher):
 
 def list_namespaces(node):
     certificate = ["--cert", node.certs / "node.crt", "--key", node.certs / "node.key"]
-    return node.call(node.grpc[0], "/flaredb.v1.PublicKv/ListNamespaces", b"", *certificate)
+    return node.call(node.grpc[0], "/flaredb.v1.PublicKv/ListNamespaces", *certificate)
 
 
 def check_other_ports(checks, node, folder):

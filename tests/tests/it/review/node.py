@@ -27,25 +27,23 @@ class AuditedNode(SecuredFlightCluster):
             raise SystemExit(f"{statements}: {done.stderr}")
         return done.stdout.strip()
 
-    def post(self, port, path, body, *options):
+    def post(self, port, path, *options):
         """Returns the headers, the body and the trailers of the answer."""
         command = ["curl", "-si", "--noproxy", "*", "--max-time", "60", "--cacert", str(self.certs / "ca.crt")]
-        command += ["--data-binary", "@-", *map(str, options), f"https://127.0.0.1:{port}{path}"]
-        # curl fails if a refusal comes before its request has ended, but prints that answer.
-        return subprocess.run(command, input=body, capture_output=True).stdout.decode("latin-1")
+        command += ["-X", "POST", *map(str, options), f"https://127.0.0.1:{port}{path}"]
+        return subprocess.run(command, capture_output=True, check=True).stdout.decode("latin-1")
 
-    def call(self, port, method, message=b"", *options):
-        """Makes a gRPC call with one encoded message."""
-        frame = b"\0" + len(message).to_bytes(4) + message
-        return self.post(port, method, frame, "--http2", "-H", "content-type: application/grpc", *options)
+    def call(self, port, method, *options):
+        """Makes a gRPC call without a message, because curl drops an answer that comes before its request has ended."""
+        return self.post(port, method, "--http2", "-H", "content-type: application/grpc", *options)
 
     def flight_handshake(self, user, secret):
         options = ["-u", f"{user}:{secret}", "-H", "database: postgres"]
-        return self.call(self.flight[0], "/arrow.flight.protocol.FlightService/Handshake", b"", *options)
+        return self.call(self.flight[0], "/arrow.flight.protocol.FlightService/Handshake", *options)
 
     def console(self, path, body, *headers):
         options = [part for header in headers or ["X-FlareDB-Token: none"] for part in ("-H", header)]
-        return self.post(self.http[0], path, json.dumps(body).encode(), *options)
+        return self.post(self.http[0], path, "--data-raw", json.dumps(body), *options)
 
     def audit_lines(self, **fields):
         """The complete lines of the audit log in which each of `fields` contains the given text."""
