@@ -23,12 +23,23 @@ use crate::{
 
 /// Removes the vertices that lie exactly on the segment between their neighbours.
 pub(crate) fn remove_collinear(line: &mut Vec<Position>) {
+    remove_vertices(line, false);
+}
+
+/// Like [`remove_collinear`], but also removes the tip of a spike: a vertex whose neighbours coincide.
+pub(crate) fn remove_collinear_and_spikes(line: &mut Vec<Position>) {
+    remove_vertices(line, true);
+    line.dedup_by(|one, other| one.x == other.x && one.y == other.y);
+}
+
+fn remove_vertices(line: &mut Vec<Position>, removes_spikes: bool) {
     let mut kept = Vec::<Position>::with_capacity(line.len());
     for next in line.drain(..) {
         if let [.., from, over] = kept[..] {
             let across = (over.x - from.x) * (next.y - from.y) - (over.y - from.y) * (next.x - from.x);
             let along = (over.x - from.x) * (next.x - over.x) + (over.y - from.y) * (next.y - over.y);
-            if across == 0.0 && along >= 0.0 {
+            let is_spike = from.x == next.x && from.y == next.y;
+            if (across == 0.0 && along >= 0.0) || (removes_spikes && is_spike) {
                 kept.pop();
             }
         }
@@ -152,7 +163,7 @@ pub fn by_distance(
         }
 
         retain_marked(path, &is_kept);
-        if path.len() == 2 && is_closed(path) && !keeps_collapsed {
+        if last > 1 && path.len() == 2 && is_closed(path) && !keeps_collapsed {
             path.clear();
         }
     }
@@ -171,8 +182,9 @@ pub fn by_area(shape: &mut Shape, min_area: f64) {
         // The bits of an area are ordered like its value, which is never negative.
         let mut neighbours = Vec::from_iter((0..path.len()).map(|at| [at.saturating_sub(1), last.min(at + 1)]));
         let area = |at: usize, [before, after]: [usize; 2]| triangle_area(path[before], path[at], path[after]);
-        let entry = |at: usize, sides: [usize; 2]| Reverse((area(at, sides).to_bits(), at, sides));
-        let mut queue = BinaryHeap::from_iter((1..last).map(|at| entry(at, neighbours[at])));
+        let entry =
+            |at: usize, sides: [usize; 2], floor: u64| Reverse((area(at, sides).to_bits().max(floor), at, sides));
+        let mut queue = BinaryHeap::from_iter((1..last).map(|at| entry(at, neighbours[at], 0)));
 
         let mut is_kept = vec![true; path.len()];
         let mut kept_count = path.len();
@@ -188,8 +200,10 @@ pub fn by_area(shape: &mut Shape, min_area: f64) {
             kept_count -= 1;
             neighbours[before][1] = after;
             neighbours[after][0] = before;
+
+            // A neighbour counts at least as much as the vertex that has gone.
             let inner = [before, after].into_iter().filter(|at| (1..last).contains(at));
-            queue.extend(inner.map(|at| entry(at, neighbours[at])));
+            queue.extend(inner.map(|at| entry(at, neighbours[at], bits)));
         }
         retain_marked(path, &is_kept);
     }
