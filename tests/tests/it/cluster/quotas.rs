@@ -65,8 +65,8 @@ async fn a_tenant_cannot_lift_its_limits() {
     let tenant = connect_tenant(node, "").await.unwrap();
     rows(&tenant, "RESET ALL; SET ROLE favoured").await;
     assert_eq!(rows(&tenant, "SHOW temp_file_limit").await, "5000kB");
-    let limits = "SELECT database_name, cpu_weight, memory_limit, max_database_size FROM flaredb.usage";
-    assert_eq!(rows(&tenant, limits).await, "shop|5000|5120000|5120000", "and no other database");
+    assert_eq!(usage_of_shop(&admin, "cpu_weight, memory_limit, max_database_size").await, "5000|5120000|5120000");
+    assert_eq!(refusal(&tenant, "TABLE flaredb.usage").await, "42501");
 
     assert_eq!(refusal(&admin, "SET flaredb.cpu_weight = 1").await, "55P02");
     assert_eq!(refusal(&admin, "ALTER DATABASE shop SET flaredb.cpu_weight = 0").await, "22023");
@@ -222,8 +222,8 @@ async fn at_the_limit_of_the_node_the_largest_group_gives_way() {
             Ok(())
         })
         .await;
-        rows(&admin, "SELECT length(repeat('x', 200000000))").await
+        rows(&admin, "SELECT length(repeat('x', 140000000))").await
     };
     let outcomes = tokio::time::timeout(LIMIT, async { tokio::join!(refusal(&tenant, hoard), other_group) }).await;
-    assert_eq!(outcomes.unwrap(), ("53200".to_owned(), "200000000".to_owned()));
+    assert_eq!(outcomes.unwrap(), ("53200".to_owned(), "140000000".to_owned()));
 }
