@@ -45,7 +45,7 @@ pub struct DroppedObjects {
 }
 
 /// The command tag and the object of a row of `pg_event_trigger_ddl_commands()`.
-type CommandRow = (&'static str, Address);
+pub type CommandRow = (&'static str, Address);
 
 /// Returns an object's schema, with `pg_temp` for a temporary one.
 fn schema_value(schema: Option<&String>) -> Value {
@@ -56,8 +56,10 @@ impl ExecutedCommand {
     /// Returns the rows of `pg_event_trigger_ddl_commands()`, with the names that the objects have in `now`. The column
     /// `command` is NULL, as only C code could read it.
     pub fn rows(&self, now: &Arc<CatalogSnapshot>) -> SqlResult<Rows> {
+        let in_extension = self.before.running_extension().is_some();
         let row = |address: [Value; 3], tag: &str, kind: String, [schema, identity]: [Value; 2]| -> Vec<Value> {
-            let fields = [Value::text(tag), Value::Text(kind), schema, identity, Value::Bool(false), Value::Null];
+            let fields =
+                [Value::text(tag), Value::Text(kind), schema, identity, Value::Bool(in_extension), Value::Null];
             address.into_iter().chain(fields).collect()
         };
 
@@ -82,7 +84,7 @@ impl ExecutedCommand {
 
     /// Returns the steps in which PostgreSQL runs the command. For example, CREATE TABLE creates the sequences of its
     /// serial columns first, and its indexes afterwards.
-    fn command_rows(&self) -> Vec<CommandRow> {
+    pub fn command_rows(&self) -> Vec<CommandRow> {
         let tag = self.command.tag;
         let addresses = match &self.command.subject {
             CommandSubject::Dropped | CommandSubject::Privileges(_) => Vec::new(),
@@ -245,6 +247,11 @@ impl DroppedObjects {
     /// Returns true if the command has dropped nothing.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()
+    }
+
+    /// Returns the objects in the order of [`Self::rows`].
+    pub fn addresses(&self) -> impl Iterator<Item = Address> {
+        self.objects.iter().map(|(address, ..)| *address)
     }
 
     /// Returns the rows of `pg_event_trigger_dropped_objects()`.

@@ -264,7 +264,7 @@ impl Functions for UserFunctionExecutor {
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
-        let parsed = pg::parse_within_memory(text)?;
+        let parsed = pg::parse_within_memory(&runtime.current_session_snapshot().standard_text(text)?)?;
         let [query] = parsed.as_slice() else {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
@@ -333,6 +333,7 @@ fn run_in_frame<T>(
     let may_commit = is_do_block(function) || (function.kind == FunctionKind::Procedure && function.language != SQL);
     let scope =
         runtime.call_scope().for_function(may_commit || function.volatility == Volatility::Volatile, may_commit);
+    runtime.host().note_call(function.oid)?;
     run_tracked_call(runtime, function, || body(&CallFrame::new(runtime, &scope)?))
 }
 

@@ -2,40 +2,69 @@
 //! `spatial` computes everything; this module converts the values.
 //!
 //! A geometry or a geography is held as EWKB in hexadecimal digits. `values::spatial_index` has the indexes.
+//! The functions that manage tables and columns are written in SQL, in `postgis/management.sql`.
 
+mod arguments;
+pub(crate) mod clusters;
+mod editors;
+mod formats;
 mod functions;
+mod measures;
+mod pieces;
+mod rows;
+pub(crate) mod systems;
+pub(crate) mod tiles;
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Recv, Value, oid};
 use spatial::{
     Axes, Bounds, Geometry,
     cells::CoordinateSpace,
     format::{self, geojson, wkb},
     modifier::Modifier,
-    sphere::{self, Spheroid},
+    sphere::Spheroid,
 };
 
-use self::functions::{IntoValue, VERSION, read_wkb};
+pub use spatial::reference::UserSystem;
+
+use self::{arguments::IntoValue, functions::read_wkb};
+pub use self::{
+    functions::VERSION,
+    systems::{DEFINE_SYSTEM, SYSTEMS_SCRIPT, SYSTEMS_TABLE, USER_SYSTEMS},
+};
 use super::{
-    Extension,
+    Extension, NativeFunction,
     base_type::{self, BaseType, Cast, TypmodChecks},
     invalid_parameter_error,
 };
 use crate::{catalog::Catalog, parse::parsed::not_yet};
 
+/// The extension's name.
+pub const NAME: &str = "postgis";
+
 pub(super) const EXTENSION: Extension = Extension {
-    name: "postgis",
+    name: NAME,
     version: VERSION,
     comment: "PostGIS geometry and geography spatial types and functions",
-    script: include_str!("postgis.sql"),
-    functions: functions::ALL,
+    script: concat!(
+        include_str!("postgis.sql"),
+        include_str!("postgis/management.sql"),
+        include_str!("postgis/editors.sql"),
+        include_str!("postgis/clusters.sql"),
+        include_str!("postgis/formats.sql"),
+        include_str!("postgis/measures.sql"),
+        include_str!("postgis/pieces.sql"),
+        include_str!("postgis/tiles.sql"),
+        include_str!("postgis/rows.sql")
+    ),
+    functions: &FUNCTIONS,
     types: &[
         GEOMETRY,
         BaseType {
             name: "geography",
-            input: |text| encode(format::parse(text).and_then(sphere::to_geography)),
-            receive: |bytes| encode(wkb::parse(bytes.rest()).and_then(sphere::to_geography)),
-            casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(sphere::to_geography)))],
+            input: |text| encode(systems::parse_geography(text)),
+            receive: |bytes| encode(systems::receive_geography(bytes.rest())),
+            casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(systems::to_geography)))],
             casts_to: &[(oid::BYTEA, to_bytes)],
             ..GEOMETRY
         },
@@ -48,6 +77,34 @@ pub(super) const EXTENSION: Extension = Extension {
         },
     ],
     ..Extension::EMPTY
+};
+
+/// The bodies of the functions, in one table for each subject.
+const TABLES: &[&[(&str, NativeFunction)]] =
+    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, pieces::ALL, rows::ALL, tiles::ALL];
+
+const FUNCTION_COUNT: usize = {
+    let mut count = 0;
+    let mut tables = TABLES;
+    while let [table, rest @ ..] = tables {
+        count += table.len();
+        tables = rest;
+    }
+    count
+};
+
+/// The entries of all [`TABLES`].
+const FUNCTIONS: [(&str, NativeFunction); FUNCTION_COUNT] = {
+    let mut all = [TABLES[0][0]; FUNCTION_COUNT];
+    let mut unfilled = all.as_mut_slice();
+    let mut tables = TABLES;
+    while let [table, rest @ ..] = tables {
+        let (entries, after) = unfilled.split_at_mut(table.len());
+        entries.copy_from_slice(table);
+        unfilled = after;
+        tables = rest;
+    }
+    all
 };
 
 /// What the types without a binary format in PostGIS have in common.
@@ -70,8 +127,9 @@ const GEOMETRY: BaseType = BaseType {
     receive: |bytes| encode(wkb::parse(bytes.rest())),
     send: |text| wkb::from_hex(text).map(|geometry| wkb::write(&geometry, true, true)).map_err(sql_error),
     modifier: Some(TypmodChecks { parse: parse_modifier, show: show_modifier, fit }),
-    casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value)))],
+    casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value))), (oid::POINT, from_point)],
     casts_to: &[
+        (oid::POINT, to_point),
         (oid::BYTEA, to_bytes),
         (oid::JSON, |value| to_json(value).map(Value::Text)),
         (oid::JSONB, |value| Ok(Value::Text(rupg_types::jsonb_in(&to_json(value)?)?))),
@@ -111,6 +169,20 @@ fn to_bytes(value: &Value) -> Result<Value> {
     convert(decode(value).map(|geometry| wkb::write(&geometry, true, true)))
 }
 
+/// Converts a `point`, which is held as X and Y in network byte order.
+fn from_point(value: &Value) -> Result<Value> {
+    let ([x, y], []) = super::bytes_argument(std::slice::from_ref(value), 0).as_chunks::<8>() else {
+        return Err(Error::internal("a point has no two coordinates"));
+    };
+    let position = spatial::Position::xy(f64::from_be_bytes(*x), f64::from_be_bytes(*y));
+    convert(Ok(Geometry::new(spatial::Shape::Point(Some(position)))))
+}
+
+fn to_point(value: &Value) -> Result<Value> {
+    let position = decode(value).and_then(|geometry| arguments::position(&geometry));
+    convert(position.map(|position| position.map(|at| [at.x.to_be_bytes(), at.y.to_be_bytes()].concat())))
+}
+
 fn to_json(value: &Value) -> Result<String> {
     let write = |geometry: Geometry| geojson::write(&geometry, format::DEFAULT_DECIMALS, geojson::SHORT_CRS);
     decode(value).and_then(write).map_err(sql_error)
@@ -138,11 +210,12 @@ fn from_box2d(value: &Value) -> Result<Value> {
     convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
 }
 
-/// Converts an error of the crate `spatial` to 22023 or 0A000.
+/// Converts an error of the crate `spatial` to 22023, 0A000 or 57014.
 pub(crate) fn sql_error(error: spatial::Error) -> Error {
     match error {
         spatial::Error::Invalid(message) => invalid_parameter_error(message),
         spatial::Error::Unsupported(feature) => not_yet(&feature),
+        spatial::Error::Interrupted => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
     }
 }
 
@@ -153,7 +226,8 @@ fn parse_modifier(type_name: &str, words: &[String]) -> Result<i32> {
         [kind, srid] => (kind, rupg_types::int4_in(srid).map_err(rupg_func::type_error)?),
         _ => return Err(invalid_parameter_error("invalid type modifier")),
     };
-    let number = Modifier::parse(kind, srid, type_name == "geography").map_err(sql_error)?.number();
+    let number =
+        Modifier::parse(kind, srid, type_name == "geography", systems::presumed_system).map_err(sql_error)?.number();
     Ok(if number == 0 { -1 } else { number })
 }
 
@@ -187,7 +261,7 @@ pub(crate) fn space_of(type_oid: u32) -> Option<CoordinateSpace> {
 pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
     /// The oids of these types differ between databases, so each cast has the oid 0.
     static CASTS: [([&str; 2], Cast); 8] = [
-        (["geometry", "geography"], (0, |value| convert(decode(value).and_then(sphere::to_geography)))),
+        (["geometry", "geography"], (0, |value| convert(decode(value).and_then(systems::to_geography)))),
         (["geography", "geometry"], (0, |value| Ok(value.clone()))),
         (["geometry", "box2d"], (0, |value| to_box(value, false))),
         (["geometry", "box3d"], (0, |value| to_box(value, true))),

@@ -98,6 +98,37 @@ pub struct Permissions {
     pub updated: BTreeSet<i16>,
 }
 
+/// One mention of a table, view or sequence that needs a privilege.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelationMention {
+    /// The relation's oid.
+    pub oid: u32,
+    /// ONLY.
+    pub only: bool,
+    /// True for the row EXCLUDED of ON CONFLICT, which has the oid of its table.
+    pub is_excluded_row: bool,
+    /// The privileges that the mention needs.
+    pub permissions: Permissions,
+}
+
+impl RelationMention {
+    /// Lists the mentions in a query and in all that are nested in it.
+    pub fn all_in(query: &Query) -> Vec<Self> {
+        let mut mentions = Vec::new();
+        super::visit_queries(query, &mut |query| {
+            let excluded = query.modify.as_ref().and_then(|modify| modify.on_conflict.as_ref()?.excluded);
+            for (at, Relation { oid, only, permissions, .. }) in query.relations.iter().enumerate() {
+                if *oid != 0 && permissions.required != 0 {
+                    let is_excluded_row = excluded == Some(at);
+                    let permissions = permissions.clone();
+                    mentions.push(RelationMention { oid: *oid, only: *only, is_excluded_row, permissions });
+                }
+            }
+        });
+        mentions
+    }
+}
+
 impl Permissions {
     /// The privilege INSERT.
     pub const INSERT: u32 = 1;

@@ -379,6 +379,14 @@ impl Session {
         self.settings.parsed.client_encoding
     }
 
+    /// Discards the notices of commands, after the first `earlier` ones, that `client_min_messages` hides. A function
+    /// or an extension's script may have another level than the client's statement.
+    pub(crate) fn discard_hidden_notices(&mut self, earlier: usize) {
+        let mut notices = self.outbox.take_notices_after(earlier);
+        notices.retain(|notice| self.settings.shows_severity(notice.severity));
+        self.outbox.add_notices(notices);
+    }
+
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
         let mut notices = self.outbox.take_notices(&self.backend);
@@ -422,11 +430,11 @@ impl Session {
         })
     }
 
-    /// Counts a deadlock in `pg_stat_database`, if `error` reports one, and audits a refusal. Call it once for each
+    /// Counts a deadlock in `pg_stat_database`, if `error` reports one, and audits the error. Call it once for each
     /// error that leaves the session, for the client or for a function.
     pub fn count_error(&self, error: &SqlError) {
         if self.is_audited() {
-            self.audit_refusal(error);
+            self.audit_error(error);
         }
         if error.is_new_deadlock {
             self.transaction.cumulative.counters.count_event(Counter::Deadlocks);

@@ -89,6 +89,9 @@ const PURE: &[&str] = &[
     "sql/session/src/session/walsender/command/grammar.rs",
     "sql/session/src/session/walsender/sender/protocol.rs",
     "sql/gateway/src/thread/run_queue.rs",
+    "sql/gateway/src/resources/budget.rs",
+    "sql/gateway/src/resources/fair_shares.rs",
+    "sql/gateway/src/resources/limits.rs",
     "server/console/src/",
     "server/backup/src/format.rs",
     "server/backup/src/timeline.rs",
@@ -170,6 +173,7 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
         "std::fs",
         &[
             "server/",
+            "raftstore/src/encryption/file.rs",
             "raftstore/src/engine/",
             "raftstore/src/log/",
             "sql/table/src/spill/driver.rs",

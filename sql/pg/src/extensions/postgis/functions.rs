@@ -1,6 +1,6 @@
 //! The bodies of the functions of `postgis`, by their symbols. The script has their signatures and defaults.
 
-use rupg_types::{Record, Value, oid};
+use rupg_types::Value;
 use spatial::{
     Axes, Bounds, Error, Geometry, Kind, Position, Result, Shape,
     buffer::{self, BufferStyle},
@@ -10,78 +10,36 @@ use spatial::{
         markup::{self, Dialect},
         wkb, wkt,
     },
-    linear,
     modifier::Modifier,
     overlay::{self, OverlayOperation},
     planar::{self, SpatialPredicate},
-    reference,
+    reference::{self, System},
     sphere::{self, Spheroid},
 };
 
-use crate::{
-    extensions::postgis::sql_error,
-    extensions::{NativeFunction, bytes_argument, int_argument, make_array, text_argument},
+use super::{
+    arguments::{Arguments, IntoValue, functions, line, position},
+    systems,
 };
+use crate::extensions::{NativeFunction, bytes_argument, make_array};
 
 /// The version of PostGIS whose behaviour the extension follows.
-pub(super) const VERSION: &str = "3.3.2";
-
-/// A result of the crate `spatial` that has an SQL value.
-pub(super) trait IntoValue {
-    /// Fails for a geometry beyond the limits of the algorithms.
-    fn into_value(self) -> Result<Value>;
-}
-
-macro_rules! into_value {
-    ($($type:ty => $convert:expr),*) => {
-        $(impl IntoValue for $type {
-            fn into_value(self) -> Result<Value> {
-                Ok($convert(self))
-            }
-        })*
-    };
-}
-
-into_value!(
-    bool => Value::Bool, i16 => Value::Int2, i32 => Value::Int4, f64 => Value::Float8, String => Value::Text,
-    &str => Value::text, Vec<u8> => Value::Bytea, Value => std::convert::identity
-);
-
-impl IntoValue for usize {
-    fn into_value(self) -> Result<Value> {
-        Ok(Value::Int4(self.try_into().unwrap_or(i32::MAX)))
-    }
-}
-
-impl IntoValue for Geometry {
-    fn into_value(self) -> Result<Value> {
-        self.check_limits().map(|()| Value::Text(wkb::to_hex(&self)))
-    }
-}
-
-impl<T: IntoValue> IntoValue for Option<T> {
-    fn into_value(self) -> Result<Value> {
-        self.map_or(Ok(Value::Null), T::into_value)
-    }
-}
-
-/// Builds the table of functions. Each body gets the [`Arguments`], and gives a value that has [`IntoValue`].
-macro_rules! functions {
-    ($($symbol:literal => |$arguments:pat_param| $body:expr,)*) => {
-        &[$(($symbol, |call, values| {
-            fn body($arguments: Arguments<'_>) -> Result<Value> {
-                IntoValue::into_value($body)
-            }
-            body(Arguments { types: call.args, values }).map_err(sql_error)
-        })),*]
-    };
-}
+pub const VERSION: &str = "3.3.2";
+/// The versions of the libraries of that PostGIS. None is linked, but programs choose their queries by these numbers.
+const GEOS_VERSION: &str = "3.11.1-CAPI-1.17.1";
+const PROJ_VERSION: &str = "9.1.1";
+const PROTOBUF_VERSION: &str = "1.4.1";
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "postgis_lib_version" => |_| VERSION,
     "postgis_version" => |_| "3.3 USE_GEOS=1 USE_PROJ=1 USE_STATS=1",
-    "postgis_full_version" => |_| format!("POSTGIS=\"{VERSION}\" [EXTENSION] FLAREDB"),
-    "postgis_library_version" => |_| Value::Null,
+    "postgis_full_version" => |_| format!(
+        "POSTGIS=\"{VERSION} FlareDB\" [EXTENSION] PGSQL=\"180\" GEOS=\"{GEOS_VERSION}\" PROJ=\"{PROJ_VERSION}\" \
+         LIBPROTOBUF=\"{PROTOBUF_VERSION}\""
+    ),
+    "postgis_geos_version" => |_| GEOS_VERSION,
+    "postgis_proj_version" => |_| PROJ_VERSION,
+    "postgis_libprotobuf_version" => |_| PROTOBUF_VERSION,
     "postgis_typmod_dims" => |a| Modifier::from_number(a.int(0)).map(|modifier| modifier.axes.count()),
     "postgis_typmod_srid" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().srid,
     "postgis_typmod_type" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().type_name(),
@@ -90,15 +48,11 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "_postgis_proj4text" => |a| reference::definition(a.int(0)).map(|[_, text]| text),
 
     "st_geomfromtext" => |a| a.with_srid(1, wkt::parse(a.text(0))?)?,
-    "st_pointfromtext" => |a| a.parse_kind(Kind::Point)?,
-    "st_linefromtext" => |a| a.parse_kind(Kind::LineString)?,
-    "st_polygonfromtext" => |a| a.parse_kind(Kind::Polygon)?,
-    "st_mpolyfromtext" => |a| a.parse_kind(Kind::MultiPolygon)?,
     "st_geomfromewkt" => |a| format::parse(a.text(0))?,
     "st_geomfromwkb" => |a| a.with_srid(1, read_wkb(bytes_argument(a.values, 0))?)?,
     "st_geomfromgeojson" => |a| geojson::parse(a.text(0), reference::WGS84)?,
-    "st_geogfromtext" => |a| sphere::to_geography(wkt::parse(a.text(0))?)?,
-    "st_geogfromwkb" => |a| sphere::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
+    "st_geogfromtext" => |a| systems::to_geography(wkt::parse(a.text(0))?)?,
+    "st_geogfromwkb" => |a| systems::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
     "st_astext" => |a| wkt::write(&a.shape(0)?, false, a.int(1)),
     "st_asewkt" => |a| wkt::write(&a.shape(0)?, true, a.int(1)),
     "st_asbinary" => |a| a.binary(false)?,
@@ -107,7 +61,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_asgeojson" => |a| geojson::write(&a.shape(0)?, a.int(1), a.int(2))?,
     "st_asgml" => |a| a.gml(0, 2)?,
     "st_asgml_version" => |a| a.gml(1, a.int(0))?,
-    "st_askml" => |a| markup::xml(&reference::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
+    "st_askml" => |a| markup::xml(&systems::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
     "st_assvg" => |a| markup::svg(&a.shape(0)?.shape, a.int(1) != 0, a.int(2)),
     "st_geohash" => |a| format::geohash(&a.shape(0)?.shape, a.int(1))?,
 
@@ -123,6 +77,15 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         let corners = a.positions()?.map(|corners| corners.map(|at| Bounds::at([at.x, at.y, 0.0])));
         corners.map(|[one, other]| format::box_text(one.union(other), false))
     },
+    "st_3dmakebox" => |a| {
+        let corners = a.positions()?.map(|corners| corners.map(|at| Bounds::at([at.x, at.y, at.z])));
+        corners.map(|[one, other]| format::box_text(one.union(other), true))
+    },
+    "st_linefrommultipoint" => |a| match a.shape(0)? {
+        geom if geom.shape.kind() == Kind::MultiPoint => geom.with(Shape::Line(geom.shape.positions().collect())),
+        _ => return Err(Error::Invalid("the argument must have type MULTIPOINT".to_owned())),
+    },
+    "st_polygon" => |a| construct::make_polygon(&a.shape(0)?, &[])?.with_srid(a.int(1))?,
     "st_makeline" => |a| construct::make_line(a.members(0)?)?,
     "st_makepolygon" => |a| construct::make_polygon(&a.shape(0)?, &a.members(1)?)?,
     "st_collect" => |a| match a.values {
@@ -135,8 +98,20 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
 
     "st_srid" => |a| a.shape(0)?.srid,
     "st_setsrid" => |a| a.shape(0)?.with_srid(a.int(1))?,
-    "geography_setsrid" => |a| sphere::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
-    "st_transform" => |a| reference::transform(a.shape(0)?, a.int(1))?,
+    "geography_setsrid" => |a| systems::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
+    "st_transform" => |a| systems::transform(a.shape(0)?, a.int(1))?,
+    "st_transform_to_text" => |a| {
+        let geom = a.shape(0)?;
+        let source = System::of_srid(geom.srid, systems::user_system)?;
+        reference::transform_between(geom, &source, &System::parse(a.text(1))?, 0)?
+    },
+    "st_transform_from_text" => |a| {
+        let target = System::of_srid(a.int(2), systems::user_system)?;
+        reference::transform_between(a.shape(0)?, &System::parse(a.text(1))?, &target, a.int(2))?
+    },
+    "postgis_transform_geometry" => |a| {
+        reference::transform_between(a.shape(0)?, &System::parse(a.text(1))?, &System::parse(a.text(2))?, a.int(3))?
+    },
     "geometrytype" => |a| a.read(|geom| {
         geom.shape.kind().name().to_ascii_uppercase() + if geom.axes == Axes::XYM { "M" } else { "" }
     })?,
@@ -167,6 +142,9 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_npoints" => |a| a.shape(0)?.shape.positions().count(),
     "st_numpoints" => |a| line(&a.shape(0)?).ok().map(<[Position]>::len),
     "st_numinteriorrings" => |a| rings(&a.shape(0)?.shape).map(|rings| rings.len().saturating_sub(1)),
+    "st_nrings" => |a| a.read(|geom| geom.shape.parts().into_iter().filter_map(rings).map(<[_]>::len).sum::<usize>())?,
+    "st_ispolygoncw" => |a| construct::is_oriented(&a.shape(0)?.shape, true),
+    "st_ispolygonccw" => |a| construct::is_oriented(&a.shape(0)?.shape, false),
     "st_numgeometries" => |a| members(&a.shape(0)?.shape).len(),
     "st_geometryn" => |a| a.part(|shape| numbered(members(shape), a.int(1)).cloned())?,
     "st_exteriorring" => |a| a.part(|shape| Some(Shape::Line(rings(shape)?.first().cloned().unwrap_or_default())))?,
@@ -174,8 +152,6 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_pointn" => |a| a.part(|shape| vertex(shape, a.int(1)))?,
     "st_startpoint" => |a| a.part(|shape| shape.positions().next().map(|at| Shape::Point(Some(at))))?,
     "st_endpoint" => |a| a.part(|shape| vertex(shape, -1))?,
-    "st_dump" => |a| a.dump(false)?,
-    "st_dumppoints" => |a| a.dump(true)?,
 
     "st_envelope" => |a| {
         let geom = a.shape(0)?;
@@ -183,61 +159,14 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         flat.shape.bounds().map_or(geom, |bounds| flat.with(bounds.envelope()))
     },
     "st_expand" => |a| a.expand()?,
-    "st_expand_box2d" => |a| format::box_text(format::parse_box(a.text(0), false)?.expanded([a.float(1); 3]), false),
+    "st_expand_box2d" => |a| a.expand_box(false)?,
+    "st_expand_box3d" => |a| a.expand_box(true)?,
     "st_multi" => |a| a.read(|geom| geom.with(construct::multi(geom.shape.clone())))?,
     "st_collectionextract" => |a| {
         let geom = a.shape(0)?;
         Geometry { shape: construct::extract(geom.shape, a.int(1))?, ..geom }
     },
     "st_boundary" => |a| a.read(|geom| construct::boundary(&geom.shape).map(|new| geom.with(new)))??,
-    "st_force2d" => |a| a.shape(0)?.with_axes(Axes::XY, Position::default()),
-    "st_force3d" => |a| a.shape(0)?.with_axes(Axes::XYZ, Position { z: a.float(1), ..Position::default() }),
-    "st_force3dm" => |a| a.shape(0)?.with_axes(Axes::XYM, Position { m: a.float(1), ..Position::default() }),
-    "st_force4d" => |a| a.shape(0)?.with_axes(Axes::XYZM, Position { z: a.float(1), m: a.float(2), x: 0.0, y: 0.0 }),
-    "st_forcepolygoncw" => |a| a.edit(|shape| construct::orient(shape, true))?,
-    "st_forcepolygonccw" => |a| a.edit(|shape| construct::orient(shape, false))?,
-    "st_reverse" => |a| a.edit(|shape| shape.each_line(|line| line.reverse()))?,
-    "st_flipcoordinates" => |a| a.edit(|shape| shape.each_position(|at| (at.x, at.y) = (at.y, at.x)))?,
-    "st_snaptogrid" => |a| a.edit(|shape| match a.values.len() {
-        5 => construct::snap_to_grid(shape, [a.float(1), a.float(2)], [a.float(3), a.float(4)]),
-        count => construct::snap_to_grid(shape, [0.0; 2], [a.float(1), a.float(count - 1)]),
-    })?,
-    "st_simplify" => |a| a.part(|shape| construct::simplify(shape.clone(), a.float(1)))?,
-    "st_segmentize" => |a| {
-        let mut geom = a.shape(0)?;
-        linear::segmentize(&mut geom.shape, a.float(1))?;
-        geom
-    },
-    "st_translate" => |a| {
-        let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
-        construct::affine(a.shape(0)?, [[1.0, 0.0, 0.0, x], [0.0, 1.0, 0.0, y], [0.0, 0.0, 1.0, z]])
-    },
-    "st_scale" => |a| {
-        let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
-        construct::affine(a.shape(0)?, [[x, 0.0, 0.0, 0.0], [0.0, y, 0.0, 0.0], [0.0, 0.0, z, 0.0]])
-    },
-    "st_rotate" => |a| rotate(a.shape(0)?, a.float(1), Position::xy(a.float(2), a.float(3))),
-    "st_rotate_around" => |a| {
-        let geom = a.shape(0)?;
-        position(&a.shape(2)?)?.map(|origin| rotate(geom, a.float(1), origin))
-    },
-    "st_affine" => |a| {
-        let [xx, xy, yx, yy, x, y] = [1, 2, 3, 4, 5, 6].map(|at| a.float(at));
-        construct::affine(a.shape(0)?, [[xx, xy, 0.0, x], [yx, yy, 0.0, y], [0.0, 0.0, 1.0, 0.0]])
-    },
-    "st_lineinterpolatepoint" => |a| {
-        let geom = a.shape(0)?;
-        geom.with(Shape::Point(linear::interpolate(line(&geom)?, a.float(1))?))
-    },
-    "st_linelocatepoint" => |a| {
-        let [geom, point] = a.pair()?;
-        let line = line(&geom)?;
-        position(&point)?.and_then(|point| linear::locate(line, point))
-    },
-    "st_linesubstring" => |a| {
-        let geom = a.shape(0)?;
-        Some(geom.with(linear::substring(line(&geom)?, a.float(1), a.float(2))?)).filter(|part| !part.shape.is_empty())
-    },
 
     "st_area" => |a| planar::area(&a.shape(0)?.shape),
     "st_length" => |a| planar::length(&a.shape(0)?.shape, false, false),
@@ -258,7 +187,6 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_difference" => |a| a.overlay(OverlayOperation::Difference)?,
     "st_symdifference" => |a| a.overlay(OverlayOperation::SymmetricDifference)?,
     "st_unaryunion" => |a| overlay::unary_union(&a.shape(0)?)?,
-    "st_makevalid" => |a| overlay::make_valid(&a.shape(0)?)?,
 
     "st_intersects" => |a| a.of_pair(planar::intersects)?,
     "st_disjoint" => |a| !a.of_pair(planar::intersects)?,
@@ -274,8 +202,17 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_touches" => |a| a.of_pair(|one, other| SpatialPredicate::Touches.holds(one, other))??,
     "st_relate" => |a| a.of_pair(planar::relate)??,
     "st_relate_pattern" => |a| planar::matches_pattern(&a.of_pair(planar::relate)??, a.text(2))?,
+    "st_relatematch" => |a| planar::matches_pattern(a.text(0), a.text(1))?,
     "geometry_distance_centroid" => |a| a.of_pair(planar::distance)?,
     "geometry_overlaps" => |a| a.boxes(|one, other| one.overlaps(other, 2))?,
+    "geometry_overlaps_nd" => |a| {
+        let [one, other] = [a.shape(0)?.axes, a.shape(1)?.axes];
+        if one.has_m && other.has_m {
+            return Err(Error::Unsupported("the operator &&& for two geometries with M".to_owned()));
+        }
+        let axes = if one.has_z && other.has_z { 3 } else { 2 };
+        a.boxes(|one, other| one.overlaps(other, axes))?
+    },
     "geometry_contains" => |a| a.boxes(Bounds::contains)?,
     "geometry_within" => |a| a.boxes(|one, other| other.contains(one))?,
     "geometry_same" => |a| {
@@ -308,18 +245,26 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         boxes.is_some_and(|(one, other)| one.rounded().overlaps(other.rounded(), 3))
     },
     "geography_azimuth" => |a| {
-        let spheroid = Spheroid::of_srid(a.shape(0)?.srid)?;
+        let spheroid = systems::spheroid_of(a.shape(0)?.srid)?;
         a.positions()?.and_then(|[from, to]| spheroid.azimuth(from, to))
     },
     "geography_project" => |a| {
         let geom = a.shape(0)?;
-        let spheroid = Spheroid::of_srid(geom.srid)?;
+        let spheroid = systems::spheroid_of(geom.srid)?;
         position(&geom)?.map(|from| geom.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
     },
-    "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
+    "geography_buffer" => |a| {
+        systems::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?, systems::user_system)?)?
+    },
+    "geography_centroid" => |a| {
+        let geom = a.shape(0)?;
+        let centre = a.spheroid(&geom, 1)?.centroid(&geom.shape)?;
+        geom.with_flat(centre.map_or(Shape::empty(Kind::GeometryCollection), |at| Shape::Point(Some(at))))
+    },
+    "geography_segmentize" => |a| a.try_edit(|geom| mean_sphere(geom)?.segmentize(&mut geom.shape, a.float(1)))?,
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
-    "st_distancespheroid_of_srid" => |a| a.metres(|geom| Spheroid::of_srid(geom.srid))?,
+    "st_distancespheroid_of_srid" => |a| a.metres(|geom| systems::spheroid_of(geom.srid))?,
     "st_lengthspheroid" => |a| {
         let geom = a.edit(sphere::wrap_degrees)?;
         let (spheroid, _) = Spheroid::parse(a.text(1))?;
@@ -327,91 +272,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     },
 };
 
-/// The arguments of a call, with their types.
-#[derive(Clone, Copy)]
-struct Arguments<'a> {
-    types: &'a [u32],
-    values: &'a [Value],
-}
-
-impl<'a> Arguments<'a> {
-    fn text(self, at: usize) -> &'a str {
-        text_argument(self.values, at)
-    }
-
-    /// Returns an integer argument; 0 if the call has none at this place.
-    fn int(self, at: usize) -> i32 {
-        int_argument(self.values, at)
-    }
-
-    /// Returns an argument of the type `double precision`; 0 if the call has none at this place.
-    fn float(self, at: usize) -> f64 {
-        if let Some(Value::Float8(number)) = self.values.get(at) { *number } else { 0.0 }
-    }
-
-    fn shape(self, at: usize) -> Result<Geometry> {
-        format::parse(self.text(at))
-    }
-
-    fn bounds(self, at: usize) -> Result<Option<Bounds>> {
-        Ok(self.shape(at)?.shape.bounds())
-    }
-
-    /// Returns the geometries among the arguments from `first` on, also those in arrays. NULLs are left out.
-    fn members(self, first: usize) -> Result<Vec<Geometry>> {
-        let values = self.values.iter().skip(first).flat_map(|value| match value {
-            Value::Array(array) => array.values.iter().flatten().collect(),
-            other => vec![other],
-        });
-        values.filter_map(Value::as_str).map(format::parse).collect()
-    }
-
-    /// Computes something of the first argument.
-    fn read<T>(self, compute: impl FnOnce(&Geometry) -> T) -> Result<T> {
-        self.shape(0).map(|geometry| compute(&geometry))
-    }
-
-    /// Returns a shape that is derived from the first argument, with its SRID and axes.
-    fn part(self, derive: impl FnOnce(&Shape) -> Option<Shape>) -> Result<Option<Geometry>> {
-        self.read(|geometry| derive(&geometry.shape).map(|part| geometry.with(part)))
-    }
-
-    fn edit(self, change: impl FnOnce(&mut Shape)) -> Result<Geometry> {
-        let mut geometry = self.shape(0)?;
-        change(&mut geometry.shape);
-        Ok(geometry)
-    }
-
-    /// Returns the first two arguments. Fails if their SRIDs differ.
-    fn pair(self) -> Result<[Geometry; 2]> {
-        let one = self.shape(0)?;
-        let other = self.shape(1)?;
-        one.check_same_srid(&other).map(|()| [one, other])
-    }
-
-    fn of_pair<T>(self, compute: impl FnOnce(&Shape, &Shape) -> T) -> Result<T> {
-        self.pair().map(|[one, other]| compute(&one.shape, &other.shape))
-    }
-
-    /// Returns the positions of two points; `None` if one is empty.
-    fn positions(self) -> Result<Option<[Position; 2]>> {
-        let [one, other] = self.pair()?;
-        Ok(position(&one)?.zip(position(&other)?).map(Into::into))
-    }
-
+impl Arguments<'_> {
     /// Compares the boxes of two geometries in single precision. The result is false if one is empty.
     fn boxes(self, test: impl FnOnce(Bounds, Bounds) -> bool) -> Result<bool> {
         Ok(self.bounds(0)?.zip(self.bounds(1)?).is_some_and(|(one, other)| test(one.rounded(), other.rounded())))
-    }
-
-    /// Gives a geometry the SRID in the argument `at`, unless that is unknown.
-    fn with_srid(self, at: usize, geometry: Geometry) -> Result<Geometry> {
-        if self.int(at) > 0 { geometry.with_srid(self.int(at)) } else { Ok(geometry) }
-    }
-
-    /// Reads WKT and an SRID. Returns `None` for a geometry of another kind.
-    fn parse_kind(self, kind: Kind) -> Result<Option<Geometry>> {
-        Ok(Some(self.with_srid(1, wkt::parse(self.text(0))?)?).filter(|geometry| geometry.shape.kind() == kind))
     }
 
     /// Builds a point from its coordinates, which an SRID may follow.
@@ -449,20 +313,16 @@ impl<'a> Arguments<'a> {
         if geom.axes.has_m {
             return Err(Error::Unsupported("ST_Expand of a geometry with M".to_owned()));
         }
-        let margins = if self.values.len() == 2 { [self.float(1); 3] } else { [self.float(1), self.float(2), 0.0] };
-        Ok(geom.shape.bounds().map_or(geom.clone(), |bounds| geom.with(bounds.expanded(margins).rectangle())))
+        Ok(geom.shape.bounds().map_or(geom.clone(), |bounds| geom.with(bounds.expanded(self.margins()).rectangle())))
     }
 
-    /// Returns the rows of the type `geometry_dump`.
-    fn dump(self, to_points: bool) -> Result<Value> {
-        let geom = self.shape(0)?;
-        let types = vec![oid::INT4_ARRAY, self.types.first().copied().unwrap_or_default()];
-        let row = |(path, part): (Vec<i32>, Shape)| {
-            let values =
-                vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&geom.with(part)))];
-            Value::Record(Box::new(Record::new(types.clone(), values)))
-        };
-        Ok(make_array(construct::dump(&geom.shape, to_points).into_iter().map(row)))
+    fn expand_box(self, has_z: bool) -> Result<String> {
+        Ok(format::box_text(format::parse_box(self.text(0), has_z)?.expanded(self.margins()), has_z))
+    }
+
+    /// Reads the margins of `ST_Expand`: one for all axes, or one for each.
+    fn margins(self) -> [f64; 3] {
+        if self.values.len() == 2 { [self.float(1); 3] } else { [1, 2, 3].map(|at| self.float(at)) }
     }
 
     fn nearest(self, make: impl FnOnce([Position; 2]) -> Shape) -> Result<Option<Geometry>> {
@@ -482,17 +342,13 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// Compares a distance with the third argument of `ST_DWithin` of geometries.
-    fn is_within(self, distance: Option<f64>) -> Result<bool> {
-        match self.float(2) {
-            ..0.0 => Err(Error::Invalid("Tolerance cannot be less than zero".to_owned())),
-            limit => Ok(distance.is_some_and(|distance| distance <= limit)),
-        }
-    }
-
     /// Returns the ellipsoid of a geography, or its mean sphere if the argument `use_spheroid` at `at` is false.
     fn spheroid(self, geom: &Geometry, at: usize) -> Result<Spheroid> {
-        if self.values.get(at) == Some(&Value::Bool(false)) { mean_sphere(geom) } else { Spheroid::of_srid(geom.srid) }
+        if self.values.get(at) == Some(&Value::Bool(false)) {
+            mean_sphere(geom)
+        } else {
+            systems::spheroid_of(geom.srid)
+        }
     }
 
     /// Returns the distance of the first two arguments on the spheroid that `choose` gives for the first.
@@ -511,26 +367,12 @@ pub(super) fn read_wkb(bytes: &[u8]) -> Result<Geometry> {
 }
 
 fn mean_sphere(geom: &Geometry) -> Result<Spheroid> {
-    Spheroid::of_srid(geom.srid).map(Spheroid::sphere)
+    systems::spheroid_of(geom.srid).map(Spheroid::sphere)
 }
 
 /// Rounds to 10 nanometres, as `ST_Distance` of geographies does.
 fn round_metres(metres: f64) -> f64 {
     (metres * 1e8).round() / 1e8
-}
-
-fn position(point: &Geometry) -> Result<Option<Position>> {
-    match point.shape {
-        Shape::Point(position) => Ok(position),
-        _ => Err(Error::Invalid("the argument must have type POINT".to_owned())),
-    }
-}
-
-fn line(geom: &Geometry) -> Result<&[Position]> {
-    match &geom.shape {
-        Shape::Line(line) => Ok(line),
-        _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
-    }
 }
 
 fn rings(shape: &Shape) -> Option<&[Vec<Position>]> {
@@ -556,12 +398,6 @@ fn vertex(shape: &Shape, number: i32) -> Option<Shape> {
     let Shape::Line(line) = shape else { return None };
     let number = if number < 0 { i32::try_from(line.len()).ok()? + 1 + number } else { number };
     numbered(line, number).map(|at| Shape::Point(Some(*at)))
-}
-
-fn rotate(geom: Geometry, angle: f64, Position { x, y, .. }: Position) -> Geometry {
-    let (sin, cos) = angle.sin_cos();
-    let rows = [[cos, -sin, 0.0, x - cos * x + sin * y], [sin, cos, 0.0, y - sin * x - cos * y], [0.0, 0.0, 1.0, 0.0]];
-    construct::affine(geom, rows)
 }
 
 /// Returns the union of the members of a collection. An only member stays as it is.

@@ -181,6 +181,13 @@ impl pg::Host for SessionHost<'_> {
         })
     }
 
+    fn note_call(&self, function: u32) -> pg::Result<()> {
+        match self.session.try_borrow_mut() {
+            Ok(mut session) if session.is_audited() => session.audit_call(function).map_err(outside),
+            _ => Ok(()),
+        }
+    }
+
     fn begin_tracked_call(&self, is_sql: bool) -> bool {
         let Ok(mut session) = self.session.try_borrow_mut() else { return false };
         let Session { transaction, settings, gateway, .. } = &mut **session;
@@ -312,6 +319,12 @@ impl pg::Host for SessionHost<'_> {
         // Functions that need only the catalog come first. The others run in the session.
         let call = |session: &mut Session| self.statement_guard.block_on(session.call_function(name, &arguments))?;
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
+            Some(Ok(Datum::Text(definition)))
+                if functions::definitions::shows_definition(name)
+                    && self.session.borrow().settings.has_backslash_escapes() =>
+            {
+                Datum::text(pg::backslashes::double_backslashes(definition.as_str()))
+            }
             Some(value) => value.map_err(outside)?,
             None if name == "current_setting" => self.with_session_for_read(call)?,
             None => self.with_session(call)?,

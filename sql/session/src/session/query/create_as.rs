@@ -12,7 +12,7 @@ use catalog::{
     role::{acl, protection::Protection},
     types::{Datum, PgType},
 };
-use ddl::{object::script_extension::check_member_relation, table::materialized::Change, type_name};
+use ddl::{object::extension_members::check_member_relation, table::materialized::Change, type_name};
 use futures::future::BoxFuture;
 use syntax::{Command, parse_one};
 
@@ -48,7 +48,7 @@ impl Session {
         Box::pin(async move {
             self.ensure_open_transaction()?;
             let is_temporary = false;
-            self.transaction().admit_write("CREATE TABLE AS", is_temporary)?;
+            self.transaction().admit_growth("CREATE TABLE AS", is_temporary)?;
 
             let is_execute = is_create_as_execute(create)?;
             let outcome = if is_execute && self.should_skip_existing_table(&create.table)? {
@@ -90,6 +90,7 @@ impl Session {
 
         let saved_protection = grant_owner_write_privileges(&mut self.transaction(), &name)?;
         let outcome = if create.with_data {
+            self.audit_fill(&name);
             let (text, insert) = build_fill_insert(create, &name)?;
             let insert = over_stored_rows(insert, arguments.stored_rows.as_ref());
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, arguments).await?)

@@ -15,9 +15,10 @@ use catalog::{
 use pg::settings::Assignment;
 
 use super::{
-    ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name, needs_superuser,
+    ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
+    audit_settings::is_audit_setting, needs_superuser,
 };
-use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
+use crate::session::{SessionView, SettingsEditor, audit, transaction::Transaction};
 
 impl Transaction {
     /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
@@ -49,6 +50,12 @@ impl SessionView<'_> {
             return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }
         Ok(())
+    }
+
+    /// Like [`Self::check_may_change_setting`], for a value that only one session would have.
+    pub(super) fn check_may_set_in_session(&self, name: &str, user: u32) -> SqlResult<()> {
+        self.check_may_change_setting(name, user)?;
+        super::quota_settings::check_not_group_setting(name)
     }
 
     /// Fails with 42501 if the setting requires a superuser and `user` is not one.
@@ -122,7 +129,7 @@ impl SettingsEditor<'_> {
         let mut values = Vec::new();
         let mut identities = Vec::new();
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
-            self.view().check_may_change_setting(name, user.unwrap_or(catalog.user()))?;
+            self.view().check_may_set_in_session(name, user.unwrap_or(catalog.user()))?;
             match as_role_setting_name(name) {
                 Some(setting) => identities.push((setting, value)),
                 None if name == TEXT_SEARCH_CONFIG_SETTING => {
@@ -146,6 +153,10 @@ impl SettingsEditor<'_> {
             self.settings.leave_function_frames(depth);
             return Err(error);
         }
+
+        for (name, value) in values.iter().filter(|(name, _)| is_audit_setting(name)) {
+            audit::log_setting_change(self.backend, self.settings, name, Some(value));
+        }
         Ok(depth)
     }
 
@@ -154,7 +165,7 @@ impl SettingsEditor<'_> {
     pub(crate) fn check_routine_settings(&mut self, parsed: &pg::ParsedStatement, is_strict: bool) -> SqlResult<()> {
         for Assignment { name, value } in Assignment::of_routine(parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
-            self.view().check_may_change_setting(&name, self.settings.session_roles().user)?;
+            self.view().check_may_set_in_session(&name, self.settings.session_roles().user)?;
             let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
             if is_strict && without_reset.contains(&name.as_str()) {
                 let message = format!("parameter \"{name}\" cannot be set locally in functions");

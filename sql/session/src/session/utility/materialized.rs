@@ -59,6 +59,9 @@ impl UtilityStatement for Refresh {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.ensure_open_transaction()?;
+            if self.with_data {
+                session.backend.resources.check_database_size()?;
+            }
             session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
             if single {
                 session.commit().await?;
@@ -164,6 +167,8 @@ impl Session {
         // A materialized view refuses writes, so open it for the fill. Without CONCURRENTLY it also starts out empty.
         self.run_schema_change(SchemaStatement::Materialized(&open), false).await?;
         let original_protection = grant_owner_write_privileges(&mut self.transaction(), &shown)?;
+
+        self.audit_fill(&shown);
 
         // The query runs as the view's owner, whoever asks for the refresh.
         let deferred = self.ensure_open_transaction()?.deferred.lock().count();
