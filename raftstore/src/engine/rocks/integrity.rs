@@ -22,7 +22,7 @@ use rocksdb::{AsRawPtr, DB};
 
 use super::{cf_handle, engine_error, file_error};
 use crate::{
-    encryption::{Encryption, FileHeader},
+    encryption::Encryption,
     engine::{
         Cf, EngineError,
         ledger::{FileChecksum, SyncLedger, sync_parent_directory},
@@ -51,7 +51,7 @@ pub(super) fn manifest_number(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_prefix("MANIFEST-")?.parse().ok()
 }
 
-fn is_wal(path: &Path) -> bool {
+pub(super) fn is_wal(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
@@ -85,27 +85,6 @@ pub(super) fn verify_manifest_and_wal(
         Some(defect) => Err(EngineError::Corrupt(defect)),
         None => Ok(()),
     }
-}
-
-/// Clears away what a crash has left in a closed, encrypted database. Call it after [`verify_manifest_and_wal`], which
-/// finds the loss of a synced header.
-pub(super) fn clear_unfinished_files(directory: &Path, encryption: &Encryption) -> io::Result<()> {
-    if encryption.key_ring().is_none() {
-        return Ok(());
-    }
-
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        // A file that was never synced may lack its header. RocksDB would refuse that, but accepts an empty log.
-        if is_wal(&path) && FileHeader::read(&path)?.is_none() {
-            File::create(&path)?.sync_all()?;
-        }
-        // RocksDB never deletes an unfinished file of options, whose data key could then not be retired.
-        if path.extension().is_some_and(|extension| extension == "dbtmp") {
-            fs::remove_file(&path)?;
-        }
-    }
-    Ok(())
 }
 
 impl SyncLedgerRecorder {

@@ -27,12 +27,12 @@ const DELETED_FILE_TAG: u64 = 6;
 const COLUMN_FAMILY_TAG: u64 = 200;
 
 // The framing of records, from RocksDB's `db/log_format.h` and `util/crc32c.h`.
-const LOG_BLOCK_BYTES: usize = 32 << 10;
-const FRAGMENT_HEADER_BYTES: usize = 7;
-const FULL_FRAGMENT: u8 = 1;
+pub(super) const LOG_BLOCK_BYTES: usize = 32 << 10;
+pub(super) const FRAGMENT_HEADER_BYTES: usize = 7;
+pub(super) const FULL_FRAGMENT: u8 = 1;
 const FIRST_FRAGMENT: u8 = 2;
 const MIDDLE_FRAGMENT: u8 = 3;
-const LAST_FRAGMENT: u8 = 4;
+pub(super) const LAST_FRAGMENT: u8 = 4;
 const CHECKSUM_MASK_DELTA: u32 = 0xa282_ead8;
 
 /// Returns the path of a table file of `db`.

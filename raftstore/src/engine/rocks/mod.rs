@@ -12,6 +12,7 @@ mod manifest;
 mod reclaim;
 mod rekey;
 mod repair;
+mod unfinished;
 
 use std::{
     fs,
@@ -173,7 +174,7 @@ impl RocksEngine {
         if let Some(ledger) = &ledger {
             integrity::verify_manifest_and_wal(ledger, directory, &encryption)?;
         }
-        integrity::clear_unfinished_files(directory, &encryption).map_err(|e| file_error(directory, &e))?;
+        unfinished::clear_unfinished_files(directory, &encryption).map_err(|e| file_error(directory, &e))?;
 
         start_background_threads();
         let env = encrypted_env(&encryption);
