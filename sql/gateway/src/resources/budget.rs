@@ -15,9 +15,11 @@ const MAX_CREDIT: Duration = Duration::from_millis(20);
 /// The most that starts may fall behind their schedule and still catch up. Timers are about this coarse.
 const MAX_BURST: Duration = Duration::from_millis(2);
 /// The longest time for which a group must wait after one start. Further debt is forgiven.
-const MAX_DEBT: Duration = Duration::from_millis(500);
+const MAX_DEBT: Duration = Duration::from_secs(2);
 /// The part of an average transaction's cost by which starts are spaced.
 const SPACING: f64 = 0.75;
+/// The weight that earlier transactions keep in the average cost after a period. A period may see only one.
+const DECAY: f64 = 0.8;
 
 /// The CPU budget of one group, while it has a limit.
 #[derive(Debug)]
@@ -34,6 +36,8 @@ pub(super) struct Budget {
     recent_starts: f64,
     /// The CPU time of an average transaction; zero until it is known.
     mean_cost: Duration,
+    /// Whether the group has used CPU time in this period.
+    has_run: bool,
     has_delayed: bool,
 }
 
@@ -48,6 +52,7 @@ impl Budget {
             recent_time: Duration::ZERO,
             recent_starts: 0.0,
             mean_cost: Duration::ZERO,
+            has_run: false,
             has_delayed: false,
         }
     }
@@ -56,7 +61,11 @@ impl Budget {
         self.cores
     }
 
-    pub fn set_cores(&mut self, cores: f64) {
+    /// Changes the limit. The rest of the debt is paid at the new rate.
+    pub fn set_cores(&mut self, cores: f64, now: Instant) {
+        for time in [&mut self.paid_at, &mut self.next_start_at].into_iter().filter(|time| **time > now) {
+            *time = now + time.since(now).mul_f64(self.cores / cores).min(MAX_DEBT);
+        }
         self.cores = cores;
     }
 
@@ -78,9 +87,12 @@ impl Budget {
     /// Ends a period of the controller. Returns whether the limit has held the group back in it.
     pub fn end_period(&mut self, used: Duration, now: Instant) -> bool {
         self.settle(used, now);
-        self.mean_cost = self.recent_time.div_f64(self.recent_starts.max(1.0));
-        self.recent_time /= 2;
-        self.recent_starts /= 2.0;
+        // The cost must outlast a debt, during which nothing runs.
+        if std::mem::take(&mut self.has_run) {
+            self.mean_cost = self.recent_time.div_f64(self.recent_starts.max(1.0));
+            self.recent_time = self.recent_time.mul_f64(DECAY);
+            self.recent_starts *= DECAY;
+        }
         std::mem::take(&mut self.has_delayed) || self.is_in_debt(now)
     }
 
@@ -93,8 +105,11 @@ impl Budget {
         let time = used.saturating_sub(self.settled);
         self.settled += time;
         self.recent_time += time;
+        self.has_run |= !time.is_zero();
 
-        let earliest = Instant(now.0.saturating_sub(MAX_CREDIT));
+        // A transaction may be charged only at its end, so the time since its start is credit too.
+        let credit = MAX_CREDIT + self.mean_cost.div_f64(self.cores).min(MAX_DEBT);
+        let earliest = Instant(now.0.saturating_sub(credit));
         self.paid_at = (self.paid_at.max(earliest) + time.div_f64(self.cores)).min(now + MAX_DEBT);
     }
 }
@@ -151,5 +166,8 @@ mod tests {
         assert_eq!(budget.try_start(MAX_CREDIT, at(100)), Ok(()));
         assert_eq!(budget.try_start(MAX_CREDIT * 2, at(100)), Err(MAX_CREDIT));
         assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT));
+
+        budget.set_cores(2.0, at(100));
+        assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT / 2));
     }
 }
