@@ -141,6 +141,35 @@ impl CpuAccount {
     }
 }
 
+/// The CPU time of one session, which counts for its resource group too.
+#[derive(Debug)]
+pub struct SessionAccount {
+    group: Arc<CpuAccount>,
+    unpaid_ns: AtomicU64,
+}
+
+impl SessionAccount {
+    /// Creates the account of a session in `group`, with a first value for [`SessionAccount::unpaid`].
+    pub fn new(group: Arc<CpuAccount>, unpaid: Duration) -> Self {
+        SessionAccount { group, unpaid_ns: AtomicU64::new(unpaid.as_nanos() as u64) }
+    }
+
+    /// Returns the CPU time that the session has used since [`SessionAccount::settle`].
+    pub fn unpaid(&self) -> Duration {
+        Duration::from_nanos(self.unpaid_ns.load(Relaxed))
+    }
+
+    /// Resets [`SessionAccount::unpaid`].
+    pub fn settle(&self) {
+        self.unpaid_ns.store(0, Relaxed);
+    }
+
+    fn charge(&self, time: Duration) {
+        self.unpaid_ns.fetch_add(time.as_nanos() as u64, Relaxed);
+        self.group.charge(time);
+    }
+}
+
 /// Chooses the polls of one task that are measured.
 #[derive(Clone, Copy)]
 struct PollSampler {
@@ -168,7 +197,7 @@ impl PollSampler {
 /// The last reading of a dedicated thread's clock.
 struct DedicatedReading {
     /// The account that the thread has last worked for.
-    account: Option<Arc<CpuAccount>>,
+    account: Option<Arc<SessionAccount>>,
     thread_time: Duration,
     read_at: Instant,
 }
@@ -177,7 +206,7 @@ struct DedicatedReading {
 struct ThreadState {
     /// Whether the thread is polling a future of [`scope`].
     is_in_scope: bool,
-    account: Option<Arc<CpuAccount>>,
+    account: Option<Arc<SessionAccount>>,
     /// Set on a thread that serves one session.
     dedicated: Option<DedicatedReading>,
     /// A linear congruential sequence. A fixed stride would always pick the same step of a repeated transaction.
@@ -219,7 +248,7 @@ thread_local! {
 /// Makes a task's account the thread's current one for one poll, and takes it back when dropped, also after a panic.
 struct PollScope<'a> {
     /// Holds the account of the enclosing scope during the poll.
-    account: &'a mut Option<Arc<CpuAccount>>,
+    account: &'a mut Option<Arc<SessionAccount>>,
     sampler: &'a mut PollSampler,
     was_in_scope: bool,
     /// The thread's CPU time before a poll that is measured.
@@ -227,7 +256,7 @@ struct PollScope<'a> {
 }
 
 impl<'a> PollScope<'a> {
-    fn enter(account: &'a mut Option<Arc<CpuAccount>>, sampler: &'a mut PollSampler) -> Self {
+    fn enter(account: &'a mut Option<Arc<SessionAccount>>, sampler: &'a mut PollSampler) -> Self {
         THREAD.with_borrow_mut(|thread| {
             std::mem::swap(&mut thread.account, account);
             let was_in_scope = std::mem::replace(&mut thread.is_in_scope, true);
@@ -260,9 +289,9 @@ impl Drop for PollScope<'_> {
 /// Runs `future` for the group of `account`, or for the one that it later names with [`enter`]. Returns its output and
 /// its last account.
 pub fn scope<F: Future + Unpin>(
-    mut account: Option<Arc<CpuAccount>>,
+    mut account: Option<Arc<SessionAccount>>,
     mut future: F,
-) -> impl Future<Output = (F::Output, Option<Arc<CpuAccount>>)> {
+) -> impl Future<Output = (F::Output, Option<Arc<SessionAccount>>)> {
     let mut sampler = PollSampler::INITIAL;
     poll_fn(move |context| {
         let poll_scope = PollScope::enter(&mut account, &mut sampler);
@@ -281,7 +310,7 @@ pub fn inherit<T: 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T>
 }
 
 /// Makes the calling task work for the group of `account` from now on. Does nothing outside of [`scope`].
-pub fn enter(account: &Arc<CpuAccount>) {
+pub fn enter(account: &Arc<SessionAccount>) {
     THREAD.with_borrow_mut(|thread| {
         if thread.is_in_scope && !thread.account.as_ref().is_some_and(|current| Arc::ptr_eq(current, account)) {
             thread.account = Some(Arc::clone(account));
@@ -289,14 +318,14 @@ pub fn enter(account: &Arc<CpuAccount>) {
     });
 }
 
-/// Returns the account of the calling task's group.
-pub fn current() -> Option<Arc<CpuAccount>> {
+/// Returns the account of the session for which the calling task works.
+pub fn current() -> Option<Arc<SessionAccount>> {
     THREAD.with_borrow(|thread| thread.account.clone())
 }
 
 /// Calls `read` with the account of the calling task's group, if it has one. `read` must not use this module.
 pub fn with_current<T>(read: impl FnOnce(&CpuAccount) -> T) -> Option<T> {
-    THREAD.with_borrow(|thread| thread.account.as_deref().map(read))
+    THREAD.with_borrow(|thread| thread.account.as_ref().map(|account| read(&account.group)))
 }
 
 /// Runs `serve`, the whole life of a new thread that works for one session, and charges that session's group for it.
@@ -324,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_group_stays_with_its_task_and_the_tasks_that_it_spawns() {
-        let account = Arc::new(CpuAccount::new(7));
+        let account = Arc::new(SessionAccount::new(Arc::new(CpuAccount::new(7)), Duration::ZERO));
         enter(&account);
         assert_eq!(current_group(), None, "outside of a scope");
 

@@ -5,6 +5,10 @@
 //! - The CPU time that the group has used is paid for, at the rate of its limit.
 //! - The last start lies back by most of what an average transaction takes to pay for. Otherwise all waiting sessions
 //!   would start together as soon as the debt is paid.
+//!
+//! That fails if the debt comes from long statements or from open transactions. They would go on, and no other
+//! transaction of the group would ever start. A budget whose debt lasts is *stalled*. Each session then waits before
+//! each statement, and only for the CPU time that it has used itself.
 
 use std::time::Duration;
 
@@ -18,6 +22,12 @@ const MAX_BURST: Duration = Duration::from_millis(2);
 const MAX_DEBT: Duration = Duration::from_secs(2);
 /// The part of an average transaction's cost by which starts are spaced.
 const SPACING: f64 = 0.75;
+/// A budget is stalled once it has been in debt for this long without a break.
+pub(super) const STALLED_AFTER: Duration = Duration::from_millis(100);
+/// The sessions that wait in a stalled budget get this part of its limit together, so that they do not add to the debt.
+const STALLED_SHARE: f64 = 0.5;
+/// The most CPU time for which one statement waits in a stalled budget. The queue for CPU slots slows longer ones.
+const MAX_OWN_COST: Duration = Duration::from_millis(250);
 
 /// The CPU budget of one group, while it has a limit.
 #[derive(Debug)]
@@ -28,6 +38,8 @@ pub(super) struct Budget {
     settled: Duration,
     /// When the CPU time that was used will be paid for.
     paid_at: Instant,
+    /// When the group was last seen without debt.
+    solvent_at: Instant,
     next_start_at: Instant,
     /// The CPU time and the number of recent transactions, as exponentially decaying sums.
     recent_time: Duration,
@@ -46,6 +58,7 @@ impl Budget {
             cores,
             settled: used,
             paid_at: now,
+            solvent_at: now,
             next_start_at: now,
             recent_time: Duration::ZERO,
             recent_starts: 0.0,
@@ -78,8 +91,21 @@ impl Budget {
 
         let spacing = self.mean_cost.mul_f64(SPACING / self.cores).min(MAX_DEBT);
         self.next_start_at = self.next_start_at.max(Instant(now.0.saturating_sub(MAX_BURST))) + spacing;
-        self.recent_starts += 1.0;
+        self.count_start();
         Ok(())
+    }
+
+    /// Counts a transaction for the average cost. [`Budget::try_start`] counts those that it starts.
+    pub fn count_start(&mut self) {
+        self.recent_starts += 1.0;
+    }
+
+    /// Returns how long a session must wait for its own `cost`, as one of `waiters`; `None` unless the budget is
+    /// stalled. `used` is the group's CPU time.
+    pub fn own_delay(&mut self, cost: Duration, waiters: u32, used: Duration, now: Instant) -> Option<Duration> {
+        self.settle(used, now);
+        let cores_per_waiter = self.cores * STALLED_SHARE / f64::from(waiters.max(1));
+        (now.since(self.solvent_at) >= STALLED_AFTER).then(|| cost.min(MAX_OWN_COST).div_f64(cores_per_waiter))
     }
 
     /// Ends a period of the controller. Returns whether the limit has held the group back in it.
@@ -109,6 +135,9 @@ impl Budget {
         let credit = MAX_CREDIT + self.mean_cost.div_f64(self.cores).min(MAX_DEBT);
         let earliest = Instant(now.0.saturating_sub(credit));
         self.paid_at = (self.paid_at.max(earliest) + time.div_f64(self.cores)).min(now + MAX_DEBT);
+        if !self.is_in_debt(now) {
+            self.solvent_at = now;
+        }
     }
 }
 
@@ -155,6 +184,22 @@ mod tests {
             assert!((0.45..0.55).contains(&cores), "{cost_us} µs: {cores} cores");
             assert!(most_running < 64, "{cost_us} µs: {most_running} at once");
         }
+    }
+
+    #[test]
+    fn in_a_lasting_debt_each_session_waits_for_its_own_cost() {
+        let ms = Duration::from_millis;
+        let at = |time| Instant(ms(time));
+        let mut budget = Budget::new(0.5, Duration::ZERO, at(1000));
+
+        // A long statement uses a whole core.
+        assert_eq!(budget.own_delay(ms(1), 1, ms(50), at(1050)), None, "the debt may still be paid");
+        assert!(budget.try_start(ms(200), at(1200)).is_err());
+        assert_eq!(budget.own_delay(Duration::ZERO, 8, ms(200), at(1200)), Some(Duration::ZERO));
+        assert_eq!(budget.own_delay(ms(125), 8, ms(200), at(1200)), Some(ms(4000)));
+        assert_eq!(budget.own_delay(ms(60_000), 1, ms(200), at(1200)), Some(ms(1000)));
+
+        assert_eq!(budget.own_delay(ms(125), 8, ms(200), at(2000)), None, "the debt is paid");
     }
 
     #[test]

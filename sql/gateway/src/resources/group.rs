@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -15,7 +15,7 @@ use proto::wire::GroupUsage;
 use table::memory::GroupMemory;
 
 use super::{
-    budget::Budget,
+    budget::{Budget, STALLED_AFTER},
     fair_shares::GroupLoad,
     limits::{GroupKey, MEMORY_LIMIT},
 };
@@ -26,6 +26,38 @@ const MIN_CORES: f64 = 0.02;
 const BUDGET_FROM: f64 = 0.9;
 /// How often the first waiting transaction looks whether the limit has risen or ended.
 const MAX_SLEEP: Duration = Duration::from_millis(20);
+/// The longest wait before one statement of a session whose locks others may need.
+const MAX_DELAY_WITH_LOCKS: Duration = Duration::from_secs(1);
+
+/// Counts a session among the waiters of its group, and its wait when dropped, also after a cancel request.
+struct Waiter<'a> {
+    group: &'a ResourceGroup,
+    clock: &'a dyn Clock,
+    arrived_at: Instant,
+}
+
+impl<'a> Waiter<'a> {
+    fn arrive(group: &'a ResourceGroup, clock: &'a dyn Clock) -> Self {
+        group.waiters.fetch_add(1, Relaxed);
+        Waiter { group, clock, arrived_at: clock.now() }
+    }
+
+    fn waited(&self) -> Duration {
+        self.clock.now().since(self.arrived_at)
+    }
+
+    /// Returns the rest of the wait for the session's own `cost`; `None` unless the budget is stalled.
+    fn own_delay_left(&self, cost: Duration) -> Option<Duration> {
+        self.group.own_delay(cost, self.clock.now()).map(|delay| delay.saturating_sub(self.waited()))
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.group.waiters.fetch_sub(1, Relaxed);
+        self.group.cpu.add_wait(self.waited());
+    }
+}
 
 /// The state of one resource group on one node.
 #[derive(Debug)]
@@ -38,6 +70,8 @@ pub(super) struct ResourceGroup {
     budget: Mutex<Option<Budget>>,
     /// Held by the first of the waiting transactions. The others queue for it in arrival order.
     turn: tokio::sync::Mutex<()>,
+    /// The sessions that wait for the budget.
+    waiters: AtomicU32,
     delayed_transactions: AtomicU64,
     /// The group's CPU time at the end of the last period, and its load until then.
     recent_use: Mutex<(Duration, GroupLoad)>,
@@ -52,6 +86,7 @@ impl ResourceGroup {
             is_limited: AtomicBool::new(false),
             budget: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
+            waiters: AtomicU32::new(0),
             delayed_transactions: AtomicU64::new(0),
             recent_use: Mutex::new((Duration::ZERO, GroupLoad::IDLE)),
         }
@@ -68,21 +103,65 @@ impl ResourceGroup {
         self.is_limited.load(Relaxed)
     }
 
-    /// Starts a transaction if the budget allows it and no other one waits.
-    pub fn try_start_first(&self, now: Instant) -> bool {
-        self.turn.try_lock().is_ok_and(|_turn| self.try_start(now).is_ok())
+    /// Starts a transaction if it need not wait. `cost` is the CPU time of the session's last statement.
+    pub fn try_start_at_once(&self, cost: Duration, now: Instant) -> bool {
+        if self.turn.try_lock().is_ok_and(|_turn| self.try_start(now).is_ok()) {
+            return true;
+        }
+
+        let may_pass_queue = self.own_delay(cost, now) == Some(Duration::ZERO);
+        if may_pass_queue {
+            self.count_start();
+        }
+        may_pass_queue
     }
 
-    /// Waits until the budget allows another transaction.
-    pub async fn await_start(&self, clock: &dyn Clock) {
-        let arrived_at = clock.now();
+    /// Waits until the budget allows another transaction, or is stalled and the session has waited for its own `cost`.
+    pub async fn await_start(&self, cost: Duration, clock: &dyn Clock) {
+        let waiter = Waiter::arrive(self, clock);
         self.delayed_transactions.fetch_add(1, Relaxed);
 
-        let _turn = self.turn.lock().await;
-        while let Err(delay) = self.try_start(clock.now()) {
-            clock.sleep(delay.min(MAX_SLEEP)).await;
+        let turn = async {
+            let _turn = self.turn.lock().await;
+            while let Err(delay) = self.try_start(clock.now()) {
+                clock.sleep(delay.min(MAX_SLEEP)).await;
+            }
+        };
+        let own_delay = async {
+            loop {
+                match waiter.own_delay_left(cost) {
+                    Some(Duration::ZERO) => break,
+                    left => clock.sleep(left.unwrap_or(STALLED_AFTER).min(STALLED_AFTER)).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = turn => {}
+            () = own_delay => self.count_start(),
         }
-        self.cpu.add_wait(clock.now().since(arrived_at));
+    }
+
+    /// Waits for the session's own `cost` while the budget is stalled, for at most [`MAX_DELAY_WITH_LOCKS`].
+    pub async fn await_next_statement(&self, cost: Duration, clock: &dyn Clock) {
+        let waiter = Waiter::arrive(self, clock);
+        while let Some(left) = waiter.own_delay_left(cost)
+            && !left.is_zero()
+            && waiter.waited() < MAX_DELAY_WITH_LOCKS
+        {
+            clock.sleep(left.min(STALLED_AFTER)).await;
+        }
+    }
+
+    /// Returns how long a session must wait for its own `cost`; `None` unless the budget is stalled.
+    pub fn own_delay(&self, cost: Duration, now: Instant) -> Option<Duration> {
+        self.budget.lock().as_mut()?.own_delay(cost, self.waiters.load(Relaxed), self.cpu.used(), now)
+    }
+
+    fn count_start(&self) {
+        if let Some(budget) = self.budget.lock().as_mut() {
+            budget.count_start();
+        }
     }
 
     fn try_start(&self, now: Instant) -> Result<(), Duration> {

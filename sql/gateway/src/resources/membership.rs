@@ -1,8 +1,11 @@
 //! A session's use of its resource group, and the limits that are its own.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use catalog::{
@@ -10,6 +13,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
 };
 use futures::{FutureExt, future::BoxFuture};
+use kv::resource_group::SessionAccount;
 use proto::wire::AdmissionWait;
 use table::{memory::SessionMemory, spill::SessionQuota};
 
@@ -22,11 +26,14 @@ use crate::{cancel::CancelToken, config::GatewayConfig};
 
 /// Stands for no limit in [`Membership::max_database_bytes`].
 const UNLIMITED: u64 = u64::MAX;
+/// The CPU time for which a new session is taken to owe, so that connecting anew is no way around a limit.
+const LOGIN_COST: Duration = Duration::from_millis(10);
 
 /// A session's place in a resource group. The group is chosen at login, and its limits follow the catalog.
 #[derive(Debug)]
 pub struct Membership {
     pub(super) group: Arc<ResourceGroup>,
+    cpu: Arc<SessionAccount>,
     /// The session's login role and database.
     login: GroupKey,
     database_size: Arc<DatabaseSize>,
@@ -39,7 +46,15 @@ impl Membership {
     pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<DatabaseSize>) -> Self {
         let memory = SessionMemory::new(Arc::clone(&group.memory));
         let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&memory)));
-        Membership { group, login, database_size, max_database_bytes: AtomicU64::new(UNLIMITED), memory, spill_quota }
+        Membership {
+            cpu: Arc::new(SessionAccount::new(Arc::clone(&group.cpu), LOGIN_COST)),
+            group,
+            login,
+            database_size,
+            max_database_bytes: AtomicU64::new(UNLIMITED),
+            memory,
+            spill_quota,
+        }
     }
 
     /// Takes the limits of the session and of its group from `roles`. Call it whenever that record has changed.
@@ -59,7 +74,7 @@ impl Membership {
 
     /// Charges the group for the calling task from now on.
     pub fn charge_task(&self) {
-        kv::resource_group::enter(&self.group.cpu);
+        kv::resource_group::enter(&self.cpu);
     }
 
     /// Returns whether the group must leave CPU time to other groups now.
@@ -67,18 +82,51 @@ impl Membership {
         self.group.is_limited()
     }
 
-    /// Returns the wait for CPU time that must precede a new transaction, if any. `cancel` shows it as a wait event.
-    pub fn cpu_wait(&self, config: &GatewayConfig, cancel: &CancelToken) -> Option<BoxFuture<'static, ()>> {
-        if !self.group.is_limited() || self.group.try_start_first(config.clock.now()) {
+    /// Returns the wait for CPU time that must precede a statement, if any. `cancel` shows it as a wait event.
+    /// `may_hold_locks` is only called while the group is limited.
+    #[inline]
+    pub fn cpu_wait(
+        &self,
+        config: &GatewayConfig,
+        cancel: &CancelToken,
+        may_hold_locks: impl FnOnce() -> bool,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let wait = if self.group.is_limited() { self.budget_wait(config, cancel, may_hold_locks()) } else { None };
+        if wait.is_none() {
+            self.cpu.settle();
+        }
+        wait
+    }
+
+    fn budget_wait(
+        &self,
+        config: &GatewayConfig,
+        cancel: &CancelToken,
+        may_hold_locks: bool,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let cost = self.cpu.unpaid();
+        let now = config.clock.now();
+        let may_run = if may_hold_locks {
+            self.group.own_delay(cost, now).is_none_or(|delay| delay.is_zero())
+        } else {
+            self.group.try_start_at_once(cost, now)
+        };
+        if may_run {
             return None;
         }
 
         let group = Arc::clone(&self.group);
+        let cpu = Arc::clone(&self.cpu);
         let clock = Arc::clone(&config.clock);
         let cancel = cancel.clone();
         Some(Box::pin(async move {
             let _wait = cancel.report_wait(AdmissionWait::Cpu);
-            group.await_start(&*clock).await;
+            if may_hold_locks {
+                group.await_next_statement(cost, &*clock).await;
+            } else {
+                group.await_start(cost, &*clock).await;
+            }
+            cpu.settle();
         }))
     }
 

@@ -6,10 +6,11 @@
 //! ```
 //!
 //! Each node divides only its own resources, so no statement waits for another node's word. While cores are idle or
-//! only one group is busy, nothing is limited, and a statement only reads two flags.
+//! only one group is busy, nothing is limited, and a statement takes no lock and reads no clock.
 //!
-//! A transaction is delayed before it begins, when it holds no lock. Once it runs, it is never paused, but takes its
-//! turns in the queue for CPU slots. A commit or a rollback does neither.
+//! A transaction is delayed before it begins, when it holds no lock. Its later statements wait only if that was not
+//! enough (see `budget`). A running statement is never paused, but takes its turns in the queue for CPU slots. A commit
+//! or a rollback does neither.
 //!
 //! Memory is counted in `table::memory`, and temporary files in `table::spill`.
 

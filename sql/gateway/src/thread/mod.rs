@@ -24,7 +24,7 @@ use std::{
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
-use kv::resource_group::{self, CpuAccount};
+use kv::resource_group::{self, SessionAccount};
 
 use self::{
     run_queue::{Claimant, Priority},
@@ -58,8 +58,8 @@ pub struct SessionThread {
     admission: Option<&'static Admission>,
     worker: Option<Worker>,
     sequential_round_trips: u64,
-    /// The account of the resource group for which the last future has worked.
-    cpu_account: Option<Arc<CpuAccount>>,
+    /// The account of the session for which the last future has worked.
+    cpu_account: Option<Arc<SessionAccount>>,
 }
 
 impl SessionThread {

@@ -154,7 +154,7 @@ async fn keep_busy(sessions: &[Client]) {
 }
 
 #[tokio::test]
-async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
+async fn only_a_group_above_its_share_waits() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let admin = create_tenant(node, &["flaredb.cpu_weight = 10"]).await;
@@ -190,7 +190,7 @@ async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
     let delayed_of_others = "SELECT delayed_transactions FROM flaredb.usage WHERE database_name = 'postgres'";
     assert_eq!(rows(&admin, delayed_of_others).await, "0");
 
-    // In transaction blocks the same load gets a limit again, but none of its statements is delayed.
+    // In transaction blocks the same load gets a limit again, but no further transaction begins late.
     join_all(many.iter().map(|session| rows(session, "BEGIN"))).await;
     let delayed = usage_of_shop(&admin, "delayed_transactions").await;
     let cpu_ms = usage_of_shop(&admin, "cpu_ms").await;
@@ -202,6 +202,71 @@ async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
     }
     join_all(many.iter().map(|session| rows(session, "COMMIT"))).await;
     assert_eq!(usage_of_shop(&admin, "delayed_transactions").await, delayed);
+}
+
+/// Starts a node whose database `shop` has a small weight. Also returns a session in `postgres` for each core, with
+/// which that database can compete, and one more.
+async fn start_with_small_share() -> (Cluster, Client, Vec<Client>) {
+    let cluster = Cluster::start_ready(1).await;
+    let admin = create_tenant(&cluster.nodes()[0], &["flaredb.cpu_weight = 1"]).await;
+    let mut rivals = Vec::new();
+    for _ in 0..std::thread::available_parallelism().unwrap().get() {
+        rivals.push(cluster.nodes()[0].connect().await.unwrap());
+    }
+    (cluster, admin, rivals)
+}
+
+#[tokio::test]
+async fn an_open_transaction_or_an_advisory_lock_is_no_way_around_the_share() {
+    let (cluster, admin, rivals) = start_with_small_share().await;
+    for sql in ["BEGIN", "SELECT pg_advisory_lock(1)"] {
+        let tenant = [connect_tenant(&cluster.nodes()[0], "").await.unwrap()];
+        rows(&tenant[0], sql).await;
+
+        // Alone in its group, the session would otherwise get as much as each of its rivals.
+        let tenant_is_slowed = wait::until(sql, LIMIT, || async {
+            let repeat_briefly = async |sessions: &[Client]| {
+                let mut count = 0;
+                let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
+                while tokio::time::Instant::now() < deadline {
+                    rows(&sessions[0], "SELECT count(md5(n::text)) FROM generate_series(1, 300) n").await;
+                    count += 1;
+                }
+                count
+            };
+            let (of_tenant, of_rival) =
+                tokio::join!(repeat_briefly(&tenant), repeat_briefly(std::slice::from_ref(&admin)));
+            ensure!(of_tenant * 4 < of_rival, "{of_tenant} statements beside {of_rival}");
+            Ok(())
+        });
+        tokio::select! {
+            () = keep_busy(&rivals) => {}
+            () = tenant_is_slowed => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_long_statement_does_not_starve_its_own_group() {
+    let (cluster, admin, rivals) = start_with_small_share().await;
+    let report = connect_tenant(&cluster.nodes()[0], "").await.unwrap();
+    let tenant = connect_tenant(&cluster.nodes()[0], "").await.unwrap();
+
+    let short_statements = async {
+        wait::until("the group is limited", LIMIT, || async {
+            ensure!(usage_of_shop(&admin, "cpu_limit_cores < 0.1").await == "t", "not yet");
+            Ok(())
+        })
+        .await;
+        for _ in 0..100 {
+            rows(&tenant, "SELECT 1").await;
+        }
+    };
+    tokio::select! {
+        _ = rows(&report, "DO $$ BEGIN LOOP END LOOP; END $$") => unreachable!("the loop has no end"),
+        () = keep_busy(&rivals) => {}
+        finished = tokio::time::timeout(LIMIT, short_statements) => finished.unwrap(),
+    }
 }
 
 #[tokio::test]

@@ -22,23 +22,19 @@ impl Session {
         let resources = &self.backend.resources;
         resources.charge_task();
         self.apply_temp_file_limit();
-        if !resources.is_cpu_limited() && !resources.has_size_limit() {
+        if releases_locks(plan) || self.backend.is_internal() {
             return None;
         }
 
         let config = self.gateway.config();
         let catalog = || self.gateway.known_database(self.backend.database.id);
+        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
         let size_wait =
             if resources.has_size_limit() { resources.refresh_database_size(config, catalog) } else { None };
+        let size_wait = size_wait.filter(|_| is_idle);
 
-        // Other sessions may be waiting for the locks of an open transaction, or for advisory locks.
-        let may_hold_locks =
-            !matches!(self.transaction.state, TransactionState::Idle) || self.backend.advisory.holds_any();
-        if may_hold_locks || finishes_prepared_transaction(plan) || self.backend.is_internal() {
-            return None;
-        }
-
-        let cpu_wait = resources.cpu_wait(config, &self.backend.cancel);
+        let may_hold_locks = || !is_idle || self.backend.advisory.holds_any();
+        let cpu_wait = resources.cpu_wait(config, &self.backend.cancel, may_hold_locks);
         if size_wait.is_none() && cpu_wait.is_none() {
             return None;
         }
@@ -61,8 +57,9 @@ impl Session {
     }
 }
 
-/// Returns whether `plan` is COMMIT PREPARED or ROLLBACK PREPARED, which release locks without an open transaction.
-fn finishes_prepared_transaction(plan: &StatementPlan) -> bool {
+/// Returns whether `plan` commits or rolls back a transaction, also a prepared one. Others may be waiting for its locks.
+fn releases_locks(plan: &StatementPlan) -> bool {
     let PlanKind::Control(statement) = &plan.kind else { return false };
-    matches!(**statement, ControlStatement::Transaction(TransactionControl::FinishPrepared { .. }))
+    statement.ends_transaction()
+        || matches!(**statement, ControlStatement::Transaction(TransactionControl::FinishPrepared { .. }))
 }
