@@ -94,6 +94,18 @@ pub enum AlterAction {
     Hint(Hint),
 }
 
+impl AlterAction {
+    /// Returns whether the subcommand is of a kind that can compute a value for each row, or build an index.
+    pub(super) fn may_add_data(&self) -> bool {
+        matches!(
+            self,
+            AlterAction::AddColumn { .. }
+                | AlterAction::AddConstraint { .. }
+                | AlterAction::AlterColumn(_, ColumnAction::SetType { .. } | ColumnAction::SetExpression(_))
+        )
+    }
+}
+
 /// The action of ALTER COLUMN.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the variants' fields have the names of their clauses")]

@@ -157,6 +157,15 @@ pub struct SetConstraints {
 }
 
 impl Ddl {
+    /// Returns whether the statement can make a table that has rows larger.
+    pub fn may_add_data(&self) -> bool {
+        match self {
+            Ddl::CreateIndex(_) => true,
+            Ddl::AlterTable(alter) => alter.actions.iter().any(AlterAction::may_add_data),
+            _ => false,
+        }
+    }
+
     /// Returns the command tag that the client receives, such as `CREATE TABLE`.
     pub fn tag(&self) -> &'static str {
         match self {

@@ -9,10 +9,13 @@ use std::{
 };
 
 use catalog::{
-    Roles,
+    CatalogSnapshot, Roles,
     error::{SqlError, SqlResult, SqlState},
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, join_all},
+};
 use kv::resource_group::SessionAccount;
 use proto::wire::AdmissionWait;
 use table::{memory::SessionMemory, spill::SessionQuota};
@@ -20,7 +23,7 @@ use table::{memory::SessionMemory, spill::SessionQuota};
 use super::{
     group::ResourceGroup,
     limits::{GroupKey, MAX_DATABASE_SIZE},
-    size::{DatabaseSize, Freshness},
+    size::{StoredSize, permanent_storage_ids},
 };
 use crate::{cancel::CancelToken, config::GatewayConfig};
 
@@ -36,14 +39,16 @@ pub struct Membership {
     cpu: Arc<SessionAccount>,
     /// The session's login role and database.
     login: GroupKey,
-    database_size: Arc<DatabaseSize>,
+    database_size: Arc<StoredSize>,
+    /// The size of the session's temporary tables, which no other session's catalog has.
+    temporary_size: Arc<StoredSize>,
     max_database_bytes: AtomicU64,
     memory: Arc<SessionMemory>,
     spill_quota: Arc<SessionQuota>,
 }
 
 impl Membership {
-    pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<DatabaseSize>) -> Self {
+    pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<StoredSize>) -> Self {
         let memory = SessionMemory::new(Arc::clone(&group.memory));
         let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&memory)));
         Membership {
@@ -51,6 +56,7 @@ impl Membership {
             group,
             login,
             database_size,
+            temporary_size: Arc::default(),
             max_database_bytes: AtomicU64::new(UNLIMITED),
             memory,
             spill_quota,
@@ -135,35 +141,36 @@ impl Membership {
         self.max_database_bytes.load(Relaxed) != UNLIMITED
     }
 
-    /// Has the database of `catalog` measured again if that is due. Returns the wait for the result if the last one is
-    /// too old to be used.
+    /// Has the database of `catalog` and the session's temporary tables measured again if that is due. Returns the wait
+    /// for the results if the last ones are too old to be used.
     pub fn refresh_database_size(
         &self,
         config: &GatewayConfig,
-        catalog: impl FnOnce() -> Arc<catalog::CatalogSnapshot>,
+        catalog: impl FnOnce() -> Arc<CatalogSnapshot>,
+        temporary_storage_ids: impl FnOnce() -> Vec<u64>,
     ) -> Option<BoxFuture<'static, ()>> {
-        let freshness = self.database_size.freshness(config.clock.now());
-        if freshness != Freshness::Fresh {
-            self.database_size.start_measuring(config, catalog());
-        }
-        if freshness != Freshness::Outdated {
+        let waits = [
+            self.database_size.refresh(config, || permanent_storage_ids(&catalog())),
+            self.temporary_size.refresh(config, temporary_storage_ids),
+        ];
+        if waits.iter().all(Option::is_none) {
             return None;
         }
-
-        let size = Arc::clone(&self.database_size);
-        Some(async move { size.await_measurement().await }.boxed())
+        Some(join_all(waits.into_iter().flatten()).map(drop).boxed())
     }
 
-    /// Fails with 53100 if the database was above `flaredb.max_database_size` when it was last measured.
+    /// Fails with 53100 if the database, with the session's temporary tables, was above `flaredb.max_database_size`
+    /// when it was last measured.
     pub fn check_database_size(&self) -> SqlResult<()> {
         let limit = self.max_database_bytes.load(Relaxed);
-        if limit == UNLIMITED || self.database_size.bytes() <= limit {
+        let bytes = self.database_size.bytes() + self.temporary_size.bytes();
+        if bytes <= limit {
             return Ok(());
         }
 
         let message = format!("database size exceeds \"{MAX_DATABASE_SIZE}\" ({}kB)", limit >> 10);
         Err(SqlError::new(SqlState::DISK_FULL, message)
-            .with_detail(format!("The database has about {}kB.", self.database_size.bytes() >> 10))
-            .with_hint("TRUNCATE and DROP free space at once, DELETE when the old row versions are collected."))
+            .with_detail(format!("The database has about {}kB.", bytes >> 10))
+            .with_hint("TRUNCATE and DROP free space with the next measurement, DELETE when the old row versions are collected."))
     }
 }

@@ -37,7 +37,7 @@ use self::{
     fair_shares::{FairShares, Period},
     group::ResourceGroup,
     limits::GroupKey,
-    size::{DatabaseSize, Freshness},
+    size::{Freshness, StoredSize},
 };
 
 pub use self::{
@@ -93,7 +93,7 @@ impl CpuGauge {
 pub struct ResourceGroups {
     groups: Mutex<BTreeMap<GroupKey, Arc<ResourceGroup>>>,
     /// By the database's [`catalog::Database::unique_id`].
-    sizes: Mutex<BTreeMap<u64, Arc<DatabaseSize>>>,
+    sizes: Mutex<BTreeMap<u64, Arc<StoredSize>>>,
 }
 
 impl ResourceGroups {
@@ -154,7 +154,7 @@ impl ResourceGroups {
             let database = group.key.database.and_then(|oid| catalog.database_by_id(oid));
             let size = database.and_then(|database| self.sizes.lock().get(&database.unique_id()).cloned());
             let max_database_size = group.key.byte_limit(catalog.roles(), MAX_DATABASE_SIZE);
-            let is_measured = |size: &Arc<DatabaseSize>| size.bytes() > 0 || size.freshness(now) != Freshness::Outdated;
+            let is_measured = |size: &Arc<StoredSize>| size.bytes() > 0 || size.freshness(now) != Freshness::Outdated;
             rows.push(GroupUsage {
                 sessions: sessions.get(&group.key).copied().unwrap_or(0),
                 database_bytes: size

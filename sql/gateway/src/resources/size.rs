@@ -1,4 +1,4 @@
-//! The measured size of a database that has a `flaredb.max_database_size`.
+//! The measured size of a database that has a `flaredb.max_database_size`, and of each session's temporary tables.
 //!
 //! A node measures a database only while sessions with a limit run statements in it, so an idle database costs
 //! nothing. A measurement sums the stores' estimates for one replica, which include old row versions.
@@ -12,7 +12,7 @@ use std::{
 };
 
 use catalog::{CatalogSnapshot, error::SqlResult};
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use kv::{Client, Instant};
 use parking_lot::Mutex;
 use proto::keyspace::{SQL_KEYSPACE, table_range};
@@ -38,9 +38,9 @@ pub(super) enum Freshness {
     Outdated,
 }
 
-/// One node's knowledge of the size of one database.
+/// One node's knowledge of the size of a set of tables.
 #[derive(Debug, Default)]
-pub(super) struct DatabaseSize {
+pub(super) struct StoredSize {
     bytes: AtomicU64,
     /// When the next measurement is due; `None` before the first.
     due_at: Mutex<Option<Instant>>,
@@ -48,7 +48,7 @@ pub(super) struct DatabaseSize {
     measuring: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl DatabaseSize {
+impl StoredSize {
     /// Returns the last measurement; 0 before the first.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
@@ -62,16 +62,34 @@ impl DatabaseSize {
         }
     }
 
-    /// Starts to measure the database of `catalog` in the background, unless a measurement runs.
-    pub fn start_measuring(self: &Arc<Self>, config: &GatewayConfig, catalog: Arc<CatalogSnapshot>) {
+    /// Has the tables with these storage ids measured again if that is due. Returns the wait for the result if the last
+    /// one is too old to be used.
+    pub fn refresh(
+        self: &Arc<Self>,
+        config: &GatewayConfig,
+        storage_ids: impl FnOnce() -> Vec<u64>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let freshness = self.freshness(config.clock.now());
+        if freshness == Freshness::Fresh {
+            return None;
+        }
+        self.start_measuring(config, storage_ids);
+
+        let measuring = Arc::clone(&self.measuring);
+        (freshness == Freshness::Outdated).then(|| async move { drop(measuring.lock().await) }.boxed())
+    }
+
+    /// Starts a measurement in the background, unless one runs.
+    fn start_measuring(self: &Arc<Self>, config: &GatewayConfig, storage_ids: impl FnOnce() -> Vec<u64>) {
         let Ok(measuring) = Arc::clone(&self.measuring).try_lock_owned() else { return };
+        let storage_ids = storage_ids();
         let size = Arc::clone(self);
         let client = config.client.clone();
         let clock = Arc::clone(&config.clock);
 
         let measure = async move {
             let began = clock.now();
-            match stored_bytes(&client, &catalog).await {
+            match stored_bytes(&client, storage_ids).await {
                 Ok(bytes) => size.bytes.store(bytes, Relaxed),
                 Err(error) => tracing::warn!(%error, "a database could not be measured, so its last size applies"),
             }
@@ -83,19 +101,18 @@ impl DatabaseSize {
         };
         config.spawn.spawn(measure.boxed());
     }
-
-    /// Waits until the running measurement has ended.
-    pub async fn await_measurement(&self) {
-        drop(self.measuring.lock().await);
-    }
 }
 
-/// Returns the bytes of the tables, indexes and large objects of the database of `catalog`.
-async fn stored_bytes(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<u64> {
+/// Returns the storage ids of the permanent tables and of the large objects of the database of `catalog`.
+pub(super) fn permanent_storage_ids(catalog: &CatalogSnapshot) -> Vec<u64> {
     let large_objects = catalog.database_by_id(catalog.database_id()).map(|database| database.unique_id());
-    let storage_ids = catalog.tables().map(|table| table.storage_id).chain(large_objects);
-    let requests = Vec::from_iter(storage_ids.map(|id| client.size(table_range(SQL_KEYSPACE, id))));
+    let tables = catalog.tables().filter(|table| !table.is_temporary());
+    tables.map(|table| table.storage_id).chain(large_objects).collect()
+}
 
+/// Returns the bytes of the rows and index entries with these storage ids.
+async fn stored_bytes(client: &Client, storage_ids: Vec<u64>) -> SqlResult<u64> {
+    let requests = Vec::from_iter(storage_ids.into_iter().map(|id| client.size(table_range(SQL_KEYSPACE, id))));
     let sizes: Vec<u64> = stream::iter(requests).buffered(MAX_PARALLEL_REQUESTS).try_collect().await?;
     Ok(sizes.iter().sum())
 }

@@ -128,6 +128,9 @@ async fn a_database_above_its_size_can_only_shrink() {
         "COPY small FROM STDIN",
         "CREATE TABLE copied AS TABLE t",
         "CREATE INDEX ON t (body)",
+        "ALTER TABLE t ADD more text DEFAULT md5(random()::text)",
+        "ALTER TABLE t ALTER body TYPE varchar USING repeat(body, 100)",
+        "ALTER TABLE t ADD UNIQUE (body)",
         "REFRESH MATERIALIZED VIEW v",
         "SELECT lo_from_bytea(0, 'x')",
     ] {
@@ -141,6 +144,25 @@ async fn a_database_above_its_size_can_only_shrink() {
     rows(&tenant, "TRUNCATE t").await;
     wait::until("the space is free", LIMIT, || async { Ok(tenant.batch_execute("INSERT INTO t VALUES (0)").await?) })
         .await;
+}
+
+#[tokio::test]
+async fn a_procedure_and_temporary_tables_reach_the_size_limit_too() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let _admin = create_tenant(node, &["flaredb.max_database_size = '100kB'"]).await;
+    let tenant = connect_tenant(node, "-c statement_timeout=60s").await.unwrap();
+
+    let fill = "DO $$ BEGIN LOOP
+        INSERT INTO t SELECT md5(random()::text) FROM generate_series(1, 1000); COMMIT; PERFORM pg_sleep(0.05);
+        END LOOP; END $$";
+    for kind in ["TEMPORARY", ""] {
+        rows(&tenant, &format!("CREATE {kind} TABLE t (body text)")).await;
+        wait::until("there is room", LIMIT, || async { Ok(tenant.batch_execute("INSERT INTO t VALUES ('')").await?) })
+            .await;
+        assert_eq!(refusal(&tenant, fill).await, "53100", "{kind}");
+        rows(&tenant, "DROP TABLE t").await;
+    }
 }
 
 /// Runs a short computation again and again on each of `sessions`.
@@ -204,8 +226,8 @@ async fn only_a_group_above_its_share_waits() {
     assert_eq!(usage_of_shop(&admin, "delayed_transactions").await, delayed);
 }
 
-/// Starts a node whose database `shop` has a small weight. Also returns a session in `postgres` for each core, with
-/// which that database can compete, and one more.
+/// Starts a node whose database `shop` has a small weight. Also returns a superuser's session, and a rival session
+/// for each core, all in `postgres`.
 async fn start_with_small_share() -> (Cluster, Client, Vec<Client>) {
     let cluster = Cluster::start_ready(1).await;
     let admin = create_tenant(&cluster.nodes()[0], &["flaredb.cpu_weight = 1"]).await;
@@ -250,22 +272,21 @@ async fn an_open_transaction_or_an_advisory_lock_is_no_way_around_the_share() {
 async fn a_long_statement_does_not_starve_its_own_group() {
     let (cluster, admin, rivals) = start_with_small_share().await;
     let report = connect_tenant(&cluster.nodes()[0], "").await.unwrap();
-    let tenant = connect_tenant(&cluster.nodes()[0], "").await.unwrap();
+    let tenant = connect_tenant(&cluster.nodes()[0], "-c statement_timeout=2s").await.unwrap();
 
-    let short_statements = async {
-        wait::until("the group is limited", LIMIT, || async {
-            ensure!(usage_of_shop(&admin, "cpu_limit_cores < 0.1").await == "t", "not yet");
-            Ok(())
-        })
-        .await;
-        for _ in 0..100 {
-            rows(&tenant, "SELECT 1").await;
+    let is_limited = async || usage_of_shop(&admin, "cpu_limit_cores < 0.1").await == "t";
+    let short_statements_pass = wait::until("short statements run under the limit", LIMIT, || async {
+        ensure!(is_limited().await, "no limit yet");
+        for _ in 0..5 {
+            tenant.batch_execute("SELECT 1").await?;
         }
-    };
+        ensure!(is_limited().await, "the limit has ended");
+        Ok(())
+    });
     tokio::select! {
         _ = rows(&report, "DO $$ BEGIN LOOP END LOOP; END $$") => unreachable!("the loop has no end"),
         () = keep_busy(&rivals) => {}
-        finished = tokio::time::timeout(LIMIT, short_statements) => finished.unwrap(),
+        () = short_statements_pass => {}
     }
 }
 

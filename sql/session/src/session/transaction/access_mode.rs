@@ -43,7 +43,7 @@ impl TransactionAccess<'_> {
     /// Like [`Self::admit_write`], for a command that may add data. Fails with 53100 if the database is too large.
     pub(crate) fn admit_growth(&mut self, command: &'static str, is_temporary: bool) -> SqlResult<()> {
         self.admit_write(command, is_temporary)?;
-        self.backend.resources.check_database_size()
+        self.view().check_database_size()
     }
 
     /// Fails with 25006 in an AS OF SYSTEM TIME transaction and on a standby, which can write nothing at all.
@@ -86,9 +86,8 @@ impl TransactionAccess<'_> {
             is_forbidden.then(|| statement.writing_command().unwrap_or("SELECT"))
         })?;
 
-        let resources = &self.backend.resources;
-        if query.writes && resources.has_size_limit() && query.statement().stores_rows() {
-            resources.check_database_size()?;
+        if query.writes && self.backend.resources.has_size_limit() && query.statement().stores_rows() {
+            self.view().check_database_size()?;
         }
         Ok(())
     }

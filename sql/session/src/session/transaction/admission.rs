@@ -7,7 +7,7 @@ use pg::control::{ControlStatement, TransactionControl};
 
 use crate::{
     plan::{PlanKind, StatementPlan},
-    session::{Session, transaction::TransactionState},
+    session::{Session, SessionView, transaction::TransactionState},
 };
 
 impl Session {
@@ -26,15 +26,13 @@ impl Session {
             return None;
         }
 
-        let config = self.gateway.config();
-        let catalog = || self.gateway.known_database(self.backend.database.id);
         let is_idle = matches!(self.transaction.state, TransactionState::Idle);
-        let size_wait =
-            if resources.has_size_limit() { resources.refresh_database_size(config, catalog) } else { None };
-        let size_wait = size_wait.filter(|_| is_idle);
+        let is_read = matches!(plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) && !plan.writes;
+        let size_wait = if resources.has_size_limit() { self.view().refresh_database_size() } else { None };
+        let size_wait = size_wait.filter(|_| is_idle && !is_read);
 
         let may_hold_locks = || !is_idle || self.backend.advisory.holds_any();
-        let cpu_wait = resources.cpu_wait(config, &self.backend.cancel, may_hold_locks);
+        let cpu_wait = resources.cpu_wait(self.gateway.config(), &self.backend.cancel, may_hold_locks);
         if size_wait.is_none() && cpu_wait.is_none() {
             return None;
         }
@@ -47,13 +45,36 @@ impl Session {
     }
 
     /// Makes a COPY FROM take turns for the CPU like any long statement, while its group is above its share. Otherwise
-    /// it runs without a thread and without a CPU slot.
+    /// it runs without a thread and without a CPU slot. Fails with 53100 once the database is too large.
     pub(crate) async fn admit_copy_data(&mut self) -> SqlResult<()> {
+        self.view().check_database_size()?;
         if self.backend.resources.is_cpu_limited() {
             thread::enter().await?;
             self.guard().check(0)?;
         }
         Ok(())
+    }
+}
+
+impl SessionView<'_> {
+    /// Fails with 53100 if the database is above `flaredb.max_database_size`. It also keeps the measurements going,
+    /// because a procedure can write for hours within one statement of the client.
+    pub(crate) fn check_database_size(&self) -> SqlResult<()> {
+        if !self.backend.resources.has_size_limit() {
+            return Ok(());
+        }
+        drop(self.refresh_database_size());
+        self.backend.resources.check_database_size()
+    }
+
+    /// Starts the measurements that are due. Returns the wait for them if the last results are too old to be used.
+    fn refresh_database_size(&self) -> Option<BoxFuture<'static, ()>> {
+        let catalog = || self.gateway.known_database(self.backend.database.id);
+        let temporary_storage_ids = || {
+            let snapshot = self.snapshot();
+            Vec::from_iter(snapshot.tables_in_schema(&self.temporary_schema()).iter().map(|table| table.storage_id))
+        };
+        self.backend.resources.refresh_database_size(self.gateway.config(), catalog, temporary_storage_ids)
     }
 }
 

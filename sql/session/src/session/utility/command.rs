@@ -543,7 +543,7 @@ impl TransactionAccess<'_> {
         );
         if is_alter_system {
             self.check_not_past_or_standby(command)?;
-        } else if matches!(statement, SchemaStatement::Ddl(Ddl::CreateIndex(_), _)) {
+        } else if matches!(statement, SchemaStatement::Ddl(ddl, _) if ddl.may_add_data()) {
             self.admit_growth(command, false)?;
         } else {
             self.admit_write(command, false)?;

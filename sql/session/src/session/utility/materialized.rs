@@ -60,7 +60,7 @@ impl UtilityStatement for Refresh {
         Box::pin(async move {
             session.ensure_open_transaction()?;
             if self.with_data {
-                session.backend.resources.check_database_size()?;
+                session.view().check_database_size()?;
             }
             session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
             if single {
