@@ -1,45 +1,66 @@
 //! A session's use of its resource group, and the limits that are its own.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use catalog::{
-    Roles,
+    CatalogSnapshot, Roles,
     error::{SqlError, SqlResult, SqlState},
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, join_all},
+};
+use kv::resource_group::SessionAccount;
 use proto::wire::AdmissionWait;
 use table::{memory::SessionMemory, spill::SessionQuota};
 
 use super::{
     group::ResourceGroup,
     limits::{GroupKey, MAX_DATABASE_SIZE},
-    size::{DatabaseSize, Freshness},
+    size::{StoredSize, permanent_storage_ids},
 };
 use crate::{cancel::CancelToken, config::GatewayConfig};
 
 /// Stands for no limit in [`Membership::max_database_bytes`].
 const UNLIMITED: u64 = u64::MAX;
+/// The CPU time for which a new session is taken to owe, so that connecting anew is no way around a limit.
+const LOGIN_COST: Duration = Duration::from_millis(10);
 
 /// A session's place in a resource group. The group is chosen at login, and its limits follow the catalog.
 #[derive(Debug)]
 pub struct Membership {
     pub(super) group: Arc<ResourceGroup>,
+    cpu: Arc<SessionAccount>,
     /// The session's login role and database.
     login: GroupKey,
-    database_size: Arc<DatabaseSize>,
+    database_size: Arc<StoredSize>,
+    /// The size of the session's temporary tables, which no other session's catalog has.
+    temporary_size: Arc<StoredSize>,
     max_database_bytes: AtomicU64,
     memory: Arc<SessionMemory>,
     spill_quota: Arc<SessionQuota>,
 }
 
 impl Membership {
-    pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<DatabaseSize>) -> Self {
+    pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<StoredSize>) -> Self {
         let memory = SessionMemory::new(Arc::clone(&group.memory));
         let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&memory)));
-        Membership { group, login, database_size, max_database_bytes: AtomicU64::new(UNLIMITED), memory, spill_quota }
+        Membership {
+            cpu: Arc::new(SessionAccount::new(Arc::clone(&group.cpu), LOGIN_COST)),
+            group,
+            login,
+            database_size,
+            temporary_size: Arc::default(),
+            max_database_bytes: AtomicU64::new(UNLIMITED),
+            memory,
+            spill_quota,
+        }
     }
 
     /// Takes the limits of the session and of its group from `roles`. Call it whenever that record has changed.
@@ -59,7 +80,7 @@ impl Membership {
 
     /// Charges the group for the calling task from now on.
     pub fn charge_task(&self) {
-        kv::resource_group::enter(&self.group.cpu);
+        kv::resource_group::enter(&self.cpu);
     }
 
     /// Returns whether the group must leave CPU time to other groups now.
@@ -67,18 +88,51 @@ impl Membership {
         self.group.is_limited()
     }
 
-    /// Returns the wait for CPU time that must precede a new transaction, if any. `cancel` shows it as a wait event.
-    pub fn cpu_wait(&self, config: &GatewayConfig, cancel: &CancelToken) -> Option<BoxFuture<'static, ()>> {
-        if !self.group.is_limited() || self.group.try_start_first(config.clock.now()) {
+    /// Returns the wait for CPU time that must precede a statement, if any. `cancel` shows it as a wait event.
+    /// `may_hold_locks` is only called while the group is limited.
+    #[inline]
+    pub fn cpu_wait(
+        &self,
+        config: &GatewayConfig,
+        cancel: &CancelToken,
+        may_hold_locks: impl FnOnce() -> bool,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let wait = if self.group.is_limited() { self.budget_wait(config, cancel, may_hold_locks()) } else { None };
+        if wait.is_none() {
+            self.cpu.settle();
+        }
+        wait
+    }
+
+    fn budget_wait(
+        &self,
+        config: &GatewayConfig,
+        cancel: &CancelToken,
+        may_hold_locks: bool,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let cost = self.cpu.unpaid();
+        let now = config.clock.now();
+        let may_run = if may_hold_locks {
+            self.group.own_delay(cost, now).is_none_or(|delay| delay.is_zero())
+        } else {
+            self.group.try_start_at_once(cost, now)
+        };
+        if may_run {
             return None;
         }
 
         let group = Arc::clone(&self.group);
+        let cpu = Arc::clone(&self.cpu);
         let clock = Arc::clone(&config.clock);
         let cancel = cancel.clone();
         Some(Box::pin(async move {
             let _wait = cancel.report_wait(AdmissionWait::Cpu);
-            group.await_start(&*clock).await;
+            if may_hold_locks {
+                group.await_next_statement(cost, &*clock).await;
+            } else {
+                group.await_start(cost, &*clock).await;
+            }
+            cpu.settle();
         }))
     }
 
@@ -87,35 +141,36 @@ impl Membership {
         self.max_database_bytes.load(Relaxed) != UNLIMITED
     }
 
-    /// Has the database of `catalog` measured again if that is due. Returns the wait for the result if the last one is
-    /// too old to be used.
+    /// Has the database of `catalog` and the session's temporary tables measured again if that is due. Returns the wait
+    /// for the results if the last ones are too old to be used.
     pub fn refresh_database_size(
         &self,
         config: &GatewayConfig,
-        catalog: impl FnOnce() -> Arc<catalog::CatalogSnapshot>,
+        catalog: impl FnOnce() -> Arc<CatalogSnapshot>,
+        temporary_storage_ids: impl FnOnce() -> Vec<u64>,
     ) -> Option<BoxFuture<'static, ()>> {
-        let freshness = self.database_size.freshness(config.clock.now());
-        if freshness != Freshness::Fresh {
-            self.database_size.start_measuring(config, catalog());
-        }
-        if freshness != Freshness::Outdated {
+        let waits = [
+            self.database_size.refresh(config, || permanent_storage_ids(&catalog())),
+            self.temporary_size.refresh(config, temporary_storage_ids),
+        ];
+        if waits.iter().all(Option::is_none) {
             return None;
         }
-
-        let size = Arc::clone(&self.database_size);
-        Some(async move { size.await_measurement().await }.boxed())
+        Some(join_all(waits.into_iter().flatten()).map(drop).boxed())
     }
 
-    /// Fails with 53100 if the database was above `flaredb.max_database_size` when it was last measured.
+    /// Fails with 53100 if the database, with the session's temporary tables, was above `flaredb.max_database_size`
+    /// when it was last measured.
     pub fn check_database_size(&self) -> SqlResult<()> {
         let limit = self.max_database_bytes.load(Relaxed);
-        if limit == UNLIMITED || self.database_size.bytes() <= limit {
+        let bytes = self.database_size.bytes() + self.temporary_size.bytes();
+        if bytes <= limit {
             return Ok(());
         }
 
         let message = format!("database size exceeds \"{MAX_DATABASE_SIZE}\" ({}kB)", limit >> 10);
         Err(SqlError::new(SqlState::DISK_FULL, message)
-            .with_detail(format!("The database has about {}kB.", self.database_size.bytes() >> 10))
-            .with_hint("TRUNCATE and DROP free space at once, DELETE when the old row versions are collected."))
+            .with_detail(format!("The database has about {}kB.", bytes >> 10))
+            .with_hint("TRUNCATE and DROP free space with the next measurement, DELETE when the old row versions are collected."))
     }
 }

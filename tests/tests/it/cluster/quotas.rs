@@ -128,6 +128,9 @@ async fn a_database_above_its_size_can_only_shrink() {
         "COPY small FROM STDIN",
         "CREATE TABLE copied AS TABLE t",
         "CREATE INDEX ON t (body)",
+        "ALTER TABLE t ADD more text DEFAULT md5(random()::text)",
+        "ALTER TABLE t ALTER body TYPE varchar USING repeat(body, 100)",
+        "ALTER TABLE t ADD UNIQUE (body)",
         "REFRESH MATERIALIZED VIEW v",
         "SELECT lo_from_bytea(0, 'x')",
     ] {
@@ -143,6 +146,25 @@ async fn a_database_above_its_size_can_only_shrink() {
         .await;
 }
 
+#[tokio::test]
+async fn a_procedure_and_temporary_tables_reach_the_size_limit_too() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let _admin = create_tenant(node, &["flaredb.max_database_size = '100kB'"]).await;
+    let tenant = connect_tenant(node, "-c statement_timeout=60s").await.unwrap();
+
+    let fill = "DO $$ BEGIN LOOP
+        INSERT INTO t SELECT md5(random()::text) FROM generate_series(1, 1000); COMMIT; PERFORM pg_sleep(0.05);
+        END LOOP; END $$";
+    for kind in ["TEMPORARY", ""] {
+        rows(&tenant, &format!("CREATE {kind} TABLE t (body text)")).await;
+        wait::until("there is room", LIMIT, || async { Ok(tenant.batch_execute("INSERT INTO t VALUES ('')").await?) })
+            .await;
+        assert_eq!(refusal(&tenant, fill).await, "53100", "{kind}");
+        rows(&tenant, "DROP TABLE t").await;
+    }
+}
+
 /// Runs a short computation again and again on each of `sessions`.
 async fn keep_busy(sessions: &[Client]) {
     let repeat = async |session: &Client| {
@@ -154,7 +176,7 @@ async fn keep_busy(sessions: &[Client]) {
 }
 
 #[tokio::test]
-async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
+async fn only_a_group_above_its_share_waits() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let admin = create_tenant(node, &["flaredb.cpu_weight = 10"]).await;
@@ -190,7 +212,7 @@ async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
     let delayed_of_others = "SELECT delayed_transactions FROM flaredb.usage WHERE database_name = 'postgres'";
     assert_eq!(rows(&admin, delayed_of_others).await, "0");
 
-    // In transaction blocks the same load gets a limit again, but none of its statements is delayed.
+    // In transaction blocks the same load gets a limit again, but no further transaction begins late.
     join_all(many.iter().map(|session| rows(session, "BEGIN"))).await;
     let delayed = usage_of_shop(&admin, "delayed_transactions").await;
     let cpu_ms = usage_of_shop(&admin, "cpu_ms").await;
@@ -202,6 +224,70 @@ async fn only_a_group_above_its_share_waits_and_never_in_a_transaction() {
     }
     join_all(many.iter().map(|session| rows(session, "COMMIT"))).await;
     assert_eq!(usage_of_shop(&admin, "delayed_transactions").await, delayed);
+}
+
+/// Starts a node whose database `shop` has a small weight. Also returns a superuser's session, and a rival session
+/// for each core, all in `postgres`.
+async fn start_with_small_share() -> (Cluster, Client, Vec<Client>) {
+    let cluster = Cluster::start_ready(1).await;
+    let admin = create_tenant(&cluster.nodes()[0], &["flaredb.cpu_weight = 1"]).await;
+    let mut rivals = Vec::new();
+    for _ in 0..std::thread::available_parallelism().unwrap().get() {
+        rivals.push(cluster.nodes()[0].connect().await.unwrap());
+    }
+    (cluster, admin, rivals)
+}
+
+#[tokio::test]
+async fn an_open_transaction_or_an_advisory_lock_is_no_way_around_the_share() {
+    let (cluster, admin, rivals) = start_with_small_share().await;
+    for sql in ["BEGIN", "SELECT pg_advisory_lock(1)"] {
+        let tenant = [connect_tenant(&cluster.nodes()[0], "").await.unwrap()];
+        rows(&tenant[0], sql).await;
+
+        // Alone in its group, the session would otherwise get as much as each of its rivals.
+        let tenant_is_slowed = wait::until(sql, LIMIT, || async {
+            let repeat_briefly = async |sessions: &[Client]| {
+                let mut count = 0;
+                let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
+                while tokio::time::Instant::now() < deadline {
+                    rows(&sessions[0], "SELECT count(md5(n::text)) FROM generate_series(1, 300) n").await;
+                    count += 1;
+                }
+                count
+            };
+            let (of_tenant, of_rival) =
+                tokio::join!(repeat_briefly(&tenant), repeat_briefly(std::slice::from_ref(&admin)));
+            ensure!(of_tenant * 4 < of_rival, "{of_tenant} statements beside {of_rival}");
+            Ok(())
+        });
+        tokio::select! {
+            () = keep_busy(&rivals) => {}
+            () = tenant_is_slowed => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_long_statement_does_not_starve_its_own_group() {
+    let (cluster, admin, rivals) = start_with_small_share().await;
+    let report = connect_tenant(&cluster.nodes()[0], "").await.unwrap();
+    let tenant = connect_tenant(&cluster.nodes()[0], "-c statement_timeout=2s").await.unwrap();
+
+    let is_limited = async || usage_of_shop(&admin, "cpu_limit_cores < 0.1").await == "t";
+    let short_statements_pass = wait::until("short statements run under the limit", LIMIT, || async {
+        ensure!(is_limited().await, "no limit yet");
+        for _ in 0..5 {
+            tenant.batch_execute("SELECT 1").await?;
+        }
+        ensure!(is_limited().await, "the limit has ended");
+        Ok(())
+    });
+    tokio::select! {
+        _ = rows(&report, "DO $$ BEGIN LOOP END LOOP; END $$") => unreachable!("the loop has no end"),
+        () = keep_busy(&rivals) => {}
+        () = short_statements_pass => {}
+    }
 }
 
 #[tokio::test]

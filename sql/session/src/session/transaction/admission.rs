@@ -7,7 +7,7 @@ use pg::control::{ControlStatement, TransactionControl};
 
 use crate::{
     plan::{PlanKind, StatementPlan},
-    session::{Session, transaction::TransactionState},
+    session::{Session, SessionView, transaction::TransactionState},
 };
 
 impl Session {
@@ -22,23 +22,17 @@ impl Session {
         let resources = &self.backend.resources;
         resources.charge_task();
         self.apply_temp_file_limit();
-        if !resources.is_cpu_limited() && !resources.has_size_limit() {
+        if releases_locks(plan) || self.backend.is_internal() {
             return None;
         }
 
-        let config = self.gateway.config();
-        let catalog = || self.gateway.known_database(self.backend.database.id);
-        let size_wait =
-            if resources.has_size_limit() { resources.refresh_database_size(config, catalog) } else { None };
+        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
+        let is_read = matches!(plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) && !plan.writes;
+        let size_wait = if resources.has_size_limit() { self.view().refresh_database_size() } else { None };
+        let size_wait = size_wait.filter(|_| is_idle && !is_read);
 
-        // Other sessions may be waiting for the locks of an open transaction, or for advisory locks.
-        let may_hold_locks =
-            !matches!(self.transaction.state, TransactionState::Idle) || self.backend.advisory.holds_any();
-        if may_hold_locks || finishes_prepared_transaction(plan) || self.backend.is_internal() {
-            return None;
-        }
-
-        let cpu_wait = resources.cpu_wait(config, &self.backend.cancel);
+        let may_hold_locks = || !is_idle || self.backend.advisory.holds_any();
+        let cpu_wait = resources.cpu_wait(self.gateway.config(), &self.backend.cancel, may_hold_locks);
         if size_wait.is_none() && cpu_wait.is_none() {
             return None;
         }
@@ -51,8 +45,9 @@ impl Session {
     }
 
     /// Makes a COPY FROM take turns for the CPU like any long statement, while its group is above its share. Otherwise
-    /// it runs without a thread and without a CPU slot.
+    /// it runs without a thread and without a CPU slot. Fails with 53100 once the database is too large.
     pub(crate) async fn admit_copy_data(&mut self) -> SqlResult<()> {
+        self.view().check_database_size()?;
         if self.backend.resources.is_cpu_limited() {
             thread::enter().await?;
             self.guard().check(0)?;
@@ -61,8 +56,31 @@ impl Session {
     }
 }
 
-/// Returns whether `plan` is COMMIT PREPARED or ROLLBACK PREPARED, which release locks without an open transaction.
-fn finishes_prepared_transaction(plan: &StatementPlan) -> bool {
+impl SessionView<'_> {
+    /// Fails with 53100 if the database is above `flaredb.max_database_size`. It also keeps the measurements going,
+    /// because a procedure can write for hours within one statement of the client.
+    pub(crate) fn check_database_size(&self) -> SqlResult<()> {
+        if !self.backend.resources.has_size_limit() {
+            return Ok(());
+        }
+        drop(self.refresh_database_size());
+        self.backend.resources.check_database_size()
+    }
+
+    /// Starts the measurements that are due. Returns the wait for them if the last results are too old to be used.
+    fn refresh_database_size(&self) -> Option<BoxFuture<'static, ()>> {
+        let catalog = || self.gateway.known_database(self.backend.database.id);
+        let temporary_storage_ids = || {
+            let snapshot = self.snapshot();
+            Vec::from_iter(snapshot.tables_in_schema(&self.temporary_schema()).iter().map(|table| table.storage_id))
+        };
+        self.backend.resources.refresh_database_size(self.gateway.config(), catalog, temporary_storage_ids)
+    }
+}
+
+/// Returns whether `plan` commits or rolls back a transaction, also a prepared one. Others may be waiting for its locks.
+fn releases_locks(plan: &StatementPlan) -> bool {
     let PlanKind::Control(statement) = &plan.kind else { return false };
-    matches!(**statement, ControlStatement::Transaction(TransactionControl::FinishPrepared { .. }))
+    statement.ends_transaction()
+        || matches!(**statement, ControlStatement::Transaction(TransactionControl::FinishPrepared { .. }))
 }
