@@ -125,13 +125,32 @@ impl FileLog {
         if let Some(ledger) = &ledger {
             file_system::record_recovered_files(ledger, directory).map_err(file_error)?;
         }
-        Ok(FileLog {
+
+        let log = FileLog {
             engine,
             detected_corruption: damage,
             encryption,
             sealer: Mutex::default(),
             _directory_lock: directory_lock,
-        })
+        };
+        log.repeat_lost_truncations()?;
+        Ok(log)
+    }
+
+    /// Drops the truncated entries that recovery has brought back. raft-engine forgets a truncation when it purges its
+    /// file, and may still have the entries in a file of rewritten ones (`findings/raft_engine_compact.sh`). They may
+    /// be under a retired data key, and raft-engine panics at an append that does not follow them.
+    fn repeat_lost_truncations(&self) -> Result<(), LogError> {
+        let mut batch = LogBatch::default();
+        for region in self.engine.raft_groups().into_iter().map(RegionId) {
+            if let Some(first) = self.engine.first_index(region.0)
+                && let Some(truncated) = self.read_truncated_position(region)?
+                && first <= truncated.index.0
+            {
+                batch.regions.push((region, RegionLog { truncated: Some(truncated), ..RegionLog::default() }));
+            }
+        }
+        self.write(batch, false)
     }
 
     /// Returns the bytes of the entries that are not truncated, by their data keys. It reads them all.
@@ -444,6 +463,48 @@ mod tests {
             log.engine.get(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY).is_some(),
             "an empty batch would never meet the disk"
         );
+    }
+
+    /// Has raft-engine rewrite the live records of a closed log and delete its files, as it does when they are large.
+    fn purge_all_files(directory: &Path) {
+        let config = Config {
+            dir: directory.to_str().unwrap().to_owned(),
+            target_file_size: ReadableSize(1),
+            purge_threshold: ReadableSize(1),
+            purge_rewrite_threshold: Some(ReadableSize(PURGE_THRESHOLD_BYTES)),
+            ..Config::default()
+        };
+        let engine = Engine::open(config).unwrap();
+
+        // Each write begins a file, and only the older files are purged.
+        for _ in 0..10 {
+            let mut writes = raft_engine::LogBatch::default();
+            writes.put(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).unwrap();
+            engine.write(&mut writes, false).unwrap();
+        }
+        engine.purge_expired_files().unwrap();
+    }
+
+    #[test]
+    fn truncated_entries_stay_away_after_a_purge() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = FileLog::open(directory.path()).unwrap();
+        contract::bootstrap_region(&log, 1);
+        log.write(contract::build_append_batch(1, 6, &[6, 6]), true).unwrap();
+        drop(log);
+        purge_all_files(directory.path());
+
+        let log = FileLog::open(directory.path()).unwrap();
+        log.write(contract::build_append_batch(1, 8, &[6]), true).unwrap();
+        let truncated = Some(Position { index: LogIndex(8), term: Term(6) });
+        let change = RegionLog { truncated, ..RegionLog::default() };
+        log.write(LogBatch { regions: vec![(RegionId(1), change)] }, true).unwrap();
+        drop(log);
+        purge_all_files(directory.path());
+
+        let log = FileLog::open(directory.path()).unwrap();
+        assert_eq!(log.engine.first_index(1), None);
+        log.write(contract::build_append_batch(1, 9, &[6]), true).unwrap();
     }
 
     #[test]
