@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, io::ErrorKind, panic::AssertUnwindSafe, path::Path, sync::Arc};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use proto::{LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
@@ -53,13 +53,38 @@ impl MessageExt for EntryMessageExt {
     }
 }
 
+/// What one write to the log leaves for the next.
+#[derive(Default)]
+struct WriterState {
+    sealer: Option<EntrySealer>,
+    /// The error of a failed sync. The kernel may have dropped the data, so no later write may count as durable.
+    sync_failure: Option<LogError>,
+}
+
+impl WriterState {
+    /// Runs a write, and converts the panic of raft-engine 0.4 on a failed sync into a lasting error.
+    fn catch_fsync_panic(&mut self, write: impl FnOnce() -> raft_engine::Result<usize>) -> Result<(), LogError> {
+        match std::panic::catch_unwind(AssertUnwindSafe(write)) {
+            Ok(written) => written.map(drop).map_err(convert_engine_error),
+            Err(panic) => {
+                let failure =
+                    LogError::Io(format!("the disk did not take it: {}", crate::driver::panic_message(&*panic)));
+                self.sync_failure = Some(failure.clone());
+                Err(failure)
+            }
+        }
+    }
+}
+
 /// The Raft log on disk, in raft-engine.
 pub struct FileLog {
     engine: Engine<LogFileSystem>,
     detected_corruption: Arc<DamageSlot>,
     encryption: Encryption,
     /// Locked for the whole of each write, so that no change comes between the read and the write of a resealed log.
-    sealer: Mutex<Option<EntrySealer>>,
+    writer: Mutex<WriterState>,
+    /// Shared by each read until it has decrypted its entries, so that a count of the keys can wait for it.
+    read_gate: RwLock<()>,
     /// The last field, so that the directory is unlocked only after the engine is dropped.
     _directory_lock: std::fs::File,
 }
@@ -130,7 +155,8 @@ impl FileLog {
             engine,
             detected_corruption: damage,
             encryption,
-            sealer: Mutex::default(),
+            writer: Mutex::default(),
+            read_gate: RwLock::default(),
             _directory_lock: directory_lock,
         };
         log.repeat_lost_truncations()?;
@@ -153,7 +179,8 @@ impl FileLog {
         self.write(batch, false)
     }
 
-    /// Returns the bytes of the entries that are not truncated, by their data keys. It reads them all.
+    /// Returns the bytes of the entries that are not truncated, by their data keys. It reads them all. No read that is
+    /// still running needs an older key without bytes.
     pub fn key_usage(&self) -> Result<KeyUsage, LogError> {
         let mut usage = KeyUsage::default();
         if self.encryption.key_ring().is_none() {
@@ -164,7 +191,7 @@ impl FileLog {
             let mut next_index = 0;
             loop {
                 let page = {
-                    let _no_writes = self.sealer.lock();
+                    let _no_writes = self.writer.lock();
                     self.stored_entries_from(region, next_index, Some(COUNT_PAGE_BYTES))?
                 };
                 let Some(last) = page.last() else { break };
@@ -174,6 +201,9 @@ impl FileLog {
                 }
             }
         }
+
+        // A read may hold entries that were truncated or resealed before the count came to them.
+        drop(self.read_gate.write());
         Ok(usage)
     }
 
@@ -185,13 +215,13 @@ impl FileLog {
         let current = key_ring.keys().current_id();
         // A write that has begun under an old key may create a region's log, so the list waits for it.
         let regions = {
-            let _no_writes = self.sealer.lock();
+            let _no_writes = self.writer.lock();
             self.engine.raft_groups()
         };
 
         for region in regions.into_iter().map(RegionId) {
             // Entries are written in the order of their indexes, so the first one has the oldest key.
-            let mut sealer = self.sealer.lock();
+            let mut writer = self.writer.lock();
             let Some(first) = self.stored_entries_from(region, 0, Some(0))?.pop() else { continue };
             if self.key_id_of(region, &first)? >= current {
                 continue;
@@ -201,7 +231,7 @@ impl FileLog {
             let stored_entries = self.stored_entries_from(region, 0, None)?;
             let entries = stored_entries.into_iter().map(|stored| self.unseal(region, stored));
             let change = RegionLog { entries: entries.collect::<Result<_, _>>()?, ..RegionLog::default() };
-            self.seal_and_write(&mut sealer, LogBatch { regions: vec![(region, change)] }, true)?;
+            self.seal_and_write(&mut writer, LogBatch { regions: vec![(region, change)] }, true)?;
         }
         Ok(())
     }
@@ -262,27 +292,26 @@ impl FileLog {
         Ok(())
     }
 
-    fn seal_and_write(
-        &self,
-        sealer: &mut Option<EntrySealer>,
-        mut batch: LogBatch,
-        sync: bool,
-    ) -> Result<(), LogError> {
-        self.seal_entries(sealer, &mut batch).map_err(|error| LogError::Io(error.to_string()))?;
+    fn seal_and_write(&self, writer: &mut WriterState, mut batch: LogBatch, sync: bool) -> Result<(), LogError> {
+        if let Some(failure) = &writer.sync_failure {
+            return Err(failure.clone());
+        }
+        self.seal_entries(&mut writer.sealer, &mut batch).map_err(|error| LogError::Io(error.to_string()))?;
 
         let mut writes = raft_engine::LogBatch::default();
         for (region, change) in &batch.regions {
             add_to_log_batch(*region, change, &mut writes)?;
         }
 
-        if !writes.is_empty() {
-            return catch_fsync_panic(|| self.engine.write(&mut writes, sync));
+        // An empty batch still has to make the earlier writes durable, and to reveal a hanging disk. raft-engine 0.4
+        // skips its sync, so it gets a dummy record.
+        if writes.is_empty() {
+            if !sync {
+                return Ok(());
+            }
+            writes.put(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
         }
-        // An empty batch still has to make the earlier writes durable.
-        if sync {
-            self.sync()?;
-        }
-        Ok(())
+        writer.catch_fsync_panic(|| self.engine.write(&mut writes, sync))
     }
 
     /// Converts an error of a read, and reports it as damage or as a failure of the disk.
@@ -310,14 +339,6 @@ fn convert_engine_error(error: raft_engine::Error) -> LogError {
             LogError::Corrupt(error.to_string())
         }
         other => LogError::Io(other.to_string()),
-    }
-}
-
-/// Runs a write or sync, and converts the panic of raft-engine 0.4 on a failed sync into an error.
-fn catch_fsync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
-    match std::panic::catch_unwind(AssertUnwindSafe(write)) {
-        Ok(written) => written.map(drop).map_err(convert_engine_error),
-        Err(panic) => Err(LogError::Io(format!("the disk did not take it: {}", crate::driver::panic_message(&*panic)))),
     }
 }
 
@@ -395,6 +416,7 @@ impl LogEngine for FileLog {
             return Ok(());
         }
 
+        let _running_read = self.read_gate.read();
         let missing =
             |reason: String| LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there: {reason}"));
         let bytes = usize::try_from(max_bytes).ok();
@@ -422,15 +444,11 @@ impl LogEngine for FileLog {
     }
 
     fn write(&self, batch: LogBatch, sync: bool) -> Result<(), LogError> {
-        self.seal_and_write(&mut self.sealer.lock(), batch, sync)
+        self.seal_and_write(&mut self.writer.lock(), batch, sync)
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        // Write a dummy record to force a real sync, which reveals a hanging disk. raft-engine 0.4 skips the sync of an
-        // empty batch.
-        let mut writes = raft_engine::LogBatch::default();
-        writes.put(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
-        catch_fsync_panic(|| self.engine.write(&mut writes, true))
+        self.write(LogBatch::default(), true)
     }
 
     fn purge(&self) -> Result<(), LogError> {
@@ -463,6 +481,14 @@ mod tests {
             log.engine.get(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY).is_some(),
             "an empty batch would never meet the disk"
         );
+    }
+
+    #[test]
+    fn no_write_follows_a_failed_sync() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = FileLog::open(directory.path()).unwrap();
+        let failure = log.writer.lock().catch_fsync_panic(|| panic!("pipe::sync()")).unwrap_err();
+        assert_eq!(log.write(contract::build_append_batch(1, 6, &[6]), true), Err(failure));
     }
 
     /// Has raft-engine rewrite the live records of a closed log and delete its files, as it does when they are large.
