@@ -1,10 +1,12 @@
 //! The format of RocksDB's encrypted files, and access to them without RocksDB.
 //!
 //! ```text
-//!   file := "FLAREEN" 01 ‖ ring id, 16 bytes ‖ key id, 4 ‖ salt, 32 ‖ CRC-32C of the former, 4 ‖ AES-256-CTR of the content
+//!   file   := header ‖ AES-256-CTR of the content
+//!   header := "FLAREEN" 01 ‖ ring id, 16 bytes ‖ key id, 4 ‖ key's fingerprint, 8 ‖ salt, 24 ‖ CRC-32C of the former, 4
 //! ```
 //!
 //! The counter is the number of the block in the file, header included. A file of no bytes has no content.
+//! Copies of a store share their ring id, and give the same key ids to different keys. The fingerprint tells these apart.
 
 use std::{
     fs::{File, OpenOptions},
@@ -22,6 +24,7 @@ use ctr::{
 use super::{
     data_keys::{DataKeys, KeyId, KeyLookupError, KeyRing, RingId},
     key::{Key, random_bytes},
+    master_keys::Fingerprint,
 };
 
 const MAGIC: &[u8; 8] = b"FLAREEN\x01";
@@ -34,7 +37,8 @@ pub struct FileHeader {
     ring_id: RingId,
     /// The data key from which the file's key is derived.
     pub key_id: KeyId,
-    salt: [u8; 32],
+    fingerprint: Fingerprint,
+    salt: [u8; 24],
 }
 
 impl FileHeader {
@@ -48,8 +52,26 @@ impl FileHeader {
         self.ring_id == keys.ring_id
     }
 
+    /// Returns whether `keys` has the very key of the file.
+    pub fn opens_with(&self, keys: &DataKeys) -> bool {
+        self.find_key(keys).is_ok()
+    }
+
+    fn find_key<'a>(&self, keys: &'a DataKeys) -> Result<&'a Key, KeyLookupError> {
+        if !self.belongs_to(keys) {
+            return Err(KeyLookupError::Damaged);
+        }
+
+        let key = keys.get(self.key_id)?;
+        if Fingerprint::of(key) != self.fingerprint {
+            return Err(KeyLookupError::Damaged);
+        }
+        Ok(key)
+    }
+
     fn encode(&self) -> Vec<u8> {
-        let mut bytes = [&MAGIC[..], &self.ring_id, &self.key_id.0.to_be_bytes(), &self.salt].concat();
+        let key_id = self.key_id.0.to_be_bytes();
+        let mut bytes = [&MAGIC[..], &self.ring_id, &key_id, &self.fingerprint.0, &self.salt].concat();
         let checksum = crc32c::crc32c(&bytes);
         bytes.extend(checksum.to_be_bytes());
         bytes
@@ -62,8 +84,14 @@ impl FileHeader {
         }
 
         let (ring_id, rest) = body.strip_prefix(MAGIC)?.split_first_chunk()?;
-        let (key_id, salt) = rest.split_first_chunk()?;
-        Some(FileHeader { ring_id: *ring_id, key_id: KeyId(u32::from_be_bytes(*key_id)), salt: salt.try_into().ok()? })
+        let (key_id, rest) = rest.split_first_chunk()?;
+        let (fingerprint, salt) = rest.split_first_chunk()?;
+        Some(FileHeader {
+            ring_id: *ring_id,
+            key_id: KeyId(u32::from_be_bytes(*key_id)),
+            fingerprint: Fingerprint(*fingerprint),
+            salt: salt.try_into().ok()?,
+        })
     }
 }
 
@@ -91,15 +119,17 @@ impl KeyRing {
     /// Returns the header for a new file, with the current key. Fails if the system gives no random bytes.
     pub(crate) fn new_file_header(&self) -> io::Result<Vec<u8>> {
         let keys = self.keys();
-        Ok(FileHeader { ring_id: keys.ring_id, key_id: keys.current_id(), salt: random_bytes()? }.encode())
+        let (key_id, key) = keys.current();
+        let header =
+            FileHeader { ring_id: keys.ring_id, key_id, fingerprint: Fingerprint::of(key), salt: random_bytes()? };
+        Ok(header.encode())
     }
 
     /// Returns the cipher of the file that starts with `header`.
     pub(crate) fn file_cipher(&self, header: &[u8]) -> Result<FileCipher, KeyLookupError> {
         let keys = self.keys();
-        let header = FileHeader::decode(header).filter(|header| header.belongs_to(&keys));
-        let header = header.ok_or(KeyLookupError::Damaged)?;
-        Ok(FileCipher(keys.get(header.key_id)?.derive(&header.salt, "file")))
+        let header = FileHeader::decode(header).ok_or(KeyLookupError::Damaged)?;
+        Ok(FileCipher(header.find_key(&keys)?.derive(&header.salt, "file")))
     }
 }
 

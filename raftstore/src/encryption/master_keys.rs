@@ -18,12 +18,12 @@ const MAGIC: &[u8; 8] = b"FLAREKY\x01";
 const SALT_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAGIC.len() + 8 + 8 + SALT_BYTES;
 
-/// Names a master key, and reveals nothing of it. It is displayed as 16 hexadecimal digits.
+/// Names a key, and reveals nothing of it. It is displayed as 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint([u8; 8]);
+pub struct Fingerprint(pub(super) [u8; 8]);
 
 impl Fingerprint {
-    fn of(key: &Key) -> Fingerprint {
+    pub(super) fn of(key: &Key) -> Fingerprint {
         Fingerprint(*key.derive(&[], "fingerprint").as_bytes().first_chunk().expect("a key is longer"))
     }
 }

@@ -33,10 +33,14 @@ pub(super) struct StoredKeys {
 /// Returns the directory's data keys; `None` if it is plain, or new. Only reads.
 ///
 /// Fails if the directory is encrypted and `master_keys` is missing or wrong, if it is plain and they are given, or if
-/// its data keys are lost or outdated.
+/// its data keys are lost or do not fit its files.
 pub(super) fn check(directory: &Path, master_keys: Option<&MasterKeys>) -> anyhow::Result<Option<StoredKeys>> {
     let name = directory.display();
-    let headers = read_headers(&directory.join(STATE)).with_context(|| format!("{name} cannot be read"))?;
+    let state = directory.join(STATE);
+    let files = list_files(&state).with_context(|| format!("{name} cannot be read"))?;
+    // The few files that are no tables show whether a store is encrypted, so a plain one reads no other.
+    let (tables, other_files): (Vec<_>, Vec<_>) = files.into_iter().partition(|path| is_table(path));
+    let headers = read_headers(&other_files);
     let has_entry = |entry: &&str| directory.join(entry).exists();
 
     if !COPIES.iter().any(has_entry) {
@@ -52,17 +56,41 @@ pub(super) fn check(directory: &Path, master_keys: Option<&MasterKeys>) -> anyho
         return Ok(None);
     }
 
+    let is_plain =
+        headers.is_empty() && fs::read(state.join("CURRENT")).is_ok_and(|text| text.starts_with(b"MANIFEST-"));
+    ensure!(!is_plain, "the store in {name} is not encrypted: move KEYS and KEYS.copy away, and leave out {FLAGS}");
+
     let Some(master_keys) = master_keys else { bail!("data directory {name} is encrypted: name its key with {FLAGS}") };
     let stored = read_copies(directory, master_keys)?;
-
-    // A single file of another store is damage. If all are foreign, the keys are.
-    let own_headers = Vec::from_iter(headers.iter().filter(|header| header.belongs_to(&stored.data_keys)));
-    ensure!(headers.is_empty() || !own_headers.is_empty(), "the file KEYS in {name} belongs to another store");
-    ensure!(
-        own_headers.iter().all(|header| header.key_id <= stored.data_keys.current_id()),
-        "the file KEYS in {name} is older than the store's other files: put its newest copy back"
-    );
+    if let Some(mismatch) = find_mismatch(&stored.data_keys, &headers, &read_headers(&tables)) {
+        bail!(
+            "the file KEYS in {name} {mismatch}: put the copy that was saved with these files back, as KEYS and KEYS.copy"
+        );
+    }
     Ok(Some(stored))
+}
+
+/// Returns why `keys` are not those of a store. `headers` are of its files other than tables.
+///
+/// A single file that is foreign, or so outdated that its key was retired, is damage. If all are, the keys are wrong.
+fn find_mismatch(keys: &DataKeys, headers: &[FileHeader], table_headers: &[FileHeader]) -> Option<&'static str> {
+    if !headers.is_empty() && !headers.iter().any(|header| header.belongs_to(keys)) {
+        return Some("belongs to another store");
+    }
+
+    for header in headers.iter().chain(table_headers).filter(|header| header.belongs_to(keys)) {
+        if header.key_id > keys.current_id() {
+            return Some("is older than the store's other files");
+        }
+        if !header.opens_with(keys) && keys.list().any(|(id, _)| id == header.key_id) {
+            return Some("belongs to a fork or another copy of this store");
+        }
+    }
+
+    if !headers.is_empty() && !headers.iter().any(|header| header.opens_with(keys)) {
+        return Some("is newer than the store's other files, whose keys were retired");
+    }
+    None
 }
 
 fn read_copies(directory: &Path, master_keys: &MasterKeys) -> anyhow::Result<StoredKeys> {
@@ -89,18 +117,21 @@ fn read_copies(directory: &Path, master_keys: &MasterKeys) -> anyhow::Result<Sto
     Ok(StoredKeys { generation: unsealed.generation, data_keys, needs_rewrite: unsealed.needs_rewrite })
 }
 
-/// Returns the headers of the encrypted files in a folder. It leaves a file that cannot be read to the engine.
-fn read_headers(folder: &Path) -> io::Result<Vec<FileHeader>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(Vec::new()),
-        entries => entries?,
-    };
-
-    let mut headers = Vec::new();
-    for entry in entries {
-        headers.extend(FileHeader::read(&entry?.path()).ok().flatten());
+/// Returns the entries of a folder; none if it does not exist.
+fn list_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(folder) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Vec::new()),
+        entries => entries?.map(|entry| entry.map(|entry| entry.path())).collect(),
     }
-    Ok(headers)
+}
+
+fn is_table(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "sst")
+}
+
+/// Returns the headers of those files that are encrypted. It leaves a file that cannot be read to the engine.
+fn read_headers(files: &[PathBuf]) -> Vec<FileHeader> {
+    files.iter().filter_map(|path| FileHeader::read(path).ok().flatten()).collect()
 }
 
 /// The keys of a locked, encrypted data directory. Its methods block, and return when their change is durable.
@@ -233,6 +264,12 @@ mod tests {
         RocksEngine::open_checked(&data_dir.state(), options, Default::default(), data_dir.encryption()).unwrap();
     }
 
+    fn copy_keys(from: &Path, to: &Path) {
+        for name in COPIES {
+            fs::copy(from.join(name), to.join(name)).unwrap();
+        }
+    }
+
     fn refusal(path: &Path, digits: &str) -> String {
         format!("{:#}", open(path, digits).unwrap_err())
     }
@@ -284,5 +321,31 @@ mod tests {
         create_state(&open(temp.path(), "").unwrap());
         assert!(refusal(temp.path(), "1").contains("is not encrypted"));
         assert!(!temp.path().join(COPIES[0]).exists());
+
+        let other = tempfile::tempdir().unwrap();
+        open(other.path(), "1").unwrap();
+        copy_keys(other.path(), temp.path());
+        assert!(["", "1"].iter().all(|digits| refusal(temp.path(), digits).contains("is not encrypted")));
+    }
+
+    #[test]
+    fn the_keys_of_a_copy_of_the_store_are_no_damage() {
+        let [original, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let data_dir = open(original.path(), "1").unwrap();
+        copy_keys(original.path(), copy.path());
+        data_dir.key_file().unwrap().add_data_key().unwrap();
+        create_state(&data_dir);
+        drop(data_dir);
+
+        let data_dir = open(copy.path(), "1").unwrap();
+        let key_file = data_dir.key_file().unwrap();
+        key_file.add_data_key().unwrap();
+        copy_keys(copy.path(), original.path());
+        assert!(refusal(original.path(), "1").contains("another copy of this store"));
+
+        key_file.add_data_key().unwrap();
+        key_file.retire_data_keys(|_| true).unwrap();
+        copy_keys(copy.path(), original.path());
+        assert!(refusal(original.path(), "1").contains("is newer"));
     }
 }
