@@ -189,7 +189,7 @@ fn an_open_database_leaves_an_old_key_behind() {
     engine.export(&*engine.snapshot(), &KeyRange::default(), "snapshot").unwrap();
 
     add_key(&keys);
-    while engine.rewrite_table_older_than(KeyId(2)).unwrap() {}
+    while engine.rewrite_tables_older_than(KeyId(2), 1).unwrap() == 1 {}
     engine.renew_logs_and_metadata().unwrap();
     assert!(engine.key_usage().unwrap().bytes(KeyId(1)) > 0, "the snapshot still needs the key");
 

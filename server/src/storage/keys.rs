@@ -10,8 +10,9 @@ use raftstore::log::LogEngine;
 
 use super::Storage;
 
-/// How many table files one step of a retirement compacts, so that its caller sees progress and can stop.
-const COMPACTIONS_PER_STEP: usize = 8;
+/// How many table files one step of a retirement compacts, so that its caller sees progress and can stop. Each
+/// step also reads the headers of all files and the whole Raft log, which must cost little beside that.
+const COMPACTIONS_PER_STEP: usize = 64;
 
 impl Storage {
     /// Returns the store's keys with the bytes under each; none if it is not encrypted.
@@ -65,10 +66,8 @@ impl Storage {
             self.data_dir.quarantined_stores().is_empty(),
             "the damaged store that this node has set aside needs the old keys: wait until its replicas are rebuilt"
         );
-        for _ in 0..COMPACTIONS_PER_STEP {
-            if !self.engine.rewrite_table_older_than(data_keys.current_id())? {
-                return self.delete_unused_keys(key_file);
-            }
+        if self.engine.rewrite_tables_older_than(data_keys.current_id(), COMPACTIONS_PER_STEP)? < COMPACTIONS_PER_STEP {
+            self.delete_unused_keys(key_file)?;
         }
         Ok(())
     }

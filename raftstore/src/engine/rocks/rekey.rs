@@ -43,14 +43,19 @@ impl RocksEngine {
         self.sync()
     }
 
-    /// Compacts the keys of one table file that has an older data key than `current`. Returns `false` if there is none.
-    /// It may take as long as a compaction of the whole family.
-    pub fn rewrite_table_older_than(&self, current: KeyId) -> Result<bool, EngineError> {
+    /// Compacts the keys of up to `max_tables` table files that have an older data key than `current`, and returns how
+    /// many those were. One of them may take as long as a compaction of the whole family.
+    pub fn rewrite_tables_older_than(&self, current: KeyId, max_tables: usize) -> Result<usize, EngineError> {
         // A compaction takes the files of upper levels down, so the narrow files of the last level go first.
         let mut tables = self.db.live_files().map_err(engine_error)?;
         tables.sort_by_key(|table| -table.level);
 
+        let mut table_count = 0;
         for table in tables {
+            if table_count == max_tables {
+                break;
+            }
+
             let path = manifest::table_path(&self.db, &table);
             let header = match FileHeader::read(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -66,9 +71,9 @@ impl RocksEngine {
             options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
             options.set_exclusive_manual_compaction(false);
             self.db.compact_range_cf_opt(family, table.start_key, table.end_key, &options);
-            return Ok(true);
+            table_count += 1;
         }
-        Ok(false)
+        Ok(table_count)
     }
 
     /// Returns the bytes of the engine's files by their data keys, snapshots included. A file that was deleted before
