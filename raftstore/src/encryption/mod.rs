@@ -16,6 +16,8 @@
 
 mod data_keys;
 mod file;
+#[cfg(test)]
+pub(crate) mod golden;
 mod key;
 mod master_keys;
 

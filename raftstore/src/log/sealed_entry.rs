@@ -112,11 +112,31 @@ fn decrypt(data_key: &Key, region: RegionId, stored: &Entry) -> Option<Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::encryption::golden;
 
     const REGION: RegionId = RegionId(3);
 
     fn entry(data_bytes: usize) -> Entry {
         Entry { index: 9, term: 2, data: vec![b'x'; data_bytes].into(), context: "split".into(), ..Entry::default() }
+    }
+
+    #[test]
+    fn the_golden_entries_are_read() {
+        // The header, the ciphertext and the tag.
+        let short = [
+            "00000007dddddddddddddddddddddddddddddddd000000000000000400",
+            "54799bbc29ca84e1f93ca6d852c1cd11e5106f81413018",
+            "c5c104607b65a16b42ee5bf2c50fa01c",
+        ];
+        let compressed = [
+            "00000007dddddddddddddddddddddddddddddddd000000000000000501",
+            "aec4cb22fbe297efa6e5e61dce48ad9b4ff0794b302041037165ca06602c9c0392f20fcaa404f78e9eaf4f",
+            "4976e318f4e4b4c75b8ac9f0ea6a0177",
+        ];
+        for (data, expected) in [(short, entry(10)), (compressed, entry(5000))] {
+            let stored = Entry { index: 9, term: 2, data: golden::decode_hex(&data).into(), ..Entry::default() };
+            assert_eq!(unseal(&golden::data_keys(), REGION, &stored).unwrap(), expected);
+        }
     }
 
     #[test]

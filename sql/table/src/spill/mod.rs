@@ -7,7 +7,7 @@
 //!                                    └─────────── SpillMultimap
 //! ```
 //!
-//! Every write to a file has a checksum, which stays in memory. A file has no name, so a crash leaves none behind.
+//! Each write to a file is encrypted, and its tag stays in memory. A file has no name, so a crash leaves none behind.
 //! Files are created through a driver, so that the simulator can spill without a disk.
 
 mod cipher;
