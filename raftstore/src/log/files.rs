@@ -179,8 +179,8 @@ impl FileLog {
         self.write(batch, false)
     }
 
-    /// Returns the bytes of the entries that are not truncated, by their data keys. It reads them all. No read that is
-    /// still running needs an older key without bytes.
+    /// Returns the bytes of the entries that are not truncated, by their data keys. It reads them all, and waits for
+    /// the running reads, so that none of them needs an old key that has no bytes.
     pub fn key_usage(&self) -> Result<KeyUsage, LogError> {
         let mut usage = KeyUsage::default();
         if self.encryption.key_ring().is_none() {

@@ -181,6 +181,16 @@ fn what_a_power_loss_leaves_of_unsynced_writes_is_no_damage() {
 }
 
 #[test]
+fn a_damaged_identity_file_is_written_again() {
+    for encryption in [Encryption::default(), new_keys().into()] {
+        let directory = tempfile::tempdir().unwrap();
+        fill(&open_state(directory.path(), encryption.clone()).unwrap());
+        fs::write(directory.path().join("state/IDENTITY"), "damaged").unwrap();
+        assert_filled(&open_state(directory.path(), encryption).unwrap());
+    }
+}
+
+#[test]
 fn an_open_database_leaves_an_old_key_behind() {
     let directory = tempfile::tempdir().unwrap();
     let keys = new_keys();

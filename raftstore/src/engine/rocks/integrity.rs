@@ -108,6 +108,16 @@ pub(super) fn clear_unfinished_files(directory: &Path, encryption: &Encryption) 
     Ok(())
 }
 
+/// Removes RocksDB's file `IDENTITY` if its encryption header is damaged. RocksDB would refuse that, although it writes
+/// a missing or wrong one again from its manifest.
+pub(super) fn remove_damaged_identity(directory: &Path, encryption: &Encryption) -> io::Result<()> {
+    let path = directory.join("IDENTITY");
+    if encryption.open(&path).is_err_and(|error| error.kind() == ErrorKind::InvalidData) {
+        fs::remove_file(&path)?;
+    }
+    Ok(())
+}
+
 impl SyncLedgerRecorder {
     /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
     pub(super) fn open(

@@ -174,6 +174,7 @@ impl RocksEngine {
             integrity::verify_manifest_and_wal(ledger, directory, &encryption)?;
         }
         integrity::clear_unfinished_files(directory, &encryption).map_err(|e| file_error(directory, &e))?;
+        integrity::remove_damaged_identity(directory, &encryption).map_err(|e| file_error(directory, &e))?;
 
         start_background_threads();
         let env = encrypted_env(&encryption);
