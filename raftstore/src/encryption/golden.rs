@@ -1,6 +1,6 @@
 //! Fixed bytes of the encrypted formats, which every later release must read. Python's `cryptography` has computed them.
 
-use std::fs;
+use std::io::Write;
 
 use super::{DataKeys, Encryption, Key, KeyId, KeyRing, MasterKeys};
 
@@ -44,10 +44,9 @@ fn the_golden_keys_are_read() {
 
 #[test]
 fn the_golden_file_is_read() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("000001.sst");
-    fs::write(&path, decode_hex(&FILE)).unwrap();
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(&decode_hex(&FILE)).unwrap();
 
     let encryption = Encryption::from(KeyRing::new(data_keys()));
-    assert_eq!(encryption.read(&path).unwrap(), b"more than two blocks of plain text");
+    assert_eq!(encryption.read(file.path()).unwrap(), b"more than two blocks of plain text");
 }
