@@ -2,7 +2,9 @@
 
 use crate::{
     Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
+    linework::check_crossing_count,
     overlay::{self, OverlayOperation},
+    planar::PlanarComponents,
     simplify, unsupported,
 };
 
@@ -108,8 +110,9 @@ pub(crate) fn ring(ring: &[Position], bounds: Bounds) -> Vec<Position> {
     ring
 }
 
-/// Implements `ST_ClipByBox2D`. What only touches the box is left out. Fails if a geometry with Z must be cut.
-pub fn by_box(geometry: &Geometry, bounds: Bounds) -> Result<Geometry> {
+/// Implements `ST_ClipByBox2D`. What only touches the box is left out. Fails if a geometry with Z must be cut, and
+/// for a polygon with a million crossings.
+pub fn by_box(geometry: &Geometry, bounds: Bounds, interrupt: Interrupt) -> Result<Geometry> {
     match geometry.shape.bounds().map(Bounds::rounded) {
         Some(own) if bounds.contains(own) => return Ok(geometry.clone()),
         Some(own) if bounds.overlaps(own, 2) => {}
@@ -121,7 +124,10 @@ pub fn by_box(geometry: &Geometry, bounds: Bounds) -> Result<Geometry> {
 
     let mut parts = Vec::new();
     for polygon in geometry.shape.parts().into_iter().filter(|part| part.dimension() == 2) {
-        parts.extend(intersection(polygon, bounds)?.parts().into_iter().cloned());
+        // The grid of an overlay spans both operands, so a much larger box would make it too coarse for the polygon.
+        let Some(window) = polygon.bounds().and_then(|own| own.intersection(bounds)) else { continue };
+        check_crossing_count(&PlanarComponents::of(polygon).segments(), interrupt)?;
+        parts.extend(intersection(polygon, window)?.parts().into_iter().cloned());
     }
     parts.retain(|part| part.dimension() == 2 && !part.is_empty());
     parts.extend(points_and_lines(&geometry.shape, bounds));
@@ -134,7 +140,7 @@ fn intersection(shape: &Shape, bounds: Bounds) -> Result<Shape> {
 }
 
 /// Implements `ST_Subdivide`: halves the parts of the greatest dimension until each has at most `max_vertices`. Fails
-/// for fewer than 5, and if a geometry with Z must be cut.
+/// for fewer than 5, and if a geometry with Z or a part with a million crossings must be cut.
 pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -> Result<Vec<Geometry>> {
     if geometry.shape.is_empty() {
         return Ok(Vec::new());
@@ -161,6 +167,9 @@ pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -
             }
             _ if geometry.axes.has_z => return Err(unsupported("ST_Subdivide of a geometry with Z")),
             _ => {
+                if halvings == 0 && dimension > 0 {
+                    check_crossing_count(&PlanarComponents::of(&shape).segments(), interrupt)?;
+                }
                 for half in halves(&shape, bounds).into_iter().rev() {
                     let mut piece = intersection(&shape, half)?;
                     piece.each_line(simplify::remove_collinear);

@@ -130,9 +130,10 @@ pub(crate) fn signed_area(ring: &[Position]) -> f64 {
     Polygon::new(LineString::from_iter(ring.iter().map(coord)), Vec::new()).signed_area()
 }
 
-/// Returns whether [`orient`] would leave a shape as it is.
+/// Returns whether the outer rings run in a direction, and no hole does. A ring without an area has no direction.
 pub fn is_oriented(shape: &Shape, is_clockwise: bool) -> bool {
-    let is_right = |(at, ring): (usize, &Vec<Position>)| (signed_area(ring) <= 0.0) == (is_clockwise == (at == 0));
+    let sign = if is_clockwise { -1.0 } else { 1.0 };
+    let is_right = |(at, ring): (usize, &Vec<Position>)| (sign * signed_area(ring) > 0.0) == (at == 0);
     shape.parts().into_iter().all(|part| match part {
         Shape::Polygon(rings) => rings.iter().enumerate().all(is_right),
         _ => true,
@@ -144,7 +145,7 @@ pub fn orient(shape: &mut Shape, is_clockwise: bool) {
     shape.each_part(&mut |part| {
         let Shape::Polygon(rings) = part else { return };
         for (at, ring) in rings.iter_mut().enumerate() {
-            if (signed_area(ring) <= 0.0) != (is_clockwise == (at == 0)) {
+            if (signed_area(ring) < 0.0) != (is_clockwise == (at == 0)) {
                 ring.reverse();
             }
         }
@@ -166,6 +167,13 @@ pub(crate) fn drop_collapsed(shape: &mut Shape) {
         }
         _ => {}
     }
+}
+
+/// Removes the empty members of collections, at any depth. A collection of one kind with one member becomes that member.
+pub(crate) fn prune(shape: Shape) -> Shape {
+    let Shape::Multi(kind, members) = shape else { return shape };
+    let members = members.into_iter().filter(|member| !member.is_empty()).map(prune).collect();
+    if kind == Kind::GeometryCollection { Shape::Multi(kind, members) } else { Shape::simplest(members, kind) }
 }
 
 /// Implements `ST_SnapToGrid` for the first of X, Y, Z and M. A size of 0 leaves its axis alone.

@@ -2,8 +2,11 @@
 
 use std::cmp::Ordering;
 
+use geo::{Kernel, Orientation, kernels::RobustKernel};
+
 use crate::{
-    Bounds, Geometry, Kind, Position, Result, Shape, check_position_count, construct, invalid, shape::is_closed,
+    Bounds, Geometry, Kind, Position, Result, Shape, check_position_count, construct, invalid, planar::coord,
+    shape::is_closed,
 };
 
 /// Implements `ST_Scroll`: starts a closed line at one of its vertices. Fails for an open line, and for another point.
@@ -97,8 +100,25 @@ fn normalize_ring(ring: &mut Vec<Position>, is_clockwise: bool) {
     ring.rotate_left(least.unwrap_or(0));
     ring.extend(ring.first().copied());
 
-    if (construct::signed_area(ring) <= 0.0) != is_clockwise {
+    if turns_left_at_top(ring) == is_clockwise {
         ring.reverse();
+    }
+}
+
+/// Returns whether a ring runs counter-clockwise where it last climbs to its top. For a ring that crosses itself, the
+/// sign of the area may say otherwise.
+fn turns_left_at_top(ring: &[Position]) -> bool {
+    let climbs = (1..ring.len()).filter(|at| ring[*at].y > ring[at - 1].y);
+    let Some(top) = climbs.max_by(|one, other| (ring[*one].y + 0.0).total_cmp(&(ring[*other].y + 0.0))) else {
+        return false;
+    };
+
+    let onward = [&ring[top..], &ring[1..top]].concat();
+    match onward.windows(2).find(|ends| ends[1].y < ends[0].y) {
+        Some([from, to]) if from.coincides(ring[top]) => {
+            RobustKernel::orient2d(coord(&ring[top - 1]), coord(from), coord(to)) == Orientation::CounterClockwise
+        }
+        descent => descent.is_some_and(|ends| ends[0].x < ring[top].x),
     }
 }
 

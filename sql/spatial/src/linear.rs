@@ -145,6 +145,11 @@ pub fn locate_measure(geometry: &Geometry, measure: f64, offset: f64) -> Result<
             return None;
         }
 
+        if from == to {
+            // The segment has no direction, and so no left side.
+            return Some(from);
+        }
+
         let at = from.towards(to, if from.m == to.m { 0.5 } else { (measure - from.m) / (to.m - from.m) });
         let (sin, cos) = (to.y - from.y).atan2(to.x - from.x).sin_cos();
         Some(Position { x: at.x - sin * offset, y: at.y + cos * offset, z: at.z, m: measure })

@@ -1,6 +1,7 @@
 //! Measures and predicates in the plane of X and Y. Predicates follow the DE-9IM of OGC Simple Features.
 
 use std::{
+    collections::BTreeSet,
     f64::consts::TAU,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -11,7 +12,11 @@ use geo::{
     dimensions::Dimensions, line_intersection::line_intersection, orient::Direction, relate::IntersectionMatrix,
 };
 
-use crate::{Axes, Bounds, Geometry, Kind, Position, Result, Shape, box_tree, invalid, unsupported};
+use crate::{
+    Axes, Bounds, Geometry, Kind, Position, Result, Shape,
+    box_tree::{self, BoxIndex},
+    invalid, unsupported,
+};
 
 pub(crate) fn coord(position: &Position) -> Coord {
     Coord { x: position.x, y: position.y }
@@ -306,11 +311,34 @@ pub fn invalidity(shape: &Shape) -> Option<String> {
             Some("Too few points in geometry component".to_owned())
         }
         _ => {
-            let polygons = MultiPolygon(PlanarComponents::of(shape).polygons);
-            guarded(|| polygons.check_validation().err().map(|error| error.to_string()))
-                .unwrap_or_else(|_| Some("Self-intersection".to_owned()))
+            let polygons = PlanarComponents::of(shape).polygons;
+            guarded(|| invalidity_of_polygons(&polygons)).unwrap_or_else(|_| Some("Self-intersection".to_owned()))
         }
     }
+}
+
+/// Checks each polygon, and each pair whose boxes overlap. The check of a `MultiPolygon` in `geo` relates all pairs.
+fn invalidity_of_polygons(polygons: &[Polygon]) -> Option<String> {
+    let bounds = |polygon: &Polygon| polygon.exterior().lines().map(segment_bounds).reduce(Bounds::union);
+    let boxes = Vec::from_iter(polygons.iter().map(|polygon| bounds(polygon).unwrap_or_default()));
+    let index = BoxIndex::new(boxes.iter().copied().enumerate());
+
+    for (at, polygon) in polygons.iter().enumerate() {
+        if let Err(error) = polygon.check_validation() {
+            return Some(format!("polygon at index {at} is invalid: {error}"));
+        }
+
+        for other in BTreeSet::from_iter(index.overlapping(boxes[at]).filter(|other| *other > at)) {
+            let matrix = polygon.relate(&polygons[other]);
+            if matrix.get(CoordPos::Inside, CoordPos::Inside) == Dimensions::TwoDimensional {
+                return Some(format!("polygons at indices {at} and {other} overlap"));
+            }
+            if matrix.get(CoordPos::OnBoundary, CoordPos::OnBoundary) == Dimensions::OneDimensional {
+                return Some(format!("polygons at indices {at} and {other} touch on a line"));
+            }
+        }
+    }
+    None
 }
 
 /// Returns the area of all polygons.

@@ -410,6 +410,14 @@ impl Bounds {
         }
     }
 
+    /// Returns the common part of the boxes in X and Y, if they have one. Its Z is 0.
+    pub(crate) fn intersection(self, other: Self) -> Option<Self> {
+        self.overlaps(other, 2).then(|| Bounds {
+            min: [self.min[0].max(other.min[0]), self.min[1].max(other.min[1]), 0.0],
+            max: [self.max[0].min(other.max[0]), self.max[1].min(other.max[1]), 0.0],
+        })
+    }
+
     /// Moves the faces of each axis outwards by its margin.
     pub fn expanded(self, margins: [f64; 3]) -> Self {
         Bounds {

@@ -15,7 +15,7 @@ use geo::{
 use crate::{
     Geometry, Interrupt, Kind, Position, Result, Shape,
     box_tree::BoxIndex,
-    construct::drop_collapsed,
+    construct::{drop_collapsed, prune},
     invalid,
     planar::{coord, distance_from, line_string, segment, segment_bounds},
     shape::is_closed,
@@ -259,12 +259,7 @@ pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interr
         *path = kept;
     }
 
-    if let Shape::Multi(kind, members) = geometry.shape {
-        geometry.shape = match kind {
-            Kind::GeometryCollection => Shape::Multi(kind, members),
-            _ => Shape::simplest(members, kind),
-        };
-    }
+    geometry.shape = prune(geometry.shape);
     Ok(geometry)
 }
 

@@ -1,10 +1,12 @@
 //! The geometry of vector tiles: the square of a tile, and shapes in the cells of its grid. `format::mvt` has the bytes.
 
+use std::collections::BTreeMap;
+
 use i_overlay::core::fill_rule::FillRule;
 
 use crate::{
     Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, clip, construct, invalid, linework, overlay,
-    simplify,
+    planar::segment, simplify,
 };
 
 /// Implements `ST_TileEnvelope`: the tile in a column and a row, counted from the north-west of `world`, which has
@@ -140,6 +142,11 @@ fn valid_polygons(shape: &Shape, window: Option<Bounds>, interrupt: Interrupt) -
     // PostGIS truncates the new vertices, although it has rounded the others.
     rings.each_position(|at| *at = Position::xy(at.x.trunc(), at.y.trunc()));
     let rings = linework::snap_round(&rings, interrupt)?;
+
+    // Rounding puts many sides on top of each other, which the overlay merges before it looks for crossings.
+    let sides = rings.iter().flat_map(|ring| ring.windows(2)).map(|ends| segment(ends[0], ends[1]));
+    let distinct_sides = BTreeMap::from_iter(sides.map(|side| (overlay::edge_key(side).0, side)));
+    linework::check_crossing_count(&Vec::from_iter(distinct_sides.into_values()), interrupt)?;
 
     // The screen's Y axis points down, which mirrors the direction of a ring.
     let mut polygons = Shape::simplest(overlay::integer_area(&rings, FillRule::EvenOdd, false)?, Kind::Polygon);

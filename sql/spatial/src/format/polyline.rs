@@ -1,6 +1,6 @@
 //! Google's encoded polylines: the steps in latitude and longitude, in groups of five bits.
 
-use crate::{Geometry, Kind, Position, Result, Shape, invalid, reference::WGS84};
+use crate::{Geometry, Kind, Position, Result, Shape, check_position_count, invalid, reference::WGS84};
 
 /// What is added to a group to make it a printable character.
 const OFFSET: u8 = 63;
@@ -43,7 +43,7 @@ pub fn write(geometry: &Geometry, decimals: i32) -> Result<String> {
     Ok(text)
 }
 
-/// Reads a line in WGS 84, without its repeated positions.
+/// Reads a line in WGS 84, without its repeated positions. Fails for more than 10 million.
 pub fn parse(text: &str, decimals: i32) -> Result<Geometry> {
     let malformed = || invalid("invalid encoded polyline");
 
@@ -56,6 +56,7 @@ pub fn parse(text: &str, decimals: i32) -> Result<Geometry> {
         shift += 5;
         if group & CONTINUES == 0 {
             steps.push(((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()) as f64);
+            check_position_count("ST_LineFromEncodedPolyline", steps.len() as f64 / 2.0)?;
             bits = 0;
             shift = 0;
         }

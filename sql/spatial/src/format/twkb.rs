@@ -2,7 +2,7 @@
 
 use prost::encoding::{decode_varint, encode_varint};
 
-use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, invalid, shape::MAX_DEPTH};
+use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, check_position_count, invalid, shape::MAX_DEPTH};
 
 /// The bits of a header's second byte.
 const HAS_BOX: u8 = 1;
@@ -160,9 +160,10 @@ fn malformed() -> Error {
     invalid("invalid TWKB")
 }
 
-/// Reads a geometry, and closes its rings. Ids are ignored. Fails for short lines and rings.
+/// Reads a geometry, and closes its rings. Ids are ignored. Fails for short lines and rings, and for more than 10
+/// million positions, rings and members.
 pub fn parse(bytes: &[u8]) -> Result<Geometry> {
-    let mut reader = Reader { rest: bytes, axes: None, scales: [1.0; 4], cursor: [0; 4] };
+    let mut reader = Reader { rest: bytes, axes: None, scales: [1.0; 4], cursor: [0; 4], item_count: 0 };
     let shape = reader.object(0)?;
     shape.check_paths()?;
     Ok(Geometry { srid: 0, axes: reader.axes.unwrap_or_default(), shape })
@@ -175,6 +176,8 @@ struct Reader<'a> {
     scales: [f64; 4],
     /// The X, Y, Z and M of the previous position.
     cursor: [i64; 4],
+    /// The sum of the lengths of all lists so far.
+    item_count: u64,
 }
 
 impl Reader<'_> {
@@ -186,8 +189,10 @@ impl Reader<'_> {
         decode_varint(&mut self.rest).map_err(|_| malformed())
     }
 
-    /// Reads `count` items. Each takes a byte or more, so the input bounds their memory.
+    /// Reads `count` items. An item of one byte can take 40 in memory, so the size of the input is no sufficient bound.
     fn repeat<T>(&mut self, count: u64, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
+        self.item_count = self.item_count.saturating_add(count);
+        check_position_count("ST_GeomFromTWKB", self.item_count as f64)?;
         (0..count).map(|_| item(self)).collect()
     }
 

@@ -6,6 +6,9 @@ use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, edit, invalid,
 
 /// The greatest depth of nested elements. It bounds the recursion of the XML parser.
 const MAX_DEPTH: usize = 100;
+/// The greatest number of attributes of an element and its ancestors. The XML parser compares each pair of an element's
+/// attributes, and copies the namespaces of its ancestors.
+const MAX_ATTRIBUTES: usize = 100;
 
 /// Reads a KML geometry, which is in WGS 84. Open rings are closed. It has Z if all positions have one.
 pub fn parse_kml(text: &str) -> Result<Geometry> {
@@ -25,12 +28,16 @@ fn parse(text: &str, format: &'static str) -> Result<Geometry> {
     let mut reader = Reader { format, has_z: true };
     let declaration = text.trim_ascii_start().strip_prefix("<?xml").and_then(|rest| rest.split_once("?>"));
     let text = declaration.map_or(text, |(_, rest)| rest);
-    check_depth(text)?;
+    check_tags(text)?;
 
     // `ST_AsGML` uses its prefix without a declaration.
     let wrapped = format!(r#"<wrapper xmlns:gml="http://www.opengis.net/gml">{text}</wrapper>"#);
     let document = Document::parse(&wrapped).map_err(|_| reader.malformed())?;
     let [root] = Vec::from_iter(elements(document.root_element()))[..] else { return Err(reader.malformed()) };
+
+    if format == "GML" && root.descendants().flat_map(|node| node.attributes()).any(|link| link.name() == "href") {
+        return Err(unsupported("a link in GML"));
+    }
 
     let shape = reader.shape(root)?;
     shape.check_paths()?;
@@ -38,18 +45,23 @@ fn parse(text: &str, format: &'static str) -> Result<Geometry> {
     Geometry { srid: 0, axes: Axes::XYZ, shape }.with_axes(axes, Position::default()).with_srid(srid(root)?)
 }
 
-/// Fails if the tags nest too deeply. An empty-element tag counts as open.
-fn check_depth(text: &str) -> Result<()> {
-    let mut depth = 0_usize;
+/// Fails if the tags nest too deeply, or have too many attributes. An empty-element tag counts as open, and each equals
+/// sign as an attribute.
+fn check_tags(text: &str) -> Result<()> {
+    let mut attribute_counts = Vec::new();
     for markup in text.split('<').skip(1) {
         match markup.bytes().next() {
-            Some(b'/') => depth = depth.saturating_sub(1),
+            Some(b'/') => _ = attribute_counts.pop(),
             // These could hide what looks like an end tag.
             Some(b'!' | b'?') => return Err(unsupported("a comment, CDATA or an instruction in GML or KML")),
-            _ => depth += 1,
+            _ => attribute_counts.push(markup.matches('=').count()),
         }
-        if depth > MAX_DEPTH {
+
+        if attribute_counts.len() > MAX_DEPTH {
             return Err(unsupported(format!("GML or KML with more than {MAX_DEPTH} levels")));
+        }
+        if attribute_counts.iter().sum::<usize>() > MAX_ATTRIBUTES {
+            return Err(unsupported(format!("an element of GML or KML with more than {MAX_ATTRIBUTES} attributes")));
         }
     }
     Ok(())
@@ -110,7 +122,7 @@ impl Reader {
         let mut members = Vec::new();
         for role in elements(element).filter(|role| role.tag_name().name().contains("Member")) {
             if !role.has_children() {
-                return Err(unsupported("a link in GML"));
+                return Err(unsupported("an empty member in GML"));
             }
             for member in elements(role) {
                 members.push(self.shape(member)?);

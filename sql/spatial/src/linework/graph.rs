@@ -13,7 +13,7 @@ use geo::{
     kernels::RobustKernel,
 };
 
-use super::place_key;
+use super::{check_crossing_count, place_key};
 use crate::{
     Interrupt, Position, Result, Shape,
     box_tree::BoxIndex,
@@ -129,6 +129,7 @@ impl Graph {
         let mut holes = Vec::new();
         for ring in self.cycles().iter().map(|cycle| self.path(cycle)) {
             interrupt()?;
+            check_crossing_count(&Vec::from_iter(line_string(&ring).lines()), interrupt)?;
             if ring.len() >= 4 && overlay::is_simple(&Shape::Line(ring.clone())) {
                 if signed_area(&ring) < 0.0 { shells.push(ring) } else { holes.push(ring) }
             }

@@ -14,16 +14,16 @@ mod snapping;
 
 use std::collections::BTreeMap;
 
-use geo::{Intersects, Line};
+use geo::Line;
 use i_overlay::core::fill_rule::FillRule;
 
-pub(crate) use self::snapping::snap_round;
 pub use self::snapping::{reduce_precision, snap};
 use self::{graph::Graph, noding::Pieces};
+pub(crate) use self::{noding::check_crossing_count, snapping::snap_round};
 use crate::{
-    Axes, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
+    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
     overlay::{self, OverlayOperation, contours, edge_key, key, overlay_areas},
-    planar::{self, PlanarComponents, coord, position, segment},
+    planar::{self, PlanarComponents, coord, position, segment, segment_bounds},
     unsupported,
 };
 
@@ -49,6 +49,9 @@ pub fn merge(geometry: Geometry, are_directed: bool) -> Geometry {
     let geometry = geometry.without_m();
     let parts = geometry.shape.parts().into_iter().filter(|part| part.kind() == Kind::LineString);
     let lines = Graph::new(parts.flat_map(lines_of)).merged_lines(are_directed);
+    if lines.is_empty() {
+        return geometry.with_flat(Shape::empty(Kind::GeometryCollection));
+    }
     geometry.with(Shape::simplest(line_shapes(lines), Kind::GeometryCollection))
 }
 
@@ -98,6 +101,7 @@ pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Res
 
     let mut pieces = Vec::new();
     for part in geometry.shape.parts() {
+        interrupt()?;
         match (part, blade.shape.kind()) {
             (Shape::Line(line), Kind::Point) => {
                 let halves = blade.shape.positions().find_map(|point| split_at_point(line, point));
@@ -107,7 +111,7 @@ pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Res
                 pieces.extend(line_shapes(split_at_points(line, &blade.shape, interrupt)?));
             }
             (Shape::Line(_), kind) if kind != Kind::GeometryCollection => {
-                pieces.extend(split_line(part, &blade.shape)?)
+                pieces.extend(split_line(part, &blade.shape, interrupt)?)
             }
             (Shape::Polygon(_), Kind::LineString | Kind::MultiLineString) => {
                 pieces.extend(split_polygon(part, &blade.shape, interrupt)?);
@@ -139,10 +143,18 @@ fn split_at_points(line: &[Position], points: &Shape, interrupt: Interrupt) -> R
     Ok(pieces)
 }
 
-/// Cuts a line where it first passes exactly through a point, unless that is an end.
+/// Returns whether a point lies on a segment. The products are rounded as in PostGIS, so that the same computed
+/// points, such as those of `ST_ClosestPoint`, cut a line.
+fn lies_on(side: Line, point: Position) -> bool {
+    let offset = coord(&point) - side.start;
+    let is_between = segment_bounds(side).contains(Bounds::at([point.x, point.y, 0.0]));
+    is_between && offset.x * side.dy() == offset.y * side.dx()
+}
+
+/// Cuts a line where it first passes through a point, unless it starts or ends there.
 fn split_at_point(line: &[Position], point: Position) -> Option<[Vec<Position>; 2]> {
-    let at = line.windows(2).position(|ends| segment(ends[0], ends[1]).intersects(&coord(&point)))?;
-    if line[0].coincides(point) || line[line.len() - 1].coincides(point) {
+    let at = line.windows(2).position(|ends| lies_on(segment(ends[0], ends[1]), point))?;
+    if line[0].coincides(point) || line[at + 1..].iter().all(|vertex| vertex.coincides(point)) {
         return None;
     }
 
@@ -152,8 +164,9 @@ fn split_at_point(line: &[Position], point: Position) -> Option<[Vec<Position>; 
     Some([[&line[..=at], &[cut]].concat(), [&[cut], &line[rest..]].concat()])
 }
 
-fn split_line(line: &Shape, blade: &Shape) -> Result<Vec<Shape>> {
+fn split_line(line: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
     let blade = Shape::Multi(Kind::MultiLineString, line_shapes(lines_of(blade).collect()));
+    check_crossing_count(&[line, &blade].map(|shape| PlanarComponents::of(shape).segments()).concat(), interrupt)?;
     if planar::relate(line, &blade)?.starts_with('1') {
         return Err(invalid("Splitter line has linear intersection with input"));
     }
@@ -170,8 +183,12 @@ fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result
     };
 
     let lines = Vec::from_iter(lines_of(polygon).chain(lines_of(blade)));
-    let faces = Pieces::new(&lines, interrupt)?.graph().faces(interrupt)?;
-    Ok(faces.into_iter().map(Shape::Polygon).filter(is_inside).collect())
+    let mut pieces = Vec::new();
+    for face in Pieces::new(&lines, interrupt)?.graph().faces(interrupt)? {
+        interrupt()?;
+        pieces.extend(Some(Shape::Polygon(face)).filter(is_inside));
+    }
+    Ok(pieces)
 }
 
 /// Implements `ST_MakeValid`, which loses no vertex. The area of rings is what an odd number of them enclose. What has

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use geo::{Coord, Line, LineIntersection, line_intersection::line_intersection};
+use geo::{Coord, Intersects, Line, LineIntersection, line_intersection::line_intersection};
 
 use super::graph::Graph;
 use crate::{
     Bounds, Interrupt, Position, Result,
     box_tree::BoxIndex,
-    check_position_count,
+    check_position_count, invalid,
     overlay::edge_key,
     planar::{nearest_fraction, position, segment, segment_bounds},
 };
@@ -17,6 +17,30 @@ use crate::{
 const CROSSING_ERROR: f64 = 16.0 * f64::EPSILON;
 /// The memory that a piece takes in a [`Graph`], in positions.
 const PIECE_COST: f64 = 10.0;
+/// The greatest number of crossings that [`check_crossing_count`] accepts.
+const MAX_CROSSINGS: usize = 1_000_000;
+/// The segments that each may touch without a crossing, such as the next one in its path and those of an adjacent ring.
+const NEIGHBOURS: usize = 4;
+
+/// Fails if more than a million pairs of segments meet. It goes before an overlay, which keeps each crossing in memory
+/// and cannot be interrupted.
+pub(crate) fn check_crossing_count(segments: &[Line], interrupt: Interrupt) -> Result<()> {
+    if segments.len().saturating_pow(2) / 2 <= MAX_CROSSINGS {
+        return Ok(());
+    }
+
+    let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
+    let mut count = 0;
+    for (at, line) in segments.iter().enumerate() {
+        interrupt()?;
+        let later = index.overlapping(segment_bounds(*line)).filter(|other| *other > at);
+        count += later.filter(|other| line.intersects(&segments[*other])).skip(NEIGHBOURS).count();
+        if count > MAX_CROSSINGS {
+            return Err(invalid(format!("the geometry has more than {MAX_CROSSINGS} crossings")));
+        }
+    }
+    Ok(())
+}
 
 /// Distinct segments that meet only at their ends.
 pub(super) struct Pieces {

@@ -9,13 +9,14 @@ use super::{place_key, refuse_z};
 use crate::{
     Axes, Geometry, Interrupt, Kind, Position, Result, Shape,
     box_tree::BoxIndex,
-    check_position_count, construct, invalid, overlay,
+    check_position_count, construct, overlay,
     planar::{self, coord, distance_from, nearest_fraction, segment, segment_bounds},
     shape::is_closed,
+    unsupported,
 };
 
 /// Implements `ST_Snap`: each vertex of `target` attracts the nearest vertex within `tolerance` of each path, or else
-/// the nearest segment. Fails for different SRIDs, and with Z.
+/// the nearest segment. Fails for different SRIDs, with Z, and if it adds millions of vertices.
 pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: Interrupt) -> Result<Geometry> {
     geometry.check_same_srid(target)?;
     refuse_z("ST_Snap", &geometry)?;
@@ -27,9 +28,13 @@ pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: In
 
     let mut geometry = geometry.with_axes(Axes::XY, Position::default());
     let mut outcome = Ok(());
+    let mut added_count = 0;
     let mut snap_path = |path: &mut Vec<Position>| {
         if outcome.is_ok() {
-            outcome = snap_path(path, &magnets, tolerance, interrupt);
+            let old_count = path.len();
+            let snapping = snap_path(path, &magnets, tolerance, interrupt);
+            added_count += path.len() - old_count;
+            outcome = snapping.and(check_position_count("ST_Snap", added_count as f64));
         }
     };
     geometry.shape.each_part(&mut |part| match part {
@@ -41,11 +46,7 @@ pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: In
         other => other.each_line(&mut snap_path),
     });
 
-    // As in an overlay, a collection of one kind with one member is that member.
-    geometry.shape = match geometry.shape {
-        Shape::Multi(kind, members) if kind != Kind::GeometryCollection => Shape::simplest(members, kind),
-        other => other,
-    };
+    geometry.shape = construct::prune(geometry.shape);
     outcome.map(|()| geometry)
 }
 
@@ -124,7 +125,9 @@ pub fn reduce_precision(geometry: Geometry, size: f64, interrupt: Interrupt) -> 
 
 /// Rounds to whole coordinates, with ties upwards.
 fn round(at: Position) -> Position {
-    Position { x: (at.x + 0.5).floor(), y: (at.y + 0.5).floor(), ..at }
+    // Adding a half first would round twice.
+    let nearest = |coordinate: f64| coordinate.floor() + f64::from(coordinate - coordinate.floor() >= 0.5);
+    Position { x: nearest(at.x), y: nearest(at.y), ..at }
 }
 
 fn round_shape(mut shape: Shape, interrupt: Interrupt) -> Result<Shape> {
@@ -147,8 +150,8 @@ fn round_shape(mut shape: Shape, interrupt: Interrupt) -> Result<Shape> {
 }
 
 fn round_polygons(mut shape: Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
-    if let Some(reason) = planar::invalidity(&shape) {
-        return Err(invalid(format!("ST_ReducePrecision: the geometry is invalid: {reason}")));
+    if planar::invalidity(&shape).is_some() {
+        return Err(unsupported("ST_ReducePrecision of an invalid polygon"));
     }
 
     construct::orient(&mut shape, true);

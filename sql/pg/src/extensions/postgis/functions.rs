@@ -258,8 +258,12 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     },
     "geography_centroid" => |a| {
         let geom = a.shape(0)?;
-        let centre = a.spheroid(&geom, 1)?.centroid(&geom.shape)?;
-        geom.with_flat(centre.map_or(Shape::empty(Kind::GeometryCollection), |at| Shape::Point(Some(at))))
+        match a.spheroid(&geom, 1)?.centroid(&geom.shape)? {
+            _ if geom.shape.is_empty() => geom.with_flat(Shape::empty(Kind::GeometryCollection)),
+            _ if geom.shape.kind() == Kind::Point => geom,
+            Some(centre) => geom.with_flat(Shape::Point(Some(centre))),
+            None => return Err(Error::Unsupported("ST_Centroid of a geography whose parts cancel out".to_owned())),
+        }
     },
     "geography_segmentize" => |a| a.try_edit(|geom| mean_sphere(geom)?.segmentize(&mut geom.shape, a.float(1)))?,
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),

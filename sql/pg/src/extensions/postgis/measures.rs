@@ -62,7 +62,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_frechetdistance" => |a| a.of_pair(|one, other| distance::frechet(one, other, &a.interrupt()))??,
 
     "st_pointinsidecircle" => |a| {
-        position(&a.shape(0)?)?.is_some_and(|at| (at.x - a.float(1)).hypot(at.y - a.float(2)) < a.float(3))
+        position(&a.shape(0)?)?.map(|at| (at.x - a.float(1)).hypot(at.y - a.float(2)) < a.float(3))
     },
     "st_minimumboundingradius" => |a| {
         let geom = a.shape(0)?;

@@ -17,14 +17,12 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         _ => Err(Error::Invalid("Input is not a polygon".to_owned())),
     })?,
 
-    "st_clipbybox2d" => |a| clip::by_box(&a.shape(0)?, format::parse_box(a.text(1), false)?)?,
+    "st_clipbybox2d" => |a| clip::by_box(&a.shape(0)?, format::parse_box(a.text(1), false)?, &a.interrupt())?,
     "st_subdivide" => |a| array_of(clip::subdivide(&a.shape(0)?, a.int(1), &a.interrupt())?)?,
     "st_split" => |a| linework::split(&a.shape(0)?, &a.shape(1)?, &a.interrupt())?,
     "st_node" => |a| linework::node(&a.shape(0)?, &a.interrupt())?,
     "st_linemerge" => |a| linework::merge(a.shape(0)?, a.flag(1)),
-    "st_polygonize" => |a| {
-        construct::collect(a.members(0)?)?.map(|lines| linework::polygonize(lines, &a.interrupt())).transpose()?
-    },
+    "st_polygonize" => |a| polygonize(a)?,
     "st_buildarea" => |a| linework::build_area(a.shape(0)?, &a.interrupt())?,
     "st_makevalid" => |a| linework::make_valid(&a.shape(0)?, &a.interrupt())?,
     "st_snap" => |a| linework::snap(a.shape(0)?, &a.shape(1)?, a.float(2), &a.interrupt())?,
@@ -35,6 +33,15 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_squaregrid" => |a| grid(a, Tiling::Squares)?,
     "st_hexagongrid" => |a| grid(a, Tiling::Hexagons)?,
 };
+
+/// Implements `ST_Polygonize` of an array. Returns `None` if it has no geometry.
+fn polygonize(arguments: Arguments<'_>) -> Result<Option<Geometry>> {
+    let members = Vec::from_iter(arguments.members(0)?.into_iter().map(Geometry::without_m));
+    if members.iter().any(|member| member.axes != members[0].axes) {
+        return Err(Error::Unsupported("ST_Polygonize of geometries with and without Z".to_owned()));
+    }
+    construct::collect(members)?.map(|lines| linework::polygonize(lines, &arguments.interrupt())).transpose()
+}
 
 /// The numbers that lead to a part of a shape, and that part.
 type DumpRow = (Vec<i32>, Shape);
