@@ -6,12 +6,25 @@ use spatial::{Error, Geometry, Position, Result, Shape, clip, construct, edit, f
 use super::arguments::{Arguments, GEOMETRY_FIELD, IntoValue, array_of, functions};
 use crate::extensions::NativeFunction;
 
+/// The greatest number of rows of a dump. They are all in memory at once, and each takes about 700 bytes.
+const MAX_DUMP_ROWS: usize = 2_000_000;
+
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
-    "st_dump" => |a| dump(a, |shape| Ok(construct::dump(shape, false)))?,
-    "st_dumppoints" => |a| dump(a, |shape| Ok(construct::dump(shape, true)))?,
-    "st_dumpsegments" => |a| dump(a, |shape| Ok(edit::dump_segments(shape)))?,
+    "st_dump" => |a| dump(a, |shape| {
+        check_row_count(shape.parts().len())?;
+        Ok(construct::dump(shape, false))
+    })?,
+    "st_dumppoints" => |a| dump(a, |shape| {
+        check_row_count(shape.positions().count())?;
+        Ok(construct::dump(shape, true))
+    })?,
+    "st_dumpsegments" => |a| dump(a, |shape| {
+        check_row_count(shape.positions().count())?;
+        Ok(edit::dump_segments(shape))
+    })?,
     "st_dumprings" => |a| dump(a, |shape| match shape {
         Shape::Polygon(rings) => {
+            check_row_count(rings.len())?;
             Ok((0..).zip(rings).map(|(number, ring)| (vec![number], Shape::Polygon(vec![ring.clone()]))).collect())
         }
         _ => Err(Error::Invalid("Input is not a polygon".to_owned())),
@@ -46,11 +59,19 @@ fn polygonize(arguments: Arguments<'_>) -> Result<Option<Geometry>> {
 /// The numbers that lead to a part of a shape, and that part.
 type DumpRow = (Vec<i32>, Shape);
 
+fn check_row_count(count: usize) -> Result<()> {
+    if count > MAX_DUMP_ROWS {
+        return Err(Error::Invalid(format!("a dump of a geometry has at most {MAX_DUMP_ROWS} rows")));
+    }
+    Ok(())
+}
+
 /// Returns the rows of the type `geometry_dump`.
 fn dump(arguments: Arguments<'_>, parts: impl FnOnce(&Shape) -> Result<Vec<DumpRow>>) -> Result<Value> {
     let geom = arguments.shape(0)?;
     let mut rows = Vec::new();
     for (path, part) in parts(&geom.shape)? {
+        arguments.interrupt()()?;
         rows.push(arguments.row(
             0,
             [oid::INT4_ARRAY, GEOMETRY_FIELD],

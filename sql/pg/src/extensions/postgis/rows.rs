@@ -38,9 +38,9 @@ pub(super) fn fields(row_type: u32, row: &Value) -> Result<Vec<Field<'_>>> {
     Ok(typed_values.map(|(at, (type_oid, value))| Field { name: name(at), type_oid: *type_oid, value }).collect())
 }
 
-/// Returns the place of the first geometry or geography among the fields. With a `name`, it must have that one.
-pub(super) fn geometry_place(fields: &[Field<'_>], name: Option<&str>) -> Option<usize> {
-    fields.iter().position(|field| name.is_none_or(|name| name == field.name) && space_of(field.type_oid).is_some())
+/// Returns the place of the first field whose type `is_spatial`. With a `name`, it must have that one.
+pub(super) fn geometry_place(fields: &[Field<'_>], name: Option<&str>, is_spatial: fn(u32) -> bool) -> Option<usize> {
+    fields.iter().position(|field| name.is_none_or(|name| name == field.name) && is_spatial(field.type_oid))
 }
 
 /// Implements `ST_AsGeoJSON(r, geom_column, maxdecimaldigits, pretty_bool, id_column)`.
@@ -48,7 +48,7 @@ fn geojson_feature(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let column_name = |at: usize| Some(text_argument(arguments, at)).filter(|name| !name.is_empty());
     let mut fields = fields(call.args.first().copied().unwrap_or_default(), arguments.first().unwrap_or(&Value::Null))?;
 
-    let place = geometry_place(&fields, column_name(1));
+    let place = geometry_place(&fields, column_name(1), |type_oid| space_of(type_oid).is_some());
     let place = place.ok_or_else(|| invalid_parameter_error("geometry column is missing"))?;
     let write = |geometry| geojson::write(&geometry, int_argument(arguments, 2), geojson::CRS_UNLESS_WGS84);
     let geometry = match fields.remove(place).value {

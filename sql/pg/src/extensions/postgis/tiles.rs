@@ -16,7 +16,7 @@ use super::{
     arguments::{Arguments, functions},
     decode,
     rows::{self, Field},
-    sql_error,
+    sql_error, type_name,
 };
 use crate::{
     extensions::{NativeFunction, int_argument, invalid_parameter_error},
@@ -98,7 +98,7 @@ impl LayerWriter {
         let extent = if has_extent { int_argument(arguments, 2) } else { DEFAULT_EXTENT };
         let mut layer = Layer::new(text(1).unwrap_or(DEFAULT_LAYER), extent).map_err(sql_error)?;
 
-        let geometry_place = rows::geometry_place(fields, text(3));
+        let geometry_place = rows::geometry_place(fields, text(3), is_geometry);
         let geometry_place = geometry_place.ok_or_else(|| invalid_parameter_error("no geometry column found"))?;
 
         let find_id = |name: &str| {
@@ -117,7 +117,7 @@ impl LayerWriter {
 
     fn add(&mut self, fields: Vec<Field<'_>>, session: &dyn Session) -> Result<()> {
         // Values of the type `record` may differ in their fields.
-        let geometry = fields.get(self.geometry_place).filter(|field| super::space_of(field.type_oid).is_some());
+        let geometry = fields.get(self.geometry_place).filter(|field| is_geometry(field.type_oid));
         let geometry = geometry.ok_or_else(|| invalid_parameter_error("no geometry column found"))?.value;
         if geometry.is_null() {
             return Ok(());
@@ -139,6 +139,11 @@ impl LayerWriter {
         properties.append(&mut json_properties);
         decode(geometry).and_then(|geometry| self.layer.add(id, &geometry.shape, &properties)).map_err(sql_error)
     }
+}
+
+/// A `geography` has no cells as its coordinates, so it is a property like any other.
+fn is_geometry(type_oid: u32) -> bool {
+    type_name(type_oid) == Some("geometry")
 }
 
 fn is_integer(type_oid: u32) -> bool {
