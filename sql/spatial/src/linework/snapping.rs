@@ -16,11 +16,14 @@ use crate::{
 };
 
 /// Implements `ST_Snap`: each vertex of `target` attracts the nearest vertex within `tolerance` of each path, or else
-/// the nearest segment. Fails for different SRIDs, with Z, and if it adds millions of vertices.
+/// the nearest segment. Fails for different SRIDs, with Z or NaN, and if it adds millions of vertices.
 pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: Interrupt) -> Result<Geometry> {
     geometry.check_same_srid(target)?;
     refuse_z("ST_Snap", &geometry)?;
     refuse_z("ST_Snap", target)?;
+    if tolerance.is_nan() {
+        return Err(unsupported("ST_Snap with a tolerance of NaN"));
+    }
 
     let mut distinct = BTreeSet::new();
     let magnets = target.shape.positions().map(|at| Position::xy(at.x, at.y));
@@ -74,7 +77,9 @@ fn snap_path(path: &mut Vec<Position>, magnets: &[Position], tolerance: f64, int
         interrupt()?;
         let side = |path: &[Position], at: usize| segment(path[at], path[at + 1]);
         let nearest_side = nearest(path.len().saturating_sub(1), &|at| distance_from(side(path, at), *magnet));
-        let Some(at) = nearest_side.filter(|_| !path.contains(magnet)) else { continue };
+
+        // A magnet that is a vertex already is added only to an earlier segment that passes through it.
+        let Some(at) = nearest_side.filter(|at| !path[..at + 2].contains(magnet)) else { continue };
 
         let fraction = nearest_fraction(side(path, at), coord(magnet));
         if fraction > 0.0 && fraction < 1.0 {
