@@ -32,6 +32,11 @@ CREATE FUNCTION quoted_body() RETURNS text LANGUAGE sql AS 'SELECT \'x\\\'\'';
 SELECT in_plpgsql(), quoted_body(), in_sql();
 DO $$BEGIN RAISE NOTICE 'it\'s %', '\101'; END$$;
 
+-- A name does not end a string in the server's own queries.
+CREATE SCHEMA "a\";
+SELECT schema_to_xml('a\\', false, false, '') IS NOT NULL AS is_mapped;
+DROP SCHEMA "a\";
+
 -- Stored definitions keep their meaning, and are shown so that this session can read them.
 INSERT INTO notes VALUES ('default') RETURNING body;
 CREATE VIEW quotes AS SELECT '\'\\' AS signs;

@@ -191,7 +191,8 @@ impl XmlMapping<'_, '_> {
     /// Returns the tables of a schema that the user may read. Fails with 3F000 for an unknown schema, and with 42501
     /// without USAGE on it.
     fn readable_tables_in(&self, schema: &str) -> Result<Vec<Relation>> {
-        let literal = format!("'{}'", schema.replace('\'', "''"));
+        // An escape string means the same under both values of `standard_conforming_strings`.
+        let literal = format!("E'{}'", schema.replace('\\', r"\\").replace('\'', "''"));
 
         let usage = self.select_rows(&format!("SELECT pg_catalog.has_schema_privilege({literal}, 'USAGE')"))?;
         if usage.concat().first() != Some(&Value::Bool(true)) {
