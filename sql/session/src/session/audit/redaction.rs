@@ -11,7 +11,7 @@
 //! A string may hold code, so its contents are treated in the same way. Only tokens are read, because the body of a
 //! function and a template have no parse tree.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
 use gateway::login::provider::BIND_PASSWORD_OPTION;
 use pg::{Lexer, Token, TokenValue, token};
@@ -21,6 +21,9 @@ pub(super) const REDACTED: &str = "<REDACTED>";
 
 /// The deepest nesting of strings that is searched. A deeper string that may hold a secret is replaced as a whole.
 const MAX_STRING_DEPTH: usize = 8;
+
+/// The deepest nesting of strings that is read in two ways, each of which doubles the work.
+const MAX_AMBIGUOUS_DEPTH: usize = 2;
 
 /// A text without any of these has no secret.
 const CLUES: [&str; 4] = ["passw", "subscription", "crypt", "hmac"];
@@ -120,6 +123,25 @@ fn requote(original: &str, value: &str) -> String {
     match original.strip_prefix('$').and_then(|rest| rest.split_once('$')) {
         Some((tag, _)) => format!("${tag}${value}${tag}$"),
         None => format!("'{}'", value.replace('\'', "''")),
+    }
+}
+
+/// Like [`redact_code`], for code that may run with either value of `standard_conforming_strings`, which decides where its
+/// strings end. If both readings find a secret, all of the code is replaced.
+fn redact_nested_code(code: &str, subject: Subject, depth: usize) -> Redacted {
+    let as_standard = redact_code(code, subject, depth);
+    if depth > MAX_AMBIGUOUS_DEPTH || !code.contains(r"\'") {
+        return as_standard;
+    }
+    let Ok(Cow::Owned(rewritten)) = pg::backslashes::standardize(code) else { return as_standard };
+
+    let with_escapes = redact_code(&rewritten, subject, depth);
+    if with_escapes.text == rewritten {
+        as_standard
+    } else if as_standard.text == code {
+        with_escapes
+    } else {
+        Redacted { text: REDACTED.to_owned(), ..as_standard }
     }
 }
 
@@ -249,7 +271,7 @@ impl Scan<'_> {
     /// Redacts the `value` of the string at the position `at` as code, and notes whether it is a template.
     fn redact_contents(&mut self, at: usize, value: &str) -> String {
         let subject = if self.text_before(at, 1) == "||" { self.level.string_subject } else { Subject::Other };
-        let contents = redact_code(value, subject, self.depth + 1);
+        let contents = redact_nested_code(value, subject, self.depth + 1);
 
         self.level.string_subject = contents.subject;
         if contents.is_template {
