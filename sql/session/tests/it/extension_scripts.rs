@@ -284,6 +284,20 @@ async fn only_the_script_of_a_trusted_extension_runs_as_a_superuser() {
 }
 
 #[tokio::test]
+async fn the_user_does_not_choose_what_a_backslash_means_in_a_script() {
+    let local = local();
+    let node = node(&local).await;
+    let session = &mut connect(&node);
+    store(session, "a.control", "default_version = 1").await;
+    store(session, "a--1.sql", r"CREATE TABLE t (n int); DO $$ BEGIN INSERT INTO t VALUES (length('\t')); END $$")
+        .await;
+
+    run(session, "SET standard_conforming_strings = off").await;
+    run(session, "CREATE EXTENSION a").await;
+    assert_eq!(run(session, "SELECT n, current_setting('standard_conforming_strings') FROM t").await, ["2", "off"]);
+}
+
+#[tokio::test]
 async fn a_version_has_its_own_requirements_and_update_paths() {
     let local = local();
     let node = node(&local).await;

@@ -38,6 +38,7 @@ impl SqlNode {
             ("statement_timeout", "0"),
             ("transaction_timeout", "0"),
             ("role", "none"),
+            (pg::backslashes::SETTING, "on"),
         ];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         let startup = Startup {

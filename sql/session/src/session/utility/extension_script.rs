@@ -303,9 +303,15 @@ impl Session {
 
         let is_local = true;
         let level = if self.settings.show("client_min_messages")? == "error" { "error" } else { "warning" };
+        let script_settings = [
+            ("search_path", &*path),
+            ("check_function_bodies", "off"),
+            ("client_min_messages", level),
+            // The user must not choose where a string ends in code that may run as a superuser.
+            (pg::backslashes::SETTING, "on"),
+        ];
         let mut replaced = Vec::new();
-        for (name, value) in [("search_path", &*path), ("check_function_bodies", "off"), ("client_min_messages", level)]
-        {
+        for (name, value) in script_settings {
             let old = self.settings.show(name)?.to_owned();
             self.settings_editor().apply_setting(name, Some(value), is_local)?;
             replaced.push((name, old, self.setting_after_commit(name)));
