@@ -103,6 +103,10 @@ impl System {
             }
         };
 
+        if let Some(option) = text.split_ascii_whitespace().find(|option| !is_supported_option(option)) {
+            return Err(unsupported(format!("the option \"{option}\" of a PROJ string")));
+        }
+
         let option = |name: &str| text.split_ascii_whitespace().find_map(|option| option.strip_prefix(name));
         let tells_shift = match (option("+nadgrids="), option("+datum=")) {
             (Some(grids), _) => grids == "@null",
@@ -117,6 +121,21 @@ impl System {
         } else {
             Err(unsupported(format!("ST_Transform with the datum of \"{text}\"")))
         }
+    }
+}
+
+/// Returns whether an option of a user's PROJ string, such as `+zone=33`, acts as in PostGIS. The library of projections
+/// passes over the options that it does not know.
+fn is_supported_option(option: &str) -> bool {
+    const NAMES: &str = "proj datum ellps towgs84 nadgrids pm a b rf f es e R R_A R_V R_a R_g R_h units to_meter vunits \
+        vto_meter x_0 y_0 k k_0 lat_0 lat_1 lat_2 lat_ts lon_0 lon_1 lon_2 lonc alpha gamma azi h h_0 tilt sweep zone south \
+        approx czech guam hyperbolic no_off no_rot no_uoff over geoc no_defs wktext type title";
+
+    let option = option.trim_start_matches('+');
+    match option.split_once('=').unwrap_or((option, "")) {
+        // PostGIS puts the easting first, whatever the order of the axes is.
+        ("axis", directions) => matches!(directions, "enu" | "wsu"),
+        (name, _) => NAMES.split(' ').any(|known| known == name),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    object::properties::{Properties, ReferenceSystem, ScriptExtension},
+    object::properties::{Properties, ReferenceSystem},
     role::acl,
 };
 use pg::extensions::postgis;
@@ -16,17 +16,18 @@ use crate::PendingDdl;
 const MAX_SYSTEMS: usize = 4096;
 /// The longest PROJ string in bytes: 2,048 characters, which is what the table takes.
 const MAX_PROJ_TEXT_BYTES: usize = 4 * 2048;
+/// The number of the column `proj4text`.
+const PROJ_TEXT_COLUMN: u32 = 5;
 /// The members of the extension that a cached plan names if it holds a result that was computed with a user's system.
 const DEPENDENT_MEMBERS: [&str; 4] = ["geometry", "geography", "st_transform", "st_askml"];
 
 /// Replaces the system `srid` by `new`, or removes it. Without an SRID, removes all. Fails with 42501 unless the user may
-/// change `spatial_ref_sys`, and with 54000 if there is no room.
+/// change `spatial_ref_sys` in that way, and with 54000 if there is no room.
 pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&ReferenceSystem>) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, "extension \"postgis\" does not exist");
     let object = catalog.extension(postgis::NAME).ok_or_else(missing)?;
     let old = object.script_extension().ok_or_else(missing)?;
-    check_may_change(&catalog, old)?;
 
     let mut extension = old.clone();
     let systems = &mut extension.reference_systems;
@@ -40,10 +41,20 @@ pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&
     if extension == *old {
         return Ok(());
     }
+
+    let exists =
+        |srid| postgis::is_builtin_system(srid) || old.reference_systems.iter().any(|system| system.srid == srid);
+    let effect = match (srid, new) {
+        (None, _) => Effect::RemoveAll,
+        (Some(_), None) => Effect::Remove,
+        (Some(srid), Some(_)) if exists(srid) => Effect::Redefine,
+        (Some(_), Some(_)) => Effect::Add,
+    };
+    check_privilege(&catalog, &object.schema, effect)?;
     pending.put_object(Arc::new(object.changed(Properties::ScriptExtension(extension))));
 
     // No plan depends on the absence of a system, which is an error.
-    if old.reference_systems.iter().any(|system| srid.is_none_or(|srid| system.srid == srid)) {
+    if effect != Effect::Add {
         let members = catalog.ids_in_extension(object.id).filter_map(|id| catalog.object(id));
         let outdated = members.filter(|member| DEPENDENT_MEMBERS.contains(&member.name.as_str()));
         let next = |member: &ObjectDescriptor| ObjectDescriptor { version: member.version + 1, ..member.clone() };
@@ -52,11 +63,29 @@ pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&
     Ok(())
 }
 
-fn check_may_change(catalog: &CatalogSnapshot, extension: &ScriptExtension) -> SqlResult<()> {
-    let table = extension.dumped.first().and_then(|relation| catalog.securable(relation.id));
-    let table = table.ok_or_else(|| SqlError::internal("postgis has no table of reference systems"))?;
-    if [acl::UPDATE, acl::DELETE, acl::TRUNCATE].into_iter().any(|privilege| catalog.check(&table, privilege).is_ok()) {
-        return Ok(());
-    }
-    catalog.check(&table, acl::INSERT)
+/// What a call does to the systems.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Add,
+    Redefine,
+    Remove,
+    RemoveAll,
+}
+
+/// Fails with 42501 unless the user could have the same effect by statements on `spatial_ref_sys`, which is in `schema`.
+/// Anyone may call the trigger's function directly.
+fn check_privilege(catalog: &CatalogSnapshot, schema: &str, effect: Effect) -> SqlResult<()> {
+    let missing = || SqlError::new(SqlState::UNDEFINED_TABLE, "relation \"spatial_ref_sys\" does not exist");
+    let table = catalog.relations_named(schema, postgis::SYSTEMS_TABLE).find_map(|id| catalog.securable(id));
+    let table = table.ok_or_else(missing)?;
+
+    let privileges = catalog.held_on_column(catalog.user(), &table, PROJ_TEXT_COLUMN).privileges;
+    let has = |privilege| privileges & privilege == privilege;
+    let is_allowed = match effect {
+        Effect::Add => has(acl::INSERT) || has(acl::UPDATE),
+        Effect::Redefine => has(acl::UPDATE) || has(acl::INSERT | acl::DELETE),
+        Effect::Remove => has(acl::DELETE) || has(acl::UPDATE),
+        Effect::RemoveAll => has(acl::TRUNCATE),
+    };
+    if is_allowed { Ok(()) } else { Err(table.refusal()) }
 }

@@ -30,7 +30,7 @@ pub use spatial::reference::UserSystem;
 use self::{arguments::IntoValue, functions::read_wkb};
 pub use self::{
     functions::VERSION,
-    systems::{DEFINE_SYSTEM, SYSTEMS_SCRIPT, SYSTEMS_TABLE, USER_SYSTEMS},
+    systems::{DEFINE_SYSTEM, SYSTEMS_SCRIPT, SYSTEMS_TABLE, USER_SYSTEMS, is_builtin_system},
 };
 use super::{
     Extension, NativeFunction,

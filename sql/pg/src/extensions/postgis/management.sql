@@ -18,27 +18,29 @@ DECLARE
     epsg_code integer;
 BEGIN
     IF TG_OP = 'TRUNCATE' THEN
-        PERFORM @extschema@._postgis_define_system(NULL, NULL, NULL, NULL);
+        PERFORM @extschema@._postgis_define_system(NULL::integer, NULL::integer, NULL::text, NULL::boolean);
         RETURN NULL;
     END IF;
 
     -- The row triggers run after the whole statement, which may have given the old SRID to another row.
     IF TG_OP <> 'INSERT' AND NOT EXISTS (SELECT FROM @extschema@.spatial_ref_sys WHERE srid = OLD.srid) THEN
-        PERFORM @extschema@._postgis_define_system(OLD.srid, NULL, NULL, NULL);
+        PERFORM @extschema@._postgis_define_system(OLD.srid, NULL::integer, NULL::text, NULL::boolean);
     END IF;
     IF TG_OP <> 'DELETE' THEN
-        IF upper(NEW.auth_name) = 'EPSG' AND @extschema@._postgis_srtext(NEW.auth_srid) IS NOT NULL THEN
+        IF upper(NEW.auth_name::text) = 'EPSG' AND @extschema@._postgis_srtext(NEW.auth_srid) IS NOT NULL THEN
             epsg_code := NEW.auth_srid;
         END IF;
-        PERFORM @extschema@._postgis_define_system(NEW.srid, epsg_code, coalesce(NEW.proj4text, ''), NEW.srtext <> '');
+        PERFORM @extschema@._postgis_define_system(NEW.srid, epsg_code, coalesce(NEW.proj4text::text, ''), NEW.srtext::text <> '');
     END IF;
     RETURN NULL;
 END $$;
 
 CREATE FUNCTION _postgis_checked_value(relation oid, column_name text, pattern text) RETURNS text LANGUAGE sql STABLE STRICT AS $$
     SELECT min(substring(pg_get_constraintdef(k.oid) FROM pattern))
-    FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_attribute a ON a.attrelid = k.conrelid AND k.conkey = ARRAY[a.attnum]
-    WHERE k.conrelid = relation AND k.contype = 'c' AND a.attname = column_name
+    FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = k.conkey[1]
+    WHERE k.conrelid = relation AND k.contype = 'c' AND k.conkey[2] IS NULL AND a.attname = column_name
+      -- A check with a negation, or with an alternative other than NULL, does not fix the value.
+      AND regexp_replace(pg_get_constraintdef(k.oid), ' OR [(][^()]* IS NULL[)]|[(][^()]* IS NULL[)] OR ', '', 'g') !~ '[(]NOT | OR '
 $$;
 
 CREATE FUNCTION _postgis_relation_oid(schema_name text, table_name text) RETURNS oid LANGUAGE sql STABLE STRICT AS $$
@@ -61,11 +63,11 @@ $$;
 CREATE VIEW geometry_columns AS
 SELECT current_database()::varchar(256) AS f_table_catalog, n.nspname AS f_table_schema, c.relname AS f_table_name, a.attname AS f_geometry_column,
        coalesce(postgis_typmod_dims(a.atttypmod),
-                CASE WHEN c.relchecks > 0 THEN postgis_constraint_dims(n.nspname, c.relname, a.attname) END, 2) AS coord_dimension,
+                CASE WHEN c.relchecks > 0 THEN postgis_constraint_dims(n.nspname::text, c.relname::text, a.attname::text) END, 2) AS coord_dimension,
        coalesce(nullif(postgis_typmod_srid(a.atttypmod), 0),
-                CASE WHEN c.relchecks > 0 THEN postgis_constraint_srid(n.nspname, c.relname, a.attname) END, 0) AS srid,
+                CASE WHEN c.relchecks > 0 THEN postgis_constraint_srid(n.nspname::text, c.relname::text, a.attname::text) END, 0) AS srid,
        regexp_replace(coalesce(nullif(upper(postgis_typmod_type(a.atttypmod)), 'GEOMETRY'),
-                               CASE WHEN c.relchecks > 0 THEN postgis_constraint_type(n.nspname, c.relname, a.attname) END, 'GEOMETRY'),
+                               CASE WHEN c.relchecks > 0 THEN postgis_constraint_type(n.nspname::text, c.relname::text, a.attname::text) END, 'GEOMETRY'),
                       'ZM?$', '')::varchar(30) AS type
 FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid JOIN pg_catalog.pg_class c ON c.oid = a.attrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE t.typname = 'geometry' AND NOT a.attisdropped AND c.relkind IN ('r', 'v', 'm', 'p') AND NOT pg_is_other_temp_schema(n.oid) AND has_table_privilege(c.oid, 'SELECT');
@@ -280,7 +282,8 @@ END $$;
 CREATE FUNCTION populate_geometry_columns(use_typmod boolean DEFAULT true) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     relations oid[] := ARRAY(
-        SELECT DISTINCT @extschema@._postgis_relation_oid(f_table_schema, f_table_name) FROM @extschema@.geometry_columns);
+        SELECT DISTINCT @extschema@._postgis_relation_oid(f_table_schema::text, f_table_name::text)
+        FROM @extschema@.geometry_columns);
     relation oid;
 BEGIN
     FOREACH relation IN ARRAY relations LOOP

@@ -25,6 +25,11 @@ pub const SYSTEMS_SCRIPT: &str = include_str!("systems.sql");
 /// Selects the rows of [`SYSTEMS_TABLE`] that pg_dump writes. `@extschema@` stands for the extension's schema.
 pub const USER_SYSTEMS: &str = "WHERE @extschema@._postgis_srtext(srid) IS NULL";
 
+/// Returns whether an SRID has a system even without a user's row.
+pub fn is_builtin_system(srid: i32) -> bool {
+    reference::proj_text(srid).is_ok()
+}
+
 /// Looks up a user's system in the session's catalog.
 pub(super) fn user_system(srid: i32) -> Option<UserSystem> {
     catalog::of_session().reference_system(srid)
