@@ -127,9 +127,9 @@ impl System {
 /// Returns whether an option of a user's PROJ string, such as `+zone=33`, acts as in PostGIS. The library of projections
 /// passes over the options that it does not know.
 fn is_supported_option(option: &str) -> bool {
-    const NAMES: &str = "proj datum ellps towgs84 nadgrids pm a b rf f es e R R_A R_V R_a R_g R_h units to_meter vunits \
-        vto_meter x_0 y_0 k k_0 lat_0 lat_1 lat_2 lat_ts lon_0 lon_1 lon_2 lonc alpha gamma azi h h_0 tilt sweep zone south \
-        approx czech guam hyperbolic no_off no_rot no_uoff over geoc no_defs wktext type title";
+    const NAMES: &str = "proj datum ellps towgs84 nadgrids pm a b rf f es e R R_A R_V R_a R_g R_h units to_meter \
+        vunits vto_meter x_0 y_0 k k_0 lat_0 lat_1 lat_2 lat_ts lon_0 lon_1 lon_2 lonc alpha gamma azi h h_0 tilt \
+        sweep zone south approx czech guam hyperbolic no_off no_rot no_uoff over geoc no_defs wktext type title";
 
     let option = option.trim_start_matches('+');
     match option.split_once('=').unwrap_or((option, "")) {

@@ -43,7 +43,7 @@ pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&
     }
 
     let exists =
-        |srid| postgis::is_builtin_system(srid) || old.reference_systems.iter().any(|system| system.srid == srid);
+        |srid: i32| postgis::is_builtin_system(srid) || old.reference_systems.iter().any(|system| system.srid == srid);
     let effect = match (srid, new) {
         (None, _) => Effect::RemoveAll,
         (Some(_), None) => Effect::Remove,
@@ -80,7 +80,7 @@ fn check_privilege(catalog: &CatalogSnapshot, schema: &str, effect: Effect) -> S
     let table = table.ok_or_else(missing)?;
 
     let privileges = catalog.held_on_column(catalog.user(), &table, PROJ_TEXT_COLUMN).privileges;
-    let has = |privilege| privileges & privilege == privilege;
+    let has = |privilege: acl::Privileges| privileges & privilege == privilege;
     let is_allowed = match effect {
         Effect::Add => has(acl::INSERT) || has(acl::UPDATE),
         Effect::Redefine => has(acl::UPDATE) || has(acl::INSERT | acl::DELETE),
