@@ -1,7 +1,7 @@
 //! Clears away what a crash has left unfinished in a closed, encrypted database.
 //!
 //! A power loss may leave zeros in the place of unsynced writes. In a plain file RocksDB takes them for padding. In an
-//! encrypted one they decrypt to noise, which its recovery does not always get past.
+//! encrypted one they would decrypt to noise, so they are cut off before RocksDB recovers.
 
 use std::{
     fs::{self, File, OpenOptions},

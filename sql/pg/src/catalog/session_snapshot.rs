@@ -1,15 +1,18 @@
 //! `SessionSnapshot`: the session state that functions can read. It is plain data that can be sent between threads.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     sync::{Arc, LazyLock},
 };
 
+use rupg_common::Result;
 use rupg_types::{DateFormat, IntervalStyle};
 
 use crate::{
     Zone,
-    catalog::{authority::Authority, languages},
+    catalog::{Function, authority::Authority, languages},
+    parse::{backslashes, settings::parse_bool},
 };
 
 /// The PostgreSQL version that FlareDB emulates, as reported by `server_version`.
@@ -61,6 +64,31 @@ pub struct SessionSnapshot {
     pub check_bodies: bool,
     /// The custom settings (with a dot in their names) that the session has set, for extensions or the application.
     pub extensions: Arc<BTreeMap<String, String>>,
+}
+
+impl SessionSnapshot {
+    /// Returns the standard form of a text that the session is to run. Fails like [`backslashes::standardize`].
+    pub fn standard_text<'a>(&self, text: &'a str) -> Result<Cow<'a, str>> {
+        if self.extensions.contains_key(backslashes::SETTING) {
+            backslashes::standardize(text)
+        } else {
+            Ok(Cow::Borrowed(text))
+        }
+    }
+
+    /// Like [`SessionSnapshot::standard_text`], for the body of a function, whose SET clause overrides the session.
+    pub fn standard_body<'a>(&self, function: &'a Function) -> Result<Cow<'a, str>> {
+        let clause = function
+            .options
+            .settings
+            .iter()
+            .find_map(|clause| clause.strip_prefix(backslashes::SETTING)?.strip_prefix('='));
+        match clause.and_then(parse_bool) {
+            None => self.standard_text(&function.source),
+            Some(true) => Ok(Cow::Borrowed(&function.source)),
+            Some(false) => backslashes::standardize(&function.source),
+        }
+    }
 }
 
 impl Default for SessionSnapshot {

@@ -13,9 +13,7 @@ use std::{borrow::Cow, ops::Range};
 
 use rupg_common::{Error, Level, Result, SqlState};
 
-use crate::catalog::{Function, session_snapshot::SessionSnapshot};
-
-/// The name of the setting. [`SessionSnapshot::extensions`] has it while it is off.
+/// The name of the setting. A session's snapshot has it among its `extensions` while it is off.
 pub const SETTING: &str = "standard_conforming_strings";
 
 /// A string constant in single quotes.
@@ -96,24 +94,6 @@ pub fn double_backslashes(text: &str) -> String {
         doubled.push_str(&text[constant.span].replace('\\', r"\\"));
     }
     doubled + &text[copied..]
-}
-
-impl SessionSnapshot {
-    /// Returns the standard form of a text that the session is to run. Fails like [`standardize`].
-    pub fn standard_text<'a>(&self, text: &'a str) -> Result<Cow<'a, str>> {
-        if self.extensions.contains_key(SETTING) { standardize(text) } else { Ok(Cow::Borrowed(text)) }
-    }
-
-    /// Like [`SessionSnapshot::standard_text`], for the body of a function, whose SET clause overrides the session.
-    pub fn standard_body<'a>(&self, function: &'a Function) -> Result<Cow<'a, str>> {
-        let clause =
-            function.options.settings.iter().find_map(|clause| clause.strip_prefix(SETTING)?.strip_prefix('='));
-        match clause.and_then(super::settings::parse_bool) {
-            None => self.standard_text(&function.source),
-            Some(true) => Ok(Cow::Borrowed(&function.source)),
-            Some(false) => standardize(&function.source),
-        }
-    }
 }
 
 /// Finds the string constants outside of comments, quoted names and dollar quotes. With `plain_has_escapes`, a backslash
