@@ -53,10 +53,54 @@ impl<'a> RowChange<'a> {
 
         // A trigger or a generation expression can change a column that SET does not name.
         let is_generated = key.referenced.iter().any(|at| parent.columns[*at].generated.is_some());
-        let has_triggers = || catalog.with_partitions(self.table.id).iter().any(|table| catalog.has_triggers(table.id));
-        let changes_children = !matches!(key.on_update, Action::NoAction | Action::Restrict);
-        self.assigns(parent, &key.referenced) || (changes_children && (is_generated || has_triggers()))
+        self.assigns(parent, &key.referenced)
+            || (changes_children(key.on_update) && (is_generated || self.has_triggers(catalog)))
     }
+
+    /// Returns whether an update may move a row between partitions in a way that `key` sees as a delete from `parent`.
+    fn may_delete_by_move(&self, parent: &Table, key: &ForeignKeyDescriptor, catalog: &CatalogSnapshot) -> bool {
+        if self.updated.is_empty() || self.table.family.partitioned_by.is_none() {
+            return false;
+        }
+
+        // A trigger can change the partition key, or skip the insert with which a move ends.
+        if changes_children(key.on_delete) && self.has_triggers(catalog) {
+            return true;
+        }
+
+        let ancestors = Vec::from_iter(catalog.upwards(parent.id).skip(1));
+        let is_partition_of_target = ancestors.iter().any(|ancestor| ancestor.id == self.table.id);
+        let mut partition_columns = ancestors.iter().flat_map(|ancestor| ancestor.partition_columns());
+        is_partition_of_target && partition_columns.any(|name| self.updated.contains(name.as_str()))
+    }
+
+    /// Returns whether the table, or one of its partitions or inheritance children, has a trigger.
+    fn has_triggers(&self, catalog: &CatalogSnapshot) -> bool {
+        catalog.descendants(self.table.id).iter().any(|table| catalog.has_triggers(table.id))
+    }
+
+    /// Returns the reads of the parents that the new values need, also for the keys that only a descendant has.
+    fn parent_reads(&self, catalog: &CatalogSnapshot) -> Vec<RelationAccess> {
+        let id = self.table.id;
+        let tables = if self.updated.is_empty() { catalog.with_partitions(id) } else { catalog.descendants(id) };
+
+        let mut reads = Vec::new();
+        for table in tables {
+            for key in table.foreign_keys.iter().filter(|key| key.enforced) {
+                if let Some(parent) = catalog.by_id(key.parent)
+                    && (self.inserts || self.assigns(table, &key.columns))
+                    && (table.id == id || catalog.inherited_key(table, key).is_none())
+                {
+                    reads.push(RelationAccess::of_columns(parent, acl::SELECT, &key.referenced));
+                }
+            }
+        }
+        reads
+    }
+}
+
+fn changes_children(action: Action) -> bool {
+    !matches!(action, Action::NoAction | Action::Restrict)
 }
 
 /// Returns the accesses by which foreign keys check or continue the write `access`.
@@ -65,12 +109,8 @@ pub(super) fn accesses_by_keys(access: &RelationAccess, catalog: &CatalogSnapsho
     let mut followed_keys = BTreeSet::new();
     let mut accesses = Vec::new();
     while let Some(change) = changes.pop() {
-        for key in change.table.foreign_keys.iter().filter(|key| key.enforced && change.needs_parents) {
-            if let Some(parent) = catalog.by_id(key.parent)
-                && (change.inserts || change.assigns(change.table, &key.columns))
-            {
-                accesses.push(RelationAccess::of_columns(parent, acl::SELECT, &key.referenced));
-            }
+        if change.needs_parents {
+            accesses.extend(change.parent_reads(catalog));
         }
         if !change.deletes && change.updated.is_empty() {
             continue;
@@ -81,7 +121,11 @@ pub(super) fn accesses_by_keys(access: &RelationAccess, catalog: &CatalogSnapsho
             let Some(parent) = catalog.by_id(key.parent).filter(|_| key.enforced) else { continue };
 
             for on_delete in [true, false] {
-                let applies = if on_delete { change.deletes } else { change.may_change_key(parent, key, catalog) };
+                let applies = if on_delete {
+                    change.deletes || change.may_delete_by_move(parent, key, catalog)
+                } else {
+                    change.may_change_key(parent, key, catalog)
+                };
                 if !applies || !followed_keys.insert((key.id, on_delete)) {
                     continue;
                 }

@@ -238,7 +238,10 @@ fn format_parameters(parameters: &Parameters, statement: &Redacted) -> String {
 
 /// Returns `sql` without secrets, unless `pgaudit.log_statement` is off.
 fn shown_text(sql: &str, settings: &Settings) -> String {
-    if settings.parsed.log.audit.logs_statement { redact(sql.trim()).text } else { NOT_LOGGED.to_owned() }
+    if !settings.parsed.log.audit.logs_statement {
+        return NOT_LOGGED.to_owned();
+    }
+    redact(sql.trim(), settings.has_backslash_escapes()).text
 }
 
 fn write_error() -> SqlError {
@@ -308,7 +311,7 @@ impl Session {
             return Ok(());
         }
 
-        let redacted = redact(sql.trim());
+        let redacted = redact(sql.trim(), self.settings.has_backslash_escapes());
         let parameters =
             if audit.logs_parameters { format_parameters(parameters, &redacted) } else { NOT_LOGGED.to_owned() };
 

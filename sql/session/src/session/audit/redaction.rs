@@ -11,10 +11,10 @@
 //! A string may hold code, so its contents are treated in the same way. Only tokens are read, because the body of a
 //! function and a template have no parse tree.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
 use gateway::login::provider::BIND_PASSWORD_OPTION;
-use pg::{Lexer, Token, TokenValue, token};
+use pg::{Lexer, Token, TokenValue, backslashes, token};
 
 /// The replacement of a secret, as in pgaudit.
 pub(super) const REDACTED: &str = "<REDACTED>";
@@ -54,7 +54,8 @@ struct Level {
     argument: usize,
     /// The positions of the arguments that are secret.
     secret_arguments: Range<usize>,
-    is_format_call: bool,
+    /// Whether the call puts its further arguments into a template, as `format` and `concat` do.
+    fills_template: bool,
     /// Whether the current expression has had a template, to which `||` appends values.
     has_template: bool,
     /// What the last string of the current expression is about. A string after `||` continues it.
@@ -67,6 +68,7 @@ struct Scan<'a> {
     tokens: &'a [Token<'a>],
     /// The number of strings around `code`.
     depth: usize,
+    has_backslash_escapes: bool,
     level: Level,
     outer_levels: Vec<Level>,
     /// The new texts of tokens, by their positions.
@@ -75,9 +77,10 @@ struct Scan<'a> {
     result: Redacted,
 }
 
-/// Returns `sql` without its secrets.
-pub(super) fn redact(sql: &str) -> Redacted {
-    redact_code(sql, Subject::Other, 0)
+/// Returns `sql` without its secrets. `has_backslash_escapes` means that `standard_conforming_strings` is off, which
+/// decides where the strings in the body of a function end.
+pub(super) fn redact(sql: &str, has_backslash_escapes: bool) -> Redacted {
+    redact_code(sql, Subject::Other, 0, has_backslash_escapes)
 }
 
 fn has_clue(text: &str) -> bool {
@@ -124,7 +127,7 @@ fn requote(original: &str, value: &str) -> String {
 }
 
 /// Redacts `code`, which lies within `depth` strings and continues a statement about `subject`.
-fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
+fn redact_code(code: &str, subject: Subject, depth: usize, has_backslash_escapes: bool) -> Redacted {
     if depth == 0 && !has_clue(code) {
         return Redacted { text: code.to_owned(), ..Redacted::default() };
     }
@@ -146,6 +149,7 @@ fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
         code,
         tokens: &tokens,
         depth,
+        has_backslash_escapes,
         level: Level::default(),
         outer_levels: Vec::new(),
         replacements: Vec::new(),
@@ -220,10 +224,12 @@ impl Scan<'_> {
     fn open_level(&mut self, at: usize) {
         let function = self.text_before(at, 1).trim_matches('"').to_ascii_lowercase();
         // The parenthesis may follow the name of a function, as in `|| quote_literal('…')`.
-        let is_secret = self.is_secret_value(at) || self.is_secret_value(at.saturating_sub(1));
+        let name_tokens = if self.text_before(at, 2) == "." { 3 } else { 1 };
+        let is_secret = self.is_secret_value(at) || self.is_secret_value(at.saturating_sub(name_tokens));
         let secret_arguments = if is_secret { 0..usize::MAX } else { secret_arguments(&function) };
 
-        let inner = Level { secret_arguments, is_format_call: function == "format", ..Level::default() };
+        let fills_template = matches!(function.as_str(), "format" | "concat" | "concat_ws");
+        let inner = Level { secret_arguments, fills_template, ..Level::default() };
         self.outer_levels.push(std::mem::replace(&mut self.level, inner));
     }
 
@@ -249,28 +255,49 @@ impl Scan<'_> {
     /// Redacts the `value` of the string at the position `at` as code, and notes whether it is a template.
     fn redact_contents(&mut self, at: usize, value: &str) -> String {
         let subject = if self.text_before(at, 1) == "||" { self.level.string_subject } else { Subject::Other };
-        let contents = redact_code(value, subject, self.depth + 1);
+        let mut code = Cow::Borrowed(value);
+        if self.has_backslash_escapes
+            && let Ok(standard) = backslashes::standardize(value)
+        {
+            code = standard;
+        }
+        let contents = redact_code(&code, subject, self.depth + 1, self.has_backslash_escapes);
 
         self.level.string_subject = contents.subject;
         if contents.is_template {
             self.has_template = true;
             self.level.has_template = true;
-            if self.level.is_format_call {
+            if self.level.fills_template {
                 self.level.secret_arguments = 1..usize::MAX;
             }
         }
-        contents.text
+
+        if contents.text == *code { value.to_owned() } else { contents.text }
+    }
+
+    /// Returns whether the token at the position `at` is a string that PL/pgSQL assigns to a variable.
+    fn is_assigned_string(&self, at: usize) -> bool {
+        if !is_string(&self.tokens[at]) {
+            return false;
+        }
+        if self.text_before(at, 1) != "=" {
+            return self.before(at, 1).is_some_and(|sign| matches!(sign.kind, token::COLON_EQUALS | token::DEFAULT));
+        }
+
+        // `=` assigns if only a name, or a name and a type, stand between it and the start of its statement.
+        let is_start = |distance: usize| {
+            let word = self.text_before(at, distance);
+            [";", "declare", "begin"].iter().any(|start| word.eq_ignore_ascii_case(start))
+        };
+        let is_last = self.tokens.get(at + 1).is_some_and(|next| &self.code[next.start..next.end] == ";");
+        is_last && (is_start(3) || is_start(4))
     }
 
     /// Returns the result. `is_complete` is false if the text goes on with something that is no token.
     fn finish(mut self, is_complete: bool) -> Redacted {
         // Code that fills in a template may take the secret from any of its variables.
         if self.has_template && self.depth > 0 {
-            let is_assigned = |at: &usize| {
-                is_string(&self.tokens[*at])
-                    && self.before(*at, 1).is_some_and(|sign| matches!(sign.kind, token::COLON_EQUALS | token::DEFAULT))
-            };
-            let assigned = Vec::from_iter((0..self.tokens.len()).filter(is_assigned));
+            let assigned = Vec::from_iter((0..self.tokens.len()).filter(|at| self.is_assigned_string(*at)));
             self.replacements.retain(|(at, _)| assigned.binary_search(at).is_err());
             self.replacements.extend(assigned.into_iter().map(|at| (at, REDACTED.to_owned())));
             self.replacements.sort_by_key(|(at, _)| *at);

@@ -198,9 +198,9 @@ impl SettingsEditor<'_> {
             changed.committed.reset_all(self.settings);
         }
 
-        let old_audit_values = self.settings.audit_values();
+        let audit_settings = self.settings.audit_settings_to_reset();
         let changes = self.settings.reset_all();
-        for (name, _) in self.settings.audit_values().into_iter().filter(|new| !old_audit_values.contains(new)) {
+        for name in audit_settings {
             audit::log_setting_change(self.backend, self.settings, name, None);
         }
 

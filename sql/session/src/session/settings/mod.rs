@@ -534,6 +534,11 @@ enum SettingLocation {
 static POSITIONS: LazyLock<HashMap<&'static str, usize>> =
     LazyLock::new(|| BUILTIN_SETTINGS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
+/// The positions of the audit settings in [`BUILTIN_SETTINGS`].
+static AUDIT_POSITIONS: LazyLock<Vec<usize>> = LazyLock::new(|| {
+    (0..BUILTIN_SETTINGS.len()).filter(|at| audit_settings::is_audit_setting(BUILTIN_SETTINGS[*at].name)).collect()
+});
+
 fn find_setting_storage(name: &str) -> SqlResult<SettingLocation> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
@@ -920,12 +925,11 @@ impl Settings {
         }
     }
 
-    /// Returns the name and the value of each audit setting.
-    pub(super) fn audit_values(&self) -> Vec<(&'static str, String)> {
-        let names = POSITIONS.keys().copied().filter(|name| audit_settings::is_audit_setting(name));
-        let mut values = Vec::from_iter(names.map(|name| (name, self.values.builtin[POSITIONS[name]].to_string())));
-        values.sort();
-        values
+    /// Returns the names of the audit settings that RESET ALL would change.
+    pub(super) fn audit_settings_to_reset(&self) -> Vec<&'static str> {
+        let differs =
+            |at: &&usize| self.values.builtin[**at] != self.saved_or_inherited_value(&self.reset_values, **at);
+        AUDIT_POSITIONS.iter().filter(differs).map(|at| BUILTIN_SETTINGS[*at].name).collect()
     }
 
     /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.

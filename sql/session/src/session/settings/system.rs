@@ -162,7 +162,7 @@ impl Settings {
 
     /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed
     /// it.
-    fn saved_or_inherited_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
+    pub(super) fn saved_or_inherited_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
         let row = &BUILTIN_SETTINGS[at];
         let stored = saved.builtin[at].as_str();
         if saved.is_explicitly_set[at] {

@@ -215,3 +215,23 @@ DELETE FROM parent -- OBJECT,WRITE,DELETE,TABLE,public.child
 RESET pgaudit.role --
 DROP OWNED BY auditor --
 DROP ROLE auditor --
+CREATE TABLE moving (k int PRIMARY KEY, note text) PARTITION BY RANGE (k) --
+CREATE TABLE moving_1 PARTITION OF moving FOR VALUES FROM (0) TO (10) --
+CREATE TABLE moving_2 PARTITION OF moving FOR VALUES FROM (10) TO (20) --
+CREATE TABLE left_behind (k int REFERENCES moving_1 ON DELETE CASCADE) --
+CREATE TABLE keyed_heir (PRIMARY KEY (k)) INHERITS (base) --
+CREATE TABLE following (k int REFERENCES keyed_heir ON UPDATE CASCADE) --
+CREATE FUNCTION renumber() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.k := NEW.k + 1; RETURN NEW; END' --
+CREATE TRIGGER renumber BEFORE UPDATE ON keyed_heir FOR EACH ROW EXECUTE FUNCTION renumber() --
+ALTER TABLE base ADD note text --
+INSERT INTO moving VALUES (1) --
+INSERT INTO left_behind VALUES (1) --
+INSERT INTO keyed_heir VALUES (1) --
+INSERT INTO following VALUES (1) --
+SET pgaudit.log = 'write' --
+UPDATE moving SET note = 'a' -- SESSION,WRITE,UPDATE,TABLE,public.moving
+UPDATE moving SET k = 11 -- SESSION,WRITE,DELETE,TABLE,public.left_behind | SESSION,WRITE,UPDATE,TABLE,public.moving
+UPDATE base SET note = 'a' -- SESSION,WRITE,UPDATE,TABLE,public.base | SESSION,WRITE,UPDATE,TABLE,public.following
+ALTER TABLE moving_1 ADD FOREIGN KEY (k) REFERENCES keyed_heir NOT VALID --
+SET pgaudit.log = 'read' --
+INSERT INTO moving VALUES (2) -- SESSION,READ,SELECT,TABLE,public.keyed_heir
