@@ -163,6 +163,21 @@ fn parse_ldap_url(url: &str) -> Result<(Vec<(&'static str, String)>, LdapScope),
     Ok((options, scope))
 }
 
+/// Returns the URL of a directory `server`, which is `host` or `host:port`. Fails with a message if it is neither.
+fn server_url(scheme: &str, server: &str, default_port: u16) -> Result<String, String> {
+    let invalid = || format!("invalid LDAP server: \"{server}\"");
+    let (host, port) = match server.rsplit_once(':') {
+        Some((host, port)) if !server.ends_with(']') => (host, port.parse::<u16>().map_err(|_| invalid())?),
+        _ => (server, default_port),
+    };
+
+    let is_allowed = |letter: char| letter.is_alphanumeric() || ".-_:[]".contains(letter);
+    if host.is_empty() || !host.chars().all(is_allowed) {
+        return Err(invalid());
+    }
+    Ok(format!("{scheme}://{host}:{port}"))
+}
+
 impl Ldap {
     /// Takes the method's options out of `options`. Fails with a message if one is missing or invalid.
     pub fn parse(options: &mut Options<'_>) -> Result<Ldap, String> {
@@ -189,11 +204,8 @@ impl Ldap {
         let port = options.remove("ldapport").unwrap_or(default_port);
         let port: u16 = port.parse().map_err(|_| format!("invalid LDAP port number: \"{port}\""))?;
 
-        let url = |host: &str| {
-            let has_port = host.contains(':') && !host.ends_with(']');
-            if has_port { format!("{scheme}://{host}") } else { format!("{scheme}://{host}:{port}") }
-        };
-        let urls = Vec::from_iter(take_required(options, "ldapserver")?.split_whitespace().map(url));
+        let servers = take_required(options, "ldapserver")?.split_whitespace();
+        let urls = servers.map(|server| server_url(scheme, server, port)).collect::<Result<Vec<_>, _>>()?;
         if urls.is_empty() {
             return Err("the option \"ldapserver\" names no server".into());
         }
@@ -241,6 +253,16 @@ mod tests {
 
         for url in ["a/o=b", "http://a/o=b", "ldap:///o=b", "ldap://a/o=b??all", "ldap://a/o=b?cn?sub?(sn=$username)"] {
             assert!(parse(url).is_err(), "{url}");
+        }
+    }
+
+    #[test]
+    fn an_ldap_server_is_a_host_with_an_optional_port() {
+        for (server, url) in [("a.b", "ldap://a.b:389"), ("a:1", "ldap://a:1"), ("[::1]", "ldap://[::1]:389")] {
+            assert_eq!(server_url("ldap", server, 389).as_deref(), Ok(url));
+        }
+        for server in ["a:65536", "a:", "a/b", "ann@a"] {
+            assert!(server_url("ldap", server, 389).is_err(), "{server}");
         }
     }
 
