@@ -14,13 +14,16 @@
 use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
 use gateway::login::provider::BIND_PASSWORD_OPTION;
-use pg::{Lexer, Token, TokenValue, backslashes, token};
+use pg::{Lexer, Token, TokenValue, token};
 
 /// The replacement of a secret, as in pgaudit.
 pub(super) const REDACTED: &str = "<REDACTED>";
 
 /// The deepest nesting of strings that is searched. A deeper string that may hold a secret is replaced as a whole.
 const MAX_STRING_DEPTH: usize = 8;
+
+/// The deepest nesting of strings that is read in two ways, each of which doubles the work.
+const MAX_AMBIGUOUS_DEPTH: usize = 2;
 
 /// A text without any of these has no secret.
 const CLUES: [&str; 4] = ["passw", "subscription", "crypt", "hmac"];
@@ -33,6 +36,8 @@ pub(super) struct Redacted {
     pub secret_parameters: BTreeSet<i32>,
     /// Whether the text is a command whose secret has yet to be filled in.
     is_template: bool,
+    /// Whether the text consists of tokens to its end. Otherwise it cannot run.
+    is_complete: bool,
     /// What the text's last statement is about.
     subject: Subject,
 }
@@ -68,7 +73,6 @@ struct Scan<'a> {
     tokens: &'a [Token<'a>],
     /// The number of strings around `code`.
     depth: usize,
-    has_backslash_escapes: bool,
     level: Level,
     outer_levels: Vec<Level>,
     /// The new texts of tokens, by their positions.
@@ -77,10 +81,9 @@ struct Scan<'a> {
     result: Redacted,
 }
 
-/// Returns `sql` without its secrets. `has_backslash_escapes` means that `standard_conforming_strings` is off, which
-/// decides where the strings in the body of a function end.
-pub(super) fn redact(sql: &str, has_backslash_escapes: bool) -> Redacted {
-    redact_code(sql, Subject::Other, 0, has_backslash_escapes)
+/// Returns `sql` without its secrets.
+pub(super) fn redact(sql: &str) -> Redacted {
+    redact_code(sql, Subject::Other, 0)
 }
 
 fn has_clue(text: &str) -> bool {
@@ -126,8 +129,34 @@ fn requote(original: &str, value: &str) -> String {
     }
 }
 
+/// Like [`redact_code`], for code that may run with either value of `standard_conforming_strings`, which decides where its
+/// strings end. If only one reading can run, it counts. Otherwise, if both find a secret, all of the code is replaced.
+fn redact_nested_code(code: &str, subject: Subject, depth: usize) -> Redacted {
+    let as_standard = redact_code(code, subject, depth);
+    if depth > MAX_AMBIGUOUS_DEPTH || !code.contains(r"\'") {
+        return as_standard;
+    }
+    let Ok(Cow::Owned(rewritten)) = pg::backslashes::standardize(code) else { return as_standard };
+
+    let with_escapes = redact_code(&rewritten, subject, depth);
+    match (as_standard.is_complete, with_escapes.is_complete) {
+        (true, false) => return as_standard,
+        (false, true) if with_escapes.text == rewritten => return Redacted { text: code.to_owned(), ..with_escapes },
+        (false, true) => return with_escapes,
+        _ => {}
+    }
+
+    if with_escapes.text == rewritten {
+        as_standard
+    } else if as_standard.text == code {
+        with_escapes
+    } else {
+        Redacted { text: REDACTED.to_owned(), ..as_standard }
+    }
+}
+
 /// Redacts `code`, which lies within `depth` strings and continues a statement about `subject`.
-fn redact_code(code: &str, subject: Subject, depth: usize, has_backslash_escapes: bool) -> Redacted {
+fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
     if depth == 0 && !has_clue(code) {
         return Redacted { text: code.to_owned(), ..Redacted::default() };
     }
@@ -149,7 +178,6 @@ fn redact_code(code: &str, subject: Subject, depth: usize, has_backslash_escapes
         code,
         tokens: &tokens,
         depth,
-        has_backslash_escapes,
         level: Level::default(),
         outer_levels: Vec::new(),
         replacements: Vec::new(),
@@ -255,13 +283,7 @@ impl Scan<'_> {
     /// Redacts the `value` of the string at the position `at` as code, and notes whether it is a template.
     fn redact_contents(&mut self, at: usize, value: &str) -> String {
         let subject = if self.text_before(at, 1) == "||" { self.level.string_subject } else { Subject::Other };
-        let mut code = Cow::Borrowed(value);
-        if self.has_backslash_escapes
-            && let Ok(standard) = backslashes::standardize(value)
-        {
-            code = standard;
-        }
-        let contents = redact_code(&code, subject, self.depth + 1, self.has_backslash_escapes);
+        let contents = redact_nested_code(value, subject, self.depth + 1);
 
         self.level.string_subject = contents.subject;
         if contents.is_template {
@@ -271,8 +293,7 @@ impl Scan<'_> {
                 self.level.secret_arguments = 1..usize::MAX;
             }
         }
-
-        if contents.text == *code { value.to_owned() } else { contents.text }
+        contents.text
     }
 
     /// Returns whether the token at the position `at` is a string that PL/pgSQL assigns to a variable.
@@ -323,6 +344,6 @@ impl Scan<'_> {
         }
 
         let is_template = self.result.is_template || is_place_of_secret || is_rest_secret;
-        Redacted { text, is_template, ..self.result }
+        Redacted { text, is_template, is_complete, ..self.result }
     }
 }
