@@ -36,6 +36,8 @@ pub(super) struct Redacted {
     pub secret_parameters: BTreeSet<i32>,
     /// Whether the text is a command whose secret has yet to be filled in.
     is_template: bool,
+    /// Whether the text consists of tokens to its end. Otherwise it cannot run.
+    is_complete: bool,
     /// What the text's last statement is about.
     subject: Subject,
 }
@@ -57,7 +59,8 @@ struct Level {
     argument: usize,
     /// The positions of the arguments that are secret.
     secret_arguments: Range<usize>,
-    is_format_call: bool,
+    /// Whether the call puts its further arguments into a template, as `format` and `concat` do.
+    fills_template: bool,
     /// Whether the current expression has had a template, to which `||` appends values.
     has_template: bool,
     /// What the last string of the current expression is about. A string after `||` continues it.
@@ -127,7 +130,7 @@ fn requote(original: &str, value: &str) -> String {
 }
 
 /// Like [`redact_code`], for code that may run with either value of `standard_conforming_strings`, which decides where its
-/// strings end. If both readings find a secret, all of the code is replaced.
+/// strings end. If only one reading can run, it counts. Otherwise, if both find a secret, all of the code is replaced.
 fn redact_nested_code(code: &str, subject: Subject, depth: usize) -> Redacted {
     let as_standard = redact_code(code, subject, depth);
     if depth > MAX_AMBIGUOUS_DEPTH || !code.contains(r"\'") {
@@ -136,6 +139,13 @@ fn redact_nested_code(code: &str, subject: Subject, depth: usize) -> Redacted {
     let Ok(Cow::Owned(rewritten)) = pg::backslashes::standardize(code) else { return as_standard };
 
     let with_escapes = redact_code(&rewritten, subject, depth);
+    match (as_standard.is_complete, with_escapes.is_complete) {
+        (true, false) => return as_standard,
+        (false, true) if with_escapes.text == rewritten => return Redacted { text: code.to_owned(), ..with_escapes },
+        (false, true) => return with_escapes,
+        _ => {}
+    }
+
     if with_escapes.text == rewritten {
         as_standard
     } else if as_standard.text == code {
@@ -242,10 +252,12 @@ impl Scan<'_> {
     fn open_level(&mut self, at: usize) {
         let function = self.text_before(at, 1).trim_matches('"').to_ascii_lowercase();
         // The parenthesis may follow the name of a function, as in `|| quote_literal('…')`.
-        let is_secret = self.is_secret_value(at) || self.is_secret_value(at.saturating_sub(1));
+        let name_tokens = if self.text_before(at, 2) == "." { 3 } else { 1 };
+        let is_secret = self.is_secret_value(at) || self.is_secret_value(at.saturating_sub(name_tokens));
         let secret_arguments = if is_secret { 0..usize::MAX } else { secret_arguments(&function) };
 
-        let inner = Level { secret_arguments, is_format_call: function == "format", ..Level::default() };
+        let fills_template = matches!(function.as_str(), "format" | "concat" | "concat_ws");
+        let inner = Level { secret_arguments, fills_template, ..Level::default() };
         self.outer_levels.push(std::mem::replace(&mut self.level, inner));
     }
 
@@ -277,22 +289,36 @@ impl Scan<'_> {
         if contents.is_template {
             self.has_template = true;
             self.level.has_template = true;
-            if self.level.is_format_call {
+            if self.level.fills_template {
                 self.level.secret_arguments = 1..usize::MAX;
             }
         }
         contents.text
     }
 
+    /// Returns whether the token at the position `at` is a string that PL/pgSQL assigns to a variable.
+    fn is_assigned_string(&self, at: usize) -> bool {
+        if !is_string(&self.tokens[at]) {
+            return false;
+        }
+        if self.text_before(at, 1) != "=" {
+            return self.before(at, 1).is_some_and(|sign| matches!(sign.kind, token::COLON_EQUALS | token::DEFAULT));
+        }
+
+        // `=` assigns if only a name, or a name and a type, stand between it and the start of its statement.
+        let is_start = |distance: usize| {
+            let word = self.text_before(at, distance);
+            [";", "declare", "begin"].iter().any(|start| word.eq_ignore_ascii_case(start))
+        };
+        let is_last = self.tokens.get(at + 1).is_some_and(|next| &self.code[next.start..next.end] == ";");
+        is_last && (is_start(3) || is_start(4))
+    }
+
     /// Returns the result. `is_complete` is false if the text goes on with something that is no token.
     fn finish(mut self, is_complete: bool) -> Redacted {
         // Code that fills in a template may take the secret from any of its variables.
         if self.has_template && self.depth > 0 {
-            let is_assigned = |at: &usize| {
-                is_string(&self.tokens[*at])
-                    && self.before(*at, 1).is_some_and(|sign| matches!(sign.kind, token::COLON_EQUALS | token::DEFAULT))
-            };
-            let assigned = Vec::from_iter((0..self.tokens.len()).filter(is_assigned));
+            let assigned = Vec::from_iter((0..self.tokens.len()).filter(|at| self.is_assigned_string(*at)));
             self.replacements.retain(|(at, _)| assigned.binary_search(at).is_err());
             self.replacements.extend(assigned.into_iter().map(|at| (at, REDACTED.to_owned())));
             self.replacements.sort_by_key(|(at, _)| *at);
@@ -318,6 +344,6 @@ impl Scan<'_> {
         }
 
         let is_template = self.result.is_template || is_place_of_secret || is_rest_secret;
-        Redacted { text, is_template, ..self.result }
+        Redacted { text, is_template, is_complete, ..self.result }
     }
 }
