@@ -130,8 +130,11 @@ impl OAuth {
     }
 }
 
+/// The name of a login rule's option, and its value.
+type NamedOption = (&'static str, String);
+
 /// Returns the options for which `scheme://server/basedn?attribute?scope?filter` stands (RFC 4516), and its scope.
-fn parse_ldap_url(url: &str) -> Result<(Vec<(&'static str, String)>, LdapScope), String> {
+fn parse_ldap_url(url: &str) -> Result<(Vec<NamedOption>, LdapScope), String> {
     let invalid = || format!("could not parse LDAP URL \"{url}\"");
     let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
     let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
