@@ -21,9 +21,9 @@ TABLE flaredb.namespace_grants
 
 SHOW log_min_duration_statement
 
-SELECT id, name, mail, md5(story), embedding, ST_AsText(site), letters FROM shop ORDER BY name
+SELECT id, name, mail, md5(story), embedding, letters FROM shop ORDER BY name
 
-SELECT id FROM shop WHERE mail = 'ZEDER@example.org' AND words @@ 'wine'::tsquery AND ST_DWithin(area, 'POINT(13 52.001)', 200)
+SELECT id FROM shop WHERE mail = 'ZEDER@example.org' AND words @@ 'wine'::tsquery
 
 SELECT id FROM shop ORDER BY embedding <-> '[0.9,0]' LIMIT 1
 

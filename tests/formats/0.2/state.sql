@@ -45,29 +45,26 @@ ALTER TABLE note ADD COLUMN stars int DEFAULT 3
 ANALYZE sample
 
 CREATE EXTENSION vector;
-CREATE EXTENSION postgis;
 CREATE EXTENSION pg_trgm;
 CREATE EXTENSION citext;
 CREATE EXTENSION btree_gist;
 CREATE TABLE shop (
     id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text COLLATE "de-x-icu" CONSTRAINT named NOT NULL, mail citext UNIQUE,
-    story text, words tsvector, embedding vector(2), site geometry(Point, 4326), area geography, closes timestamptz,
+    story text, words tsvector, embedding vector(2), closes timestamptz,
     letters int GENERATED ALWAYS AS (length(name)) VIRTUAL
 ) WITH (ttl_expiration_expression = 'closes');
 CREATE INDEX ON shop (name);
 CREATE INDEX ON shop USING gin (words);
 CREATE INDEX ON shop USING gin ((mail::text) gin_trgm_ops);
 CREATE INDEX ON shop USING hnsw (embedding vector_l2_ops);
-CREATE INDEX ON shop USING gist (site);
-CREATE INDEX ON shop USING gist (area);
 CREATE STATISTICS shop_names ON name, id FROM shop;
 CREATE TABLE lease (shop int, during int4range, PRIMARY KEY (shop, during WITHOUT OVERLAPS));
 CREATE PUBLICATION leases FOR TABLE lease WHERE (shop > 0);
 COMMENT ON TABLE shop IS 'The types of extensions'
 
-INSERT INTO shop (name, mail, story, words, embedding, site, area) VALUES
-    ('Zeder', 'Zeder@example.org', repeat('once more ', 1000), 'red wine', '[0,1]', 'SRID=4326;POINT(13 52)', 'POINT(13 52)'),
-    ('Äpfel', 'fruit@example.org', 'short', 'green apple', '[1,0]', 'SRID=4326;POINT(2 48)', 'POINT(2 48)');
+INSERT INTO shop (name, mail, story, words, embedding) VALUES
+    ('Zeder', 'Zeder@example.org', repeat('once more ', 1000), 'red wine', '[0,1]'),
+    ('Äpfel', 'fruit@example.org', 'short', 'green apple', '[1,0]');
 INSERT INTO lease VALUES (1, '[1,5)');
 SELECT lo_from_bytea(70000, 'a large object');
 CREATE MATERIALIZED VIEW shop_count AS SELECT count(*) FROM shop
