@@ -180,12 +180,15 @@ async fn only_a_group_above_its_share_waits() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let admin = create_tenant(node, &["flaredb.cpu_weight = 10"]).await;
+    // A busy rival is at its share, where it may wait too. The polls of `admin` stay far below theirs.
+    rows(&admin, "CREATE DATABASE rival").await;
+    rows(&admin, "ALTER DATABASE postgres SET flaredb.cpu_weight = 10000").await;
 
     let cores = std::thread::available_parallelism().unwrap().get();
     let mut many = Vec::new();
     let mut few = Vec::new();
     for _ in 0..cores.min(16) {
-        few.push(node.connect().await.unwrap());
+        few.push(connect(&format!("{} dbname=rival", node.connection())).await.unwrap());
         for _ in 0..4 {
             many.push(connect_tenant(node, "").await.unwrap());
         }
