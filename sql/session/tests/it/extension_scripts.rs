@@ -294,7 +294,8 @@ async fn the_user_does_not_choose_what_a_backslash_means_in_a_script() {
 
     run(session, "SET standard_conforming_strings = off").await;
     run(session, "CREATE EXTENSION a").await;
-    assert_eq!(run(session, "SELECT n, current_setting('standard_conforming_strings') FROM t").await, ["2", "off"]);
+    let outcome = "SELECT n::text, current_setting('standard_conforming_strings') FROM t";
+    assert_eq!(run(session, outcome).await, ["2", "off"]);
 }
 
 #[tokio::test]
