@@ -41,14 +41,20 @@ fn refuse_z(function: &str, geometry: &Geometry) -> Result<()> {
 }
 
 /// Implements `ST_LineMerge`: joins lines where exactly two end. If they `are_directed`, none is reversed.
+/// As in PostGIS, the lines of a collection within a collection are left out.
 pub fn merge(geometry: Geometry, are_directed: bool) -> Geometry {
     if geometry.shape.is_empty() {
         return geometry;
     }
 
     let geometry = geometry.without_m();
-    let parts = geometry.shape.parts().into_iter().filter(|part| part.kind() == Kind::LineString);
-    let lines = Graph::new(parts.flat_map(lines_of)).merged_lines(are_directed);
+    let members = match &geometry.shape {
+        Shape::Multi(_, members) => members.as_slice(),
+        shape => std::slice::from_ref(shape),
+    };
+
+    let member_lines = members.iter().filter(|member| member.kind() == Kind::LineString);
+    let lines = Graph::new(member_lines.flat_map(lines_of)).merged_lines(are_directed);
     if lines.is_empty() {
         return geometry.with_flat(Shape::empty(Kind::GeometryCollection));
     }
