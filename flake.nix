@@ -56,6 +56,7 @@
             rustPlatform.bindgenHook
             pkg-config
             curl
+            openssl
             git
             # The tests compare psql's exact output, so this is the version that CI has.
             postgresql_15
