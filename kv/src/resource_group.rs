@@ -222,7 +222,8 @@ impl ThreadState {
 
     /// Charges a dedicated thread's CPU time, if its clock was last read at least `interval` ago.
     fn charge_dedicated(&mut self, interval: Duration) {
-        let (Some(reading), Some(clocks)) = (&mut self.dedicated, CLOCKS.get()) else { return };
+        let Some(reading) = &mut self.dedicated else { return };
+        let Some(clocks) = CLOCKS.get() else { return };
         if reading.account.is_none() {
             reading.account.clone_from(&self.account);
         }
@@ -277,7 +278,9 @@ impl Drop for PollScope<'_> {
             thread.is_in_scope = self.was_in_scope;
         });
 
-        if let (Some(began), Some(clocks)) = (self.began, CLOCKS.get()) {
+        if let Some(began) = self.began
+            && let Some(clocks) = CLOCKS.get()
+        {
             let estimate = self.sampler.record((clocks.thread_time)().saturating_sub(began));
             if let Some(account) = self.account {
                 account.charge(estimate);

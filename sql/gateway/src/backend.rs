@@ -40,7 +40,7 @@ use crate::{
     client_queues::{NoticeQueue, NotificationQueue},
     config::Startup,
     notification::{Notification, PendingNotifications},
-    resources::Membership,
+    resources::SessionResources,
     sequence::Sequences,
 };
 
@@ -81,7 +81,7 @@ pub struct Backend {
     /// Cancels the session's statement or terminates the session.
     pub cancel: CancelToken,
     /// The session's resource group and quotas.
-    pub resources: Membership,
+    pub resources: SessionResources,
     client: ClientConnection,
     /// When the session began, in microseconds since 1970 UTC.
     pub started_us: u64,
@@ -211,7 +211,7 @@ impl Backends {
         &self,
         store: u64,
         (startup, role, database): (&Startup, u32, Database),
-        resources: Membership,
+        resources: SessionResources,
         sequences: impl FnOnce(u32) -> Sequences,
         now_us: u64,
         advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,

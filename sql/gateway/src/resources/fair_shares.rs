@@ -71,7 +71,7 @@ impl GroupLoad {
 
 /// What happened on the node in the last period.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Period {
+pub(super) struct PeriodStats {
     /// Whether the node's cores were nearly always busy.
     pub is_cpu_scarce: bool,
     /// Whether the limit has delayed any group.
@@ -79,7 +79,7 @@ pub(super) struct Period {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Limit {
+struct FairShareLimit {
     /// The cores that a group may use for each unit of its weight.
     level: f64,
     /// The cores that the groups would use together without a limit.
@@ -92,37 +92,37 @@ struct Limit {
 /// The controller of one node's CPU shares.
 #[derive(Debug, Default)]
 pub(super) struct FairShares {
-    limit: Option<Limit>,
+    limit: Option<FairShareLimit>,
 }
 
 impl FairShares {
     /// Ends a period. Returns the cores that a group may now use for each unit of its weight; `None` for no limit.
-    pub fn update(&mut self, loads: &[GroupLoad], period: Period) -> Option<f64> {
+    pub fn update(&mut self, loads: &[GroupLoad], period: PeriodStats) -> Option<f64> {
         let mut loads = Vec::from_iter(loads.iter().copied().filter(GroupLoad::is_active));
         loads.sort_by(|left, right| left.level().total_cmp(&right.level()));
 
         self.limit = match self.limit {
             _ if loads.len() < 2 || total_cores(&loads) == 0.0 => None,
             Some(limit) => limit.adjust(&loads, period),
-            None if period.is_cpu_scarce => Limit::begin(&loads),
+            None if period.is_cpu_scarce => FairShareLimit::begin(&loads),
             None => None,
         };
         self.limit.map(|limit| limit.level)
     }
 }
 
-impl Limit {
+impl FairShareLimit {
     /// Returns a limit if some group is above its share.
-    fn begin(loads: &[GroupLoad]) -> Option<Limit> {
+    fn begin(loads: &[GroupLoad]) -> Option<FairShareLimit> {
         let unlimited_cores = total_cores(loads);
         let level = fair_level(loads, unlimited_cores);
         let starved_cores = cores_of_small_groups(loads, level);
-        let limit = Limit { level, unlimited_cores, starved_cores, slack_periods: 0 };
+        let limit = FairShareLimit { level, unlimited_cores, starved_cores, slack_periods: 0 };
         loads.iter().any(|load| load.level() > level).then_some(limit)
     }
 
     /// Returns the limit for the next period; `None` once it is needless.
-    fn adjust(mut self, loads: &[GroupLoad], period: Period) -> Option<Limit> {
+    fn adjust(mut self, loads: &[GroupLoad], period: PeriodStats) -> Option<FairShareLimit> {
         self.slack_periods = if period.has_delayed { 0 } else { self.slack_periods + 1 };
         if self.slack_periods >= MAX_SLACK_PERIODS {
             return None;
@@ -231,7 +231,7 @@ mod tests {
 
             let has_delayed = level.is_some_and(|level| loads.iter().any(|load| load.level() >= level * 0.999));
             let is_cpu_scarce = has_rival || total_cores(&loads) > 0.85;
-            level = shares.update(&loads, Period { is_cpu_scarce, has_delayed });
+            level = shares.update(&loads, PeriodStats { is_cpu_scarce, has_delayed });
         }
         percents
     }
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn nobody_is_limited_alone_among_equals_or_on_idle_cores() {
-        let scarce = Period { is_cpu_scarce: true, has_delayed: false };
+        let scarce = PeriodStats { is_cpu_scarce: true, has_delayed: false };
         let level = |cores: &[f64], period| {
             let loads = Vec::from_iter(cores.iter().map(|cores| steady_load(100.0, *cores)));
             FairShares::default().update(&loads, period)
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(level(&[2.0, 0.0], scarce), None);
         assert_eq!(level(&[2.0, 0.01], scarce), None);
         assert_eq!(level(&[0.55, 0.5, 0.45], scarce), None);
-        assert_eq!(level(&[1.0, 0.1], Period { is_cpu_scarce: false, ..scarce }), None);
+        assert_eq!(level(&[1.0, 0.1], PeriodStats { is_cpu_scarce: false, ..scarce }), None);
         assert!(level(&[1.0, 0.1], scarce).is_some());
     }
 

@@ -15,15 +15,15 @@ use proto::wire::GroupUsage;
 use table::memory::GroupMemory;
 
 use super::{
-    budget::{Budget, STALLED_AFTER},
     fair_shares::GroupLoad,
     limits::{GroupKey, MEMORY_LIMIT},
+    rate_limiter::{RateLimiter, STALLED_AFTER},
 };
 
 /// No group is limited to fewer cores than this, so that its transactions still start.
 const MIN_CORES: f64 = 0.02;
-/// A group gets a budget once it uses this part of its limit. Groups further below need not pay for keeping one.
-const BUDGET_FROM: f64 = 0.9;
+/// A group gets a rate limiter once it uses this part of its limit. Groups further below need not pay for keeping one.
+const LIMITER_FROM: f64 = 0.9;
 /// How often the first waiting transaction looks whether the limit has risen or ended.
 const MAX_SLEEP: Duration = Duration::from_millis(20);
 /// The longest wait before one statement of a session whose locks others may need.
@@ -46,7 +46,7 @@ impl<'a> Waiter<'a> {
         self.clock.now().since(self.arrived_at)
     }
 
-    /// Returns the rest of the wait for the session's own `cost`; `None` unless the budget is stalled.
+    /// Returns the rest of the wait for the session's own `cost`; `None` unless the limiter is stalled.
     fn own_delay_left(&self, cost: Duration) -> Option<Duration> {
         self.group.own_delay(cost, self.clock.now()).map(|delay| delay.saturating_sub(self.waited()))
     }
@@ -65,12 +65,12 @@ pub(super) struct ResourceGroup {
     pub key: GroupKey,
     pub cpu: Arc<CpuAccount>,
     pub memory: Arc<GroupMemory>,
-    /// Whether `budget` is set. This flag is all that a transaction reads while the group has no limit.
+    /// Whether `limiter` is set. This flag is all that a transaction reads while the group has no limit.
     is_limited: AtomicBool,
-    budget: Mutex<Option<Budget>>,
+    limiter: Mutex<Option<RateLimiter>>,
     /// Held by the first of the waiting transactions. The others queue for it in arrival order.
     turn: tokio::sync::Mutex<()>,
-    /// The sessions that wait for the budget.
+    /// The sessions that wait for the limiter.
     waiters: AtomicU32,
     delayed_transactions: AtomicU64,
     /// The group's CPU time at the end of the last period, and its load until then.
@@ -84,7 +84,7 @@ impl ResourceGroup {
             cpu: Arc::new(CpuAccount::new(key.id())),
             memory: GroupMemory::new(),
             is_limited: AtomicBool::new(false),
-            budget: Mutex::new(None),
+            limiter: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
             waiters: AtomicU32::new(0),
             delayed_transactions: AtomicU64::new(0),
@@ -116,7 +116,7 @@ impl ResourceGroup {
         may_pass_queue
     }
 
-    /// Waits until the budget allows another transaction, or is stalled and the session has waited for its own `cost`.
+    /// Waits until the limiter allows another transaction, or is stalled and the session has waited for its own `cost`.
     pub async fn await_start(&self, cost: Duration, clock: &dyn Clock) {
         let waiter = Waiter::arrive(self, clock);
         self.delayed_transactions.fetch_add(1, Relaxed);
@@ -142,7 +142,7 @@ impl ResourceGroup {
         }
     }
 
-    /// Waits for the session's own `cost` while the budget is stalled, for at most [`MAX_DELAY_WITH_LOCKS`].
+    /// Waits for the session's own `cost` while the limiter is stalled, for at most [`MAX_DELAY_WITH_LOCKS`].
     pub async fn await_next_statement(&self, cost: Duration, clock: &dyn Clock) {
         let waiter = Waiter::arrive(self, clock);
         while let Some(left) = waiter.own_delay_left(cost)
@@ -153,26 +153,26 @@ impl ResourceGroup {
         }
     }
 
-    /// Returns how long a session must wait for its own `cost`; `None` unless the budget is stalled.
+    /// Returns how long a session must wait for its own `cost`; `None` unless the limiter is stalled.
     pub fn own_delay(&self, cost: Duration, now: Instant) -> Option<Duration> {
-        self.budget.lock().as_mut()?.own_delay(cost, self.waiters.load(Relaxed), self.cpu.used(), now)
+        self.limiter.lock().as_mut()?.own_delay(cost, self.waiters.load(Relaxed), self.cpu.used(), now)
     }
 
     fn count_start(&self) {
-        if let Some(budget) = self.budget.lock().as_mut() {
-            budget.count_start();
+        if let Some(limiter) = self.limiter.lock().as_mut() {
+            limiter.count_start();
         }
     }
 
     fn try_start(&self, now: Instant) -> Result<(), Duration> {
-        self.budget.lock().as_mut().map_or(Ok(()), |budget| budget.try_start(self.cpu.used(), now))
+        self.limiter.lock().as_mut().map_or(Ok(()), |limiter| limiter.try_start(self.cpu.used(), now))
     }
 
     /// Ends a period of the controller that has lasted `length`. Returns the group's load, and whether its limit has
     /// held it back.
     pub fn end_period(&self, length: Duration, now: Instant) -> (GroupLoad, bool) {
         let used = self.cpu.used();
-        let has_delayed = self.budget.lock().as_mut().is_some_and(|budget| budget.end_period(used, now));
+        let has_delayed = self.limiter.lock().as_mut().is_some_and(|limiter| limiter.end_period(used, now));
 
         let (used_before, load) = &mut *self.recent_use.lock();
         let time = used - std::mem::replace(used_before, used);
@@ -184,26 +184,26 @@ impl ResourceGroup {
     /// Applies the controller's `level`, in cores for each unit of weight, to a group with this `load`.
     pub fn set_limit(&self, level: Option<f64>, load: GroupLoad, has_delayed: bool, now: Instant) {
         let cores = level.map(|level| (level * load.weight).max(MIN_CORES));
-        let cores = cores.filter(|cores| load.is_active() && (has_delayed || load.cores >= cores * BUDGET_FROM));
+        let cores = cores.filter(|cores| load.is_active() && (has_delayed || load.cores >= cores * LIMITER_FROM));
 
-        let mut budget = self.budget.lock();
-        match (cores, budget.as_mut()) {
+        let mut limiter = self.limiter.lock();
+        match (cores, limiter.as_mut()) {
             (None, None) => return,
-            (None, Some(_)) => *budget = None,
-            (Some(cores), Some(budget)) => budget.set_cores(cores, now),
-            (Some(cores), None) => *budget = Some(Budget::new(cores, self.cpu.used(), now)),
+            (None, Some(_)) => *limiter = None,
+            (Some(cores), Some(limiter)) => limiter.set_cores(cores, now),
+            (Some(cores), None) => *limiter = Some(RateLimiter::new(cores, self.cpu.used(), now)),
         }
-        self.is_limited.store(budget.is_some(), Relaxed);
+        self.is_limited.store(limiter.is_some(), Relaxed);
 
         // Statements that already run are slowed only if delaying new ones was not enough.
-        let overdrawn = budget.as_ref().filter(|budget| budget.is_in_debt(now));
-        self.cpu.set_max_threads(overdrawn.map(|budget| budget.cores().ceil() as u32));
+        let overdrawn = limiter.as_ref().filter(|limiter| limiter.is_in_debt(now));
+        self.cpu.set_max_threads(overdrawn.map(|limiter| limiter.cores().ceil() as u32));
     }
 
     /// Returns the group's row of `flaredb.usage`, without what only the registry knows.
     pub fn usage(&self) -> GroupUsage {
         let cpu_cores = self.recent_use.lock().1.cores;
-        let cpu_limit_cores = self.budget.lock().as_ref().map(Budget::cores);
+        let cpu_limit_cores = self.limiter.lock().as_ref().map(RateLimiter::cores);
         GroupUsage {
             role_oid: self.key.role,
             database_oid: self.key.database,

@@ -1,7 +1,7 @@
 //! Resource groups: fair shares of CPU time, and quotas of memory and size, for each database or role.
 //!
 //! ```text
-//!   tasks and threads ── CPU time ──► group ──► controller (`fair_shares`) ── limit ──► `budget` ──► next transaction
+//!   tasks and threads ── CPU time ──► group ──► `fair_shares` ── limit ──► `rate_limiter` ──► next transaction
 //!                                       └─ weight ──► the queue for CPU slots (`thread`), the stores' flow control
 //! ```
 //!
@@ -9,16 +9,16 @@
 //! only one group is busy, nothing is limited, and a statement takes no lock and reads no clock.
 //!
 //! A transaction is delayed before it begins, when it holds no lock. Its later statements wait only if that was not
-//! enough (see `budget`). A running statement is never paused, but takes its turns in the queue for CPU slots. A commit
-//! or a rollback does neither.
+//! enough (see `rate_limiter`). A running statement is never paused, but takes its turns in the queue for CPU slots.
+//! A commit or a rollback does neither.
 //!
 //! Memory is counted in `table::memory`, and temporary files in `table::spill`.
 
-mod budget;
 mod fair_shares;
 mod group;
 mod limits;
-mod membership;
+mod rate_limiter;
+mod session;
 mod size;
 
 use std::{
@@ -34,15 +34,15 @@ use parking_lot::Mutex;
 use proto::wire::GroupUsage;
 
 use self::{
-    fair_shares::{FairShares, Period},
+    fair_shares::{FairShares, PeriodStats},
     group::ResourceGroup,
     limits::GroupKey,
-    size::{Freshness, StoredSize},
+    size::{MeasurementState, StoredSize},
 };
 
 pub use self::{
     limits::{CPU_WEIGHT, MAX_DATABASE_SIZE, MEMORY_LIMIT},
-    membership::Membership,
+    session::SessionResources,
 };
 
 /// How often the limits are adjusted. The kernel counts idle time in units of 10 ms, so a shorter period is too noisy.
@@ -81,7 +81,9 @@ impl CpuGauge {
     fn is_scarce(&self, before: CpuReading, after: CpuReading) -> bool {
         let capacity = after.time.since(before.time).mul_f64(self.cores);
         let mut spare = capacity.saturating_sub(after.process_time.saturating_sub(before.process_time));
-        if let (Some(before), Some(after)) = (before.machine_idle_time, after.machine_idle_time) {
+        if let Some(before) = before.machine_idle_time
+            && let Some(after) = after.machine_idle_time
+        {
             spare = spare.min(after.saturating_sub(before));
         }
         spare < capacity.mul_f64(SCARCE_BELOW)
@@ -98,7 +100,7 @@ pub struct ResourceGroups {
 
 impl ResourceGroups {
     /// Puts a new session of the login role with the oid `role` into its group.
-    pub(crate) fn join(&self, catalog: &CatalogSnapshot, role: u32, database: &catalog::Database) -> Membership {
+    pub(crate) fn join(&self, catalog: &CatalogSnapshot, role: u32, database: &catalog::Database) -> SessionResources {
         let key = GroupKey::of_session(catalog.roles(), role, database.id);
         let mut groups = self.groups.lock();
         let is_new = !groups.contains_key(&key);
@@ -107,14 +109,14 @@ impl ResourceGroups {
         drop(groups);
 
         let size = Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
-        let membership = Membership::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
-        membership.reload_limits(catalog.roles());
+        let resources = SessionResources::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
+        resources.reload_limits(catalog.roles());
 
         // This bounds the dropped groups by the number of the others, at a constant cost for each new group.
         if is_new && group_count.is_power_of_two() {
             self.forget_dropped(catalog);
         }
-        membership
+        resources
     }
 
     /// Forgets the groups and sizes whose database or role was dropped, and that no session uses.
@@ -133,17 +135,17 @@ impl ResourceGroups {
         self.groups.lock().values().cloned().collect()
     }
 
-    /// Returns this node's rows of `flaredb.usage`. `members` are those of its sessions.
+    /// Returns this node's rows of `flaredb.usage`. `session_resources` are those of its sessions.
     pub(crate) fn usage<'a>(
         &self,
         catalog: &CatalogSnapshot,
-        members: impl Iterator<Item = &'a Membership>,
+        session_resources: impl Iterator<Item = &'a SessionResources>,
         now: Instant,
     ) -> Vec<GroupUsage> {
         self.forget_dropped(catalog);
         let mut sessions = BTreeMap::<GroupKey, u64>::new();
-        for member in members {
-            *sessions.entry(member.group.key).or_default() += 1;
+        for resources in session_resources {
+            *sessions.entry(resources.group.key).or_default() += 1;
         }
 
         let mut rows = Vec::new();
@@ -154,7 +156,8 @@ impl ResourceGroups {
             let database = group.key.database.and_then(|oid| catalog.database_by_id(oid));
             let size = database.and_then(|database| self.sizes.lock().get(&database.unique_id()).cloned());
             let max_database_size = group.key.byte_limit(catalog.roles(), MAX_DATABASE_SIZE);
-            let is_measured = |size: &Arc<StoredSize>| size.bytes() > 0 || size.freshness(now) != Freshness::Outdated;
+            let is_measured =
+                |size: &Arc<StoredSize>| size.bytes() > 0 || size.measurement_state(now) != MeasurementState::Outdated;
             rows.push(GroupUsage {
                 sessions: sessions.get(&group.key).copied().unwrap_or(0),
                 database_bytes: size
@@ -195,7 +198,7 @@ async fn adjust_limits_forever(registry: Weak<ResourceGroups>, gauge: CpuGauge, 
         let readings = std::mem::replace(&mut last_reading, reading).zip(reading);
         let is_cpu_scarce = readings.is_some_and(|(before, after)| gauge.is_scarce(before, after));
 
-        let level = shares.update(&loads, Period { is_cpu_scarce, has_delayed: delays.contains(&true) });
+        let level = shares.update(&loads, PeriodStats { is_cpu_scarce, has_delayed: delays.contains(&true) });
         for ((group, load), has_delayed) in groups.iter().zip(loads).zip(delays) {
             group.set_limit(level, load, has_delayed, now);
         }

@@ -30,7 +30,7 @@ const MAX_PARALLEL_REQUESTS: usize = 8;
 
 /// How soon a database must be measured.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Freshness {
+pub(super) enum MeasurementState {
     Fresh,
     /// The last measurement may be used while a new one runs.
     Due,
@@ -54,11 +54,11 @@ impl StoredSize {
         self.bytes.load(Relaxed)
     }
 
-    pub fn freshness(&self, now: Instant) -> Freshness {
+    pub fn measurement_state(&self, now: Instant) -> MeasurementState {
         match *self.due_at.lock() {
-            Some(due_at) if now < due_at => Freshness::Fresh,
-            Some(due_at) if now < due_at + MAX_OVERDUE => Freshness::Due,
-            _ => Freshness::Outdated,
+            Some(due_at) if now < due_at => MeasurementState::Fresh,
+            Some(due_at) if now < due_at + MAX_OVERDUE => MeasurementState::Due,
+            _ => MeasurementState::Outdated,
         }
     }
 
@@ -69,14 +69,14 @@ impl StoredSize {
         config: &GatewayConfig,
         storage_ids: impl FnOnce() -> Vec<u64>,
     ) -> Option<BoxFuture<'static, ()>> {
-        let freshness = self.freshness(config.clock.now());
-        if freshness == Freshness::Fresh {
+        let state = self.measurement_state(config.clock.now());
+        if state == MeasurementState::Fresh {
             return None;
         }
         self.start_measuring(config, storage_ids);
 
         let measuring = Arc::clone(&self.measuring);
-        (freshness == Freshness::Outdated).then(|| async move { drop(measuring.lock().await) }.boxed())
+        (state == MeasurementState::Outdated).then(|| async move { drop(measuring.lock().await) }.boxed())
     }
 
     /// Starts a measurement in the background, unless one runs.

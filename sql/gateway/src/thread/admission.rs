@@ -17,7 +17,7 @@ use futures::channel::oneshot;
 use kv::{Clock, Instant, resource_group};
 use parking_lot::Mutex;
 
-use super::run_queue::{Claimant, MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes};
+use super::run_queue::{GroupQuota, MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes};
 
 /// How often a thread that waits for a CPU slot wakes up to reclaim slots that others have held for too long.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
@@ -62,15 +62,15 @@ impl Admission {
     }
 
     /// Waits for a CPU slot, which permits the thread to compute.
-    pub(super) async fn acquire(&'static self, claimant: Claimant, priority: Priority) -> CpuSlot {
+    pub(super) async fn acquire(&'static self, quota: GroupQuota, priority: Priority) -> CpuSlot {
         let now = self.clock.now();
         let mut granted = {
             let mut queue = self.queue.lock();
-            if let Some(number) = queue.try_acquire(claimant, priority, now) {
+            if let Some(number) = queue.try_acquire(quota, priority, now) {
                 return CpuSlot { admission: self, number };
             }
             let (sender, granted) = oneshot::channel();
-            queue.push(claimant, priority, sender, now);
+            queue.push(quota, priority, sender, now);
             granted
         };
 
@@ -216,11 +216,11 @@ pub(crate) async fn next_slice() {
     end_slice();
     let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.throttle_pause)));
     if let Some((admission, priority, pause)) = next {
-        let claimant = resource_group::with_current(|account| Claimant {
+        let quota = resource_group::with_current(|account| GroupQuota {
             share: account.share(),
             max_long: account.max_threads(),
         });
-        let slot = admission.acquire(claimant.unwrap_or_default(), priority).await;
+        let slot = admission.acquire(quota.unwrap_or_default(), priority).await;
         if !pause.is_zero() {
             admission.clock.sleep(pause).await;
         }

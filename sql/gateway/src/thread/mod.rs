@@ -27,7 +27,7 @@ use futures::{FutureExt, channel::oneshot};
 use kv::resource_group::{self, SessionAccount};
 
 use self::{
-    run_queue::{Claimant, Priority},
+    run_queue::{GroupQuota, Priority},
     worker::Worker,
 };
 
@@ -84,7 +84,7 @@ impl SessionThread {
         let slot = match (&self.worker, self.admission) {
             (Some(_), _) => return self.worker.take(),
             // Wait for a CPU slot first, so that a burst of new threads cannot starve the runtime's other tasks.
-            (None, Some(admission)) => Some(admission.acquire(Claimant::default(), Priority::Start).await),
+            (None, Some(admission)) => Some(admission.acquire(GroupQuota::default(), Priority::Start).await),
             (None, None) => None,
         };
         Worker::start(slot, self.is_lockstep, predecessors)

@@ -65,9 +65,9 @@ impl Priority {
     }
 }
 
-/// The resource group for which a thread asks for a CPU slot.
+/// A resource group's weight and limit, which a thread gives when it asks for a CPU slot.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Claimant {
+pub(super) struct GroupQuota {
     pub share: Share,
     /// The most slots that the group's long statements may hold, while it uses more than its share of the CPU.
     pub max_long: Option<u32>,
@@ -76,7 +76,7 @@ pub(super) struct Claimant {
 /// The waiting threads of one resource group.
 struct GroupQueue<W> {
     /// What the group's latest request has said.
-    claimant: Claimant,
+    quota: GroupQuota,
     /// The nanoseconds for which the group has held slots, divided by its weight.
     virtual_time: u128,
     /// The waiting threads by priority, each with its arrival time. No list is empty.
@@ -156,41 +156,39 @@ impl<W> RunQueue<W> {
 
     /// Grants a CPU slot without waiting, and returns its number. Returns `None` if no slot is free, or if a waiter of
     /// another group, or one of the same or a higher priority, could take it.
-    pub fn try_acquire(&mut self, claimant: Claimant, priority: Priority, now: Instant) -> Option<u64> {
+    pub fn try_acquire(&mut self, quota: GroupQuota, priority: Priority, now: Instant) -> Option<u64> {
         let has_rival = |(id, group): (&u64, &GroupQueue<W>)| {
-            self.eligible_priorities(group, false).any(|other| other <= priority || *id != claimant.share.group)
+            self.eligible_priorities(group, false).any(|other| other <= priority || *id != quota.share.group)
         };
-        if !self.has_free_slot(claimant, priority, false)
-            || (self.waiter_count > 0 && self.groups.iter().any(has_rival))
-        {
+        if !self.has_free_slot(quota, priority, false) || (self.waiter_count > 0 && self.groups.iter().any(has_rival)) {
             return None;
         }
 
-        let virtual_time = self.arrive(claimant).virtual_time;
-        Some(self.grant(claimant.share.group, virtual_time, priority, now))
+        let virtual_time = self.arrive(quota).virtual_time;
+        Some(self.grant(quota.share.group, virtual_time, priority, now))
     }
 
     /// Adds a waiter.
-    pub fn push(&mut self, claimant: Claimant, priority: Priority, waiter: W, now: Instant) {
+    pub fn push(&mut self, quota: GroupQuota, priority: Priority, waiter: W, now: Instant) {
         let priority = priority.min(Priority::Expired(MAX_COUNTED_SLICES));
-        self.arrive(claimant).waiters_by_priority.entry(priority).or_default().push_back((now, waiter));
+        self.arrive(quota).waiters_by_priority.entry(priority).or_default().push_back((now, waiter));
         self.waiter_count += 1;
     }
 
     /// Returns the queue of a group that asks for a slot.
-    fn arrive(&mut self, claimant: Claimant) -> &mut GroupQueue<W> {
-        if self.groups.len() > MAX_IDLE_GROUPS && !self.groups.contains_key(&claimant.share.group) {
+    fn arrive(&mut self, quota: GroupQuota) -> &mut GroupQueue<W> {
+        if self.groups.len() > MAX_IDLE_GROUPS && !self.groups.contains_key(&quota.share.group) {
             let holds_slot = |id: u64| self.holders.iter().any(|holder| holder.group == id);
             self.groups.retain(|id, group| !group.waiters_by_priority.is_empty() || holds_slot(*id));
         }
 
-        let new_group = || GroupQueue { claimant, virtual_time: 0, waiters_by_priority: BTreeMap::new() };
-        let group = self.groups.entry(claimant.share.group).or_insert_with(new_group);
+        let new_group = || GroupQueue { quota, virtual_time: 0, waiters_by_priority: BTreeMap::new() };
+        let group = self.groups.entry(quota.share.group).or_insert_with(new_group);
         // Neither a time without requests nor one under a limit earns credit.
-        if group.waiters_by_priority.is_empty() || group.claimant.max_long.is_some() {
+        if group.waiters_by_priority.is_empty() || group.quota.max_long.is_some() {
             group.virtual_time = group.virtual_time.max(self.virtual_time);
         }
-        group.claimant = claimant;
+        group.quota = quota;
         group
     }
 
@@ -205,7 +203,7 @@ impl<W> RunQueue<W> {
     fn charge(&mut self, holder: &SlotHolder, now: Instant) {
         if let Some(group) = self.groups.get_mut(&holder.group) {
             let held_ns = now.since(holder.granted_at).as_nanos() as u64;
-            group.virtual_time += u128::from(held_ns / u64::from(group.claimant.share.weight));
+            group.virtual_time += u128::from(held_ns / u64::from(group.quota.share.weight));
         }
     }
 
@@ -251,24 +249,24 @@ impl<W> RunQueue<W> {
         let first_arrival =
             |priority: &Priority| group.waiters_by_priority[priority].front().map(|(arrival, _)| *arrival);
         let priority = if is_by_age { eligible.min_by_key(first_arrival) } else { eligible.next() };
-        Some((group.claimant.share.group, priority?))
+        Some((group.quota.share.group, priority?))
     }
 
     /// Returns the priorities at which `group` has a waiter that could take a slot now, the most urgent first.
     fn eligible_priorities(&self, group: &GroupQueue<W>, is_extra_turn: bool) -> impl Iterator<Item = Priority> {
         let priorities = group.waiters_by_priority.keys().copied();
-        priorities.filter(move |priority| self.has_free_slot(group.claimant, *priority, is_extra_turn))
+        priorities.filter(move |priority| self.has_free_slot(group.quota, *priority, is_extra_turn))
     }
 
-    fn has_free_slot(&self, claimant: Claimant, priority: Priority, is_extra_turn: bool) -> bool {
+    fn has_free_slot(&self, quota: GroupQuota, priority: Priority, is_extra_turn: bool) -> bool {
         let slots = SLOTS_PER_CORE * self.cores;
         let used = self.holders.len();
         let long_holders = || self.holders.iter().filter(|holder| holder.is_long);
         let long = || long_holders().count();
-        let own_long = || long_holders().filter(|holder| holder.group == claimant.share.group).count();
+        let own_long = || long_holders().filter(|holder| holder.group == quota.share.group).count();
         match priority {
             Priority::Resume | Priority::Start => used < slots,
-            _ if claimant.max_long.is_some_and(|max_long| own_long() >= max_long as usize) => false,
+            _ if quota.max_long.is_some_and(|max_long| own_long() >= max_long as usize) => false,
             _ if self.is_yielding => used < slots && long() == 0,
             Priority::ResumeLong => used < slots && long() < slots * 3 / 4,
             Priority::Expired(_) => used < slots / 2 || (is_extra_turn && used < slots && long() < slots / 2),
@@ -293,10 +291,10 @@ mod tests {
     use super::{Priority::*, *};
 
     const ZERO: Instant = Instant(Duration::ZERO);
-    const TENANT: Claimant = claimant(1, 100);
+    const TENANT: GroupQuota = quota(1, 100);
 
-    const fn claimant(group: u64, weight: u32) -> Claimant {
-        Claimant { share: Share { group, weight }, max_long: None }
+    const fn quota(group: u64, weight: u32) -> GroupQuota {
+        GroupQuota { share: Share { group, weight }, max_long: None }
     }
 
     fn fill(queue: &mut RunQueue<usize>, priority: Priority) -> usize {
@@ -379,7 +377,7 @@ mod tests {
 
     /// Lets the waiting long statements run for `slices` time slices, and returns how many each of `groups` got. A
     /// waiter is the index of its group.
-    fn run_slices(queue: &mut RunQueue<usize>, groups: &[Claimant], now: &mut Instant, slices: usize) -> Vec<usize> {
+    fn run_slices(queue: &mut RunQueue<usize>, groups: &[GroupQuota], now: &mut Instant, slices: usize) -> Vec<usize> {
         let mut counts = vec![0; groups.len()];
         for _ in 0..slices {
             let (at, slot) = queue.pop(*now).unwrap();
@@ -393,7 +391,7 @@ mod tests {
 
     #[test]
     fn groups_get_slices_by_weight_and_save_up_no_credit() {
-        let groups = [TENANT, claimant(2, 100), claimant(3, 200)];
+        let groups = [TENANT, quota(2, 100), quota(3, 200)];
         let mut queue = RunQueue::new(1);
         let mut now = ZERO;
         (0..64).for_each(|_| queue.push(groups[0], Expired(1), 0, now));
@@ -408,10 +406,10 @@ mod tests {
 
     #[test]
     fn a_limit_holds_back_only_the_long_statements_of_its_group() {
-        let limited = Claimant { max_long: Some(1), ..claimant(2, 100) };
+        let limited = GroupQuota { max_long: Some(1), ..quota(2, 100) };
         let mut queue = RunQueue::<usize>::new(2);
         let requests = [(limited, Expired(1)), (limited, ResumeLong), (limited, Resume), (TENANT, Expired(1))];
-        let grants = requests.map(|(claimant, priority)| queue.try_acquire(claimant, priority, ZERO).is_some());
+        let grants = requests.map(|(quota, priority)| queue.try_acquire(quota, priority, ZERO).is_some());
         assert_eq!(grants, [true, false, true, true]);
     }
 }

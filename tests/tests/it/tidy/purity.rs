@@ -89,7 +89,7 @@ const PURE: &[&str] = &[
     "sql/session/src/session/walsender/command/grammar.rs",
     "sql/session/src/session/walsender/sender/protocol.rs",
     "sql/gateway/src/thread/run_queue.rs",
-    "sql/gateway/src/resources/budget.rs",
+    "sql/gateway/src/resources/rate_limiter.rs",
     "sql/gateway/src/resources/fair_shares.rs",
     "sql/gateway/src/resources/limits.rs",
     "server/console/src/",

@@ -27,14 +27,14 @@ use super::{
 };
 use crate::{cancel::CancelToken, config::GatewayConfig};
 
-/// Stands for no limit in [`Membership::max_database_bytes`].
+/// Stands for no limit in [`SessionResources::max_database_bytes`].
 const UNLIMITED: u64 = u64::MAX;
 /// The CPU time for which a new session is taken to owe, so that connecting anew is no way around a limit.
 const LOGIN_COST: Duration = Duration::from_millis(10);
 
-/// A session's place in a resource group. The group is chosen at login, and its limits follow the catalog.
+/// A session's resource group, accounts and limits. The group is chosen at login, and the limits follow the catalog.
 #[derive(Debug)]
-pub struct Membership {
+pub struct SessionResources {
     pub(super) group: Arc<ResourceGroup>,
     cpu: Arc<SessionAccount>,
     /// The session's login role and database.
@@ -47,11 +47,11 @@ pub struct Membership {
     spill_quota: Arc<SessionQuota>,
 }
 
-impl Membership {
+impl SessionResources {
     pub(super) fn new(group: Arc<ResourceGroup>, login: GroupKey, database_size: Arc<StoredSize>) -> Self {
         let memory = SessionMemory::new(Arc::clone(&group.memory));
         let spill_quota = Arc::new(SessionQuota::new(Arc::clone(&memory)));
-        Membership {
+        SessionResources {
             cpu: Arc::new(SessionAccount::new(Arc::clone(&group.cpu), LOGIN_COST)),
             group,
             login,
@@ -97,14 +97,14 @@ impl Membership {
         cancel: &CancelToken,
         may_hold_locks: impl FnOnce() -> bool,
     ) -> Option<BoxFuture<'static, ()>> {
-        let wait = if self.group.is_limited() { self.budget_wait(config, cancel, may_hold_locks()) } else { None };
+        let wait = if self.group.is_limited() { self.limiter_wait(config, cancel, may_hold_locks()) } else { None };
         if wait.is_none() {
             self.cpu.settle();
         }
         wait
     }
 
-    fn budget_wait(
+    fn limiter_wait(
         &self,
         config: &GatewayConfig,
         cancel: &CancelToken,

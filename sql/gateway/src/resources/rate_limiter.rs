@@ -7,8 +7,8 @@
 //!   would start together as soon as the debt is paid.
 //!
 //! That fails if the debt comes from long statements or from open transactions. They would go on, and no other
-//! transaction of the group would ever start. A budget whose debt lasts is *stalled*. Each session then waits before
-//! each statement, and only for the CPU time that it has used itself.
+//! transaction of the group would ever start. A rate limiter whose debt lasts is *stalled*. Each session then waits
+//! before each statement, and only for the CPU time that it has used itself.
 
 use std::time::Duration;
 
@@ -24,16 +24,16 @@ const MAX_DEBT: Duration = Duration::from_secs(2);
 const SPACING: f64 = 0.75;
 /// The weight that earlier transactions keep in the average cost after a period. A period may see only one.
 const DECAY: f64 = 0.8;
-/// A budget is stalled once it has been in debt for this long without a break.
+/// A limiter is stalled once it has been in debt for this long without a break.
 pub(super) const STALLED_AFTER: Duration = Duration::from_millis(100);
-/// The sessions that wait in a stalled budget get this part of its limit together, so that they do not add to the debt.
+/// The sessions that wait in a stalled limiter share this part of its limit, so that they do not add to the debt.
 const STALLED_SHARE: f64 = 0.5;
-/// The most CPU time for which one statement waits in a stalled budget. The queue for CPU slots slows longer ones.
+/// The most CPU time for which one statement waits in a stalled limiter. The queue for CPU slots slows longer ones.
 const MAX_OWN_COST: Duration = Duration::from_millis(250);
 
-/// The CPU budget of one group, while it has a limit.
+/// The CPU rate limiter of one group, while it has a limit.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct RateLimiter {
     /// The limit, in CPU time per second; above 0.
     cores: f64,
     /// The group's CPU time that `paid_at` includes.
@@ -53,10 +53,10 @@ pub(super) struct Budget {
     has_delayed: bool,
 }
 
-impl Budget {
-    /// Creates a budget of `cores` for a group whose CPU time so far is `used`.
+impl RateLimiter {
+    /// Creates a limiter of `cores` for a group whose CPU time so far is `used`.
     pub fn new(cores: f64, used: Duration, now: Instant) -> Self {
-        Budget {
+        RateLimiter {
             cores,
             settled: used,
             paid_at: now,
@@ -97,12 +97,12 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts a transaction for the average cost. [`Budget::try_start`] counts those that it starts.
+    /// Counts a transaction for the average cost. [`RateLimiter::try_start`] counts those that it starts.
     pub fn count_start(&mut self) {
         self.recent_starts += 1.0;
     }
 
-    /// Returns how long a session must wait for its own `cost`, as one of `waiters`; `None` unless the budget is
+    /// Returns how long a session must wait for its own `cost`, as one of `waiters`; `None` unless the limiter is
     /// stalled. `used` is the group's CPU time.
     pub fn own_delay(&mut self, cost: Duration, waiters: u32, used: Duration, now: Instant) -> Option<Duration> {
         self.settle(used, now);
@@ -152,7 +152,7 @@ mod tests {
     /// Lets 64 sessions run transactions of `cost` for 20 s, each charged `latency` after its start. Returns the cores
     /// that they used, and the most that ran at once, both in the last 10 s.
     fn simulate(cores: f64, cost: Duration, latency: Duration) -> (f64, usize) {
-        let mut budget = Budget::new(cores, Duration::ZERO, Instant::default());
+        let mut limiter = RateLimiter::new(cores, Duration::ZERO, Instant::default());
         let mut running = VecDeque::new();
         let mut used = Duration::ZERO;
         let mut used_at_half = Duration::ZERO;
@@ -162,12 +162,12 @@ mod tests {
             while running.pop_front_if(|ends_at| *ends_at <= now).is_some() {
                 used += cost;
             }
-            while running.len() < 64 && budget.try_start(used, now).is_ok() {
+            while running.len() < 64 && limiter.try_start(used, now).is_ok() {
                 running.push_back(now + latency);
             }
 
             if ms.is_multiple_of(100) {
-                budget.end_period(used, now);
+                limiter.end_period(used, now);
             }
             if ms == 10_000 {
                 used_at_half = used;
@@ -192,27 +192,27 @@ mod tests {
     fn in_a_lasting_debt_each_session_waits_for_its_own_cost() {
         let ms = Duration::from_millis;
         let at = |time| Instant(ms(time));
-        let mut budget = Budget::new(0.5, Duration::ZERO, at(1000));
+        let mut limiter = RateLimiter::new(0.5, Duration::ZERO, at(1000));
 
         // A long statement uses a whole core.
-        assert_eq!(budget.own_delay(ms(1), 1, ms(50), at(1050)), None, "the debt may still be paid");
-        assert!(budget.try_start(ms(200), at(1200)).is_err());
-        assert_eq!(budget.own_delay(Duration::ZERO, 8, ms(200), at(1200)), Some(Duration::ZERO));
-        assert_eq!(budget.own_delay(ms(125), 8, ms(200), at(1200)), Some(ms(4000)));
-        assert_eq!(budget.own_delay(ms(60_000), 1, ms(200), at(1200)), Some(ms(1000)));
+        assert_eq!(limiter.own_delay(ms(1), 1, ms(50), at(1050)), None, "the debt may still be paid");
+        assert!(limiter.try_start(ms(200), at(1200)).is_err());
+        assert_eq!(limiter.own_delay(Duration::ZERO, 8, ms(200), at(1200)), Some(Duration::ZERO));
+        assert_eq!(limiter.own_delay(ms(125), 8, ms(200), at(1200)), Some(ms(4000)));
+        assert_eq!(limiter.own_delay(ms(60_000), 1, ms(200), at(1200)), Some(ms(1000)));
 
-        assert_eq!(budget.own_delay(ms(125), 8, ms(200), at(2000)), None, "the debt is paid");
+        assert_eq!(limiter.own_delay(ms(125), 8, ms(200), at(2000)), None, "the debt is paid");
     }
 
     #[test]
     fn neither_credit_nor_debt_grows_without_bound() {
         let at = |seconds| Instant(Duration::from_secs(seconds));
-        let mut budget = Budget::new(1.0, Duration::ZERO, at(0));
-        assert_eq!(budget.try_start(MAX_CREDIT, at(100)), Ok(()));
-        assert_eq!(budget.try_start(MAX_CREDIT * 2, at(100)), Err(MAX_CREDIT));
-        assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT));
+        let mut limiter = RateLimiter::new(1.0, Duration::ZERO, at(0));
+        assert_eq!(limiter.try_start(MAX_CREDIT, at(100)), Ok(()));
+        assert_eq!(limiter.try_start(MAX_CREDIT * 2, at(100)), Err(MAX_CREDIT));
+        assert_eq!(limiter.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT));
 
-        budget.set_cores(2.0, at(100));
-        assert_eq!(budget.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT / 2));
+        limiter.set_cores(2.0, at(100));
+        assert_eq!(limiter.try_start(Duration::from_secs(3600), at(100)), Err(MAX_DEBT / 2));
     }
 }
