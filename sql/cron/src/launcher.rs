@@ -6,7 +6,7 @@ use catalog::{CatalogSnapshot, error::SqlResult};
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
-    supervisor::{JobHandle, JobState, Launcher, Round, supervise},
+    supervisor::{JobHandle, JobState, LaunchPlan, Launcher, supervise},
 };
 use pg::{Zone, extensions::pg_cron};
 use session::SqlNode;
@@ -75,15 +75,15 @@ impl Launcher for CronLauncher {
         PAUSE
     }
 
-    fn launch(&mut self) -> BoxFuture<'_, Round> {
+    fn launch(&mut self) -> BoxFuture<'_, LaunchPlan> {
         Box::pin(async move {
-            let Some(database) = scheduled_database(self.node.gateway()) else { return Round::idle() };
+            let Some(database) = scheduled_database(self.node.gateway()) else { return LaunchPlan::idle() };
             let tables = CronTables { node: Arc::clone(&self.node), database };
             match self.start_next_second(tables).await {
-                Ok(round) => round,
+                Ok(plan) => round,
                 Err(error) => {
                     tracing::debug!(%error, "the cron jobs were not read");
-                    Round::repeat_after(PAUSE)
+                    LaunchPlan::repeat_after(PAUSE)
                 }
             }
         })
@@ -92,7 +92,7 @@ impl Launcher for CronLauncher {
 
 impl CronLauncher {
     /// Waits for the next second of PD's clock, and starts the actions that are due in it.
-    async fn start_next_second(&mut self, tables: CronTables) -> SqlResult<Round> {
+    async fn start_next_second(&mut self, tables: CronTables) -> SqlResult<LaunchPlan> {
         let gateway = tables.node.gateway();
         let rest_ms = 1000 - tables.now_ms().await? % 1000;
         gateway.config().clock.sleep(Duration::from_millis(rest_ms)).await;
@@ -103,7 +103,7 @@ impl CronLauncher {
         let jobs = tables.jobs().await?;
         // The publisher runs these jobs, and their effects arrive as its changes.
         if tables.is_subscribed().await? {
-            return Ok(Round::repeat_after(Duration::ZERO));
+            return Ok(LaunchPlan::repeat_after(Duration::ZERO));
         }
 
         let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
@@ -114,12 +114,12 @@ impl CronLauncher {
         let room = (settings.max_running + MAX_STATE_CHANGES).saturating_sub(self.actions.len());
 
         // The next round does its own waiting.
-        let mut round = Round::repeat_after(Duration::ZERO);
+        let mut plan = LaunchPlan::repeat_after(Duration::ZERO);
         for (job, action) in plan.into_iter().take(room) {
             let performing = perform(tables.clone(), Arc::clone(&settings), job, action);
-            self.actions.push(round.start(performing.boxed()));
+            self.actions.push(plan.start(performing.boxed()));
         }
-        Ok(round)
+        Ok(plan)
     }
 }
 

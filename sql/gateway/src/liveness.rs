@@ -1,7 +1,7 @@
 //! Finds out whether the recorded holder of an advisory lock, a replication slot or an origin is still alive.
 //!
-//! The holder's own node knows. If that node does not answer, PD decides, and the caller's [`Patience`] says by which
-//! rule. Strong table locks have a stricter rule of their own, because their holder must also be unable to commit.
+//! The holder's own node knows. If that node does not answer, PD decides, by the [`LivenessRule`] that the caller
+//! gives. Strong table locks have a stricter rule of their own, because their holder must also be unable to commit.
 
 use std::sync::OnceLock;
 
@@ -18,7 +18,7 @@ const SILENCE_MS: u64 = 3_000;
 
 /// How long a session counts as alive while its node does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum LivenessRule {
     /// Until its gateway's catalog lease has expired, which that gateway then knows too. Only this is safe for a holder
     /// that nothing else fences.
     LeaseExpiry,
@@ -33,9 +33,9 @@ pub enum Patience {
 pub enum Liveness<'a> {
     /// Its node lists the session, with this status.
     Alive(&'a SessionStatus),
-    /// Its node has not answered, and the patience has not run out.
+    /// Its node has not answered, and the [`LivenessRule`] still counts it as alive.
     Unknown,
-    /// The session has ended, or the patience has run out.
+    /// The session has ended, or the [`LivenessRule`] counts it as gone.
     Gone,
 }
 
@@ -67,20 +67,20 @@ impl SessionList {
     }
 
     /// Tells whether `session` is alive. Asks PD only if the session's gateway has not answered.
-    pub async fn liveness(&self, session: SessionRef, patience: Patience) -> SqlResult<Liveness<'_>> {
+    pub async fn liveness(&self, session: SessionRef, rule: LivenessRule) -> SqlResult<Liveness<'_>> {
         if let Some((_, response)) = self.responses.iter().find(|(_, response)| response.gateway_id == session.gateway)
         {
             let status = response.sessions.iter().find(|status| status.pid == session.pid);
             return Ok(status.map_or(Liveness::Gone, Liveness::Alive));
         }
 
-        let may_be_alive = match patience {
-            Patience::LeaseExpiry => self.client.pd().gateway_alive(session.gateway).await?,
-            Patience::Silence => {
+        let may_be_alive = match rule {
+            LivenessRule::LeaseExpiry => self.client.pd().gateway_alive(session.gateway).await?,
+            LivenessRule::Silence => {
                 let has_restarted = self.responses.iter().any(|(store, _)| store.0 == session.store);
                 !has_restarted && self.silent_ms(session.store).await?.is_some_and(|ms| ms <= SILENCE_MS)
             }
-            Patience::LeaseExpiryOrSilence => {
+            LivenessRule::LeaseExpiryOrSilence => {
                 let has_lease = self.client.pd().gateway_alive(session.gateway).await?;
                 has_lease && self.silent_ms(session.store).await?.is_none_or(|ms| ms <= SILENCE_MS)
             }
@@ -104,8 +104,8 @@ impl SessionList {
 }
 
 /// Asks all nodes about one session, and returns whether it still counts as alive.
-pub async fn is_alive(client: &Client, session: SessionRef, patience: Patience) -> SqlResult<bool> {
+pub async fn is_alive(client: &Client, session: SessionRef, rule: LivenessRule) -> SqlResult<bool> {
     let sessions = SessionList::fetch(client).await?;
-    let liveness = sessions.liveness(session, patience).await?;
+    let liveness = sessions.liveness(session, rule).await?;
     Ok(!liveness.is_gone())
 }

@@ -34,26 +34,26 @@ pub trait Launcher: Send {
     /// round in this time.
     fn catalog_delay(&self) -> Duration;
     /// Runs one round. The future is dropped if the service stops meanwhile.
-    fn launch(&mut self) -> BoxFuture<'_, Round>;
-    /// Ends the work that the launcher has started other than by [`Round::start`]. No round follows.
+    fn launch(&mut self) -> BoxFuture<'_, LaunchPlan>;
+    /// Ends the work that the launcher has started other than by [`LaunchPlan::start`]. No round follows.
     fn stop(&mut self) {}
 }
 
 /// The result of a round: the jobs to start, and when the next round is due.
-pub struct Round {
+pub struct LaunchPlan {
     jobs: Vec<BoxFuture<'static, ()>>,
     pause: Option<Duration>,
 }
 
-impl Round {
+impl LaunchPlan {
     /// The next round begins after `pause` at the latest.
     pub fn repeat_after(pause: Duration) -> Self {
-        Round { jobs: Vec::new(), pause: Some(pause) }
+        LaunchPlan { jobs: Vec::new(), pause: Some(pause) }
     }
 
     /// The next round waits for a change of the catalog or the end of a job. So an unused service has no timer.
     pub fn idle() -> Self {
-        Round { jobs: Vec::new(), pause: None }
+        LaunchPlan { jobs: Vec::new(), pause: None }
     }
 
     /// Has `job` started when the round ends. It is dropped when the service stops, but not with its handle.
@@ -132,9 +132,9 @@ async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, clock:
             }
         };
 
-        let Round { jobs: new_jobs, pause } = outcome.unwrap_or_else(|| {
+        let LaunchPlan { jobs: new_jobs, pause } = outcome.unwrap_or_else(|| {
             tracing::error!(service, "the launcher of a background service panicked");
-            Round::repeat_after(PANIC_PAUSE)
+            LaunchPlan::repeat_after(PANIC_PAUSE)
         });
         for job in new_jobs {
             jobs.push(run_job(service, job).boxed());

@@ -13,8 +13,8 @@ use gateway::{
     Gateway,
     cancel::CancelToken,
     config::Startup,
-    liveness::Patience,
-    supervisor::{Launcher, Round, supervise},
+    liveness::LivenessRule,
+    supervisor::{LaunchPlan, Launcher, supervise},
     thread,
 };
 use replication::subscription::{
@@ -87,12 +87,12 @@ impl Launcher for SubscriptionLauncher {
         Duration::ZERO
     }
 
-    fn launch(&mut self) -> BoxFuture<'_, Round> {
+    fn launch(&mut self) -> BoxFuture<'_, LaunchPlan> {
         Box::pin(async move {
             let gateway = self.node.gateway();
             let desired =
                 if gateway.check_connected().is_ok() { enabled_subscriptions(gateway).await } else { Ok(Vec::new()) };
-            let Ok(desired) = desired else { return Round::repeat_after(POLL) };
+            let Ok(desired) = desired else { return LaunchPlan::repeat_after(POLL) };
             self.terminate_all_except(&desired);
 
             for subscription in desired {
@@ -110,7 +110,7 @@ impl Launcher for SubscriptionLauncher {
                     }
                 }
             }
-            Round::repeat_after(POLL)
+            LaunchPlan::repeat_after(POLL)
         })
     }
 
@@ -154,7 +154,7 @@ async fn find_free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Optio
         // A session that has ended on another live node is left for that node to find, so no node is asked.
         let sessions = gateway.local_sessions();
         // The origin fences all commits of a former worker, so a silent node's lease need not have ended.
-        if !sessions.liveness(holder, Patience::LeaseExpiryOrSilence).await?.is_gone() {
+        if !sessions.liveness(holder, LivenessRule::LeaseExpiryOrSilence).await?.is_gone() {
             return Ok(None);
         }
     }

@@ -6,7 +6,7 @@ use catalog::{CatalogSnapshot, Database, RelationId, error::SqlResult, summary::
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
-    supervisor::{JobHandle, JobState, Launcher, Round, supervise},
+    supervisor::{JobHandle, JobState, LaunchPlan, Launcher, supervise},
 };
 use kv::{Instant, JobKind};
 use session::SqlNode;
@@ -70,34 +70,34 @@ impl Launcher for TtlLauncher {
         TICK
     }
 
-    fn launch(&mut self) -> BoxFuture<'_, Round> {
+    fn launch(&mut self) -> BoxFuture<'_, LaunchPlan> {
         Box::pin(self.start_due_jobs())
     }
 }
 
 impl TtlLauncher {
-    async fn start_due_jobs(&mut self) -> Round {
+    async fn start_due_jobs(&mut self) -> LaunchPlan {
         let gateway = Arc::clone(self.node.gateway());
         let now = gateway.config().clock.now();
         self.reschedule_ended_jobs(now);
 
         if let Err(error) = self.update_schedules(&gateway, now).await {
             tracing::debug!(%error, "the tables with a TTL were not read");
-            return Round::repeat_after(TICK);
+            return LaunchPlan::repeat_after(TICK);
         }
         if self.schedules.is_empty() {
-            return Round::idle();
+            return LaunchPlan::idle();
         }
 
-        let mut round = Round::repeat_after(TICK);
+        let mut plan = LaunchPlan::repeat_after(TICK);
         while self.jobs.len() < MAX_JOBS
             && gateway.check_connected().is_ok()
             && let Some((table, policy)) = self.most_overdue_table(now)
         {
             let job = try_job(Arc::clone(&self.node), policy);
-            self.jobs.insert(table, round.start(job.boxed()));
+            self.jobs.insert(table, plan.start(job.boxed()));
         }
-        round
+        plan
     }
 
     /// Follows the catalog. Loads only the databases whose tables with a TTL have changed.

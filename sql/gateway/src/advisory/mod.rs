@@ -43,7 +43,7 @@ use parking_lot::Mutex;
 use self::holders::{HeldLocks, Holder, add_holder, decode, encode};
 use crate::{
     config::GatewayConfig,
-    liveness::{Patience, SessionList},
+    liveness::{LivenessRule, SessionList},
 };
 
 pub use self::{holders::Scope, name::Name};
@@ -343,7 +343,7 @@ impl SessionAdvisoryLocks {
 
         let sessions = SessionList::fetch(&self.config.client).await?;
         for holder in holders {
-            if sessions.liveness(holder.session, Patience::LeaseExpiry).await?.is_gone() {
+            if sessions.liveness(holder.session, LivenessRule::LeaseExpiry).await?.is_gone() {
                 dead.push(*holder);
             }
         }

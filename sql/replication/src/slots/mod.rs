@@ -26,7 +26,7 @@ use catalog::{
     store::commit,
 };
 use gateway::{
-    liveness::{Liveness, Patience, SessionList},
+    liveness::{Liveness, LivenessRule, SessionList},
     setting_units::duration,
 };
 use kv::{Client, ScanOptions, Txn};
@@ -98,7 +98,7 @@ async fn read_all(txn: &Txn) -> SqlResult<Vec<Slot>> {
 /// lists a slot before it becomes the holder.
 pub async fn holder_liveness<'a>(slot: &Slot, sessions: &'a SessionList) -> SqlResult<Liveness<'a>> {
     let Some(holder) = slot.holder else { return Ok(Liveness::Gone) };
-    match sessions.liveness(holder.session, Patience::Silence).await? {
+    match sessions.liveness(holder.session, LivenessRule::Silence).await? {
         Liveness::Alive(session) if !session.slots.contains(&slot.name) => Ok(Liveness::Gone),
         liveness => Ok(liveness),
     }

@@ -28,10 +28,10 @@ const MAX_NAME_BYTES: usize = 63;
 /// The name of a slot's service safe point is this prefix and the slot's id.
 pub(super) const SERVICE_PREFIX: &str = "slot/";
 
-/// One acquisition of a slot. The session holds the slot only as long as its status lists the slot's name.
+/// The session that has acquired a slot. It holds the slot only as long as its status lists the slot's name.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Acquisition {
-    /// The session that has acquired the slot.
+pub struct SlotHolder {
+    /// The holding session.
     #[prost(message, required, tag = "1")]
     pub session: SessionRef,
     /// A timestamp that tells this acquisition from others of the same session.
@@ -80,7 +80,7 @@ pub struct Slot {
     pub idle_until: u64,
     /// The session that has acquired the slot and not released it. It may have died since.
     #[prost(message, optional, tag = "7")]
-    pub holder: Option<Acquisition>,
+    pub holder: Option<SlotHolder>,
     /// When the slot was invalidated, in milliseconds since 1970 by PD's clock; 0 while it is valid.
     #[prost(uint64, tag = "8")]
     pub invalidated_ms: u64,
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn records_come_back() {
-        let slot = Slot { name: "a".into(), id: 7, holder: Some(Acquisition::default()), ..Slot::default() };
+        let slot = Slot { name: "a".into(), id: 7, holder: Some(SlotHolder::default()), ..Slot::default() };
         assert_eq!(Slot::from_record(&slot.to_record()).unwrap(), slot);
         assert!([&b""[..], b"\x02", b"\x01\xff"].iter().all(|damaged| Slot::from_record(damaged).is_err()));
     }

@@ -18,7 +18,7 @@ use catalog::{
     error::{Redaction, SqlError, SqlResult, SqlState},
     store::REPLICATION_ORIGINS,
 };
-use gateway::liveness::{Patience, is_alive};
+use gateway::liveness::{LivenessRule, is_alive};
 use kv::{Client, Txn};
 use prost::Message;
 
@@ -156,7 +156,9 @@ impl Origin {
     /// Returns the last holder, whose session has ended. Fails with 55006 if it has not.
     pub async fn former_holder(&self, client: &Client) -> SqlResult<Option<SessionRef>> {
         match self.newest_progress(client).await?.holder {
-            Some(holder) if is_alive(client, holder, Patience::LeaseExpiry).await? => Err(self.in_use_error(holder)),
+            Some(holder) if is_alive(client, holder, LivenessRule::LeaseExpiry).await? => {
+                Err(self.in_use_error(holder))
+            }
             former => Ok(former),
         }
     }

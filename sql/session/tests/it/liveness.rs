@@ -1,19 +1,19 @@
-//! Checks when the holder of a lock, a slot or an origin counts as gone, for each patience.
+//! Checks when the holder of a lock, a slot or an origin counts as gone, for each rule.
 
 use catalog::SessionRef;
-use gateway::liveness::{Liveness, Patience, SessionList};
+use gateway::liveness::{Liveness, LivenessRule, SessionList};
 use replication::slots::{
     holder_liveness,
-    record::{Acquisition, Slot},
+    record::{Slot, SlotHolder},
 };
 
 use super::support::{connect, local, node};
 
-/// Returns the liveness of `session` for each patience, in the order of their declaration.
+/// Returns the liveness of `session` for each rule, in the order of their declaration.
 async fn verdicts(sessions: &SessionList, session: SessionRef) -> Vec<&'static str> {
     let mut verdicts = Vec::new();
-    for patience in [Patience::LeaseExpiry, Patience::Silence, Patience::LeaseExpiryOrSilence] {
-        verdicts.push(match sessions.liveness(session, patience).await.expect("PD answers") {
+    for rule in [LivenessRule::LeaseExpiry, LivenessRule::Silence, LivenessRule::LeaseExpiryOrSilence] {
+        verdicts.push(match sessions.liveness(session, rule).await.expect("PD answers") {
             Liveness::Alive(_) => "alive",
             Liveness::Unknown => "unknown",
             Liveness::Gone => "gone",
@@ -50,7 +50,7 @@ async fn a_live_session_holds_a_slot_only_while_it_lists_it() {
     let local = local();
     let node = node(&local).await;
     let session = connect(&node);
-    let holder = Acquisition { session: node.gateway().session_ref(session.backend().pid), ts: 1 };
+    let holder = SlotHolder { session: node.gateway().session_ref(session.backend().pid), ts: 1 };
     let slot = Slot { name: "a".into(), holder: Some(holder), ..Slot::default() };
 
     let claim = session.backend().claim_slot("a");

@@ -7,7 +7,7 @@ use futures::{
     channel::{mpsc, oneshot},
     future::BoxFuture,
 };
-use gateway::supervisor::{JobHandle, JobState, Launcher, Round, supervise};
+use gateway::supervisor::{JobHandle, JobState, LaunchPlan, Launcher, supervise};
 
 use super::support::{connect, local, node, rows};
 
@@ -25,20 +25,20 @@ async fn faulty_job() {
 }
 
 impl FaultyLauncher {
-    fn next_round(&mut self) -> Round {
+    fn next_round(&mut self) -> LaunchPlan {
         self.rounds += 1;
         assert!(self.rounds > 1, "a fault in a round");
 
-        let mut round = Round::idle();
+        let mut plan = LaunchPlan::idle();
         if self.rounds == 2 {
-            self.job = Some(round.start(faulty_job().boxed()));
+            self.job = Some(plan.start(faulty_job().boxed()));
         } else if let Some(mut job) = self.job.take() {
             assert_eq!(job.take_state(), JobState::Panicked);
             self.report("job panicked");
         } else {
             self.report("round");
         }
-        round
+        plan
     }
 
     fn report(&self, event: &'static str) {
@@ -55,7 +55,7 @@ impl Launcher for FaultyLauncher {
         Duration::ZERO
     }
 
-    fn launch(&mut self) -> BoxFuture<'_, Round> {
+    fn launch(&mut self) -> BoxFuture<'_, LaunchPlan> {
         Box::pin(async move { self.next_round() })
     }
 

@@ -10,7 +10,7 @@ use catalog::{
     system_table::{SystemTable, int8, oid, text},
     types::Datum,
 };
-use gateway::liveness::{Patience, is_alive};
+use gateway::liveness::{LivenessRule, is_alive};
 use kv::{Client, Txn};
 use replication::{
     Lsn,
@@ -106,7 +106,7 @@ impl<'a> SubscriptionOverview<'a> {
     async fn pid(&self, client: &Client) -> SqlResult<Option<u32>> {
         let worker = self.progress.holder.filter(|holder| holder.pid == self.report.activity.pid);
         let Some(worker) = worker else { return Ok(None) };
-        Ok(is_alive(client, worker, Patience::LeaseExpiry).await?.then_some(worker.pid))
+        Ok(is_alive(client, worker, LivenessRule::LeaseExpiry).await?.then_some(worker.pid))
     }
 
     fn tables_copying(&self) -> usize {

@@ -6,7 +6,7 @@ use catalog::{
     role::acl,
     types::Datum,
 };
-use gateway::liveness::{Patience, is_alive};
+use gateway::liveness::{LivenessRule, is_alive};
 use kv::Txn;
 use replication::{
     Lsn,
@@ -175,7 +175,7 @@ async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
 
     let client = access.gateway.client().clone();
     if let Some(holder) = origin.newest_progress(&client).await?.holder
-        && is_alive(&client, holder, Patience::LeaseExpiry).await?
+        && is_alive(&client, holder, LivenessRule::LeaseExpiry).await?
     {
         let message = format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));

@@ -15,7 +15,7 @@ use ddl::{PendingDdl, replication::subscription::changed};
 use futures::future::BoxFuture;
 use gateway::{
     Gateway,
-    liveness::{Patience, is_alive},
+    liveness::{LivenessRule, is_alive},
 };
 use proto::wire::SignalRequest;
 use replication::{
@@ -332,7 +332,7 @@ async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: SessionR
     loop {
         let former = origin.newest_progress(client).await?.holder;
         if let Some(former) = former.filter(|former| *former != holder)
-            && is_alive(client, former, Patience::LeaseExpiry).await?
+            && is_alive(client, former, LivenessRule::LeaseExpiry).await?
         {
             client.signal(SignalRequest { pid: former.pid, terminate: true, ..SignalRequest::default() }).await?;
         }

@@ -23,7 +23,7 @@ use replication::{
     Lsn,
     slots::{
         self, PLUGIN, maintenance,
-        record::{Acquisition, Slot, check_name},
+        record::{Slot, SlotHolder, check_name},
     },
 };
 
@@ -44,7 +44,7 @@ fn slot_state_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn slot_in_use_error(name: &str, holder: Option<Acquisition>) -> SqlError {
+fn slot_in_use_error(name: &str, holder: Option<SlotHolder>) -> SqlError {
     let pid = holder.unwrap_or_default().session.pid;
     SqlError::new(SqlState::OBJECT_IN_USE, format!("replication slot \"{name}\" is active for PID {pid}"))
 }
@@ -162,8 +162,8 @@ impl SlotAccess {
     }
 
     /// Returns this session as the holder of a slot, from the timestamp `now` on.
-    fn this_session_as_holder(&self, now: Timestamp) -> Acquisition {
-        Acquisition { session: self.gateway.session_ref(self.backend.pid), ts: now.0 }
+    fn this_session_as_holder(&self, now: Timestamp) -> SlotHolder {
+        SlotHolder { session: self.gateway.session_ref(self.backend.pid), ts: now.0 }
     }
 
     fn check_new_slot(&self, name: &str, plugin: &str) -> SqlResult<()> {
