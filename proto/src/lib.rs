@@ -45,6 +45,9 @@
 //! | **Spare follower** | a follower that the leader's next quorum does not need; it gets its appends in batches |
 //! | **Segment** | a key range in the row cache, with the newest version of each key |
 //! | **Cluster version** | the number that says which formats nodes may write; see [`version`] |
+//! | **Master key** | the key that the operator gives a node; it only seals the data keys |
+//! | **Data key** | a random key of one store, from which the keys of its files and log entries are derived |
+//! | **Resource group** | a database or role with its own share of the CPU and its quotas; see `gateway::resources` |
 //! | **Key plan** | a statement compiled to key accesses; see `sql` |
 //!
 //! The messages are generated from `proto/proto/flaredb/v1/*.proto` into [`wire`]; types with rules of their

@@ -60,7 +60,7 @@ pub enum UnsealError {
 }
 
 /// The opened content of a sealed file.
-pub struct Unsealed {
+pub struct UnsealedFile {
     /// The generation of the newest copy. The next version must have a higher one.
     pub generation: u64,
     /// What was sealed.
@@ -120,7 +120,7 @@ impl MasterKeys {
     }
 
     /// Opens the newest intact one of a file's copies. A missing copy is passed as an empty one.
-    pub fn unseal(&self, copies: &[Vec<u8>]) -> Result<Unsealed, UnsealError> {
+    pub fn unseal(&self, copies: &[Vec<u8>]) -> Result<UnsealedFile, UnsealError> {
         let intact_copies = copies.iter().filter_map(|copy| SealedFile::parse(copy));
         let file = intact_copies.max_by_key(|file| file.generation).ok_or(UnsealError::Damaged)?;
 
@@ -137,7 +137,7 @@ impl MasterKeys {
 
         let copies_differ = copies.windows(2).any(|pair| pair[0] != pair[1]);
         let needs_rewrite = copies_differ || file.fingerprint != self.fingerprint();
-        Ok(Unsealed { generation: file.generation, content, needs_rewrite })
+        Ok(UnsealedFile { generation: file.generation, content, needs_rewrite })
     }
 }
 

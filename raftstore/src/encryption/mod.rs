@@ -28,7 +28,7 @@ pub use file::{Encryption, FileHeader};
 pub(crate) use file::{FileCipher, HEADER_BYTES};
 pub use key::Key;
 pub(crate) use key::random_bytes;
-pub use master_keys::{Fingerprint, MasterKeys, UnsealError, Unsealed};
+pub use master_keys::{Fingerprint, MasterKeys, UnsealError, UnsealedFile};
 
 /// How many stored bytes need each data key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

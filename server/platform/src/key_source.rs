@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-pub use raftstore::encryption::{Key, MasterKeys, UnsealError, Unsealed};
+pub use raftstore::encryption::{Key, MasterKeys, UnsealError, UnsealedFile};
 use rustix::process::{Pid, Signal, kill_process_group};
 use zeroize::Zeroizing;
 

@@ -38,7 +38,7 @@ use super::{
     authenticator::Authenticator,
     connection::Connection,
     keepalive::Keepalive,
-    login::{self, Caller},
+    login::{self, ClientInfo},
     long_message::MessageBudget,
     relay::{Login, SessionRelay},
     socket::Socket,
@@ -314,13 +314,13 @@ impl SqlListener {
 
         let socket = Arc::new(stream.as_fd().try_clone_to_owned()?);
         let mut stream = Socket::new(stream);
-        let mut caller = Caller { permit, certificate: None, tls: None, deadline };
+        let mut client_info = ClientInfo { permit, certificate: None, tls: None, deadline };
 
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
             let mut wire = MessageStream::new(stream, self.large_message_memory.clone());
-            if !self.serve_client(&mut wire, &caller, &socket).boxed().await {
+            if !self.serve_client(&mut wire, &client_info, &socket).boxed().await {
                 return Ok(());
             }
             stream = wire.into_stream();
@@ -328,17 +328,17 @@ impl SqlListener {
 
         let Some(tls) = &self.config.tls else { return Ok(()) };
         let accepted =
-            timeout_at(deadline, caller.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
+            timeout_at(deadline, client_info.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
         // Direct TLS requires ALPN. It prevents cross-protocol attacks, in which a TLS connection meant for another
         // service is redirected to this port.
         if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
 
-        caller.tls = Some(accepted.binding);
-        caller.certificate = accepted.subject.map(|subject| subject.name);
+        client_info.tls = Some(accepted.binding);
+        client_info.certificate = accepted.subject.map(|subject| subject.name);
         let mut wire = MessageStream::new(accepted.stream, self.large_message_memory.clone());
-        self.serve_client(&mut wire, &caller, &socket).boxed().await;
+        self.serve_client(&mut wire, &client_info, &socket).boxed().await;
         Ok(())
     }
 
@@ -346,16 +346,16 @@ impl SqlListener {
     async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &mut MessageStream<S>,
-        caller: &Caller,
+        client_info: &ClientInfo,
         socket: &Arc<OwnedFd>,
     ) -> bool {
-        match AssertUnwindSafe(self.run_session(wire, caller, socket)).catch_unwind().await {
+        match AssertUnwindSafe(self.run_session(wire, client_info, socket)).catch_unwind().await {
             Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
             Ok(Err(StartupFailure::Tls)) => return true,
             Ok(Err(StartupFailure::Discovery(error))) => wire.say().report(&error.fatal()),
             Ok(Err(StartupFailure::Refused(error))) => {
                 self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(target: gateway::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                tracing::info!(target: gateway::backend::SQL_LOG, from = %client_info.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
             Err(panic) => report_panic(wire, &*panic),
@@ -365,44 +365,44 @@ impl SqlListener {
             wire.close().await;
             Ok(())
         };
-        let _ = tokio::time::timeout(self.config.startup_deadline, caller.permit.unless_evicted(close)).await;
+        let _ = tokio::time::timeout(self.config.startup_deadline, client_info.permit.unless_evicted(close)).await;
         false
     }
 
     async fn run_session<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &mut MessageStream<S>,
-        caller: &Caller,
+        client_info: &ClientInfo,
         socket: &Arc<OwnedFd>,
     ) -> Result<(), StartupFailure> {
         let identified = Box::pin(async {
-            let hello = startup::hello(self, wire, caller.tls.is_some()).await?;
+            let hello = startup::hello(self, wire, client_info.tls.is_some()).await?;
             let sql_node = self.sql_node.get().ok_or_else(startup::starting_up)?;
             let gateway = sql_node.gateway();
             if matches!(startup::asks_for_replication(&hello), Ok(true)) {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
-            let system_user = login::authenticate(gateway, &self.authenticator, &hello, wire, caller).await;
+            let system_user = login::authenticate(gateway, &self.authenticator, &hello, wire, client_info).await;
             if let Err(StartupFailure::Refused(error)) = &system_user {
-                login::log_refusal(&hello, caller, error);
+                login::log_refusal(&hello, client_info, error);
             }
             Ok::<_, StartupFailure>((hello, sql_node, system_user?))
         });
         let identified =
-            caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
+            client_info.permit.unless_evicted(async { Ok(timeout_at(client_info.deadline, identified).await) }).await?;
         let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
 
-        let log_refusal = |error: &SqlError| login::log_refusal(&hello, caller, error);
+        let log_refusal = |error: &SqlError| login::log_refusal(&hello, client_info, error);
         let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?).inspect_err(log_refusal)?;
-        let parameters = startup::session_parameters(&hello, system_user, caller.permit.address)?;
+        let parameters = startup::session_parameters(&hello, system_user, client_info.permit.address)?;
         let mut session =
             Box::pin(startup::open_session(sql_node, parameters.clone())).await.inspect_err(log_refusal)?;
-        caller.permit.leave();
+        client_info.permit.leave();
 
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
-        let has_tls = caller.tls.is_some();
+        let has_tls = client_info.tls.is_some();
         let protocol_minor = u32::from(hello.protocol_number_minor);
         if session.asks_for_relay()
             && let Some(host) =
@@ -412,7 +412,7 @@ impl SqlListener {
             return Ok(Box::pin(host.serve(wire, self.config().startup_deadline)).await?);
         }
 
-        startup::welcome(&mut session, &caller.permit.address.to_string(), has_tls, protocol_minor, wire);
+        startup::welcome(&mut session, &client_info.permit.address.to_string(), has_tls, protocol_minor, wire);
         let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();
         catalog::user_types::in_session(database, serving).await;
         Ok(())

@@ -47,7 +47,7 @@ use super::{
 
 /// The facts about a client's connection that authentication needs.
 #[derive(Debug)]
-pub struct Caller {
+pub struct ClientInfo {
     /// The connection's slot in the limit on unauthenticated connections. It also holds the client's address.
     pub permit: PreauthPermit,
     /// The common name of the client's verified certificate.
@@ -64,11 +64,11 @@ fn scram_secret(verifier: Verifier) -> ScramSecret {
 }
 
 /// Writes the audit line of a login that has ended with `error`.
-pub fn log_refusal(hello: &Startup, caller: &Caller, error: &SqlError) {
+pub fn log_refusal(hello: &Startup, client_info: &ClientInfo, error: &SqlError) {
     let user = startup::user(hello).unwrap_or_default();
     let database = startup::database(hello).unwrap_or_default();
-    let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
-    log_refused_login(transport, caller.permit.address, user, database, &error.message);
+    let transport = if client_info.tls.is_some() { "TLS" } else { "plain" };
+    log_refused_login(transport, client_info.permit.address, user, database, &error.message);
 }
 
 /// Authenticates the client, and returns its SYSTEM_USER. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01
@@ -78,13 +78,18 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     authenticator: &Authenticator,
     hello: &Startup,
     wire: &mut MessageStream<S>,
-    caller: &Caller,
+    client_info: &ClientInfo,
 ) -> Result<Option<String>, StartupFailure> {
     let user = startup::user(hello)?;
     let database = startup::database(hello)?;
-    let address = caller.permit.address.ip();
-    let applicant =
-        LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
+    let address = client_info.permit.address.ip();
+    let applicant = LoginRequest {
+        user,
+        database,
+        address,
+        tls: client_info.tls.is_some(),
+        certificate: client_info.certificate.as_deref(),
+    };
     let verifier = match gateway.proof(&applicant).await? {
         RequiredCredential::None => return Ok(None),
         RequiredCredential::Certificate => return Ok(certificate_identity(&applicant)),
@@ -106,7 +111,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
 
-    let scram = caller.tls.clone().unwrap_or_default();
+    let scram = client_info.tls.clone().unwrap_or_default();
     let plus = scram.supports_channel_binding().then_some(SCRAM_SHA_256_PLUS_METHOD);
     let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();
 

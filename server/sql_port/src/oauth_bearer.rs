@@ -19,7 +19,10 @@ pub(crate) fn parse_token(message: &[u8]) -> Option<&str> {
     let message = str::from_utf8(message).ok()?;
     let pairs = message.strip_prefix(['n', 'y'])?.strip_prefix(",,\x01")?.strip_suffix("\x01\x01")?;
     let mut values = pairs.split('\x01').filter_map(|pair| pair.strip_prefix("auth="));
-    let (Some(value), None) = (values.next(), values.next()) else { return None };
+    let value = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
     if value.is_empty() {
         return Some(value);
     }

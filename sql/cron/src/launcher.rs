@@ -80,7 +80,7 @@ impl Launcher for CronLauncher {
             let Some(database) = scheduled_database(self.node.gateway()) else { return LaunchPlan::idle() };
             let tables = CronTables { node: Arc::clone(&self.node), database };
             match self.start_next_second(tables).await {
-                Ok(plan) => round,
+                Ok(launch_plan) => launch_plan,
                 Err(error) => {
                     tracing::debug!(%error, "the cron jobs were not read");
                     LaunchPlan::repeat_after(PAUSE)
@@ -114,12 +114,12 @@ impl CronLauncher {
         let room = (settings.max_running + MAX_STATE_CHANGES).saturating_sub(self.actions.len());
 
         // The next round does its own waiting.
-        let mut plan = LaunchPlan::repeat_after(Duration::ZERO);
+        let mut launch_plan = LaunchPlan::repeat_after(Duration::ZERO);
         for (job, action) in plan.into_iter().take(room) {
             let performing = perform(tables.clone(), Arc::clone(&settings), job, action);
-            self.actions.push(plan.start(performing.boxed()));
+            self.actions.push(launch_plan.start(performing.boxed()));
         }
-        Ok(plan)
+        Ok(launch_plan)
     }
 }
 

@@ -141,17 +141,17 @@ pub struct KeyFile {
     source: KeySource,
     key_ring: KeyRing,
     /// Locked for the whole of each change.
-    seal: Mutex<Seal>,
+    writer: Mutex<KeyFileWriter>,
 }
 
-/// How the newest copy is sealed.
+/// Writes the copies, and knows the master key and the generation of the newest one.
 #[derive(Debug)]
-struct Seal {
+struct KeyFileWriter {
     master_keys: MasterKeys,
     generation: u64,
 }
 
-impl Seal {
+impl KeyFileWriter {
     fn write_copies(&mut self, directory: &Path, data_keys: &DataKeys) -> anyhow::Result<()> {
         // A failed attempt may have replaced one copy, so its generation is not used again.
         self.generation += 1;
@@ -176,12 +176,17 @@ impl KeyFile {
             }
         };
 
-        let mut seal = Seal { master_keys, generation };
+        let mut writer = KeyFileWriter { master_keys, generation };
         if needs_rewrite {
-            tracing::info!(master_key = %seal.master_keys.fingerprint(), "the files KEYS and KEYS.copy are written");
-            seal.write_copies(directory, &data_keys)?;
+            tracing::info!(master_key = %writer.master_keys.fingerprint(), "the files KEYS and KEYS.copy are written");
+            writer.write_copies(directory, &data_keys)?;
         }
-        Ok(KeyFile { directory: directory.into(), source, key_ring: KeyRing::new(data_keys), seal: Mutex::new(seal) })
+        Ok(KeyFile {
+            directory: directory.into(),
+            source,
+            key_ring: KeyRing::new(data_keys),
+            writer: Mutex::new(writer),
+        })
     }
 
     pub(super) fn encryption(&self) -> Encryption {
@@ -190,7 +195,7 @@ impl KeyFile {
 
     /// Returns the fingerprint of the master key that seals the data keys.
     pub fn master_key(&self) -> Fingerprint {
-        self.seal.lock().master_keys.fingerprint()
+        self.writer.lock().master_keys.fingerprint()
     }
 
     /// Returns the data keys of this moment.
@@ -201,15 +206,15 @@ impl KeyFile {
     /// Asks the source for the master key again, and seals the data keys with it. After an error, one copy may be
     /// under the new key already, so the source must keep both keys.
     pub fn rotate_master_key(&self) -> anyhow::Result<()> {
-        let mut seal = self.seal.lock();
+        let mut writer = self.writer.lock();
         let old_keys = {
             let new_keys = self.source.read()?;
-            std::mem::replace(&mut seal.master_keys, new_keys)
+            std::mem::replace(&mut writer.master_keys, new_keys)
         };
 
-        let outcome = seal.write_copies(&self.directory, &self.data_keys());
+        let outcome = writer.write_copies(&self.directory, &self.data_keys());
         if outcome.is_err() {
-            seal.master_keys = old_keys;
+            writer.master_keys = old_keys;
         }
         outcome
     }
@@ -231,7 +236,7 @@ impl KeyFile {
     }
 
     fn change_data_keys(&self, change: impl FnOnce(&mut DataKeys) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let mut seal = self.seal.lock();
+        let mut writer = self.writer.lock();
         let old_keys = self.data_keys();
         let mut new_keys = DataKeys::clone(&old_keys);
         change(&mut new_keys)?;
@@ -239,7 +244,7 @@ impl KeyFile {
             return Ok(());
         }
 
-        seal.write_copies(&self.directory, &new_keys)?;
+        writer.write_copies(&self.directory, &new_keys)?;
         self.key_ring.replace(new_keys);
         Ok(())
     }

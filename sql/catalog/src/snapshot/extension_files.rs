@@ -19,7 +19,7 @@ pub const SEPARATOR: &str = "--";
 
 /// The parameters of a control file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Control {
+pub struct ControlFile {
     /// The version that is installed unless the statement names one.
     pub default_version: Option<String>,
     /// The comment that a new extension gets.
@@ -73,10 +73,10 @@ fn parse_names(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(name).collect()
 }
 
-impl Control {
+impl ControlFile {
     /// Parses the control file with the name `file`. Fails with 42601, or with 22023 for a bad Boolean value.
     pub fn parse(file: &str, text: &str) -> SqlResult<Self> {
-        Control { superuser: true, ..Control::default() }.overridden_by(file, text)
+        ControlFile { superuser: true, ..ControlFile::default() }.overridden_by(file, text)
     }
 
     /// Returns these parameters, with those of a file in their place.
@@ -135,7 +135,7 @@ pub struct Package<'a> {
     /// The extension's name.
     pub name: &'a str,
     /// The parameters of its primary control file.
-    pub control: Control,
+    pub control: ControlFile,
     /// The contents of its secondary control files, by version.
     secondary_controls: BTreeMap<&'a str, &'a [u8]>,
     /// Its scripts, ordered by their versions as text.
@@ -145,7 +145,7 @@ pub struct Package<'a> {
 impl<'a> Package<'a> {
     /// Returns the parameters for one version: those of its secondary control file, and else those of the primary one.
     /// Fails with 42601 if the two files contradict each other.
-    pub fn control_of(&self, version: &str) -> SqlResult<Control> {
+    pub fn control_of(&self, version: &str) -> SqlResult<ControlFile> {
         let Some(contents) = self.secondary_controls.get(version) else { return Ok(self.control.clone()) };
         let file = format!("{}{SEPARATOR}{version}{CONTROL_SUFFIX}", self.name);
         self.control.overridden_by(&file, &String::from_utf8_lossy(contents))
@@ -206,7 +206,7 @@ impl CatalogSnapshot {
         let Some((file, contents)) = files.find(|(file, _)| extension_of_control(file) == Some(name)) else {
             return Ok(None);
         };
-        let control = Control::parse(file, &String::from_utf8_lossy(contents))?;
+        let control = ControlFile::parse(file, &String::from_utf8_lossy(contents))?;
 
         let mut secondary_controls = BTreeMap::new();
         let mut scripts = Vec::new();
@@ -239,13 +239,13 @@ mod tests {
     #[test]
     fn control_files_are_parsed() {
         let text = "# note\ncomment = 'it''s #1' # note\nrequires 'A, \"B\"'\nsuperuser=false\n";
-        let control = Control::parse("a.control", text).unwrap();
+        let control = ControlFile::parse("a.control", text).unwrap();
         assert_eq!(control.comment.as_deref(), Some("it's #1"));
         assert_eq!(control.requires, ["a", "B"]);
         assert!(!control.superuser);
 
         for text in ["comment = 'open", "comment", "colour = red", "trusted = maybe", "relocatable = on\nschema = s"] {
-            assert!(Control::parse("a.control", text).is_err(), "{text}");
+            assert!(ControlFile::parse("a.control", text).is_err(), "{text}");
         }
     }
 
@@ -253,7 +253,8 @@ mod tests {
     fn the_shortest_path_wins() {
         let steps = [(None, "1"), (Some("1"), "2"), (Some("1"), "3"), (Some("2"), "3"), (Some("8"), "9")];
         let scripts = steps.map(|(from, to)| Script { from, to, text: &[] }).to_vec();
-        let package = Package { name: "a", control: Control::default(), secondary_controls: BTreeMap::new(), scripts };
+        let package =
+            Package { name: "a", control: ControlFile::default(), secondary_controls: BTreeMap::new(), scripts };
         let path = package.path(None, "3").unwrap();
         assert_eq!(Vec::from_iter(path.iter().map(|script| script.to)), ["1", "3"]);
         assert_eq!(package.path(Some("3"), "1"), None);

@@ -165,7 +165,8 @@ impl Replay {
         }
 
         let write = RecordWrite { key: key.clone(), value: value.clone() };
-        let (Some(position), Some(database)) = (position, numbers.first().filter(|scope| **scope != SHARED)) else {
+        let database = numbers.first().filter(|scope| **scope != SHARED);
+        let Some((position, database)) = position.zip(database) else {
             self.cluster_writes.push(write);
             return Ok(());
         };

@@ -44,17 +44,17 @@ pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&
 
     let exists =
         |srid: i32| postgis::is_builtin_system(srid) || old.reference_systems.iter().any(|system| system.srid == srid);
-    let effect = match (srid, new) {
-        (None, _) => Effect::RemoveAll,
-        (Some(_), None) => Effect::Remove,
-        (Some(srid), Some(_)) if exists(srid) => Effect::Redefine,
-        (Some(_), Some(_)) => Effect::Add,
+    let change_kind = match (srid, new) {
+        (None, _) => ChangeKind::RemoveAll,
+        (Some(_), None) => ChangeKind::Remove,
+        (Some(srid), Some(_)) if exists(srid) => ChangeKind::Redefine,
+        (Some(_), Some(_)) => ChangeKind::Add,
     };
-    check_privilege(&catalog, &object.schema, effect)?;
+    check_privilege(&catalog, &object.schema, change_kind)?;
     pending.put_object(Arc::new(object.changed(Properties::ScriptExtension(extension))));
 
     // No plan depends on the absence of a system, which is an error.
-    if effect != Effect::Add {
+    if change_kind != ChangeKind::Add {
         let members = catalog.ids_in_extension(object.id).filter_map(|id| catalog.object(id));
         let outdated = members.filter(|member| DEPENDENT_MEMBERS.contains(&member.name.as_str()));
         let next = |member: &ObjectDescriptor| ObjectDescriptor { version: member.version + 1, ..member.clone() };
@@ -65,7 +65,7 @@ pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&
 
 /// What a call does to the systems.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Effect {
+enum ChangeKind {
     Add,
     Redefine,
     Remove,
@@ -74,18 +74,18 @@ enum Effect {
 
 /// Fails with 42501 unless the user could have the same effect by statements on `spatial_ref_sys`, which is in `schema`.
 /// Anyone may call the trigger's function directly.
-fn check_privilege(catalog: &CatalogSnapshot, schema: &str, effect: Effect) -> SqlResult<()> {
+fn check_privilege(catalog: &CatalogSnapshot, schema: &str, change_kind: ChangeKind) -> SqlResult<()> {
     let missing = || SqlError::new(SqlState::UNDEFINED_TABLE, "relation \"spatial_ref_sys\" does not exist");
     let table = catalog.relations_named(schema, postgis::SYSTEMS_TABLE).find_map(|id| catalog.securable(id));
     let table = table.ok_or_else(missing)?;
 
     let privileges = catalog.held_on_column(catalog.user(), &table, PROJ_TEXT_COLUMN).privileges;
     let has = |privilege: acl::Privileges| privileges & privilege == privilege;
-    let is_allowed = match effect {
-        Effect::Add => has(acl::INSERT) || has(acl::UPDATE),
-        Effect::Redefine => has(acl::UPDATE) || has(acl::INSERT | acl::DELETE),
-        Effect::Remove => has(acl::DELETE) || has(acl::UPDATE),
-        Effect::RemoveAll => has(acl::TRUNCATE),
+    let is_allowed = match change_kind {
+        ChangeKind::Add => has(acl::INSERT) || has(acl::UPDATE),
+        ChangeKind::Redefine => has(acl::UPDATE) || has(acl::INSERT | acl::DELETE),
+        ChangeKind::Remove => has(acl::DELETE) || has(acl::UPDATE),
+        ChangeKind::RemoveAll => has(acl::TRUNCATE),
     };
     if is_allowed { Ok(()) } else { Err(table.refusal()) }
 }

@@ -13,7 +13,7 @@ use catalog::{
     access::denied,
     error::{SqlError, SqlResult, SqlState},
     object::properties::{DumpedRelation, Properties, ReferenceSystem, ScriptExtension},
-    snapshot::extension_files::{CONTROL_SUFFIX, Control, SCRIPT_SUFFIX, SEPARATOR},
+    snapshot::extension_files::{CONTROL_SUFFIX, ControlFile, SCRIPT_SUFFIX, SEPARATOR},
 };
 use gateway::Gateway;
 use pg::{ObjectKind, extensions::available};
@@ -39,7 +39,7 @@ pub enum Change<'a> {
         comment: &'a str,
     },
     /// Notes that a script of the extension with this name begins, which leads to this version.
-    BeginScript(&'a str, &'a str, &'a Control),
+    BeginScript(&'a str, &'a str, &'a ControlFile),
     /// Notes that the running script has ended.
     EndScript,
     /// `pg_extension_config_dump`: pg_dump is to write the rows of this relation that meet this condition.
@@ -113,7 +113,7 @@ fn put_file(pending: &mut PendingDdl, name: &str, contents: Option<&str>) -> Sql
     }
     check_file_name(name)?;
     if let Some(text) = contents.filter(|_| name.ends_with(CONTROL_SUFFIX)) {
-        Control::parse(name, text)?;
+        ControlFile::parse(name, text)?;
     }
 
     let mut roles = catalog::Roles::clone(pending.catalog.roles());

@@ -20,7 +20,7 @@ pub(super) struct SpillCipher {
 
 /// What the bytes of one write need, besides the key, to be decrypted. It stays in memory.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Seal {
+pub(super) struct NonceAndTag {
     write_number: u64,
     tag: [u8; MAX_TAG_LEN],
 }
@@ -41,19 +41,20 @@ impl SpillCipher {
     }
 
     /// Returns the ciphertext of `bytes`, which has the same length. Fails for 64 GiB or more.
-    pub(super) fn encrypt(&mut self, bytes: &[u8]) -> io::Result<(Vec<u8>, Seal)> {
-        let mut seal = Seal { write_number: self.write_count, ..Seal::default() };
+    pub(super) fn encrypt(&mut self, bytes: &[u8]) -> io::Result<(Vec<u8>, NonceAndTag)> {
+        let mut nonce_and_tag = NonceAndTag { write_number: self.write_count, ..NonceAndTag::default() };
         self.write_count += 1;
 
         let mut ciphertext = bytes.to_vec();
-        let tag = self.key.seal_in_place_separate_tag(nonce(seal.write_number), Aad::empty(), &mut ciphertext);
-        seal.tag.copy_from_slice(tag.map_err(|_| io::ErrorKind::FileTooLarge)?.as_ref());
-        Ok((ciphertext, seal))
+        let tag = self.key.seal_in_place_separate_tag(nonce(nonce_and_tag.write_number), Aad::empty(), &mut ciphertext);
+        nonce_and_tag.tag.copy_from_slice(tag.map_err(|_| io::ErrorKind::FileTooLarge)?.as_ref());
+        Ok((ciphertext, nonce_and_tag))
     }
 
     /// Decrypts the bytes of one write in place. Returns `false` if they have changed.
-    pub(super) fn decrypt(&self, seal: Seal, bytes: &mut [u8]) -> bool {
-        self.key.open_in_place_separate_tag(nonce(seal.write_number), Aad::empty(), seal.tag.into(), bytes, 0..).is_ok()
+    pub(super) fn decrypt(&self, nonce_and_tag: NonceAndTag, bytes: &mut [u8]) -> bool {
+        let NonceAndTag { write_number, tag } = nonce_and_tag;
+        self.key.open_in_place_separate_tag(nonce(write_number), Aad::empty(), tag.into(), bytes, 0..).is_ok()
     }
 }
 
@@ -64,13 +65,13 @@ mod tests {
     #[test]
     fn equal_writes_differ_on_the_disk() {
         let mut cipher = SpillCipher::new().unwrap();
-        let (mut first, seal) = cipher.encrypt(b"a secret row").unwrap();
+        let (mut first, nonce_and_tag) = cipher.encrypt(b"a secret row").unwrap();
         let (mut second, _) = cipher.encrypt(b"a secret row").unwrap();
         let (in_other_file, _) = SpillCipher::new().unwrap().encrypt(b"a secret row").unwrap();
         assert!(first != b"a secret row" && first != second && first != in_other_file);
 
-        assert!(!cipher.decrypt(seal, &mut second));
-        assert!(cipher.decrypt(seal, &mut first));
+        assert!(!cipher.decrypt(nonce_and_tag, &mut second));
+        assert!(cipher.decrypt(nonce_and_tag, &mut first));
         assert_eq!(first, b"a secret row");
     }
 }

@@ -12,7 +12,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::{
-    cipher::{Seal, SpillCipher},
+    cipher::{NonceAndTag, SpillCipher},
     driver::{FileDriver, TemporaryFile},
 };
 use crate::{
@@ -315,12 +315,12 @@ impl Drop for Reservation {
     }
 }
 
-/// The place and the seal of one write to a [`SpillFile`].
+/// The place and the nonce and tag of one write to a [`SpillFile`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Extent {
     offset: u64,
     bytes: usize,
-    seal: Seal,
+    nonce_and_tag: NonceAndTag,
 }
 
 /// An encrypted, append-only temporary file without a buffer. It counts against the disk quota until it is dropped.
@@ -347,7 +347,7 @@ impl SpillFile {
             return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
         }
 
-        let (ciphertext, seal) = self.cipher.encrypt(bytes).map_err(write_error)?;
+        let (ciphertext, nonce_and_tag) = self.cipher.encrypt(bytes).map_err(write_error)?;
         let quota = self.space.quota();
         if let Some(quota) = quota {
             quota.take_file_bytes(length)?;
@@ -367,7 +367,7 @@ impl SpillFile {
         }
 
         self.bytes += length;
-        Ok(Extent { offset, bytes: bytes.len(), seal })
+        Ok(Extent { offset, bytes: bytes.len(), nonce_and_tag })
     }
 
     /// Replaces `out` with the bytes of one write. Fails with XX001 if the file was changed or truncated, and with 58030
@@ -375,7 +375,7 @@ impl SpillFile {
     pub fn read(&self, extent: Extent, out: &mut Vec<u8>) -> SqlResult<()> {
         out.resize(extent.bytes, 0);
         let reason = match self.file.read_at(extent.offset, out) {
-            Ok(()) if self.cipher.decrypt(extent.seal, out) => return Ok(()),
+            Ok(()) if self.cipher.decrypt(extent.nonce_and_tag, out) => return Ok(()),
             Ok(()) => "have a wrong checksum",
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "are missing",
             Err(error) => {

@@ -39,7 +39,7 @@ use gateway::{
 use self::{
     definitions::CatalogChange,
     entry::Entry,
-    redaction::{REDACTED, Redacted, redact},
+    redaction::{REDACTED, RedactedText, redact},
     relations::RelationAccess,
 };
 use super::{
@@ -225,7 +225,7 @@ fn csv_line<'a>(fields: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 /// Returns the field `parameter` of a statement's lines.
-fn format_parameters(parameters: &Parameters, statement: &Redacted) -> String {
+fn format_parameters(parameters: &Parameters, statement: &RedactedText) -> String {
     match parameters {
         Parameters::Variables => NOT_LOGGED.to_owned(),
         Parameters::Values(values) if values.is_empty() => NO_PARAMETERS.to_owned(),

@@ -30,7 +30,7 @@ const CLUES: [&str; 4] = ["passw", "subscription", "crypt", "hmac"];
 
 /// A text without its secrets.
 #[derive(Default)]
-pub(super) struct Redacted {
+pub(super) struct RedactedText {
     pub text: String,
     /// The numbers of the parameters that stand in the place of a secret.
     pub secret_parameters: BTreeSet<i32>,
@@ -39,12 +39,12 @@ pub(super) struct Redacted {
     /// Whether the text consists of tokens to its end. Otherwise it cannot run.
     is_complete: bool,
     /// What the text's last statement is about.
-    subject: Subject,
+    kind: StatementKind,
 }
 
 /// The kinds of statements that may have a secret.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Subject {
+enum StatementKind {
     #[default]
     Other,
     Role,
@@ -54,7 +54,7 @@ enum Subject {
 
 /// What is known about the tokens between a pair of parentheses.
 #[derive(Default)]
-struct Level {
+struct NestingLevel {
     /// The position of the current argument, from 0.
     argument: usize,
     /// The positions of the arguments that are secret.
@@ -64,7 +64,7 @@ struct Level {
     /// Whether the current expression has had a template, to which `||` appends values.
     has_template: bool,
     /// What the last string of the current expression is about. A string after `||` continues it.
-    string_subject: Subject,
+    string_kind: StatementKind,
 }
 
 /// One pass over the tokens of a text.
@@ -73,17 +73,17 @@ struct Scan<'a> {
     tokens: &'a [Token<'a>],
     /// The number of strings around `code`.
     depth: usize,
-    level: Level,
-    outer_levels: Vec<Level>,
+    level: NestingLevel,
+    outer_levels: Vec<NestingLevel>,
     /// The new texts of tokens, by their positions.
     replacements: Vec<(usize, String)>,
     has_template: bool,
-    result: Redacted,
+    result: RedactedText,
 }
 
 /// Returns `sql` without its secrets.
-pub(super) fn redact(sql: &str) -> Redacted {
-    redact_code(sql, Subject::Other, 0)
+pub(super) fn redact(sql: &str) -> RedactedText {
+    redact_code(sql, StatementKind::Other, 0)
 }
 
 fn has_clue(text: &str) -> bool {
@@ -131,17 +131,19 @@ fn requote(original: &str, value: &str) -> String {
 
 /// Like [`redact_code`], for code that may run with either value of `standard_conforming_strings`, which decides where its
 /// strings end. If only one reading can run, it counts. Otherwise, if both find a secret, all of the code is replaced.
-fn redact_nested_code(code: &str, subject: Subject, depth: usize) -> Redacted {
-    let as_standard = redact_code(code, subject, depth);
+fn redact_nested_code(code: &str, kind: StatementKind, depth: usize) -> RedactedText {
+    let as_standard = redact_code(code, kind, depth);
     if depth > MAX_AMBIGUOUS_DEPTH || !code.contains(r"\'") {
         return as_standard;
     }
     let Ok(Cow::Owned(rewritten)) = pg::backslashes::standardize(code) else { return as_standard };
 
-    let with_escapes = redact_code(&rewritten, subject, depth);
+    let with_escapes = redact_code(&rewritten, kind, depth);
     match (as_standard.is_complete, with_escapes.is_complete) {
         (true, false) => return as_standard,
-        (false, true) if with_escapes.text == rewritten => return Redacted { text: code.to_owned(), ..with_escapes },
+        (false, true) if with_escapes.text == rewritten => {
+            return RedactedText { text: code.to_owned(), ..with_escapes };
+        }
         (false, true) => return with_escapes,
         _ => {}
     }
@@ -151,17 +153,20 @@ fn redact_nested_code(code: &str, subject: Subject, depth: usize) -> Redacted {
     } else if as_standard.text == code {
         with_escapes
     } else {
-        Redacted { text: REDACTED.to_owned(), ..as_standard }
+        RedactedText { text: REDACTED.to_owned(), ..as_standard }
     }
 }
 
-/// Redacts `code`, which lies within `depth` strings and continues a statement about `subject`.
-fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
+/// Redacts `code`, which lies within `depth` strings and continues a statement of this `kind`.
+fn redact_code(code: &str, kind: StatementKind, depth: usize) -> RedactedText {
     if depth == 0 && !has_clue(code) {
-        return Redacted { text: code.to_owned(), ..Redacted::default() };
+        return RedactedText { text: code.to_owned(), ..RedactedText::default() };
     }
     if depth > MAX_STRING_DEPTH {
-        return Redacted { text: (if has_clue(code) { REDACTED } else { code }).to_owned(), ..Redacted::default() };
+        return RedactedText {
+            text: (if has_clue(code) { REDACTED } else { code }).to_owned(),
+            ..RedactedText::default()
+        };
     }
 
     let mut lexer = Lexer::new(code);
@@ -178,11 +183,11 @@ fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
         code,
         tokens: &tokens,
         depth,
-        level: Level::default(),
+        level: NestingLevel::default(),
         outer_levels: Vec::new(),
         replacements: Vec::new(),
         has_template: false,
-        result: Redacted { subject, ..Redacted::default() },
+        result: RedactedText { kind, ..RedactedText::default() },
     };
     (0..tokens.len()).for_each(|at| scan.step(at));
     scan.finish(is_complete)
@@ -202,8 +207,8 @@ impl Scan<'_> {
     fn is_place_of_secret(&self, at: usize) -> bool {
         let keyword = self.before(at, 1).map(|token| token.kind);
         matches!(
-            (self.result.subject, keyword),
-            (Subject::Role, Some(token::PASSWORD)) | (Subject::Subscription, Some(token::CONNECTION))
+            (self.result.kind, keyword),
+            (StatementKind::Role, Some(token::PASSWORD)) | (StatementKind::Subscription, Some(token::CONNECTION))
         )
     }
 
@@ -224,9 +229,9 @@ impl Scan<'_> {
 
         let follows_verb = self.before(at, 1).is_some_and(|verb| matches!(verb.kind, token::CREATE | token::ALTER));
         match (token.kind, &code[token.start..token.end]) {
-            (token::ROLE | token::USER | token::GROUP_P, _) if follows_verb => self.result.subject = Subject::Role,
-            (token::SUBSCRIPTION, _) if follows_verb => self.result.subject = Subject::Subscription,
-            (token::SYSTEM_P, _) if follows_verb => self.result.subject = Subject::System,
+            (token::ROLE | token::USER | token::GROUP_P, _) if follows_verb => self.result.kind = StatementKind::Role,
+            (token::SUBSCRIPTION, _) if follows_verb => self.result.kind = StatementKind::Subscription,
+            (token::SYSTEM_P, _) if follows_verb => self.result.kind = StatementKind::System,
             (token::SCONST | token::USCONST, _) => self.redact_string(at),
             (token::PARAM, _) if self.is_secret_value(at) => {
                 if let TokenValue::Integer(number) = token.value {
@@ -234,7 +239,7 @@ impl Scan<'_> {
                 }
             }
             // The strings of a subquery choose rows, and are no secrets themselves.
-            (token::SELECT, _) => self.level = Level::default(),
+            (token::SELECT, _) => self.level = NestingLevel::default(),
             (_, "(" | "[") => self.open_level(at),
             (_, ")" | "]") => self.level = self.outer_levels.pop().unwrap_or_default(),
             (_, ",") => {
@@ -242,8 +247,8 @@ impl Scan<'_> {
                 self.level.has_template = false;
             }
             (_, ";") => {
-                self.level = Level::default();
-                self.result.subject = Subject::Other;
+                self.level = NestingLevel::default();
+                self.result.kind = StatementKind::Other;
             }
             _ => {}
         }
@@ -257,7 +262,7 @@ impl Scan<'_> {
         let secret_arguments = if is_secret { 0..usize::MAX } else { secret_arguments(&function) };
 
         let fills_template = matches!(function.as_str(), "format" | "concat" | "concat_ws");
-        let inner = Level { secret_arguments, fills_template, ..Level::default() };
+        let inner = NestingLevel { secret_arguments, fills_template, ..NestingLevel::default() };
         self.outer_levels.push(std::mem::replace(&mut self.level, inner));
     }
 
@@ -270,7 +275,7 @@ impl Scan<'_> {
         let tokens = self.tokens;
         let token = &tokens[at];
         let value = token.text().unwrap_or_default();
-        let new_value = if self.result.subject == Subject::System && value.contains(BIND_PASSWORD_OPTION) {
+        let new_value = if self.result.kind == StatementKind::System && value.contains(BIND_PASSWORD_OPTION) {
             redact_login_rules(value)
         } else {
             self.redact_contents(at, value)
@@ -282,10 +287,10 @@ impl Scan<'_> {
 
     /// Redacts the `value` of the string at the position `at` as code, and notes whether it is a template.
     fn redact_contents(&mut self, at: usize, value: &str) -> String {
-        let subject = if self.text_before(at, 1) == "||" { self.level.string_subject } else { Subject::Other };
-        let contents = redact_nested_code(value, subject, self.depth + 1);
+        let kind = if self.text_before(at, 1) == "||" { self.level.string_kind } else { StatementKind::Other };
+        let contents = redact_nested_code(value, kind, self.depth + 1);
 
-        self.level.string_subject = contents.subject;
+        self.level.string_kind = contents.kind;
         if contents.is_template {
             self.has_template = true;
             self.level.has_template = true;
@@ -315,7 +320,7 @@ impl Scan<'_> {
     }
 
     /// Returns the result. `is_complete` is false if the text goes on with something that is no token.
-    fn finish(mut self, is_complete: bool) -> Redacted {
+    fn finish(mut self, is_complete: bool) -> RedactedText {
         // Code that fills in a template may take the secret from any of its variables.
         if self.has_template && self.depth > 0 {
             let assigned = Vec::from_iter((0..self.tokens.len()).filter(|at| self.is_assigned_string(*at)));
@@ -335,7 +340,7 @@ impl Scan<'_> {
         let end = self.tokens.last().map_or(0, |token| token.end);
         let is_place_of_secret = self.is_place_of_secret(self.tokens.len());
         let is_rest_secret = !is_complete
-            && self.result.subject != Subject::Other
+            && self.result.kind != StatementKind::Other
             && (is_place_of_secret || has_clue(&self.code[end..]));
         if is_rest_secret {
             text.push_str(&format!("{} {REDACTED}", &self.code[copied..end]));
@@ -344,6 +349,6 @@ impl Scan<'_> {
         }
 
         let is_template = self.result.is_template || is_place_of_secret || is_rest_secret;
-        Redacted { text, is_template, is_complete, ..self.result }
+        RedactedText { text, is_template, is_complete, ..self.result }
     }
 }

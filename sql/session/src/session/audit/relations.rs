@@ -139,7 +139,8 @@ impl RelationAccess {
         // A partition may have its columns in another order, so they are matched by name.
         let numbers = BTreeMap::from_iter(catalog.columns_of(relation).into_iter().map(|(_, name)| name).zip(1_i16..));
         for (id, name) in catalog.columns_of(holder) {
-            let (Some(list), Some(number)) = (protection.columns.get(&id), numbers.get(&name)) else { continue };
+            let Some(list) = protection.columns.get(&id) else { continue };
+            let Some(number) = numbers.get(&name) else { continue };
             for (privilege, used) in [(acl::SELECT, selected), (acl::INSERT, inserted), (acl::UPDATE, updated)] {
                 // As in `count(*)`, a use without columns may rest on the privilege for any of them.
                 let is_used = used.is_empty() || used.contains(&WHOLE_ROW) || used.contains(number);

@@ -9,7 +9,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     role::{POSTGRES_OID, acl},
-    snapshot::extension_files::{Control, Package, Script},
+    snapshot::extension_files::{ControlFile, Package, Script},
 };
 use ddl::object::script_extension::Change;
 use futures::future::BoxFuture;
@@ -106,7 +106,7 @@ fn notice(message: String) -> SqlError {
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
-fn target_version<'a>(control: &'a Control, named: Option<&'a str>) -> SqlResult<&'a str> {
+fn target_version<'a>(control: &'a ControlFile, named: Option<&'a str>) -> SqlResult<&'a str> {
     named.or(control.default_version.as_deref()).ok_or_else(|| invalid("version to install must be specified".into()))
 }
 
@@ -115,7 +115,7 @@ fn target_version<'a>(control: &'a Control, named: Option<&'a str>) -> SqlResult
 fn script_role(
     catalog: &CatalogSnapshot,
     name: &str,
-    control: &Control,
+    control: &ControlFile,
     script: &Script<'_>,
 ) -> SqlResult<Option<u32>> {
     if !control.superuser || catalog.is_superuser() {
@@ -166,7 +166,7 @@ fn missing_requirement(name: &str) -> SqlError {
 }
 
 /// Returns a script's SQL, with its placeholders replaced and its `\echo` lines blanked, and its search path.
-fn expand(catalog: &CatalogSnapshot, name: &str, control: &Control, script: &[u8]) -> SqlResult<(String, String)> {
+fn expand(catalog: &CatalogSnapshot, name: &str, control: &ControlFile, script: &[u8]) -> SqlResult<(String, String)> {
     let schema = |name: &str| schema_of(catalog, name).ok_or_else(|| missing_requirement(name));
     let own_schema = schema(name)?;
     let owner = catalog.roles().name_of(catalog.user());
@@ -199,7 +199,7 @@ impl Session {
     }
 
     /// Returns the schema for a new extension. Creates the one that its control file names.
-    async fn extension_schema(&mut self, control: &Control, create: &CreateExtension) -> SqlResult<String> {
+    async fn extension_schema(&mut self, control: &ControlFile, create: &CreateExtension) -> SqlResult<String> {
         let catalog = self.snapshot();
         if let Some(named) = &create.schema {
             catalog.securable_schema(named)?;
@@ -250,7 +250,7 @@ impl Session {
     }
 
     /// Installs the extensions that `control` requires. Fails with 42704 if one is missing and `create` has no CASCADE.
-    async fn install_required(&mut self, control: &Control, create: &CreateExtension) -> SqlResult<()> {
+    async fn install_required(&mut self, control: &ControlFile, create: &CreateExtension) -> SqlResult<()> {
         for required in &control.requires {
             let catalog = self.snapshot();
             if schema_of(&catalog, required).is_some() {
@@ -295,7 +295,7 @@ impl Session {
     }
 
     /// Runs a script of the existing extension `name`. After an error, the rollback restores the settings.
-    async fn run_extension_script(&mut self, name: &str, control: &Control, script: &Script<'_>) -> SqlResult<()> {
+    async fn run_extension_script(&mut self, name: &str, control: &ControlFile, script: &Script<'_>) -> SqlResult<()> {
         let catalog = self.snapshot();
         let (sql, path) = expand(&catalog, name, control, script.text)?;
         let role = script_role(&catalog, name, control, script)?;

@@ -4,7 +4,7 @@
 use catalog::{
     error::{SqlError, SqlResult},
     role::POSTGRES_OID,
-    snapshot::extension_files::Control,
+    snapshot::extension_files::ControlFile,
 };
 use ddl::object::script_extension::Change;
 use futures::future::BoxFuture;
@@ -64,7 +64,7 @@ impl UtilityStatement for CreatePostgis {
 impl Session {
     /// Creates `spatial_ref_sys` as a member of the extension, and has pg_dump write the rows that users add.
     async fn create_systems_table(&mut self, schema: &str) -> SqlResult<()> {
-        self.change_extension(Change::BeginScript(postgis::NAME, postgis::VERSION, &Control::default())).await?;
+        self.change_extension(Change::BeginScript(postgis::NAME, postgis::VERSION, &ControlFile::default())).await?;
         self.run_script_statements(&with_schema(postgis::SYSTEMS_SCRIPT, schema)?).await?;
 
         let table = self.snapshot().relations_named(schema, postgis::SYSTEMS_TABLE).next();
