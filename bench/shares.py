@@ -1,7 +1,7 @@
 """The throughput that a database with 4 busy sessions keeps beside one with 64, on FlareDB and on PostgreSQL in turns.
 
-    ./dev bench shares [--nodes 1,3] [--workloads select-only,tpcb-like,join,copy] [--seconds 8] [--rounds 3]
-        [--only flaredb]
+    ./dev bench shares [--nodes 1,3] [--workloads select-only,tpcb-like,join,report,copy] [--seconds 8]
+        [--rounds 3] [--only flaredb]
 
 No weight or limit is set. Both databases run the same workload, and spread their sessions over the nodes. Each round
 measures the small database alone, and then while the large one runs. Prints the medians. Fails when FlareDB's small
@@ -27,7 +27,10 @@ MARGIN_SECONDS = 2
 JOIN = """\\set aid random(1, 100000 * :scale - 2000)
 SELECT t.tid, count(*), sum(a.abalance + t.tbalance) FROM pgbench_accounts a JOIN pgbench_tellers t ON t.bid = a.bid
 WHERE a.aid BETWEEN :aid AND :aid + 1999 GROUP BY t.tid"""
-SCRIPTS = {"select-only": "select-only", "tpcb-like": "tpcb-like", "join": {JOIN: 1}}
+# Each of the large database's sessions is within one such statement for seconds, so no delay of a start can help.
+REPORT = """SELECT b.bid, count(*), sum(a.abalance + b.bbalance) FROM pgbench_accounts a JOIN pgbench_branches b USING (bid)
+GROUP BY b.bid"""
+SCRIPTS = {"select-only": "select-only", "tpcb-like": "tpcb-like", "join": {JOIN: 1}, "report": {REPORT: 1}}
 WORKLOADS = [*SCRIPTS, "copy"]
 COPY_DATA = "".join(f"{n}\t{n * 7}\tsome text of row {n}\n" for n in range(5000)).encode()
 

@@ -4,6 +4,9 @@
 //! polled, so the code between a session and the transport does not pass it on. Requests carry it to the stores, and
 //! the bulk tasks that a statement spawns inherit it.
 //!
+//! A runtime polls its tasks in arrival order, so a group with a thousand tasks would get nearly all of its time. While a
+//! group is above its share, its bulk tasks therefore queue for a few permits, and only the holders reach the runtime.
+//!
 //! Reading a thread's CPU clock is a system call, so it is done rarely:
 //!
 //! - On a thread that tasks share, short polls are sampled. One in up to [`MAX_STRIDE`] is measured, and counts for
@@ -19,10 +22,13 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
+    task::ready,
     time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::Instant;
 
@@ -67,12 +73,16 @@ impl Default for Share {
     }
 }
 
+impl Share {
+    /// Returns the share that another node has sent. The weight 0 stands for work that belongs to no group.
+    pub fn from_wire(group: u64, weight: u32) -> Self {
+        if weight == 0 { Share::default() } else { Share { group, weight } }
+    }
+}
+
 impl From<&proto::wire::RequestHeader> for Share {
     fn from(header: &proto::wire::RequestHeader) -> Self {
-        match header.resource_weight {
-            0 => Share::default(),
-            weight => Share { group: header.resource_group, weight },
-        }
+        Share::from_wire(header.resource_group, header.resource_weight)
     }
 }
 
@@ -83,6 +93,8 @@ pub struct CpuAccount {
     weight: AtomicU32,
     /// 0 for no limit.
     max_threads: AtomicU32,
+    /// Has `max_threads` permits while there is a limit. A bulk task holds one for each poll.
+    poll_permits: Mutex<Option<Arc<Semaphore>>>,
     used_ns: AtomicU64,
     waited_ns: AtomicU64,
 }
@@ -94,6 +106,7 @@ impl CpuAccount {
             group,
             weight: AtomicU32::new(DEFAULT_WEIGHT),
             max_threads: AtomicU32::new(0),
+            poll_permits: Mutex::new(None),
             used_ns: AtomicU64::new(0),
             waited_ns: AtomicU64::new(0),
         }
@@ -110,14 +123,30 @@ impl CpuAccount {
         self.weight.store(weight, Relaxed);
     }
 
-    /// Returns how many long statements of the group may compute at once; `None` unless it is above its share.
+    /// Returns how many long statements, and how many bulk tasks, of the group may compute at once; `None` unless it is
+    /// above its share.
     pub fn max_threads(&self) -> Option<u32> {
         Some(self.max_threads.load(Relaxed)).filter(|threads| *threads > 0)
     }
 
-    /// Sets [`CpuAccount::max_threads`].
+    /// Sets [`CpuAccount::max_threads`], which must not be zero. A change releases the tasks that wait for a permit.
     pub fn set_max_threads(&self, threads: Option<u32>) {
+        let mut poll_permits = self.poll_permits.lock();
+        if threads == self.max_threads() {
+            return;
+        }
         self.max_threads.store(threads.unwrap_or(0), Relaxed);
+
+        let new_permits = threads.map(|threads| Arc::new(Semaphore::new(threads as usize)));
+        if let Some(old_permits) = std::mem::replace(&mut *poll_permits, new_permits) {
+            old_permits.close();
+        }
+    }
+
+    /// Returns the permits for polls of bulk tasks. Takes no lock unless the group is above its share.
+    fn poll_permits(&self) -> Option<Arc<Semaphore>> {
+        self.max_threads()?;
+        self.poll_permits.lock().clone()
     }
 
     /// Returns the CPU time that the group's tasks have used.
@@ -306,10 +335,36 @@ pub fn scope<F: Future + Unpin>(
 
 /// Lets a task that is about to be spawned work for the group of the calling task.
 pub fn inherit<T: 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
-    match current() {
-        None => task,
-        account => scope(account, task).map(|(output, _)| output).boxed(),
-    }
+    bulk_task(current(), task)
+}
+
+/// Lets a task that is about to be spawned work for the group of `account`, within its [`CpuAccount::max_threads`].
+pub fn bulk_task<T: 'static>(
+    account: Option<Arc<SessionAccount>>,
+    task: BoxFuture<'static, T>,
+) -> BoxFuture<'static, T> {
+    let Some(account) = account else { return task };
+    let group = Arc::clone(&account.group);
+    let task = scope(Some(account), task).map(|(output, _)| output);
+    with_poll_permits(group, task).boxed()
+}
+
+/// Polls `task` only with one of the permits of `group`, while that has a limit.
+fn with_poll_permits<F: Future + Unpin>(group: Arc<CpuAccount>, mut task: F) -> impl Future<Output = F::Output> {
+    let mut permit_request = None;
+    poll_fn(move |context| {
+        if permit_request.is_none() {
+            permit_request = group.poll_permits().map(|permits| permits.acquire_owned().boxed());
+        }
+
+        // A request fails if the limit has changed. This poll then needs no permit.
+        let _permit = match &mut permit_request {
+            Some(request) => ready!(request.poll_unpin(context)).ok(),
+            None => None,
+        };
+        permit_request = None;
+        task.poll_unpin(context)
+    })
 }
 
 /// Makes the calling task work for the group of `account` from now on. Does nothing outside of [`scope`].
@@ -346,6 +401,8 @@ pub fn charge_dedicated_thread() {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Poll;
+
     use futures::executor::block_on;
 
     use super::*;
@@ -368,6 +425,49 @@ mod tests {
         assert_eq!(current_group(), None);
         assert_eq!(block_on(spawned.unwrap()), Some(7));
         assert!(Arc::ptr_eq(&last_account.unwrap(), &account));
+    }
+
+    #[tokio::test]
+    async fn many_tasks_of_a_limited_group_are_polled_as_often_as_one() {
+        let group = Arc::new(CpuAccount::new(7));
+        let account = Arc::new(SessionAccount::new(Arc::clone(&group), Duration::ZERO));
+        let polls = Arc::new(AtomicU64::new(0));
+
+        let mut tasks = tokio::task::JoinSet::new();
+        for _ in 0..50 {
+            let polls = Arc::clone(&polls);
+            let spin = poll_fn(move |context| {
+                polls.fetch_add(1, Relaxed);
+                context.waker().wake_by_ref();
+                Poll::<u64>::Pending
+            });
+            tasks.spawn(bulk_task(Some(Arc::clone(&account)), spin.boxed()));
+        }
+
+        // The first permit is held elsewhere, as by a poll on another thread, until all tasks have queued for it.
+        group.set_max_threads(Some(1));
+        let permit = group.poll_permits().unwrap().try_acquire_owned().unwrap();
+        assert_eq!(polls_beside_100_of_a_rival(&polls).await, 0);
+        drop(permit);
+        assert!((90..=110).contains(&polls_beside_100_of_a_rival(&polls).await));
+
+        group.set_max_threads(None);
+        assert!(polls_beside_100_of_a_rival(&polls).await > 4500);
+    }
+
+    /// Returns by how much `polls` grows while a task without a group is polled 100 times.
+    async fn polls_beside_100_of_a_rival(polls: &Arc<AtomicU64>) -> u64 {
+        let polls = Arc::clone(polls);
+        let before = polls.load(Relaxed);
+        let mut polls_left = 100;
+
+        let mut rival = tokio::task::JoinSet::new();
+        rival.spawn(poll_fn(move |context| {
+            polls_left -= 1;
+            context.waker().wake_by_ref();
+            if polls_left > 0 { Poll::Pending } else { Poll::Ready(polls.load(Relaxed) - before) }
+        }));
+        rival.join_next().await.unwrap().unwrap()
     }
 
     #[test]

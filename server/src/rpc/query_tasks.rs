@@ -2,11 +2,13 @@
 
 use std::{
     convert::Infallible,
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use futures::{FutureExt, future::BoxFuture};
 use http_body_util::BodyExt;
+use sql_port::SqlListener;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{
     Status,
@@ -24,6 +26,8 @@ pub struct QueryTasks<S> {
     pub service: S,
     /// The engine that the worker belongs to.
     pub engine: columnar::Engine,
+    /// The way to the node's resource groups, which are charged for the calls.
+    pub sql_listener: Arc<SqlListener>,
 }
 
 impl<S: NamedService> NamedService for QueryTasks<S> {
@@ -44,7 +48,11 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let threads = self.engine.runtime_for(request.headers());
-        let QueryTasks { service, engine } = self.clone();
+        let share = columnar::share_of_request(request.headers());
+        let account = self.sql_listener.gateway().and_then(|gateway| gateway.account_for_request(share));
+
+        let service = self.service.clone();
+        let engine = self.engine.clone();
         let serve = async move {
             let (parts, body) = request.into_parts();
             let admission = match engine.admit(&parts.headers).await {
@@ -60,7 +68,7 @@ where
             Ok(response.map(|body| Body::new(body.map_frame(hold_admission))))
         };
 
-        let call = AbortOnDropHandle::new(threads.spawn(serve));
+        let call = AbortOnDropHandle::new(threads.spawn(kv::resource_group::bulk_task(account, serve.boxed())));
         call.map(|outcome| outcome.unwrap_or_else(|error| Ok(Status::internal(error.to_string()).into_http()))).boxed()
     }
 }

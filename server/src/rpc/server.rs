@@ -73,7 +73,11 @@ pub async fn serve(
     let integrity = IntegrityServer::new(services.clone());
     let encryption = EncryptionServer::new(services.clone());
     let samples = SamplesServer::new(services.clone());
-    let query_tasks = QueryTasks { service: engine.worker().into_worker_server(), engine };
+    let query_tasks = QueryTasks {
+        service: engine.worker().into_worker_server(),
+        engine,
+        sql_listener: services.sql_listener.clone(),
+    };
     let connections =
         admitted(listener, tls, services.node.clone(), services.sql_listener.clone(), services.tasks.clone());
     let sql_listener = services.sql_listener.clone();

@@ -12,7 +12,10 @@ use futures::{
     future::{Either, select},
 };
 use gateway::{Gateway, login::Verifier};
-use kv::{Pd as _, PdError};
+use kv::{
+    Pd as _, PdError,
+    resource_group::{self, Share},
+};
 use node::Node;
 use platform::stubs::{
     admin_server::Admin, founding_server::Founding, integrity_server::Integrity, kv_server::Kv, pd_server::Pd,
@@ -102,6 +105,9 @@ impl Kv for Services {
 
     async fn call(&self, requests: Request<Streaming<KvRequest>>) -> RpcResult<Self::CallStream> {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
+            let share = request.header.as_ref().map(Share::from).unwrap_or_default();
+            let account = services.sql_listener.gateway().and_then(|gateway| gateway.account_for_request(share));
+
             let node = services.node.clone();
             let (mut done, response) = oneshot::channel();
             let work = async move {
@@ -110,7 +116,7 @@ impl Kv for Services {
                     let _ = done.send(answer);
                 }
             };
-            kv::Spawn::spawn_bulk(&services.tasks, work.boxed());
+            kv::Spawn::spawn_bulk(&services.tasks, resource_group::bulk_task(account, work.boxed()));
 
             response.map(|response| {
                 let stopped = || RegionError::outcome_unknown("the node has stopped working on the request".to_owned());

@@ -40,6 +40,6 @@ mod step;
 mod subplan;
 mod type_scope;
 
-pub use distributed::{Admission, Cluster, ExchangeChannel};
+pub use distributed::{Admission, Cluster, ExchangeChannel, share_of_request};
 pub use engine::{Engine, Limits};
 pub use scan::store::RowScan;

@@ -64,6 +64,7 @@ use catalog::{
     table_locks::{Modes, SessionId, record::Holder},
 };
 use futures::{FutureExt, future::BoxFuture};
+use kv::resource_group::{SessionAccount, Share};
 use proto::{
     KeyRange, keyspace,
     wire::{
@@ -353,6 +354,11 @@ impl Gateway {
     /// without a session, in a future of [`thread::drive`].
     pub fn charge_task_to(&self, role: u32, database: &Database) {
         self.resource_groups.join(&self.known_catalog(), role, database).charge_task();
+    }
+
+    /// Returns the account to charge for another node's request of the group `share`; `None` if it belongs to no group.
+    pub fn account_for_request(&self, share: Share) -> Option<Arc<SessionAccount>> {
+        (share.group != 0).then(|| self.resource_groups.account_for_request(&self.known_catalog(), share))
     }
 
     /// Returns this node's rows of `flaredb.usage`.

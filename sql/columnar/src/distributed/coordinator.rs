@@ -47,7 +47,7 @@ use url::Url;
 use super::{
     cluster::{ClusterView, Node},
     codec::PlanCodec,
-    worker::{Admission, Channels, QUERY_HEADER, RELEASE_HEADER, Workers, YIELDS_HEADER},
+    worker::{Admission, Channels, GROUP_HEADER, QUERY_HEADER, RELEASE_HEADER, WEIGHT_HEADER, Workers, YIELDS_HEADER},
 };
 use crate::{
     failure::external,
@@ -189,6 +189,10 @@ impl Coordinator {
         headers.insert(RELEASE_HEADER, header(&view.cluster.release)?);
         if self.yields {
             headers.insert(YIELDS_HEADER, HeaderValue::from(1));
+        }
+        if let Some(share) = kv::resource_group::with_current(|account| account.share()) {
+            headers.insert(GROUP_HEADER, share.group.into());
+            headers.insert(WEIGHT_HEADER, share.weight.into());
         }
 
         config.set_distributed_option_extension(library_config(urls.len()));

@@ -24,5 +24,5 @@ mod worker;
 pub use self::{
     cluster::{Cluster, ExchangeChannel},
     coordinator::{Coordinator, Options, partitions_per_task, scan_of, scans},
-    worker::{Admission, Workers, YIELDS_HEADER},
+    worker::{Admission, Workers, YIELDS_HEADER, share_of_request},
 };

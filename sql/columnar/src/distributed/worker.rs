@@ -17,7 +17,8 @@ use datafusion_distributed::{
     ChannelResolver, DistributedExt, ExecuteTaskRequest, ProducerHead, TaskKey, Worker, WorkerChannel,
     WorkerQueryContext, WorkerSessionBuilder, grpc::create_worker_client,
 };
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
+use kv::resource_group::Share;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore};
 use url::Url;
@@ -34,6 +35,10 @@ pub const QUERY_HEADER: &str = "flaredb-query";
 pub const RELEASE_HEADER: &str = "flaredb-release";
 /// The header that is present if the query should run at low priority.
 pub const YIELDS_HEADER: &str = "flaredb-yields";
+/// The header with the query's [`Share::group`].
+pub const GROUP_HEADER: &str = "flaredb-resource-group";
+/// The header with the query's [`Share::weight`].
+pub const WEIGHT_HEADER: &str = "flaredb-resource-weight";
 
 /// The number of other nodes' queries that a node runs at once, for each of its cores.
 const QUERIES_PER_CORE: usize = 4;
@@ -210,13 +215,21 @@ impl WorkerSessionBuilder for TaskSessions {
         config.set_distributed_user_codec(PlanCodec(view.cluster.client.clone()));
         config.set_distributed_channel_resolver(Channels(Arc::clone(view)));
 
-        let priority =
-            query.headers.get(YIELDS_HEADER).map(|value| (http::HeaderName::from_static(YIELDS_HEADER), value.clone()));
-        config.set_distributed_passthrough_headers(HeaderMap::from_iter(priority))?;
+        let copy_header = |name| Some((HeaderName::from_static(name), query.headers.get(name)?.clone()));
+        let scheduling_headers = [YIELDS_HEADER, GROUP_HEADER, WEIGHT_HEADER].into_iter().filter_map(copy_header);
+        config.set_distributed_passthrough_headers(scheduling_headers.collect())?;
 
         let environment = task.runtime_env();
         let builder = bare_state(config.with_extension(task).with_extension(lease), environment);
         // Window functions do not reach a codec, but are looked up by name.
         Ok(builder.with_window_functions(datafusion::functions_window::all_default_window_functions()).build())
     }
+}
+
+/// Returns the resource group for which a request with these headers works.
+pub fn share_of_request(headers: &HeaderMap) -> Share {
+    fn number<T: std::str::FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
+        headers.get(name)?.to_str().ok()?.parse().ok()
+    }
+    Share::from_wire(number(headers, GROUP_HEADER).unwrap_or(0), number(headers, WEIGHT_HEADER).unwrap_or(0))
 }

@@ -37,6 +37,12 @@ impl GroupKey {
         u64::from(self.role.unwrap_or(0)) << 32 | u64::from(self.database.unwrap_or(0))
     }
 
+    /// Returns the group with this [`GroupKey::id`].
+    pub fn from_id(id: u64) -> Self {
+        let oid = |oid: u32| Some(oid).filter(|oid| *oid != 0);
+        GroupKey { role: oid((id >> 32) as u32), database: oid(id as u32) }
+    }
+
     /// Returns `flaredb.cpu_weight`, which is at least 1.
     pub fn weight(self, roles: &Roles) -> u32 {
         let weight = self.value(roles, CPU_WEIGHT).and_then(|value| value.trim().parse().ok());

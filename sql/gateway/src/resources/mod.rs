@@ -12,6 +12,9 @@
 //! enough (see `rate_limiter`). A running statement is never paused, but takes its turns in the queue for CPU slots.
 //! A commit or a rollback does neither.
 //!
+//! Scans, large writes and the tasks of distributed queries count for their group on the node that serves them. That
+//! node cannot delay their transactions, but lets few of them compute at once (see [`kv::resource_group`]).
+//!
 //! Memory is counted in `table::memory`, and temporary files in `table::spill`.
 
 mod fair_shares;
@@ -29,7 +32,10 @@ use std::{
 
 use catalog::CatalogSnapshot;
 use futures::future::BoxFuture;
-use kv::{Clock, Instant};
+use kv::{
+    Clock, Instant,
+    resource_group::{SessionAccount, Share},
+};
 use parking_lot::Mutex;
 use proto::wire::GroupUsage;
 
@@ -90,7 +96,7 @@ impl CpuGauge {
     }
 }
 
-/// The resource groups that have had a session on one node.
+/// The resource groups that have had a session, or work of other nodes, on one node.
 #[derive(Debug, Default)]
 pub struct ResourceGroups {
     groups: Mutex<BTreeMap<GroupKey, Arc<ResourceGroup>>>,
@@ -101,22 +107,32 @@ pub struct ResourceGroups {
 impl ResourceGroups {
     /// Puts a new session of the login role with the oid `role` into its group.
     pub(crate) fn join(&self, catalog: &CatalogSnapshot, role: u32, database: &catalog::Database) -> SessionResources {
-        let key = GroupKey::of_session(catalog.roles(), role, database.id);
+        let group = self.get_or_create(catalog, GroupKey::of_session(catalog.roles(), role, database.id));
+        let size = Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
+        let resources = SessionResources::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
+        resources.reload_limits(catalog.roles());
+        resources
+    }
+
+    /// Returns an account for one request of another node's session.
+    pub(crate) fn account_for_request(&self, catalog: &CatalogSnapshot, share: Share) -> Arc<SessionAccount> {
+        let group = self.get_or_create(catalog, GroupKey::from_id(share.group));
+        group.cpu.set_weight(share.weight);
+        Arc::new(SessionAccount::new(Arc::clone(&group.cpu), Duration::ZERO))
+    }
+
+    fn get_or_create(&self, catalog: &CatalogSnapshot, key: GroupKey) -> Arc<ResourceGroup> {
         let mut groups = self.groups.lock();
         let is_new = !groups.contains_key(&key);
         let group = Arc::clone(groups.entry(key).or_insert_with(|| Arc::new(ResourceGroup::new(key))));
         let group_count = groups.len();
         drop(groups);
 
-        let size = Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
-        let resources = SessionResources::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
-        resources.reload_limits(catalog.roles());
-
         // This bounds the dropped groups by the number of the others, at a constant cost for each new group.
         if is_new && group_count.is_power_of_two() {
             self.forget_dropped(catalog);
         }
-        resources
+        group
     }
 
     /// Forgets the groups and sizes whose database or role was dropped, and that no session uses.
