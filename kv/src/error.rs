@@ -57,6 +57,12 @@ pub enum Error {
     /// A store is below its disk reserve and refuses writes.
     #[error("disk full: {0}")]
     DiskFull(String),
+    /// The transaction would store more than its [`crate::WriteQuota`] allows. The refused writes were not sent.
+    #[error("the transaction may store at most {max_bytes} bytes")]
+    QuotaExceeded {
+        /// The limit of the quota.
+        max_bytes: u64,
+    },
     /// A size limit was exceeded; the text names it.
     #[error("too large: {0}")]
     TooLarge(String),

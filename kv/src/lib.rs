@@ -107,7 +107,7 @@ pub use client::{
     EntryLocks, FillSource, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page,
     PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey,
     RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
-    SubstituteSnapshot, Txn,
+    SubstituteSnapshot, Txn, WriteQuota,
 };
 pub use driver::{
     CachedPage, CachedRead, Clock, EntryKeys, GatewayService, Pd, PdError, Reply, RowTest, Rpc, RpcError, ScanChunk,

@@ -576,6 +576,13 @@ impl Buffer {
         self.writes.len()
     }
 
+    /// Returns the bytes of the keys that are set, with their newest values. Deletes and locks do not count.
+    pub(crate) fn put_bytes(&self) -> usize {
+        let puts =
+            self.writes.iter().filter(|(_, buffered)| matches!(buffered.write, Write::Put(_) | Write::Insert(_)));
+        puts.map(|(key, buffered)| key.len() + buffered.write.size_bytes()).sum()
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         self.bytes
     }

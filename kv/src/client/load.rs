@@ -30,6 +30,7 @@ impl Txn {
     /// Bulk-loads `run` at this transaction's snapshot `ts`, so that the transaction can read the rows at once; see
     /// [`Client::load`]. From then on it reads only from leaders: a follower may already serve `ts` without the rows.
     pub async fn load_at(&self, ts: Timestamp, run: SortedRun) -> Result<(), Error> {
+        self.inner.state.lock().charge_write_quota(|| run.bytes().len())?;
         self.inner.state.lock().has_bulk_loaded = true;
         let distinct = false;
         self.inner.client.load(ts, run, distinct).await

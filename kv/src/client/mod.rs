@@ -37,6 +37,7 @@ mod speculation;
 mod statement;
 mod txn;
 mod undo_marks;
+mod write_quota;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -76,6 +77,7 @@ pub use speculation::{ChildScan, EntryLocks, PrefetchPlan, Speculation};
 pub(crate) use speculation::{span_of_key, spans_read};
 pub use statement::OwnChange;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
+pub use write_quota::WriteQuota;
 
 /// How long after the start of a commit the client may still ask whether it has succeeded. Later, the outcome is
 /// reported as unknown. Garbage collection must retain the primary key's commit record at least this long.

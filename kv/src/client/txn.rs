@@ -35,6 +35,7 @@ use super::{
     serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
     speculation::{NEWEST_TS, SpeculationLog, single_row::SpeculativeRead},
     undo_marks::UndoMark,
+    write_quota::WriteQuota,
 };
 use crate::Error;
 
@@ -88,6 +89,8 @@ pub struct CommitOptions {
 pub struct Savepoint {
     pub(crate) buffer_savepoint: buffer::BufferSavepoint,
     pub(crate) lock_request_count: usize,
+    /// The most bytes that the writes before the savepoint take of the [`WriteQuota`].
+    max_quota_charge: u64,
 }
 
 /// A shared cell with the start timestamp of one of a session's two transactions: its SQL transaction, or the helper
@@ -196,6 +199,8 @@ pub(crate) struct MutableTxnState {
     pub(crate) start_snapshot: Option<LazyReadTs>,
     /// The background release of the row locks, started when the transaction ended.
     pub(super) background_lock_release: Option<LockRelease>,
+    /// See [`Txn::set_write_quota`].
+    pub(super) write_quota: Option<Arc<WriteQuota>>,
     pub(crate) has_ended: bool,
 }
 
@@ -759,7 +764,11 @@ impl Txn {
     /// Creates a savepoint for [`Txn::roll_back_to`].
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.inner.state.lock();
-        Savepoint { buffer_savepoint: state.buffer.savepoint(), lock_request_count: state.lock_request_count() }
+        Savepoint {
+            buffer_savepoint: state.buffer.savepoint(),
+            lock_request_count: state.lock_request_count(),
+            max_quota_charge: state.max_quota_charge(),
+        }
     }
 
     /// Undoes the writes and releases the row locks since `savepoint`, which stays valid. The snapshot does not change.
@@ -768,6 +777,7 @@ impl Txn {
         let has_spilled = {
             let mut state = self.inner.state.lock();
             state.buffer.roll_back_to(&savepoint.buffer_savepoint);
+            state.refund_write_quota(savepoint.max_quota_charge);
             state.spill_state.is_some()
         };
 

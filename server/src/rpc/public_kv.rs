@@ -128,7 +128,7 @@ fn to_status(error: SpaceError) -> Status {
             | Error::Deadlock(_) => Status::aborted(text),
             Error::CommitUnknown(_) => Status::unknown(text),
             Error::Unavailable(_) => Status::unavailable(text),
-            Error::DiskFull(_) | Error::TooLarge(_) => Status::resource_exhausted(text),
+            Error::DiskFull(_) | Error::QuotaExceeded { .. } | Error::TooLarge(_) => Status::resource_exhausted(text),
             // A bad timestamp can only come from the caller's pagination token.
             Error::BadTimestamp(_) => Status::invalid_argument(text),
             // The scan started too long ago, and the caller has to restart it.

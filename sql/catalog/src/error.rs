@@ -616,6 +616,11 @@ impl From<kv::Error> for SqlError {
             E::Unavailable(reason) => Self::unavailable(reason),
             E::DiskFull(reason) => Self::new(SqlState::DISK_FULL, reason)
                 .with_hint("Drop a table and run `flaredb ctl cluster purge`, free space on the disks, or add a node."),
+            E::QuotaExceeded { max_bytes } => {
+                Self::new(SqlState::DISK_FULL, "database size would exceed \"flaredb.max_database_size\"")
+                    .with_detail(format!("The transaction has room for {}kB, before compression.", max_bytes >> 10))
+                    .with_hint("Write fewer rows in one transaction, or free space with TRUNCATE or DROP.")
+            }
             E::TooLarge(reason) => Self::new(SqlState::PROGRAM_LIMIT_EXCEEDED, reason),
             E::SnapshotTooOld { ts, safe_point } => {
                 let message = format!("snapshot {ts} is too old: the oldest possible one is {safe_point}");

@@ -39,7 +39,7 @@ impl Txn {
     pub async fn commit(&self, options: CommitOptions) -> Result<Timestamp, Error> {
         // A transaction that has spilled commits only locks, so its last writes are spilled too.
         if self.has_spilled() {
-            self.spill().await?;
+            self.spill().await.inspect_err(|_| self.rollback())?;
         }
         let CommitInput {
             mut mutations,

@@ -18,7 +18,7 @@ use catalog::{
     types::Datum,
 };
 use gateway::{Gateway, thread::yield_now};
-use kv::{CommitOptions, CommitTsFloor, JobKind, ScanOptions, SortedRunBuilder, Txn};
+use kv::{CommitOptions, CommitTsFloor, JobKind, ScanOptions, SortedRunBuilder, Txn, WriteQuota};
 use proto::{KeyRange, Timestamp};
 use table::{
     codec::{Entry, IndexCodec},
@@ -144,7 +144,7 @@ pub async fn beside_writers(
     let mut last_progress = clock.now();
     let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
     loop {
-        match fill_batch(gateway, rebuild, &rest, rows).await {
+        match fill_batch(gateway, rebuild, &rest, rows, transaction.backend.resources.write_quota()).await {
             // The backfill is done, but a unique index may still lack an entry. Two duplicate rows share one entry key,
             // so a writer that deleted one row may have deleted the other's entry. Check the index and repair it.
             Ok(None) if codec.descriptor.unique => {
@@ -174,12 +174,13 @@ pub async fn beside_writers(
 }
 
 /// Writes the entries for the first rows of a range, at most `rows`. Returns the last row's key and the row count, or
-/// `None` if the range has no rows.
+/// `None` if the range has no rows. Fails with 53100 once the batches have exceeded `quota`.
 async fn fill_batch(
     gateway: &Gateway,
     Rebuild { target, index, evaluator }: Rebuild<'_>,
     range: &KeyRange,
     rows: u64,
+    quota: &WriteQuota,
 ) -> SqlResult<Option<(Bytes, usize)>> {
     let txn = gateway.client().begin().await?;
     let mut scan = txn.scan(ScanOptions { range: range.clone(), limit: rows, ..Default::default() });
@@ -219,8 +220,12 @@ async fn fill_batch(
         }
     }
 
+    let written_bytes = txn.write_bytes();
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
-        Ok(_) => Ok(last),
+        Ok(_) => {
+            quota.charge(|| written_bytes)?;
+            Ok(last)
+        }
         // Another transaction has just written or locked the same index entry. That may be a duplicate, or just an
         // update of the same row. Return a retryable error, so that the next attempt finds out.
         Err(kv::Error::AlreadyExists { .. } | kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {

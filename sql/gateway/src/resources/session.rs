@@ -16,7 +16,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use kv::resource_group::SessionAccount;
+use kv::{WriteQuota, resource_group::SessionAccount};
 use proto::wire::AdmissionWait;
 use table::{memory::SessionMemory, spill::SessionQuota};
 
@@ -29,6 +29,9 @@ use crate::{cancel::CancelToken, config::GatewayConfig};
 
 /// Stands for no limit in [`SessionResources::max_database_bytes`].
 const UNLIMITED: u64 = u64::MAX;
+/// The bytes that a transaction may store beyond the room that its database has left. Writes are charged before
+/// compression, so without a margin a nearly full database would refuse small loads that fit.
+const WRITE_MARGIN_BYTES: u64 = 16 << 20;
 /// The CPU time for which a new session is taken to owe, so that connecting anew is no way around a limit.
 const LOGIN_COST: Duration = Duration::from_millis(10);
 
@@ -67,6 +70,9 @@ impl SessionResources {
     pub fn reload_limits(&self, roles: &Roles) {
         self.group.configure(roles);
         self.max_database_bytes.store(self.login.byte_limit(roles, MAX_DATABASE_SIZE).unwrap_or(UNLIMITED), Relaxed);
+        if !self.has_size_limit() {
+            self.write_quota().reset();
+        }
     }
 
     pub(crate) fn memory(&self) -> &Arc<SessionMemory> {
@@ -76,6 +82,11 @@ impl SessionResources {
     /// Returns the limits on the session's operators and temporary files.
     pub fn spill_quota(&self) -> &Arc<SessionQuota> {
         &self.spill_quota
+    }
+
+    /// Returns the limit on what the session's current transaction stores; see [`Self::check_database_size`].
+    pub fn write_quota(&self) -> &Arc<WriteQuota> {
+        self.spill_quota.writes()
     }
 
     /// Charges the group for the calling task from now on.
@@ -160,11 +171,14 @@ impl SessionResources {
     }
 
     /// Fails with 53100 if the database, with the session's temporary tables, was above `flaredb.max_database_size`
-    /// when it was last measured.
+    /// when it was last measured. Otherwise limits the writes of the open transaction to the room that is left, because
+    /// no measurement stops a running statement, or sees an uncommitted table.
     pub fn check_database_size(&self) -> SqlResult<()> {
         let limit = self.max_database_bytes.load(Relaxed);
         let bytes = self.database_size.bytes() + self.temporary_size.bytes();
         if bytes <= limit {
+            // Later measurements include the transaction's own writes, so the largest grant stays in force.
+            self.write_quota().grant((limit - bytes).saturating_add(WRITE_MARGIN_BYTES));
             return Ok(());
         }
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use catalog::error::{SqlError, SqlResult, SqlState};
+use kv::WriteQuota;
 
 use super::{
     cipher::{NonceAndTag, SpillCipher},
@@ -52,19 +53,30 @@ struct SpaceUser {
     quota: Arc<SessionQuota>,
 }
 
-/// Limits the operators and the temporary files of one session.
+/// Limits the operators, the temporary files and the writes of one session.
 #[derive(Debug)]
 pub struct SessionQuota {
     memory: Arc<SessionMemory>,
     /// `temp_file_limit` in bytes; `u64::MAX` for no limit.
     max_file_bytes: AtomicU64,
     file_bytes: AtomicU64,
+    writes: Arc<WriteQuota>,
 }
 
 impl SessionQuota {
-    /// Creates the quota of a session, whose files have no limit yet.
+    /// Creates the quota of a session, whose files and writes have no limit yet.
     pub fn new(memory: Arc<SessionMemory>) -> Self {
-        SessionQuota { memory, max_file_bytes: AtomicU64::new(u64::MAX), file_bytes: AtomicU64::new(0) }
+        SessionQuota {
+            memory,
+            max_file_bytes: AtomicU64::new(u64::MAX),
+            file_bytes: AtomicU64::new(0),
+            writes: Arc::default(),
+        }
+    }
+
+    /// Returns the limit on what the session's current transaction stores.
+    pub fn writes(&self) -> &Arc<WriteQuota> {
+        &self.writes
     }
 
     /// Limits the total size of the session's open temporary files, in bytes. `None` lifts the limit.
@@ -176,6 +188,12 @@ impl SpillSpace {
 
     fn quota(&self) -> Option<&SessionQuota> {
         self.1.as_ref().map(|user| &*user.quota)
+    }
+
+    /// Charges `bytes` of a bulk load to the session's transaction. Fails with 53100 beyond its [`WriteQuota`].
+    pub(crate) fn charge_bulk_load(&self, bytes: usize) -> SqlResult<()> {
+        let Some(quota) = self.quota() else { return Ok(()) };
+        Ok(quota.writes.charge(|| bytes)?)
     }
 
     fn has_room_in_group(&self, more: usize) -> bool {

@@ -120,7 +120,7 @@ impl Loader {
     /// Flushes the buffered chunk of keys. If all keys so far arrived in ascending order, the chunk is sent to the
     /// stores. Otherwise it is sorted, to be merged later.
     ///
-    /// Fails with 23505 for a duplicate key, and with 53100 if the temporary file cannot grow.
+    /// Fails with 23505 for a duplicate key, and with 53100 if the temporary file or the database cannot grow.
     pub async fn advance(&mut self) -> SqlResult<()> {
         let chunk = std::mem::take(&mut self.chunk);
         if self.last_key.is_some() {
@@ -208,6 +208,12 @@ impl Loader {
     /// Starts to ingest `keys`, as one of at most `parallelism` running loads.
     async fn start_load(&mut self, keys: SortedRunBuilder, parallelism: usize) -> SqlResult<()> {
         if !keys.is_empty() {
+            if let Err(refusal) = self.space.charge_bulk_load(keys.bytes()) {
+                // The caller deletes the range next, so no load may still write to it.
+                self.wait_for_loads(0).await?;
+                return Err(refusal);
+            }
+
             self.wait_for_loads(parallelism - 1).await?;
             self.sent_bytes += keys.bytes();
             self.uncharge_handed_off_keys();

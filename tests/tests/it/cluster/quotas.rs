@@ -165,6 +165,94 @@ async fn a_procedure_and_temporary_tables_reach_the_size_limit_too() {
     }
 }
 
+/// Returns a query for `count` rows of a number and 1 kB of text.
+fn wide_rows(count: u32) -> String {
+    format!("SELECT n, repeat(md5(n::text), 32) AS body FROM generate_series(1, {count}) n")
+}
+
+#[tokio::test]
+async fn a_running_statement_stops_at_the_size_limit() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let _admin = create_tenant(node, &["flaredb.max_database_size = '4MB'"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+    let fill = "CREATE FUNCTION fill() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+        FOR i IN 1..100 LOOP
+            INSERT INTO added SELECT repeat(md5(n::text), 125) FROM generate_series(1, 100) n;
+        END LOOP; END $$";
+    rows(&tenant, fill).await;
+    let trigger = "CREATE FUNCTION fill_on_delete() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM fill(); RETURN NULL; END $$";
+    rows(&tenant, trigger).await;
+
+    // Each case writes at least 28 MB. No measurement sees the table `added`, which is never committed.
+    let many_rows = wide_rows(40_000);
+    for sql in [
+        format!("INSERT INTO t {many_rows}"),
+        format!("CREATE TABLE added AS {many_rows}"),
+        format!("CREATE TEMPORARY TABLE added AS {many_rows}"),
+        "UPDATE t SET body = repeat(md5(n::text), 125)".to_owned(),
+        "CREATE INDEX added ON t (repeat(md5(n::text), 75))".to_owned(),
+        "CREATE INDEX CONCURRENTLY ON t (repeat(md5(n::text), 75))".to_owned(),
+        "CREATE TABLE added (body text); SELECT fill()".to_owned(),
+        "CREATE TABLE added (body text);
+         CREATE TRIGGER fill AFTER DELETE ON t EXECUTE FUNCTION fill_on_delete(); DELETE FROM t"
+            .to_owned(),
+    ] {
+        rows(&tenant, "CREATE TABLE t (n int, body text)").await;
+        let insert = "INSERT INTO t SELECT generate_series(1, 12000)";
+        wait::until("there is room", LIMIT, || async { Ok(tenant.batch_execute(insert).await?) }).await;
+
+        assert_eq!(refusal(&tenant, &sql).await, "53100", "{sql}");
+        assert_eq!(
+            rows(&tenant, "SELECT count(*), count(body), to_regclass('added') FROM t").await,
+            "12000|0|",
+            "{sql}"
+        );
+        rows(&tenant, "DELETE FROM t").await;
+        rows(&tenant, "DROP TABLE t").await;
+    }
+}
+
+#[tokio::test]
+async fn a_copy_into_a_new_table_stops_at_the_size_limit() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let _admin = create_tenant(node, &["flaredb.max_database_size = '1MB'"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+
+    rows(&tenant, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, remainder int, digits text)").await;
+    let error = crate::bulk::copy(&tenant, "t", 0..120_000).await.expect_err("25 MB do not fit");
+    assert_eq!(error.code().map(|state| state.code()), Some("53100"), "{error:?}");
+    rows(&tenant, "ROLLBACK").await;
+    assert_eq!(rows(&tenant, "SELECT to_regclass('t') IS NULL").await, "t");
+}
+
+#[tokio::test]
+async fn undone_and_overwritten_rows_leave_a_transaction_its_room() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let _admin = create_tenant(node, &["flaredb.max_database_size = '1MB'"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+
+    // The transaction has room for 17 MB, so for one table of 12 MB.
+    let create = |name: &str| format!("CREATE TABLE {name} AS {}", wide_rows(12_000));
+    rows(&tenant, &format!("BEGIN; SAVEPOINT empty; {}; ROLLBACK TO empty", create("undone"))).await;
+    rows(&tenant, &format!("{}; SAVEPOINT filled", create("kept"))).await;
+    let too_many = format!("INSERT INTO kept {}", wide_rows(40_000));
+    assert_eq!(refusal(&tenant, &too_many).await, "53100");
+    assert_eq!(rows(&tenant, "ROLLBACK TO filled; SELECT count(*) FROM kept").await, "12000");
+    rows(&tenant, "ROLLBACK").await;
+
+    // The next transaction has all the room again, and 24 MB of updates leave one row.
+    let updates = "CREATE TABLE one (n int PRIMARY KEY, body text); INSERT INTO one VALUES (1);
+        DO $$ BEGIN FOR i IN 1..3000 LOOP
+            UPDATE one SET body = repeat(md5(i::text), 250) WHERE n = 1;
+        END LOOP; END $$";
+    rows(&tenant, &format!("BEGIN; {}; {updates}; COMMIT", create("kept"))).await;
+    assert_eq!(rows(&tenant, "SELECT count(*) FROM kept").await, "12000");
+}
+
 /// Runs a short computation again and again on each of `sessions`.
 async fn keep_busy(sessions: &[Client]) {
     let repeat = async |session: &Client| {

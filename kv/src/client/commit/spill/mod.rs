@@ -217,7 +217,7 @@ impl Txn {
     }
 
     /// Spills the buffered writes to the stores if they exceed the memory limits. Call it regularly during large
-    /// writes. An error ends the transaction.
+    /// writes. An error other than [`Error::QuotaExceeded`] ends the transaction.
     pub async fn make_room(&self) -> Result<(), Error> {
         let config = &self.inner.client.inner.config;
         let (is_full, is_flush_due, is_primary_lost) = {
@@ -320,7 +320,7 @@ impl Txn {
     }
 
     /// Waits until the previous batch of writes has reached the stores, then turns the write buffer into the next
-    /// batch. An error ends the transaction.
+    /// batch. An error other than [`Error::QuotaExceeded`] ends the transaction.
     async fn begin_next_spill_batch(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_spill_batch().await?;
         // Index entries ("covered" keys) rely on their rows' conflict checks. A new timestamp for their own check keeps
@@ -351,6 +351,7 @@ impl Txn {
             return Ok(None);
         }
 
+        state.charge_write_quota(|| state.buffer.put_bytes())?;
         let buffer = state.buffer.take_for_spill();
         let mut mutations = buffer.to_spill_mutations();
         buffer::set_index_conflict_check_ts(&mut mutations, covered_check_ts);

@@ -7,12 +7,12 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
-    wire::{PrewriteRequest, SortedWrites},
+    wire::{MutationKind, PrewriteRequest, SortedWrites},
 };
 
 use super::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, PrewriteAttemptOutcome, SpillBatch, SpilledLocksGuard};
 use crate::{
-    Client, Error, SortedRun, SortedRunBuilder, Txn,
+    Client, Error, SortedRun, SortedRunBuilder, SortedWrite, Txn,
     client::{
         backoff::Backoff,
         locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
@@ -58,7 +58,7 @@ impl Client {
 
 impl Txn {
     /// Spills the buffered writes, and starts to write `rows` in the background, without row locks. Their values are
-    /// encoded [`crate::SortedWrite`]s. An error ends the transaction.
+    /// encoded [`SortedWrite`]s. An error other than [`Error::QuotaExceeded`] ends the transaction.
     ///
     /// A key is skipped if any transaction has locked or written it, this one included, or if it has a version above
     /// `seen_ts`. All are skipped if the transaction has written nothing before, because it needs a primary lock. The
@@ -78,6 +78,11 @@ impl Txn {
             generation = buffer.next_generation();
             Ok(())
         })?;
+
+        // Without a primary lock nothing is sent, and the rows are charged when they leave the buffer.
+        if self.has_spilled() {
+            self.state()?.charge_write_quota(|| put_bytes(&rows))?;
+        }
 
         let skipped_rows = Mutex::new(rows.clone());
         let part = Arc::new(SortedPart {
@@ -110,6 +115,13 @@ impl Txn {
             Ok(part.unwritten_rows.lock().clone())
         })
     }
+}
+
+/// Returns the bytes of the keys that the sorted writes `rows` set, with their values.
+fn put_bytes(rows: &SortedRun) -> usize {
+    let writes = rows.rows().filter_map(|(key, write)| Some((key, SortedWrite::decode(write)?)));
+    let puts = writes.filter(|(_, write)| matches!(write.kind, MutationKind::Put | MutationKind::Insert));
+    puts.map(|(key, write)| key.len() + write.value.len()).sum()
 }
 
 impl SpilledLocksGuard {

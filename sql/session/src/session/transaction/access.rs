@@ -167,6 +167,7 @@ impl TransactionAccess<'_> {
         open.txn = Some(txn.clone());
         open.first_snapshot = FirstSnapshot::AtFirstRead;
         self.transaction.fence.begins(txn.start_ts().0);
+        txn.set_write_quota(Arc::clone(self.backend.resources.write_quota()));
 
         // Publish the transaction in the session's status, which other sessions read.
         let open = self.get_or_begin_transaction()?;

@@ -57,8 +57,9 @@ impl Session {
 }
 
 impl SessionView<'_> {
-    /// Fails with 53100 if the database is above `flaredb.max_database_size`. It also keeps the measurements going,
-    /// because a procedure can write for hours within one statement of the client.
+    /// Fails with 53100 if the database is above `flaredb.max_database_size`, and otherwise limits the open transaction
+    /// to the room that is left. It also keeps the measurements going, because a procedure can write for hours within
+    /// one statement of the client.
     pub(crate) fn check_database_size(&self) -> SqlResult<()> {
         if !self.backend.resources.has_size_limit() {
             return Ok(());

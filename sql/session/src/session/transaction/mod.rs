@@ -359,6 +359,7 @@ impl Transaction {
             let now_us = self.message_us.take().unwrap_or_else(|| clock::now_us(&settings.format));
             self.state = TransactionState::Open(Box::new(OpenTransaction::new(explicit, now_us, settings)));
             self.update_timeout_timer(settings, gateway, backend);
+            backend.resources.write_quota().reset();
         }
         self.as_open_mut().ok_or_else(failed_txn_error)
     }
