@@ -1,19 +1,19 @@
-//! Tilings of the plane with squares and with hexagons. A cell has a column and a row, which count from the origin.
+//! Grids of squares and of hexagons. A cell has a column and a row, which count from the origin.
 
 use std::ops::RangeInclusive;
 
 use crate::{Bounds, Position, Result, Shape, check_position_count, invalid};
 
-/// The form of the cells.
+/// The shape of the cells of a grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tiling {
+pub enum CellShape {
     /// The origin is the least corner of the first cell.
-    Squares,
+    Square,
     /// The origin is the centre of the first cell. Odd columns lie half a cell higher.
-    Hexagons,
+    Hexagon,
 }
 
-impl Tiling {
+impl CellShape {
     /// Returns a cell whose edges have the length `size`. Neighbours share their corners exactly.
     pub fn cell(self, size: f64, [column, row]: [i32; 2], origin: Position) -> Shape {
         /// The corners of a hexagon, in units of its edge and of its height.
@@ -22,7 +22,7 @@ impl Tiling {
 
         let shift = f64::from(column.rem_euclid(2)) / 2.0;
         let [column, row] = [column, row].map(f64::from);
-        if self == Tiling::Squares {
+        if self == CellShape::Square {
             let corner = |step: f64| [origin.x + size * (column + step), origin.y + size * (row + step), 0.0];
             return Bounds { min: corner(0.0), max: corner(1.0) }.rectangle();
         }
@@ -42,8 +42,8 @@ impl Tiling {
         }
 
         let (columns, height) = match self {
-            Tiling::Squares => (numbers((min[0] / size).floor(), (max[0] / size).floor())?, size),
-            Tiling::Hexagons => {
+            CellShape::Square => (numbers((min[0] / size).floor(), (max[0] / size).floor())?, size),
+            CellShape::Hexagon => {
                 let width = 1.5 * size;
                 let first = (min[0] / width).floor();
                 let last = (max[0] / width).ceil();
@@ -53,7 +53,7 @@ impl Tiling {
             }
         };
         let rows = |shift: f64| numbers((min[1] / height + shift).floor(), (max[1] / height + shift).floor());
-        let even_rows = rows(if self == Tiling::Hexagons { 0.5 } else { 0.0 })?;
+        let even_rows = rows(if self == CellShape::Hexagon { 0.5 } else { 0.0 })?;
         let odd_rows = rows(0.0)?;
 
         // As a row of the result, a cell takes the memory of about 20 positions.

@@ -234,7 +234,7 @@ pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interr
     let mut geometry = geometry.without_m();
     drop_collapsed(&mut geometry.shape);
     let paths = paths_mut(&mut geometry.shape);
-    let mut obstacles = Obstacles::new(&paths);
+    let mut segment_index = SegmentIndex::new(&paths);
 
     let mut first_segment = 0;
     for (path, _) in paths {
@@ -247,7 +247,7 @@ pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interr
                 // Each level of the recursion adds a vertex, if no other span does.
                 let may_collapse = kept.len() < least && depth + 1 < least;
                 let segments = first_segment + from..first_segment + to;
-                if may_collapse || gap > tolerance || !obstacles.try_shortcut(&path[from..=to], segments) {
+                if may_collapse || gap > tolerance || !segment_index.try_shortcut(&path[from..=to], segments) {
                     pending_spans.extend([(at, to, depth + 1), (from, at, depth + 1)]);
                     continue;
                 }
@@ -264,7 +264,7 @@ pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interr
 }
 
 /// The segments that a shape has while it is simplified: first those of its paths in their order, then the shortcuts.
-struct Obstacles {
+struct SegmentIndex {
     /// `None` for a segment that a shortcut has replaced.
     segments: Vec<Option<Line>>,
     index: BoxIndex,
@@ -272,7 +272,7 @@ struct Obstacles {
     ring_starts: BTreeMap<usize, (Position, Range<usize>)>,
 }
 
-impl Obstacles {
+impl SegmentIndex {
     fn new(paths: &[(&mut Vec<Position>, Option<usize>)]) -> Self {
         let mut segments = Vec::new();
         let mut ring_starts = BTreeMap::new();
@@ -285,7 +285,7 @@ impl Obstacles {
         }
 
         let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
-        Obstacles { segments: segments.into_iter().map(Some).collect(), index, ring_starts }
+        SegmentIndex { segments: segments.into_iter().map(Some).collect(), index, ring_starts }
     }
 
     /// Replaces the segments with these `numbers`, whose vertices are `span`, by their chord, if nothing is in its way.

@@ -10,7 +10,7 @@ mod editors;
 mod formats;
 mod functions;
 mod measures;
-mod pieces;
+mod processing;
 mod rows;
 pub(crate) mod systems;
 pub(crate) mod tiles;
@@ -53,7 +53,7 @@ pub(super) const EXTENSION: Extension = Extension {
         include_str!("postgis/clusters.sql"),
         include_str!("postgis/formats.sql"),
         include_str!("postgis/measures.sql"),
-        include_str!("postgis/pieces.sql"),
+        include_str!("postgis/processing.sql"),
         include_str!("postgis/tiles.sql"),
         include_str!("postgis/rows.sql")
     ),
@@ -81,7 +81,7 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// The bodies of the functions, in one table for each subject.
 const TABLES: &[&[(&str, NativeFunction)]] =
-    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, pieces::ALL, rows::ALL, tiles::ALL];
+    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, processing::ALL, rows::ALL, tiles::ALL];
 
 const FUNCTION_COUNT: usize = {
     let mut count = 0;

@@ -177,13 +177,13 @@ impl Layer {
 
 /// The commands of a shape so far, and the cell at which they end.
 #[derive(Default)]
-struct Pen {
+struct CommandEncoder {
     commands: Vec<u32>,
     cursor: [i32; 2],
 }
 
-impl Pen {
-    fn run(&mut self, command: u32, positions: &[Position]) -> Result<()> {
+impl CommandEncoder {
+    fn push_command(&mut self, command: u32, positions: &[Position]) -> Result<()> {
         if positions.is_empty() {
             return Ok(());
         }
@@ -204,21 +204,21 @@ impl Pen {
 }
 
 fn draw(shape: &Shape) -> Result<Vec<u32>> {
-    let mut pen = Pen::default();
+    let mut encoder = CommandEncoder::default();
     if shape.dimension() == 0 {
-        pen.run(MOVE_TO, &Vec::from_iter(shape.positions()))?;
-        return Ok(pen.commands);
+        encoder.push_command(MOVE_TO, &Vec::from_iter(shape.positions()))?;
+        return Ok(encoder.commands);
     }
 
     for path in shape.paths() {
         let (start, rest) = path.split_at(1);
-        pen.run(MOVE_TO, start)?;
+        encoder.push_command(MOVE_TO, start)?;
         if shape.dimension() == 1 {
-            pen.run(LINE_TO, rest)?;
+            encoder.push_command(LINE_TO, rest)?;
         } else {
-            pen.run(LINE_TO, &rest[..rest.len().saturating_sub(1)])?;
-            pen.commands.push(CLOSE_PATH | (1 << 3));
+            encoder.push_command(LINE_TO, &rest[..rest.len().saturating_sub(1)])?;
+            encoder.commands.push(CLOSE_PATH | (1 << 3));
         }
     }
-    Ok(pen.commands)
+    Ok(encoder.commands)
 }

@@ -18,7 +18,7 @@ use geo::Line;
 use i_overlay::core::fill_rule::FillRule;
 
 pub use self::snapping::{reduce_precision, snap};
-use self::{graph::Graph, noding::Pieces};
+use self::{graph::Graph, noding::NodedSegments};
 pub(crate) use self::{noding::check_crossing_count, snapping::snap_round};
 use crate::{
     Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
@@ -68,7 +68,7 @@ pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     }
     refuse_z("ST_Node", geometry)?;
 
-    let mut graph = Pieces::new(&Vec::from_iter(lines_of(&geometry.shape)), interrupt)?.graph();
+    let mut graph = NodedSegments::new(&Vec::from_iter(lines_of(&geometry.shape)), interrupt)?.graph();
     graph.separate_at(geometry.shape.paths().into_iter().flat_map(|line| [line[0], line[line.len() - 1]]));
     Ok(geometry.with_flat(Shape::simplest(line_shapes(graph.merged_lines(false)), Kind::GeometryCollection)))
 }
@@ -190,7 +190,7 @@ fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result
 
     let lines = Vec::from_iter(lines_of(polygon).chain(lines_of(blade)));
     let mut pieces = Vec::new();
-    for face in Pieces::new(&lines, interrupt)?.graph().faces(interrupt)? {
+    for face in NodedSegments::new(&lines, interrupt)?.graph().faces(interrupt)? {
         interrupt()?;
         pieces.extend(Some(Shape::Polygon(face)).filter(is_inside));
     }
@@ -247,7 +247,7 @@ fn repair_rings(rings: &[Vec<Position>], interrupt: Interrupt) -> Result<[Vec<Sh
         overlay_areas(&[rings, Vec::new()], OverlayOperation::Union, FillRule::EvenOdd, true)
     };
 
-    let mut pieces = Pieces::new(rings, interrupt)?;
+    let mut pieces = NodedSegments::new(rings, interrupt)?;
     if !pieces.has_overlaps {
         return Ok([odd_area(rings.iter().map(|ring| Shape::Polygon(vec![ring.clone()])).collect()), Vec::new()]);
     }

@@ -43,20 +43,20 @@ pub(crate) fn check_crossing_count(segments: &[Line], interrupt: Interrupt) -> R
 }
 
 /// Distinct segments that meet only at their ends.
-pub(super) struct Pieces {
+pub(super) struct NodedSegments {
     pub segments: Vec<Line>,
     /// Whether the paths had a stretch more than once.
     pub has_overlaps: bool,
 }
 
-impl Pieces {
+impl NodedSegments {
     /// Cuts the segments of paths. Fails if they cross half a million times.
     pub fn new(paths: &[Vec<Position>], interrupt: Interrupt) -> Result<Self> {
         let all = paths.iter().flat_map(|path| path.windows(2)).map(|ends| segment(ends[0], ends[1]));
         let segments = Vec::from_iter(all.filter(|line| line.start != line.end));
         let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
 
-        let mut crossings = Crossings::new(&segments);
+        let mut nodes = NodeIndex::new(&segments);
         let mut pieces = Vec::new();
         for (at, line) in segments.iter().copied().enumerate() {
             interrupt()?;
@@ -66,7 +66,7 @@ impl Pieces {
                 // Both segments of a pair must get the same point, so they are always passed in the same order.
                 match line_intersection(segments[at.min(other)], segments[at.max(other)]) {
                     Some(LineIntersection::SinglePoint { intersection, is_proper: true }) => {
-                        cuts.push(crossings.unify(intersection));
+                        cuts.push(nodes.unify(intersection));
                     }
                     Some(LineIntersection::SinglePoint { intersection, .. }) => cuts.push(intersection),
                     Some(LineIntersection::Collinear { intersection }) => {
@@ -88,7 +88,7 @@ impl Pieces {
         let count = pieces.len();
         let mut distinct = BTreeSet::new();
         pieces.retain(|piece| distinct.insert(edge_key(*piece).0));
-        Ok(Pieces { has_overlaps: pieces.len() < count, segments: pieces })
+        Ok(NodedSegments { has_overlaps: pieces.len() < count, segments: pieces })
     }
 
     pub fn graph(&self) -> Graph {
@@ -97,19 +97,19 @@ impl Pieces {
 }
 
 /// The points at which segments end or cross. Where three cross, each pair computes a slightly different point.
-struct Crossings {
+struct NodeIndex {
     points: Vec<Coord>,
     index: BoxIndex,
     /// The distance on each axis within which two points are the same.
     tolerance: f64,
 }
 
-impl Crossings {
+impl NodeIndex {
     fn new(segments: &[Line]) -> Self {
         let points = Vec::from_iter(segments.iter().flat_map(|line| [line.start, line.end]));
         let index = BoxIndex::new(points.iter().copied().map(point_bounds).enumerate());
         let magnitude = points.iter().map(|point| point.x.abs().max(point.y.abs())).fold(0.0, f64::max);
-        Crossings { points, index, tolerance: CROSSING_ERROR * magnitude }
+        NodeIndex { points, index, tolerance: CROSSING_ERROR * magnitude }
     }
 
     /// Returns the first known point near `point`. Without one, `point` becomes known.

@@ -1,7 +1,7 @@
-//! The functions that cut geometries into pieces or join pieces, and the grids.
+//! Geometry processing: the functions that dump, clip, split, node or repair geometries, and the grids.
 
 use rupg_types::{Value, oid};
-use spatial::{Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::Tiling, linework};
+use spatial::{Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::CellShape, linework};
 
 use super::arguments::{Arguments, GEOMETRY_FIELD, IntoValue, array_of, functions};
 use crate::extensions::NativeFunction;
@@ -41,10 +41,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_snap" => |a| linework::snap(a.shape(0)?, &a.shape(1)?, a.float(2), &a.interrupt())?,
     "st_reduceprecision" => |a| linework::reduce_precision(a.shape(0)?, a.float(1), &a.interrupt())?,
 
-    "st_square" => |a| cell(a, Tiling::Squares)?,
-    "st_hexagon" => |a| cell(a, Tiling::Hexagons)?,
-    "st_squaregrid" => |a| grid(a, Tiling::Squares)?,
-    "st_hexagongrid" => |a| grid(a, Tiling::Hexagons)?,
+    "st_square" => |a| cell(a, CellShape::Square)?,
+    "st_hexagon" => |a| cell(a, CellShape::Hexagon)?,
+    "st_squaregrid" => |a| grid(a, CellShape::Square)?,
+    "st_hexagongrid" => |a| grid(a, CellShape::Hexagon)?,
 };
 
 /// Implements `ST_Polygonize` of an array. Returns `None` if it has no geometry.
@@ -82,21 +82,21 @@ fn dump(arguments: Arguments<'_>, parts: impl FnOnce(&Shape) -> Result<Vec<DumpR
 }
 
 /// Implements `ST_Square` and `ST_Hexagon`: `(size, cell_i, cell_j, origin)`.
-fn cell(arguments: Arguments<'_>, tiling: Tiling) -> Result<Geometry> {
-    let shape = tiling.cell(arguments.float(0), [arguments.int(1), arguments.int(2)], arguments.vertex(3)?);
+fn cell(arguments: Arguments<'_>, cell_shape: CellShape) -> Result<Geometry> {
+    let shape = cell_shape.cell(arguments.float(0), [arguments.int(1), arguments.int(2)], arguments.vertex(3)?);
     Ok(arguments.shape(3)?.with_flat(shape))
 }
 
 /// Returns the rows `(geom, i, j)` of the cells that cover the box of the second argument.
-fn grid(arguments: Arguments<'_>, tiling: Tiling) -> Result<Value> {
+fn grid(arguments: Arguments<'_>, cell_shape: CellShape) -> Result<Value> {
     let size = arguments.float(0);
     let area = arguments.shape(1)?;
-    let cells = area.shape.bounds().map(|bounds| tiling.cover(size, bounds.rounded())).transpose()?;
+    let cells = area.shape.bounds().map(|bounds| cell_shape.cover(size, bounds.rounded())).transpose()?;
 
     let mut rows = Vec::new();
     for [column, row] in cells.unwrap_or_default() {
         arguments.interrupt()()?;
-        let geom = area.with_flat(tiling.cell(size, [column, row], Position::default())).into_value()?;
+        let geom = area.with_flat(cell_shape.cell(size, [column, row], Position::default())).into_value()?;
         rows.push(arguments.row(
             1,
             [GEOMETRY_FIELD, oid::INT4, oid::INT4],
