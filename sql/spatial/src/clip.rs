@@ -2,7 +2,7 @@
 
 use crate::{
     Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
-    linework::check_crossing_count,
+    linework::{check_crossing_count, refuse_ambiguous_polygon},
     overlay::{self, OverlayOperation},
     planar::PlanarComponents,
     simplify, unsupported,
@@ -110,8 +110,9 @@ pub(crate) fn ring(ring: &[Position], bounds: Bounds) -> Vec<Position> {
     ring
 }
 
-/// Implements `ST_ClipByBox2D`. What only touches the box is left out. Fails if a geometry with Z must be cut, and
-/// for a polygon with a million crossings.
+/// Implements `ST_ClipByBox2D`. What only touches the box is left out. Fails if it must cut a geometry with Z,
+/// with an empty point, or with a million crossings. An invalid polygon is repaired where it is cut, and never refused:
+/// PostGIS promises that, and Mapnik relies on it.
 pub fn by_box(geometry: &Geometry, bounds: Bounds, interrupt: Interrupt) -> Result<Geometry> {
     match geometry.shape.bounds().map(Bounds::rounded) {
         Some(own) if bounds.contains(own) => return Ok(geometry.clone()),
@@ -121,9 +122,17 @@ pub fn by_box(geometry: &Geometry, bounds: Bounds, interrupt: Interrupt) -> Resu
     if geometry.axes.has_z {
         return Err(unsupported("ST_ClipByBox2D of a geometry with Z"));
     }
+    if geometry.shape.parts().contains(&&Shape::Point(None)) {
+        return Err(unsupported("ST_ClipByBox2D of a collection with an empty point"));
+    }
 
     let mut parts = Vec::new();
     for polygon in geometry.shape.parts().into_iter().filter(|part| part.dimension() == 2) {
+        if polygon.bounds().is_some_and(|own| bounds.contains(own)) {
+            parts.push(polygon.clone());
+            continue;
+        }
+
         // The grid of an overlay spans both operands, so a much larger box would make it too coarse for the polygon.
         let Some(window) = polygon.bounds().and_then(|own| own.intersection(bounds)) else { continue };
         check_crossing_count(&PlanarComponents::of(polygon).segments(), interrupt)?;
@@ -140,7 +149,8 @@ fn intersection(shape: &Shape, bounds: Bounds) -> Result<Shape> {
 }
 
 /// Implements `ST_Subdivide`: halves the parts of the greatest dimension until each has at most `max_vertices`. Fails
-/// for fewer than 5, and if a geometry with Z or a part with a million crossings must be cut.
+/// for fewer than 5, and if it must cut a geometry with Z, a line with a million crossings, or a polygon without a
+/// definite inside.
 pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -> Result<Vec<Geometry>> {
     if geometry.shape.is_empty() {
         return Ok(Vec::new());
@@ -167,6 +177,9 @@ pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -
             }
             _ if geometry.axes.has_z => return Err(unsupported("ST_Subdivide of a geometry with Z")),
             _ => {
+                if halvings == 0 && dimension == 2 {
+                    refuse_ambiguous_polygon("ST_Subdivide", &shape, interrupt)?;
+                }
                 if halvings == 0 && dimension > 0 {
                     check_crossing_count(&PlanarComponents::of(&shape).segments(), interrupt)?;
                 }

@@ -61,7 +61,10 @@ pub fn multi(shape: Shape) -> Shape {
 /// Implements `ST_CollectionExtract`: the parts of the kind with this code, or with 0 those of the greatest dimension.
 pub fn extract(shape: Shape, code: i32) -> Result<Shape> {
     let kind = match code {
-        0 => Kind::from_code(shape.dimension() + 1),
+        0 => match shape.parts().into_iter().map(Shape::dimension).max() {
+            Some(dimension) => Kind::from_code(dimension + 1),
+            None => return Ok(Shape::empty(Kind::GeometryCollection)),
+        },
         1..=3 => Kind::from_code(code.unsigned_abs()),
         _ => None,
     };
@@ -70,7 +73,6 @@ pub fn extract(shape: Shape, code: i32) -> Result<Shape> {
 
     let is_wanted = |part: &&Shape| part.kind() == kind && !part.is_empty();
     Ok(match &shape {
-        Shape::Multi(_, members) if code == 0 && members.is_empty() => shape,
         Shape::Multi(..) => Shape::Multi(kind.multi(), shape.parts().into_iter().filter(is_wanted).cloned().collect()),
         part if part.kind() == kind => shape,
         _ => Shape::empty(kind),
@@ -105,7 +107,7 @@ pub fn boundary(shape: &Shape) -> Result<Shape> {
         Kind::GeometryCollection => return Err(unsupported("ST_Boundary of a GeometryCollection")),
         kind @ (Kind::Point | Kind::MultiPoint) => Shape::empty(kind),
         Kind::Polygon => Shape::simplest(rings(), Kind::MultiLineString),
-        Kind::MultiPolygon => Shape::Multi(Kind::MultiLineString, rings()),
+        Kind::MultiPolygon => Shape::simplest(rings(), Kind::GeometryCollection),
         Kind::LineString | Kind::MultiLineString => {
             let mut ends = Vec::new();
             for end in shape.paths().into_iter().flat_map(|line| [line[0], line[line.len() - 1]]) {
@@ -169,6 +171,15 @@ pub(crate) fn drop_collapsed(shape: &mut Shape) {
     }
 }
 
+/// Removes all members of each collection that has no position, at any depth. A `MultiPoint` keeps its members.
+pub(crate) fn clear_empty_collections(shape: &mut Shape) {
+    let Shape::Multi(kind, members) = shape else { return };
+    if *kind != Kind::MultiPoint && members.iter().all(Shape::is_empty) {
+        members.clear();
+    }
+    members.iter_mut().for_each(clear_empty_collections);
+}
+
 /// Removes the empty members of collections, at any depth. A collection of one kind with one member becomes that member.
 pub(crate) fn prune(shape: Shape) -> Shape {
     let Shape::Multi(kind, members) = shape else { return shape };
@@ -178,6 +189,10 @@ pub(crate) fn prune(shape: Shape) -> Shape {
 
 /// Implements `ST_SnapToGrid` for the first of X, Y, Z and M. A size of 0 leaves its axis alone.
 pub fn snap_to_grid<const AXES: usize>(shape: &mut Shape, origin: [f64; AXES], size: [f64; AXES]) {
+    if shape.is_empty() {
+        return;
+    }
+
     let snap = |coordinate: f64, axis: usize| {
         if axis < AXES && size[axis] > 0.0 {
             ((coordinate - origin[axis]) / size[axis]).round_ties_even() * size[axis] + origin[axis]

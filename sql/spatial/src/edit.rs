@@ -59,14 +59,24 @@ pub fn homogenize(shape: &Shape) -> Shape {
         return Shape::empty(shape.kind());
     }
 
+    let all_parts = parts_of_nonempty_collections(shape);
     let mut groups = Vec::new();
     for kind in [Kind::Point, Kind::LineString, Kind::Polygon] {
-        let parts = Vec::from_iter(shape.parts().into_iter().filter(|part| part.kind() == kind).cloned());
+        let parts = Vec::from_iter(all_parts.iter().copied().filter(|part| part.kind() == kind).cloned());
         if !parts.is_empty() {
             groups.push(Shape::simplest(parts, kind));
         }
     }
     Shape::simplest(groups, Kind::GeometryCollection)
+}
+
+/// Like [`Shape::parts`], but leaves out the members of each collection that has no position.
+fn parts_of_nonempty_collections(shape: &Shape) -> Vec<&Shape> {
+    match shape {
+        Shape::Multi(..) if shape.is_empty() => Vec::new(),
+        Shape::Multi(_, members) => members.iter().flat_map(parts_of_nonempty_collections).collect(),
+        part => vec![part],
+    }
 }
 
 /// Implements `ST_Normalize`: a ring starts at its least vertex and an outer one runs clockwise, a line starts at its
@@ -138,6 +148,7 @@ fn compare_shapes(one: &Shape, other: &Shape) -> Ordering {
         (is_mixed, if is_mixed { 0 } else { shape.dimension() }, shape.kind() as u32)
     };
     rank(one).cmp(&rank(other)).then_with(|| match (one, other) {
+        _ if one.is_empty() || other.is_empty() => other.is_empty().cmp(&one.is_empty()),
         (Shape::Multi(_, one), Shape::Multi(_, other)) => compare_lists(one, other, compare_shapes),
         _ => compare_lists(&one.paths(), &other.paths(), |one, other| compare_paths(one, other)),
     })
@@ -151,6 +162,7 @@ pub fn smooth(shape: &mut Shape, rounds: i32, keeps_ring_start: bool) -> Result<
     }
     check_position_count("ST_ChaikinSmoothing", shape.positions().count() as f64 * 2_f64.powi(rounds))?;
 
+    construct::clear_empty_collections(shape);
     for _ in 0..rounds {
         shape.each_part(&mut |part| {
             let keeps_ends = keeps_ring_start || part.kind() == Kind::LineString;

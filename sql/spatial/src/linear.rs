@@ -3,7 +3,7 @@
 use geo::Line;
 
 use crate::{
-    Axes, Geometry, Kind, MAX_POSITIONS, Position, Result, Shape, check_position_count, invalid,
+    Axes, Geometry, Kind, MAX_POSITIONS, Position, Result, Shape, check_position_count, construct, invalid,
     planar::{coord, nearest_fraction, nearest_on},
 };
 
@@ -84,7 +84,8 @@ pub fn substring(line: &[Position], from: f64, to: f64) -> Result<Shape> {
     Ok(if part.len() == 1 { Shape::Point(start) } else { Shape::Line(part) })
 }
 
-/// Cuts each segment into equal parts of at most `longest`. Fails if that is not positive, or makes millions of them.
+/// Cuts each segment into equal parts of at most `longest`, and removes repeated vertices. Fails if that is not
+/// positive, or makes millions of parts.
 pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     let length = crate::planar::length(shape, false, false) + crate::planar::length(shape, true, false);
     if longest.is_nan() || longest <= 0.0 || length / longest > MAX_POSITIONS as f64 {
@@ -92,6 +93,11 @@ pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     }
 
     shape.each_line(|line| {
+        line.dedup();
+        if let [only] = line[..] {
+            line.push(only);
+        }
+
         let cut = |ends: &[Position]| {
             let from = ends[0];
             let to = ends[1];
@@ -111,6 +117,8 @@ pub fn add_measure(geometry: Geometry, start: f64, end: f64) -> Result<Geometry>
 
     let axes = Axes { has_m: true, ..geometry.axes };
     let mut geometry = geometry.with_axes(axes, Position::default());
+    construct::clear_empty_collections(&mut geometry.shape);
+
     let length = crate::planar::length(&geometry.shape, false, false);
     let mut offset = 0.0;
     geometry.shape.each_line(|line| {

@@ -15,7 +15,7 @@ use geo::{
 use crate::{
     Geometry, Interrupt, Kind, Position, Result, Shape,
     box_tree::BoxIndex,
-    construct::{drop_collapsed, prune},
+    construct::{clear_empty_collections, drop_collapsed, prune},
     invalid,
     planar::{coord, distance_from, line_string, segment, segment_bounds},
     shape::is_closed,
@@ -48,23 +48,32 @@ fn remove_vertices(line: &mut Vec<Position>, removes_spikes: bool) {
     *line = kept;
 }
 
-/// Implements `ST_RemoveRepeatedPoints`. A line keeps its ends and a ring four positions. A `MultiPoint` that loses a
-/// point is sorted, and a collection loses its empty members.
+/// Implements `ST_RemoveRepeatedPoints`. A line keeps its ends and a ring four positions. As in PostGIS, if a
+/// position goes or a line is empty, each `MultiPoint` is sorted and each collection loses its empty members.
 pub fn remove_repeated(shape: &mut Shape, tolerance: f64, interrupt: Interrupt) -> Result<()> {
+    let mut thinned = shape.clone();
+    remove_repeated_and_empty(&mut thinned, tolerance, interrupt)?;
+
+    let has_empty_line = shape.parts().contains(&&Shape::empty(Kind::LineString));
+    if has_empty_line || thinned.positions().count() < shape.positions().count() {
+        *shape = thinned;
+    }
+    Ok(())
+}
+
+fn remove_repeated_and_empty(shape: &mut Shape, tolerance: f64, interrupt: Interrupt) -> Result<()> {
     match shape {
         Shape::Point(_) => {}
         Shape::Line(line) => remove_repeated_vertices(line, tolerance, 2),
         Shape::Polygon(rings) => rings.iter_mut().for_each(|ring| remove_repeated_vertices(ring, tolerance, 4)),
         Shape::Multi(Kind::MultiPoint, members) => {
             let points = distant_points(members.iter().flat_map(Shape::positions).collect(), tolerance, interrupt)?;
-            if points.len() < members.len() {
-                *members = points.into_iter().map(|at| Shape::Point(Some(at))).collect();
-            }
+            *members = points.into_iter().map(|at| Shape::Point(Some(at))).collect();
         }
         Shape::Multi(_, members) => {
             members.retain(|member| !member.is_empty());
             for member in members {
-                remove_repeated(member, tolerance, interrupt)?;
+                remove_repeated_and_empty(member, tolerance, interrupt)?;
             }
         }
     }
@@ -132,17 +141,15 @@ fn farthest(path: &[Position], from: usize, to: usize) -> Option<(f64, usize)> {
 }
 
 /// Implements `ST_Simplify`: removes the vertices that lie within `tolerance` of the rest (Douglas and Peucker, 1973).
-/// With `keeps_collapsed`, each line and outer ring stays. Returns `None` if nothing remains.
+/// With `keeps_collapsed`, each line and outer ring stays. Empty members go only if a vertex does. Returns `None` if
+/// nothing remains.
 pub fn by_distance(
     mut shape: Shape,
     tolerance: f64,
     keeps_collapsed: bool,
     interrupt: Interrupt,
 ) -> Result<Option<Shape>> {
-    if shape.is_empty() {
-        return Ok(Some(shape));
-    }
-
+    let old_count = shape.positions().count();
     for (path, ring_place) in paths_mut(&mut shape) {
         let Some(last) = path.len().checked_sub(1) else { continue };
         let least = if keeps_collapsed && ring_place == Some(0) { 4 } else { 2 };
@@ -168,6 +175,10 @@ pub fn by_distance(
         }
     }
 
+    if shape.positions().count() == old_count {
+        return Ok(Some(shape));
+    }
+
     drop_collapsed(&mut shape);
     Ok(Some(shape).filter(|shape| !shape.is_empty()))
 }
@@ -175,6 +186,8 @@ pub fn by_distance(
 /// Implements `ST_SimplifyVW`: removes the vertex that spans the smallest triangle with its neighbours, while that is
 /// below `min_area` (Visvalingam and Whyatt, 1993). An outer ring keeps four positions, and a hole may vanish.
 pub fn by_area(shape: &mut Shape, min_area: f64) {
+    clear_empty_collections(shape);
+
     for (path, ring_place) in paths_mut(shape) {
         let Some(last) = path.len().checked_sub(1) else { continue };
         let least = if ring_place == Some(0) { 4 } else { 2 };

@@ -87,7 +87,8 @@ impl TileGrid {
             [0.0, y_scale, 0.0, -self.bounds.max[1] * y_scale],
             [0.0, 0.0, 1.0, 0.0],
         ];
-        let highest = Geometry { shape: construct::extract(geometry.shape, 0)?, ..geometry };
+        let kind_code = geometry.shape.dimension().cast_signed() + 1;
+        let highest = Geometry { shape: construct::extract(geometry.shape, kind_code)?, ..geometry };
         let mut cells = construct::affine(highest, to_cells);
         cells.check_limits()?;
 

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The rings of a face. The outer one is first, and runs clockwise.
-type Face = Vec<Vec<Position>>;
+pub(super) type Face = Vec<Vec<Position>>;
 
 pub(super) struct Graph {
     /// No line has a position twice in a row.
@@ -61,6 +61,12 @@ impl Graph {
 
     pub fn separate_at(&mut self, places: impl Iterator<Item = Position>) {
         self.separations.extend(places.map(|at| place_key(&at)));
+    }
+
+    /// Returns whether two half-edges leave a node in the same direction, so that their order around it is arbitrary.
+    pub fn has_coincident_edges(&self) -> bool {
+        let mut neighbours = self.nodes.iter().flat_map(|node| node.windows(2));
+        neighbours.any(|pair| compare_departures(self.departure(pair[0]), self.departure(pair[1])).is_eq())
     }
 
     /// Returns the first two positions of a half-edge.
@@ -196,11 +202,12 @@ fn compare_departures([start, one]: [Position; 2], [other_start, other]: [Positi
     start.order(&other_start).then(is_southward(one).cmp(&is_southward(other))).then_with(turn)
 }
 
-/// Returns whether a ring lies inside another that it does not cross.
+/// Returns whether a ring lies inside another that it does not cross. As in PostGIS, the first vertex that they do not
+/// share decides.
 fn encloses(shell: &[Position], ring: &[Position]) -> bool {
     let shell = line_string(shell);
-    let mut places = ring.iter().map(|at| coord_pos_relative_to_ring(coord(at), &shell));
-    places.find(|place| *place != CoordPos::OnBoundary) == Some(CoordPos::Inside)
+    let own_vertex = ring.iter().map(coord).find(|vertex| !shell.0.contains(vertex));
+    own_vertex.is_some_and(|vertex| coord_pos_relative_to_ring(vertex, &shell) != CoordPos::Outside)
 }
 
 /// Keeps each face that fills no hole of another, and then each second level of the faces that do.

@@ -14,11 +14,14 @@ mod snapping;
 
 use std::collections::BTreeMap;
 
-use geo::Line;
+use geo::{Area, Line};
 use i_overlay::core::fill_rule::FillRule;
 
 pub use self::snapping::{reduce_precision, snap};
-use self::{graph::Graph, noding::NodedSegments};
+use self::{
+    graph::{Face, Graph},
+    noding::NodedSegments,
+};
 pub(crate) use self::{noding::check_crossing_count, snapping::snap_round};
 use crate::{
     Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
@@ -38,6 +41,50 @@ fn line_shapes(lines: Vec<Vec<Position>>) -> Vec<Shape> {
 
 fn refuse_z(function: &str, geometry: &Geometry) -> Result<()> {
     if geometry.axes.has_z { Err(unsupported(format!("{function} of a geometry with Z"))) } else { Ok(()) }
+}
+
+/// Fails for a polygon whose inside depends on the algorithm: its rings cross or run along each other, or a hole lies
+/// outside the shell or in another hole. Rings that only touch are accepted, although that can be invalid too.
+pub(crate) fn refuse_ambiguous_polygon(function: &str, polygon: &Shape, interrupt: Interrupt) -> Result<()> {
+    /// The error of a computed area, relative to the area of the polygon's box.
+    const AREA_ERROR: f64 = 1e-9;
+
+    let Some(Bounds { min, max }) = polygon.bounds() else { return Ok(()) };
+    let refusal = || unsupported(format!("{function} of an invalid polygon"));
+    let components = PlanarComponents::of(polygon);
+    if noding::has_crossing_or_overlap(&components.segments(), interrupt)? {
+        return Err(refusal());
+    }
+
+    // The signed areas of the rings count each place as often as the rings wind around it. Their sum equals both
+    // filled areas only if that is never less than 0 or more than 1 times.
+    let ring_sum: f64 = components.polygons.iter().map(Area::signed_area).sum();
+    let operands = [contours(&components), Vec::new()];
+    let tolerance = AREA_ERROR * (max[0] - min[0]) * (max[1] - min[1]);
+    for fill in [FillRule::NonZero, FillRule::Positive] {
+        let filled = Shape::collection(overlay_areas(&operands, OverlayOperation::Union, fill, true));
+        if (planar::area(&filled) - ring_sum).abs() > tolerance {
+            return Err(refusal());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the faces between the lines and rings of a shape. Fails if two lines begin or end along each other, or if
+/// the outlines of faces cross. The faces that PostGIS finds then depend on the order of the lines.
+fn faces_between(function: &str, shape: &Shape, interrupt: Interrupt) -> Result<Vec<Face>> {
+    let graph = Graph::new(lines_of(shape));
+    if graph.has_coincident_edges() {
+        return Err(unsupported(format!("{function} of duplicated or overlapping lines")));
+    }
+
+    let faces = graph.faces(interrupt)?;
+    let sides = faces.iter().flatten().flat_map(|ring| ring.windows(2)).map(|ends| segment(ends[0], ends[1]));
+    let distinct_sides = BTreeMap::from_iter(sides.map(|side| (edge_key(side).0, side)));
+    if noding::has_crossing_or_overlap(&Vec::from_iter(distinct_sides.into_values()), interrupt)? {
+        return Err(unsupported(format!("{function} of rings that cross or overlap without a node")));
+    }
+    Ok(faces)
 }
 
 /// Implements `ST_LineMerge`: joins lines where exactly two end. If they `are_directed`, none is reversed.
@@ -66,6 +113,9 @@ pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     if geometry.shape.dimension() != 1 {
         return Err(invalid("Noding geometries of dimension != 1 is unsupported"));
     }
+    if geometry.shape.kind() == Kind::GeometryCollection {
+        return Err(invalid("ST_Node: invalid type GeometryCollection"));
+    }
     refuse_z("ST_Node", geometry)?;
 
     let mut graph = NodedSegments::new(&Vec::from_iter(lines_of(&geometry.shape)), interrupt)?.graph();
@@ -73,21 +123,23 @@ pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     Ok(geometry.with_flat(Shape::simplest(line_shapes(graph.merged_lines(false)), Kind::GeometryCollection)))
 }
 
-/// Implements `ST_Polygonize`: the faces between lines that meet only at their ends.
+/// Implements `ST_Polygonize`: the faces between lines that meet only at their ends. Fails for duplicated lines, and for
+/// rings that cross each other.
 pub fn polygonize(geometry: Geometry, interrupt: Interrupt) -> Result<Geometry> {
     let geometry = geometry.without_m();
-    let faces = Graph::new(lines_of(&geometry.shape)).faces(interrupt)?;
+    let faces = faces_between("ST_Polygonize", &geometry.shape, interrupt)?;
     Ok(geometry.with(Shape::Multi(Kind::GeometryCollection, faces.into_iter().map(Shape::Polygon).collect())))
 }
 
 /// Implements `ST_BuildArea`: the union of the faces, in which inner rings are holes. Returns `None` without a face.
+/// Fails like [`polygonize`].
 pub fn build_area(geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geometry>> {
     if geometry.shape.is_empty() {
         return Ok(Some(geometry.with_flat(Shape::empty(Kind::Polygon))));
     }
 
     let geometry = geometry.without_m();
-    let faces = graph::alternate_faces(Graph::new(lines_of(&geometry.shape)).faces(interrupt)?);
+    let faces = graph::alternate_faces(faces_between("ST_BuildArea", &geometry.shape, interrupt)?);
     let mut faces = Vec::from_iter(faces.into_iter().map(Shape::Polygon));
     if faces.len() < 2 {
         return Ok(faces.pop().map(|face| geometry.with(face)));
@@ -96,7 +148,7 @@ pub fn build_area(geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geo
 }
 
 /// Implements `ST_Split`: cuts lines at points, lines or rings, and polygons at lines. Fails for other kinds, if a line
-/// runs along the blade, and with Z unless the blade has points.
+/// runs along the blade, for a polygon without a definite inside, and with Z unless the blade has points.
 pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     geometry.check_same_srid(blade)?;
     let is_at_points = blade.shape.dimension() == 0;
@@ -182,6 +234,8 @@ fn split_line(line: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<S
 }
 
 fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
+    refuse_ambiguous_polygon("ST_Split", polygon, interrupt)?;
+
     let area = PlanarComponents::of(polygon);
     let is_inside = |face: &Shape| {
         let inner = planar::point_on_surface(&Geometry::new(face.clone()));

@@ -42,6 +42,23 @@ pub(crate) fn check_crossing_count(segments: &[Line], interrupt: Interrupt) -> R
     Ok(())
 }
 
+/// Returns whether two segments cross at an inner point of both, or have a stretch in common.
+pub(super) fn has_crossing_or_overlap(segments: &[Line], interrupt: Interrupt) -> Result<bool> {
+    let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
+    for (at, line) in segments.iter().copied().enumerate() {
+        interrupt()?;
+        let later = index.overlapping(segment_bounds(line)).filter(|other| *other > at);
+        let is_conflict = |meeting: LineIntersection<f64>| match meeting {
+            LineIntersection::SinglePoint { is_proper, .. } => is_proper,
+            LineIntersection::Collinear { intersection } => intersection.start != intersection.end,
+        };
+        if later.filter_map(|other| line_intersection(line, segments[other])).any(is_conflict) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Distinct segments that meet only at their ends.
 pub(super) struct NodedSegments {
     pub segments: Vec<Line>,
