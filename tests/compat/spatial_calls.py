@@ -4,6 +4,7 @@ Besides the inputs of `spatial`, a call can use:
 
     e   one of ODD_SHAPES              m   a winding line           w   a polygon with many vertices and holes
     n   lines on a small grid          x   any ring on that grid    s   scattered points
+    u   one of EMPTY_MEMBERS           y   a square with any holes  d   rings that may repeat or cross
 """
 
 import math
@@ -36,7 +37,23 @@ ODD_SHAPES = [
     "SRID=3857;GEOMETRYCOLLECTION(POINT(9 9),LINESTRING(0 0,1 2,2 0),POLYGON((3 3,6 3,6 6,3 3)))",
     "GEOMETRYCOLLECTION(MULTIPOINT(1 1,2 2),GEOMETRYCOLLECTION(POINT(3 3),LINESTRING(4 4,0 1)))",
 ]
-COLUMNS = "e geometry, m geometry, w geometry, n geometry, x geometry, s geometry"
+# PostGIS 3.3 cannot take all of these in each function. Add only calls that it answers.
+EMPTY_MEMBERS = [
+    "MULTIPOINT(EMPTY)",
+    "MULTILINESTRING(EMPTY,EMPTY)",
+    "MULTIPOLYGON(EMPTY)",
+    "MULTILINESTRING(EMPTY,(0 0,1 1,2 0))",
+    "SRID=3857;MULTILINESTRING((0 0,1 1,1 1,2 0),EMPTY,(2 0,4 4))",
+    "MULTIPOLYGON(EMPTY,((0 0,3 0,3 3,0 0)))",
+    "MULTIPOLYGON(((0 0,3 0,3 3,0 0)),EMPTY,((5 5,5 8,8 8,8 5,5 5)))",
+    "GEOMETRYCOLLECTION(POINT EMPTY,LINESTRING EMPTY)",
+    "GEOMETRYCOLLECTION(POINT EMPTY,LINESTRING(0 0,1 2,2 0))",
+    "GEOMETRYCOLLECTION(POINT(2 2),POLYGON EMPTY)",
+    "GEOMETRYCOLLECTION(POLYGON((0 0,3 0,3 3,0 0)),MULTIPOINT(EMPTY))",
+    "GEOMETRYCOLLECTION(LINESTRING EMPTY,MULTIPOINT(3 4,1 4),MULTIPOLYGON EMPTY)",
+    "GEOMETRYCOLLECTION(GEOMETRYCOLLECTION EMPTY,MULTILINESTRING(EMPTY,(0 0,1 1,2 0)))",
+]
+COLUMNS = ", ".join(f"{name} geometry" for name in "emwnxsuyd")
 
 
 def exactly(call):
@@ -67,16 +84,17 @@ LINE_EDITORS = """
     ST_3DLineInterpolatePoint(@,r)
 """.split()
 CALLS = [
-    *map(exactly, of_each("aemw", *EDITORS)),
+    *map(exactly, of_each("aemwu", *EDITORS)),
     # On winding lines, several vertices can count the same area, and PostGIS then removes them in another order.
-    *map(exactly, of_each("ae", "ST_SimplifyVW(@, 3 * r)")),
+    *map(exactly, of_each("aeu", "ST_SimplifyVW(@, 3 * r)")),
     *map(exactly, of_each("em", *LINE_EDITORS)),
-    *map(exactly, of_each("en", "ST_LineMerge(@)", "ST_LineMerge(@, true)")),
+    *map(exactly, of_each("enu", "ST_LineMerge(@)", "ST_LineMerge(@, true)")),
     *map(exactly, of_each("es", "ST_LineFromMultiPoint(@)", "ST_RemoveRepeatedPoints(@, r)")),
     *map(exactly, of_each("lm", "ST_LineInterpolatePoints(@, r)", "ST_LocateAlong(ST_AddMeasure(@, 0, 2), r, 0.5)")),
+    *map(exactly, of_each("u", "ST_SnapToGrid(@, 1)", "ST_CollectionExtract(@)", "ST_AddMeasure(@, 1, 5)")),
     exactly("ST_LocateAlong(e, 1)"),
     *of_each(
-        "aew",
+        "aewu",
         *"ST_NRings(@) ST_IsPolygonCW(@) ST_IsPolygonCCW(@) ST_HasArc(@) ST_NumInteriorRing(@) ST_AsTWKB(@)".split(),
         "ST_AsTWKB(@, 1, 2, 3, true, true)",
         "(ST_MinimumBoundingRadius(@)).radius",
@@ -87,7 +105,7 @@ CALLS = [
         "(SELECT ST_AsGeoJSON(feature) FROM (SELECT id, @, r, ARRAY[id, 2] AS list WHERE @ IS NOT NULL) feature)",
     ),
     *of_each(
-        "aemw",
+        "aemwu",
         "ST_HausdorffDistance(ST_SetSRID(@, 0), b)",
         "ST_HausdorffDistance(ST_SetSRID(@, 0), b, 0.3)",
         "ST_ClipByBox2D(@, ST_MakeEnvelope(r, 1, 4, 5))",
@@ -107,7 +125,10 @@ CALLS = [
     # A clipped vertex is truncated, so its last bit can move it by a cell.
     *((call, 1) for call in of_each("aemw", "ST_AsMVTGeom(@, ST_MakeEnvelope(r, 0, 5, 4 + r), 4096, 64)")),
     *of_each("mw", "ST_Snap(@, l, r)", "ST_Snap(@, s, r)"),
-    *of_each("ex", "ST_MakeValid(@)", "ST_BuildArea(@)"),
+    *of_each("eux", "ST_MakeValid(@)"),
+    *of_each("euxyd", "ST_BuildArea(@)", "ST_Polygonize(ARRAY[@])"),
+    *of_each("xy", "ST_Split(@, l)", "(SELECT sum(ST_Area(part)) FROM ST_Subdivide(@, 5) part)"),
+    *((call, 1.5) for call in of_each("xy", "ST_AsMVTGeom(@, ST_MakeEnvelope(0.5, 0.5, 3.5, 3.5), 300, 20)")),
     "ST_Node(n)",
     "ST_Node(ST_CollectionExtract(e, 2))",
     "ST_NumGeometries(ST_Node(m))",
@@ -174,6 +195,7 @@ def inputs(source, number):
     holes = [star(source, centre, 0.7, 6) for centre in ((1.2, 2), (2.8, 2))][: source.randint(0, 2)]
     lines = [source.sample([(x, y) for x in range(3) for y in range(3)], source.randint(2, 3)) for _ in range(5)]
     ring = on_grid(source.randint(3, 6))
+    triangles = [path(corners + corners[:1]) for corners in (on_grid(3), on_grid(3))]
     return (
         ODD_SHAPES[number % len(ODD_SHAPES)],
         "LINESTRING" + path(winding),
@@ -181,4 +203,7 @@ def inputs(source, number):
         f"MULTILINESTRING({','.join(map(path, lines))})",
         f"POLYGON({path(ring + ring[:1])})",
         "MULTIPOINT" + path((source.uniform(0, 5), source.uniform(0, 5)) for _ in range(20)),
+        EMPTY_MEMBERS[number % len(EMPTY_MEMBERS)],
+        f"POLYGON((0 0,4 0,4 4,0 4,0 0),{','.join(triangles)})",
+        f"MULTILINESTRING({','.join(source.choices(triangles, k=2))})",
     )

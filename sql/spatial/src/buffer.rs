@@ -5,13 +5,13 @@
 
 use std::f64::consts::{FRAC_PI_2, PI};
 
-use geo::Coord;
+use geo::{Coord, Line};
 use i_overlay::core::fill_rule::FillRule;
 
 use crate::{
-    Geometry, Kind, Position, Result, Shape, invalid,
+    Geometry, Kind, Position, Result, Shape, check_position_count, invalid,
     overlay::{Contour, OverlayOperation, contours, overlay_areas},
-    planar::PlanarComponents,
+    planar::{PlanarComponents, check_room_for_noding},
     reference, sphere, unsupported,
 };
 
@@ -23,6 +23,25 @@ enum EndCap {
     Round,
     Flat,
     Square,
+}
+
+/// The rings whose union is a buffer.
+#[derive(Default)]
+struct BufferRings {
+    rings: Vec<Contour>,
+    vertex_count: usize,
+}
+
+impl BufferRings {
+    /// Adds rings. Fails once all have more than ten million vertices.
+    fn extend(&mut self, rings: impl IntoIterator<Item = Contour>) -> Result<()> {
+        for ring in rings {
+            self.vertex_count += ring.len();
+            check_position_count("ST_Buffer", self.vertex_count as f64)?;
+            self.rings.push(ring);
+        }
+        Ok(())
+    }
 }
 
 /// The form of a buffer's corners and ends.
@@ -73,7 +92,7 @@ impl BufferStyle {
 
     /// Adds the counter-clockwise pieces to the right of a closed walk, whose last vertex is left out. If `is_line`,
     /// the walk turns round at its first and its middle vertex.
-    fn add_strip(self, walk: &[Coord], is_line: bool, radius: f64, pieces: &mut Vec<Contour>) {
+    fn add_strip(self, walk: &[Coord], is_line: bool, radius: f64, pieces: &mut BufferRings) -> Result<()> {
         let normal = |along: Coord| Coord { x: along.y, y: -along.x } * (radius / along.x.hypot(along.y));
         for (at, corner) in walk.iter().copied().enumerate() {
             let previous = walk[(at + walk.len() - 1) % walk.len()];
@@ -100,25 +119,27 @@ impl BufferStyle {
             };
 
             let fan = arc.map(|arc| [Coord::zero(), before].into_iter().chain(arc).chain([after]));
-            pieces.extend(fan.map(|fan| fan.map(|offset| (corner + offset).into()).collect()));
-            pieces.push([corner, corner + after, next + after, next].map(Into::into).to_vec());
+            pieces.extend(fan.map(|fan| fan.map(|offset| (corner + offset).into()).collect()))?;
+            pieces.extend([[corner, corner + after, next + after, next].map(Into::into).to_vec()])?;
         }
+        Ok(())
     }
 }
 
-/// Returns the polygons within `radius` of a geometry. A negative radius shrinks polygons.
+/// Returns the polygons within `radius` of a geometry. A negative radius shrinks polygons. Fails if the arcs, or
+/// their crossings, do not fit into memory.
 pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
     Geometry::new(Shape::Point(Some(Position::xy(radius, 0.0)))).check_limits()?;
 
     let components = PlanarComponents::of(&geometry.shape);
-    let mut pieces = Vec::new();
+    let mut pieces = BufferRings::default();
     if radius > 0.0 {
-        pieces.extend(components.points.iter().filter_map(|point| style.around_point(*point, radius)));
-        if let (Shape::Point(_), [ring]) = (&geometry.shape, &pieces[..]) {
+        pieces.extend(components.points.iter().filter_map(|point| style.around_point(*point, radius)))?;
+        if let (Shape::Point(_), [ring]) = (&geometry.shape, &pieces.rings[..]) {
             let ring = ring.iter().chain(ring.first()).map(|[x, y]| Position::xy(*x, *y));
             return Ok(geometry.with_flat(Shape::Polygon(vec![ring.collect()])));
         }
-        for ring in &mut pieces {
+        for ring in &mut pieces.rings {
             ring.reverse();
         }
 
@@ -126,10 +147,10 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
             let forth = &line.0[..line.0.len() - 1];
             let back = Vec::from_iter(line.0[1..].iter().rev().copied());
             if line.is_closed() && forth.len() > 2 {
-                style.add_strip(forth, false, radius, &mut pieces);
-                style.add_strip(&back, false, radius, &mut pieces);
+                style.add_strip(forth, false, radius, &mut pieces)?;
+                style.add_strip(&back, false, radius, &mut pieces)?;
             } else {
-                style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces);
+                style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces)?;
             }
         }
     }
@@ -139,16 +160,24 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
         if radius < 0.0 {
             walk.reverse();
         }
-        style.add_strip(&walk, false, radius.abs(), &mut pieces);
+        style.add_strip(&walk, false, radius.abs(), &mut pieces)?;
     }
 
-    if pieces.iter().flatten().flatten().any(|coordinate| !coordinate.is_finite()) {
+    if pieces.rings.iter().flatten().flatten().any(|coordinate| !coordinate.is_finite()) {
         return Err(unsupported("a buffer of segments as short as these"));
     }
 
+    let operands = [contours(&components), pieces.rings];
+    check_room_for_noding(&Vec::from_iter(operands.iter().flatten().flat_map(|ring| sides(ring))))?;
+
     let operation = if radius < 0.0 { OverlayOperation::Difference } else { OverlayOperation::Union };
-    let polygons = overlay_areas(&[contours(&components), pieces], operation, FillRule::NonZero, false);
+    let polygons = overlay_areas(&operands, operation, FillRule::NonZero, false);
     Ok(geometry.with_flat(Shape::simplest(polygons, Kind::Polygon)))
+}
+
+/// Returns the segments of a ring without its last position.
+fn sides(ring: &[[f64; 2]]) -> impl Iterator<Item = Line> {
+    ring.iter().zip(ring.iter().cycle().skip(1)).map(|(from, to)| Line::new(*from, *to))
 }
 
 /// Like [`buffer`] for a geography, with a radius in metres. It is computed in the shape's zone of UTM, or near a pole

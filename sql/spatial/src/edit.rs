@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use geo::{Kernel, Orientation, kernels::RobustKernel};
 
 use crate::{
-    Bounds, Geometry, Kind, Position, Result, Shape, check_position_count, construct, invalid, planar::coord,
+    Bounds, Geometry, Kind, Position, Result, Shape, check_room_for_positions, construct, invalid, planar::coord,
     shape::is_closed,
 };
 
@@ -160,7 +160,7 @@ pub fn smooth(shape: &mut Shape, rounds: i32, keeps_ring_start: bool) -> Result<
     if !(1..=5).contains(&rounds) {
         return Err(invalid("ST_ChaikinSmoothing: Number of iterations must be between 1 and 5"));
     }
-    check_position_count("ST_ChaikinSmoothing", shape.positions().count() as f64 * 2_f64.powi(rounds))?;
+    check_room_for_positions("ST_ChaikinSmoothing", shape.positions().count() as f64 * 2_f64.powi(rounds))?;
 
     construct::clear_empty_collections(shape);
     for _ in 0..rounds {

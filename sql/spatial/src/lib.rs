@@ -11,14 +11,14 @@
 //!   distance    the greatest distances, and those in space         cluster    groups of shapes near each other
 //!   linework    merges, splits, snaps and repairs; faces           clip       the parts inside a box
 //!   tile        shapes in the cells of a vector tile               grid       squares and hexagons
-//!   box_tree    searches among the boxes of edges
+//!   box_tree    searches among the boxes of edges                  memory     the limits of large results
 //! ```
 //!
 //! The libraries `geo` and `i_overlay` decide the topology, GeographicLib measures on the ellipsoid, and `proj4rs`
 //! projects. Their shapes have only X and Y, so this crate has its own, and its own formats.
 //!
 //! An operation that can take much longer than the size of its input suggests takes an [`Interrupt`]. One whose result
-//! can be much larger fails beyond [`MAX_POSITIONS`].
+//! can be much larger fails beyond [`memory::MAX_POSITIONS`], or if the process lacks the memory.
 //!
 //! Not here: SQL, curved shapes, surfaces in three dimensions, rasters and topologies.
 
@@ -34,6 +34,7 @@ pub mod format;
 pub mod grid;
 pub mod linear;
 pub mod linework;
+pub mod memory;
 pub mod modifier;
 pub mod overlay;
 pub mod planar;
@@ -43,6 +44,7 @@ pub mod simplify;
 pub mod sphere;
 pub mod tile;
 
+use memory::{check_position_count, check_room_for_positions};
 pub use shape::{Axes, Bounds, Geometry, Kind, Position, Shape};
 
 /// The reason why an operation has no result.
@@ -54,6 +56,8 @@ pub enum Error {
     Unsupported(String),
     /// The [`Interrupt`] has stopped the operation.
     Interrupted,
+    /// The process cannot allocate this many bytes, which the operation needs.
+    OutOfMemory(usize),
 }
 
 /// The result of an operation on shapes.
@@ -61,17 +65,6 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// A check that a long operation calls between its steps. Its error ends the operation.
 pub type Interrupt<'a> = &'a dyn Fn() -> Result<()>;
-
-/// The greatest number of positions that an operation generates. They take 320 MB.
-pub const MAX_POSITIONS: usize = 10_000_000;
-
-/// Fails if the result of `function` would have more than [`MAX_POSITIONS`], or if `count` is NaN.
-fn check_position_count(function: &str, count: f64) -> Result<()> {
-    if count <= MAX_POSITIONS as f64 {
-        return Ok(());
-    }
-    Err(invalid(format!("{function}: the result would have more than {MAX_POSITIONS} points")))
-}
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::Invalid(message.into())

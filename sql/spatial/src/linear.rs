@@ -3,7 +3,7 @@
 use geo::Line;
 
 use crate::{
-    Axes, Geometry, Kind, MAX_POSITIONS, Position, Result, Shape, check_position_count, construct, invalid,
+    Axes, Geometry, Kind, Position, Result, Shape, check_room_for_positions, construct, invalid,
     planar::{coord, nearest_fraction, nearest_on},
 };
 
@@ -40,7 +40,7 @@ pub fn interpolate_multiples(line: &[Position], fraction: f64, repeats: bool) ->
     }
 
     let count = (1.0 / fraction).floor();
-    check_position_count("ST_LineInterpolatePoints", count)?;
+    check_room_for_positions("ST_LineInterpolatePoints", count)?;
     let point = |number: u32| position_at(line, &stations, (fraction * f64::from(number)).min(1.0)).map(Shape::Point);
     Ok(Shape::simplest((1..=count as u32).map(point).collect::<Result<_>>()?, Kind::Point))
 }
@@ -88,9 +88,10 @@ pub fn substring(line: &[Position], from: f64, to: f64) -> Result<Shape> {
 /// positive, or makes millions of parts.
 pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     let length = crate::planar::length(shape, false, false) + crate::planar::length(shape, true, false);
-    if longest.is_nan() || longest <= 0.0 || length / longest > MAX_POSITIONS as f64 {
+    if longest.is_nan() || longest <= 0.0 {
         return Err(invalid(format!("ST_Segmentize: invalid max_distance {longest}")));
     }
+    check_room_for_positions("ST_Segmentize", length / longest)?;
 
     shape.each_line(|line| {
         line.dedup();

@@ -19,7 +19,7 @@ use i_overlay::{
 
 use crate::{
     Geometry, Kind, Position, Result, Shape,
-    planar::{PlanarComponents, each_near_pair, nearest_fraction, position},
+    planar::{PlanarComponents, check_room_for_noding, each_near_pair, nearest_fraction, position, segment},
     unsupported,
 };
 
@@ -290,6 +290,9 @@ fn combine(one: &Geometry, other: &Shape, operation: OverlayOperation) -> Result
     }
 
     let operands = [PlanarComponents::of(&one.shape), PlanarComponents::of(other)];
+    let paths = paths_of(&operands[0], 0).chain(paths_of(&operands[1], 1));
+    check_room_for_noding(&Vec::from_iter(paths.flat_map(|path| path.line.lines())))?;
+
     let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true);
     let has_lines =
         operation == OverlayOperation::Intersection || operands.iter().any(|components| !components.lines.is_empty());
@@ -309,7 +312,8 @@ fn combine(one: &Geometry, other: &Shape, operation: OverlayOperation) -> Result
     Ok(one.with_flat(Shape::simplest(polygons.into_iter().chain(lines).chain(points).collect(), empty)))
 }
 
-/// Computes a set operation. The result has no M. Fails for different SRIDs, and for geometries with Z.
+/// Computes a set operation. The result has no M. Fails for different SRIDs, for geometries with Z, and if their
+/// crossings do not fit into memory.
 pub fn overlay(one: &Geometry, other: &Geometry, operation: OverlayOperation) -> Result<Geometry> {
     one.check_same_srid(other)?;
     match (operation, one.shape.is_empty(), other.shape.is_empty()) {
@@ -321,16 +325,23 @@ pub fn overlay(one: &Geometry, other: &Geometry, operation: OverlayOperation) ->
     }
 }
 
-/// Returns the union of all parts of a geometry. Fails for a geometry with Z.
+/// Returns the union of all parts of a geometry. Fails like [`overlay`].
 pub fn unary_union(geometry: &Geometry) -> Result<Geometry> {
     combine(geometry, &Shape::Point(None), OverlayOperation::Union)
 }
 
-/// Implements `ST_IsSimple`: no point repeats, and lines meet only at ends that are their boundary.
-pub fn is_simple(shape: &Shape) -> bool {
+/// Implements `ST_IsSimple`: no point repeats, and lines meet only at ends that are their boundary. Fails if their
+/// crossings do not fit into memory.
+pub fn is_simple(shape: &Shape) -> Result<bool> {
+    let sides = shape.paths().into_iter().flat_map(|path| path.windows(2));
+    check_room_for_noding(&Vec::from_iter(sides.map(|ends| segment(ends[0], ends[1]))))?;
+    Ok(has_no_self_intersection(shape))
+}
+
+fn has_no_self_intersection(shape: &Shape) -> bool {
     let components = PlanarComponents::of(shape);
     match shape {
-        Shape::Multi(Kind::GeometryCollection, members) => members.iter().all(is_simple),
+        Shape::Multi(Kind::GeometryCollection, members) => members.iter().all(has_no_self_intersection),
         _ if shape.dimension() == 0 => {
             BTreeSet::from_iter(components.points.iter().copied().map(key)).len() == components.points.len()
         }

@@ -13,9 +13,11 @@ use geo::{
 };
 
 use crate::{
-    Axes, Bounds, Geometry, Kind, Position, Result, Shape,
+    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape,
     box_tree::{self, BoxIndex},
-    invalid, unsupported,
+    check_position_count, invalid,
+    memory::{MAX_POSITIONS, check_room},
+    unsupported,
 };
 
 pub(crate) fn coord(position: &Position) -> Coord {
@@ -201,6 +203,44 @@ pub(crate) fn each_near_pair(segments: &[Line], mut visit: impl FnMut(usize, usi
     }
 }
 
+/// Counts the pairs of segments that meet, apart from a few for each segment. Stops once the count exceeds `limit`.
+pub(crate) fn count_crossings(segments: &[Line], limit: usize, interrupt: Interrupt) -> Result<usize> {
+    /// The segments that each may touch without a crossing, such as the next in its path and those of an adjacent ring.
+    const NEIGHBOURS: usize = 4;
+
+    let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
+    let mut count = 0;
+    for (at, line) in segments.iter().enumerate() {
+        interrupt()?;
+        let later = index.overlapping(segment_bounds(*line)).filter(|other| *other > at);
+        count += later.filter(|other| line.intersects(&segments[*other])).skip(NEIGHBOURS).count();
+        if count > limit {
+            break;
+        }
+    }
+    Ok(count)
+}
+
+/// Goes before an algorithm that keeps all segments and their crossings in memory. Fails if they cross more than
+/// [`MAX_POSITIONS`] times, or if the process lacks that memory.
+pub(crate) fn check_room_for_noding(segments: &[Line]) -> Result<()> {
+    /// The crossings of up to this many segments take at most 70 MB, and are not counted.
+    const MAX_UNCHECKED_SEGMENTS: usize = 512;
+    /// The memory of a segment and of a crossing in an overlay, in bytes.
+    const SEGMENT_BYTES: usize = 300;
+    const CROSSING_BYTES: usize = 550;
+
+    if segments.len() <= MAX_UNCHECKED_SEGMENTS {
+        return Ok(());
+    }
+    let segment_bytes = segments.len() * SEGMENT_BYTES;
+    check_room(segment_bytes)?;
+
+    let crossing_count = count_crossings(segments, MAX_POSITIONS, &|| Ok(()))?;
+    check_position_count("noding", crossing_count as f64)?;
+    check_room(segment_bytes + crossing_count * CROSSING_BYTES)
+}
+
 /// Runs an algorithm of `geo` that asserts what only valid shapes guarantee.
 fn guarded<T>(work: impl FnOnce() -> T) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|_| invalid("TopologyException: a geometry is invalid"))
@@ -211,7 +251,12 @@ fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix>
         Kind::GeometryCollection if shape.paths().len() > 1 => {
             Err(unsupported("this predicate of a GeometryCollection"))
         }
-        _ => Ok(PlanarComponents::of(shape).into_highest()),
+        _ => {
+            // The library cuts lines where they cross themselves. It takes rings to be simple.
+            let components = PlanarComponents::of(shape);
+            check_room_for_noding(&Vec::from_iter(components.lines.iter().flat_map(LineString::lines)))?;
+            Ok(components.into_highest())
+        }
     };
     let one = convert(one)?;
     let other = convert(other)?;

@@ -338,7 +338,7 @@ impl Spheroid {
         // Each part is longer than half of the limit.
         let sphere = self.sphere();
         let length = sphere.length(shape, false) + sphere.length(shape, true);
-        crate::check_position_count("ST_Segmentize", 2.0 * length / metres)?;
+        crate::check_room_for_positions("ST_Segmentize", 2.0 * length / metres)?;
 
         shape.each_line(|line| {
             line.dedup();

@@ -22,7 +22,8 @@ const PROJ_TEXT_COLUMN: u32 = 5;
 const DEPENDENT_MEMBERS: [&str; 4] = ["geometry", "geography", "st_transform", "st_askml"];
 
 /// Replaces the system `srid` by `new`, or removes it. Without an SRID, removes all. Fails with 42501 unless the user may
-/// change `spatial_ref_sys` in that way, and with 54000 if there is no room.
+/// change `spatial_ref_sys` in that way, with 0A000 if its row security applies to the user, and with 54000 if there is
+/// no room.
 pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&ReferenceSystem>) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, "extension \"postgis\" does not exist");
@@ -51,6 +52,7 @@ pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&
         (Some(_), Some(_)) => Effect::Add,
     };
     check_privilege(&catalog, &object.schema, effect)?;
+    refuse_row_security(&catalog, &object.schema)?;
     pending.put_object(Arc::new(object.changed(Properties::ScriptExtension(extension))));
 
     // No plan depends on the absence of a system, which is an error.
@@ -88,4 +90,14 @@ fn check_privilege(catalog: &CatalogSnapshot, schema: &str, effect: Effect) -> S
         Effect::RemoveAll => has(acl::TRUNCATE),
     };
     if is_allowed { Ok(()) } else { Err(table.refusal()) }
+}
+
+/// Fails with 0A000 if the row security of `spatial_ref_sys`, which is in `schema`, applies to the user. A direct call of
+/// the trigger's function has no row that the policies could check.
+fn refuse_row_security(catalog: &CatalogSnapshot, schema: &str) -> SqlResult<()> {
+    let table = catalog.relations_named(schema, postgis::SYSTEMS_TABLE).find_map(|id| catalog.by_id(id));
+    if table.is_some_and(|table| catalog.has_row_security(table, catalog.user())) {
+        return Err(SqlError::unsupported("changing a reference system under the row security of spatial_ref_sys"));
+    }
+    Ok(())
 }

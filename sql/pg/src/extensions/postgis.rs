@@ -210,12 +210,16 @@ fn from_box2d(value: &Value) -> Result<Value> {
     convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
 }
 
-/// Converts an error of the crate `spatial` to 22023, 0A000 or 57014.
+/// Converts an error of the crate `spatial` to 22023, 0A000, 53200 or 57014.
 pub(crate) fn sql_error(error: spatial::Error) -> Error {
     match error {
         spatial::Error::Invalid(message) => invalid_parameter_error(message),
         spatial::Error::Unsupported(feature) => not_yet(&feature),
         spatial::Error::Interrupted => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
+        spatial::Error::OutOfMemory(bytes) => {
+            let message = format!("out of memory: an operation on geometries needs {} MiB", bytes >> 20);
+            Error::new(SqlState::OUT_OF_MEMORY, message)
+        }
     }
 }
 

@@ -136,7 +136,7 @@ impl Graph {
         for ring in self.cycles().iter().map(|cycle| self.path(cycle)) {
             interrupt()?;
             check_crossing_count(&Vec::from_iter(line_string(&ring).lines()), interrupt)?;
-            if ring.len() >= 4 && overlay::is_simple(&Shape::Line(ring.clone())) {
+            if ring.len() >= 4 && overlay::is_simple(&Shape::Line(ring.clone()))? {
                 if signed_area(&ring) < 0.0 { shells.push(ring) } else { holes.push(ring) }
             }
         }

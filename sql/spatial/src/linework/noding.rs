@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use geo::{Coord, Intersects, Line, LineIntersection, line_intersection::line_intersection};
+use geo::{Coord, Line, LineIntersection, line_intersection::line_intersection};
 
 use super::graph::Graph;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     box_tree::BoxIndex,
     check_position_count, invalid,
     overlay::edge_key,
-    planar::{nearest_fraction, position, segment, segment_bounds},
+    planar::{count_crossings, nearest_fraction, position, segment, segment_bounds},
 };
 
 /// The error of a computed crossing, relative to the greatest coordinate.
@@ -19,8 +19,6 @@ const CROSSING_ERROR: f64 = 16.0 * f64::EPSILON;
 const PIECE_COST: f64 = 10.0;
 /// The greatest number of crossings that [`check_crossing_count`] accepts.
 const MAX_CROSSINGS: usize = 1_000_000;
-/// The segments that each may touch without a crossing, such as the next one in its path and those of an adjacent ring.
-const NEIGHBOURS: usize = 4;
 
 /// Fails if more than a million pairs of segments meet. It goes before an overlay, which keeps each crossing in memory
 /// and cannot be interrupted.
@@ -29,15 +27,8 @@ pub(crate) fn check_crossing_count(segments: &[Line], interrupt: Interrupt) -> R
         return Ok(());
     }
 
-    let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
-    let mut count = 0;
-    for (at, line) in segments.iter().enumerate() {
-        interrupt()?;
-        let later = index.overlapping(segment_bounds(*line)).filter(|other| *other > at);
-        count += later.filter(|other| line.intersects(&segments[*other])).skip(NEIGHBOURS).count();
-        if count > MAX_CROSSINGS {
-            return Err(invalid(format!("the geometry has more than {MAX_CROSSINGS} crossings")));
-        }
+    if count_crossings(segments, MAX_CROSSINGS, interrupt)? > MAX_CROSSINGS {
+        return Err(invalid(format!("the geometry has more than {MAX_CROSSINGS} crossings")));
     }
     Ok(())
 }

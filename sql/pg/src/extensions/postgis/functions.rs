@@ -132,10 +132,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_isempty" => |a| a.shape(0)?.shape.is_empty(),
     "st_iscollection" => |a| matches!(a.shape(0)?.shape, Shape::Multi(..)),
     "st_isclosed" => |a| construct::is_closed(&a.shape(0)?.shape),
-    "st_issimple" => |a| overlay::is_simple(&a.shape(0)?.shape),
+    "st_issimple" => |a| overlay::is_simple(&a.shape(0)?.shape)?,
     "st_isring" => |a| {
         let line = Shape::Line(line(&a.shape(0)?)?.to_vec());
-        construct::is_closed(&line) && overlay::is_simple(&line)
+        construct::is_closed(&line) && overlay::is_simple(&line)?
     },
     "st_isvalid" => |a| planar::invalidity(&a.shape(0)?.shape).is_none(),
     "st_isvalidreason" => |a| planar::invalidity(&a.shape(0)?.shape).unwrap_or_else(|| "Valid Geometry".to_owned()),

@@ -1,13 +1,17 @@
 //! Geometry processing: the functions that dump, clip, split, node or repair geometries, and the grids.
 
 use rupg_types::{Value, oid};
-use spatial::{Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::CellShape, linework};
+use spatial::{
+    Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::CellShape, linework, memory,
+};
 
 use super::arguments::{Arguments, GEOMETRY_FIELD, IntoValue, array_of, functions};
 use crate::extensions::NativeFunction;
 
-/// The greatest number of rows of a dump. They are all in memory at once, and each takes about 700 bytes.
+/// The greatest number of rows of a dump. They are all in memory at once.
 const MAX_DUMP_ROWS: usize = 2_000_000;
+/// The approximate memory of a row of a dump or a grid, in bytes.
+const ROW_BYTES: usize = 700;
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_dump" => |a| dump(a, |shape| {
@@ -59,11 +63,12 @@ fn polygonize(arguments: Arguments<'_>) -> Result<Option<Geometry>> {
 /// The numbers that lead to a part of a shape, and that part.
 type DumpRow = (Vec<i32>, Shape);
 
+/// Fails if a dump has too many rows, or if the process lacks the memory for them.
 fn check_row_count(count: usize) -> Result<()> {
     if count > MAX_DUMP_ROWS {
         return Err(Error::Invalid(format!("a dump of a geometry has at most {MAX_DUMP_ROWS} rows")));
     }
-    Ok(())
+    memory::check_room(count * ROW_BYTES)
 }
 
 /// Returns the rows of the type `geometry_dump`.
@@ -92,9 +97,11 @@ fn grid(arguments: Arguments<'_>, cell_shape: CellShape) -> Result<Value> {
     let size = arguments.float(0);
     let area = arguments.shape(1)?;
     let cells = area.shape.bounds().map(|bounds| cell_shape.cover(size, bounds.rounded())).transpose()?;
+    let cells = cells.unwrap_or_default();
+    memory::check_room(cells.len() * ROW_BYTES)?;
 
     let mut rows = Vec::new();
-    for [column, row] in cells.unwrap_or_default() {
+    for [column, row] in cells {
         arguments.interrupt()()?;
         let geom = area.with_flat(cell_shape.cell(size, [column, row], Position::default())).into_value()?;
         rows.push(arguments.row(
