@@ -11,7 +11,7 @@ use i_overlay::core::fill_rule::FillRule;
 use crate::{
     Geometry, Kind, Position, Result, Shape, check_position_count, invalid,
     overlay::{Contour, OverlayOperation, contours, overlay_areas},
-    planar::{PlanarComponents, check_room_for_noding},
+    planar::{AREA_CROSSING_BYTES, PlanarComponents, check_room_for_noding},
     reference, sphere, unsupported,
 };
 
@@ -168,7 +168,8 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
     }
 
     let operands = [contours(&components), pieces.rings];
-    check_room_for_noding(&Vec::from_iter(operands.iter().flatten().flat_map(|ring| sides(ring))))?;
+    let segments = operands.iter().flatten().flat_map(|ring| sides(ring));
+    check_room_for_noding(&Vec::from_iter(segments), AREA_CROSSING_BYTES)?;
 
     let operation = if radius < 0.0 { OverlayOperation::Difference } else { OverlayOperation::Union };
     let polygons = overlay_areas(&operands, operation, FillRule::NonZero, false);

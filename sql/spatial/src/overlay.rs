@@ -19,7 +19,10 @@ use i_overlay::{
 
 use crate::{
     Geometry, Kind, Position, Result, Shape,
-    planar::{PlanarComponents, check_room_for_noding, each_near_pair, nearest_fraction, position, segment},
+    planar::{
+        AREA_CROSSING_BYTES, LINE_CROSSING_BYTES, PlanarComponents, check_room_for_noding, each_near_pair,
+        nearest_fraction, position, segment,
+    },
     unsupported,
 };
 
@@ -290,12 +293,14 @@ fn combine(one: &Geometry, other: &Shape, operation: OverlayOperation) -> Result
     }
 
     let operands = [PlanarComponents::of(&one.shape), PlanarComponents::of(other)];
-    let paths = paths_of(&operands[0], 0).chain(paths_of(&operands[1], 1));
-    check_room_for_noding(&Vec::from_iter(paths.flat_map(|path| path.line.lines())))?;
-
-    let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true);
     let has_lines =
         operation == OverlayOperation::Intersection || operands.iter().any(|components| !components.lines.is_empty());
+
+    let paths = paths_of(&operands[0], 0).chain(paths_of(&operands[1], 1));
+    let crossing_bytes = if has_lines { LINE_CROSSING_BYTES } else { AREA_CROSSING_BYTES };
+    check_room_for_noding(&Vec::from_iter(paths.flat_map(|path| path.line.lines())), crossing_bytes)?;
+
+    let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true);
     let (lines, mut points) = if has_lines { overlay_lines(&operands, operation) } else { Default::default() };
 
     points.extend(overlay_points(&operands, operation));
@@ -334,7 +339,7 @@ pub fn unary_union(geometry: &Geometry) -> Result<Geometry> {
 /// crossings do not fit into memory.
 pub fn is_simple(shape: &Shape) -> Result<bool> {
     let sides = shape.paths().into_iter().flat_map(|path| path.windows(2));
-    check_room_for_noding(&Vec::from_iter(sides.map(|ends| segment(ends[0], ends[1]))))?;
+    check_room_for_noding(&Vec::from_iter(sides.map(|ends| segment(ends[0], ends[1]))), LINE_CROSSING_BYTES)?;
     Ok(has_no_self_intersection(shape))
 }
 

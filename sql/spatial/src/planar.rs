@@ -221,16 +221,20 @@ pub(crate) fn count_crossings(segments: &[Line], limit: usize, interrupt: Interr
     Ok(count)
 }
 
-/// Goes before an algorithm that keeps all segments and their crossings in memory. Fails if they cross more than
-/// [`MAX_POSITIONS`] times, or if the process lacks that memory.
-pub(crate) fn check_room_for_noding(segments: &[Line]) -> Result<()> {
-    /// The crossings of up to this many segments take at most 70 MB, and are not counted.
-    const MAX_UNCHECKED_SEGMENTS: usize = 512;
-    /// The memory of a segment and of a crossing in an overlay, in bytes.
-    const SEGMENT_BYTES: usize = 300;
-    const CROSSING_BYTES: usize = 550;
+/// The approximate memory of a crossing in bytes, if only polygons are computed.
+pub(crate) const AREA_CROSSING_BYTES: usize = 100;
+/// The approximate memory of a crossing in bytes, if lines and points are computed too.
+pub(crate) const LINE_CROSSING_BYTES: usize = 550;
 
-    if segments.len() <= MAX_UNCHECKED_SEGMENTS {
+/// Goes before an algorithm that keeps all segments in memory, and `crossing_bytes` for each crossing. Fails if they
+/// cross more than [`MAX_POSITIONS`] times, or if the process lacks that memory.
+pub(crate) fn check_room_for_noding(segments: &[Line], crossing_bytes: usize) -> Result<()> {
+    /// Counting takes about half as long as an overlay, so it is skipped if even the worst case needs at most this much.
+    const MAX_UNCHECKED_BYTES: usize = 256 << 20;
+    /// The approximate memory of a segment in bytes.
+    const SEGMENT_BYTES: usize = 300;
+
+    if segments.len().saturating_pow(2) / 2 <= MAX_UNCHECKED_BYTES / crossing_bytes {
         return Ok(());
     }
     let segment_bytes = segments.len() * SEGMENT_BYTES;
@@ -238,7 +242,7 @@ pub(crate) fn check_room_for_noding(segments: &[Line]) -> Result<()> {
 
     let crossing_count = count_crossings(segments, MAX_POSITIONS, &|| Ok(()))?;
     check_position_count("noding", crossing_count as f64)?;
-    check_room(segment_bytes + crossing_count * CROSSING_BYTES)
+    check_room(segment_bytes + crossing_count * crossing_bytes)
 }
 
 /// Runs an algorithm of `geo` that asserts what only valid shapes guarantee.
@@ -254,7 +258,8 @@ fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix>
         _ => {
             // The library cuts lines where they cross themselves. It takes rings to be simple.
             let components = PlanarComponents::of(shape);
-            check_room_for_noding(&Vec::from_iter(components.lines.iter().flat_map(LineString::lines)))?;
+            let segments = Vec::from_iter(components.lines.iter().flat_map(LineString::lines));
+            check_room_for_noding(&segments, LINE_CROSSING_BYTES)?;
             Ok(components.into_highest())
         }
     };
