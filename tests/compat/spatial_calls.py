@@ -37,7 +37,7 @@ ODD_SHAPES = [
     "SRID=3857;GEOMETRYCOLLECTION(POINT(9 9),LINESTRING(0 0,1 2,2 0),POLYGON((3 3,6 3,6 6,3 3)))",
     "GEOMETRYCOLLECTION(MULTIPOINT(1 1,2 2),GEOMETRYCOLLECTION(POINT(3 3),LINESTRING(4 4,0 1)))",
 ]
-# PostGIS 3.3 cannot take all of these in each function. Add only calls that it answers.
+# PostGIS 3.3 has no reliable answer for these in every function, so only some calls use them.
 EMPTY_MEMBERS = [
     "MULTIPOINT(EMPTY)",
     "MULTILINESTRING(EMPTY,EMPTY)",
@@ -104,10 +104,10 @@ CALLS = [
         rows_of("ST_HexagonGrid(1 + r, @)", "concat(i, j, ST_AsEWKT(geom, 9))"),
         "(SELECT ST_AsGeoJSON(feature) FROM (SELECT id, @, r, ARRAY[id, 2] AS list WHERE @ IS NOT NULL) feature)",
     ),
+    *of_each("u", "ST_AsBinary(@)", "ST_AsGML(@)", "ST_IsClosed(@)", "ST_StartPoint(@)"),
+    *of_each("aemw", "ST_HausdorffDistance(ST_SetSRID(@, 0), b)", "ST_HausdorffDistance(ST_SetSRID(@, 0), b, 0.3)"),
     *of_each(
         "aemwu",
-        "ST_HausdorffDistance(ST_SetSRID(@, 0), b)",
-        "ST_HausdorffDistance(ST_SetSRID(@, 0), b, 0.3)",
         "ST_ClipByBox2D(@, ST_MakeEnvelope(r, 1, 4, 5))",
         "ST_ReducePrecision(@, 0.1)",
         "ST_ReducePrecision(@, 2)",

@@ -121,10 +121,21 @@ pub fn boundary(shape: &Shape) -> Result<Shape> {
     })
 }
 
-/// Implements `ST_IsClosed`: each line and ring ends at the X, Y and Z of its start.
+/// Implements `ST_IsClosed`: each line and ring ends at the X, Y and Z of its start, and no member is empty.
 pub fn is_closed(shape: &Shape) -> bool {
-    !shape.is_empty()
-        && shape.paths().into_iter().all(|path| shape::is_closed(path) && path[0].z == path[path.len() - 1].z)
+    match shape {
+        _ if shape.is_empty() => false,
+        Shape::Multi(_, members) => members.iter().all(is_closed),
+        _ => shape.paths().into_iter().all(|path| shape::is_closed(path) && path[0].z == path[path.len() - 1].z),
+    }
+}
+
+/// Implements `ST_StartPoint`. Returns `None` if the shape, or the first member of a collection, is empty.
+pub fn start_point(shape: &Shape) -> Option<Shape> {
+    match shape {
+        Shape::Multi(_, members) => start_point(members.first()?),
+        part => part.positions().next().map(|at| Shape::Point(Some(at))),
+    }
 }
 
 /// Returns the area of a ring. It is negative if the ring runs clockwise.
@@ -171,13 +182,24 @@ pub(crate) fn drop_collapsed(shape: &mut Shape) {
     }
 }
 
-/// Removes all members of each collection that has no position, at any depth. A `MultiPoint` keeps its members.
-pub(crate) fn clear_empty_collections(shape: &mut Shape) {
+/// Removes all members of each collection that has no position, at any depth, unless it has the kind `exempt`.
+pub(crate) fn clear_empty_collections(shape: &mut Shape, exempt: Option<Kind>) {
     let Shape::Multi(kind, members) = shape else { return };
-    if *kind != Kind::MultiPoint && members.iter().all(Shape::is_empty) {
+    if exempt != Some(*kind) && members.iter().all(Shape::is_empty) {
         members.clear();
     }
-    members.iter_mut().for_each(clear_empty_collections);
+    for member in members {
+        clear_empty_collections(member, exempt);
+    }
+}
+
+/// Implements `ST_Force2D` and its siblings; see [`Geometry::with_axes`]. If the axes change, a collection without a
+/// position loses its members.
+pub fn force_axes(mut geometry: Geometry, axes: Axes, fill: Position) -> Geometry {
+    if geometry.axes != axes {
+        clear_empty_collections(&mut geometry.shape, None);
+    }
+    geometry.with_axes(axes, fill)
 }
 
 /// Removes the empty members of collections, at any depth. A collection of one kind with one member becomes that member.

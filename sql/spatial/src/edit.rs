@@ -162,7 +162,7 @@ pub fn smooth(shape: &mut Shape, rounds: i32, keeps_ring_start: bool) -> Result<
     }
     check_room_for_positions("ST_ChaikinSmoothing", shape.positions().count() as f64 * 2_f64.powi(rounds))?;
 
-    construct::clear_empty_collections(shape);
+    construct::clear_empty_collections(shape, Some(Kind::MultiPoint));
     for _ in 0..rounds {
         shape.each_part(&mut |part| {
             let keeps_ends = keeps_ring_start || part.kind() == Kind::LineString;

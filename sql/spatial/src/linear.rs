@@ -118,7 +118,7 @@ pub fn add_measure(geometry: Geometry, start: f64, end: f64) -> Result<Geometry>
 
     let axes = Axes { has_m: true, ..geometry.axes };
     let mut geometry = geometry.with_axes(axes, Position::default());
-    construct::clear_empty_collections(&mut geometry.shape);
+    construct::clear_empty_collections(&mut geometry.shape, None);
 
     let length = crate::planar::length(&geometry.shape, false, false);
     let mut offset = 0.0;

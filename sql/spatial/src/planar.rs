@@ -229,7 +229,7 @@ pub(crate) const LINE_CROSSING_BYTES: usize = 550;
 /// Goes before an algorithm that keeps all segments in memory, and `crossing_bytes` for each crossing. Fails if they
 /// cross more than [`MAX_POSITIONS`] times, or if the process lacks that memory.
 pub(crate) fn check_room_for_noding(segments: &[Line], crossing_bytes: usize) -> Result<()> {
-    /// Counting takes about half as long as an overlay, so it is skipped if even the worst case needs at most this much.
+    /// Counting takes about half as long as an overlay, so it is skipped if the worst case needs at most this much.
     const MAX_UNCHECKED_BYTES: usize = 256 << 20;
     /// The approximate memory of a segment in bytes.
     const SEGMENT_BYTES: usize = 300;

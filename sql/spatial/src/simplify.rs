@@ -186,7 +186,7 @@ pub fn by_distance(
 /// Implements `ST_SimplifyVW`: removes the vertex that spans the smallest triangle with its neighbours, while that is
 /// below `min_area` (Visvalingam and Whyatt, 1993). An outer ring keeps four positions, and a hole may vanish.
 pub fn by_area(shape: &mut Shape, min_area: f64) {
-    clear_empty_collections(shape);
+    clear_empty_collections(shape, Some(Kind::MultiPoint));
 
     for (path, ring_place) in paths_mut(shape) {
         let Some(last) = path.len().checked_sub(1) else { continue };

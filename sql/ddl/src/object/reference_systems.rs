@@ -92,8 +92,8 @@ fn check_privilege(catalog: &CatalogSnapshot, schema: &str, effect: Effect) -> S
     if is_allowed { Ok(()) } else { Err(table.refusal()) }
 }
 
-/// Fails with 0A000 if the row security of `spatial_ref_sys`, which is in `schema`, applies to the user. A direct call of
-/// the trigger's function has no row that the policies could check.
+/// Fails with 0A000 if the row security of `spatial_ref_sys`, which is in `schema`, applies to the user. A direct call
+/// of the trigger's function has no row that the policies could check.
 fn refuse_row_security(catalog: &CatalogSnapshot, schema: &str) -> SqlResult<()> {
     let table = catalog.relations_named(schema, postgis::SYSTEMS_TABLE).find_map(|id| catalog.by_id(id));
     if table.is_some_and(|table| catalog.has_row_security(table, catalog.user())) {

@@ -127,6 +127,7 @@ fn array<T>(items: &[T], item: impl Fn(&T) -> String) -> String {
 
 fn write_object(shape: &Shape, header: &str, position: &dyn Fn(&Position) -> String) -> String {
     let (key, value) = match shape {
+        Shape::Multi(Kind::GeometryCollection, _) if shape.is_empty() => ("geometries", "[]".to_owned()),
         Shape::Multi(Kind::GeometryCollection, members) => {
             ("geometries", array(members, |member| write_object(member, "", position)))
         }
@@ -140,6 +141,7 @@ fn write_coordinates(shape: &Shape, position: &dyn Fn(&Position) -> String) -> S
         Shape::Point(point) => point.as_ref().map_or_else(|| "[]".to_owned(), position),
         Shape::Line(line) => array(line, position),
         Shape::Polygon(rings) => array(rings, |ring| array(ring, position)),
+        Shape::Multi(..) if shape.is_empty() => "[]".to_owned(),
         Shape::Multi(_, members) => array(members, |member| write_coordinates(member, position)),
     }
 }

@@ -77,6 +77,10 @@ impl XmlWriter {
                 (name, join(members, "", |member| self.element(role, "", &self.shape(member, ""))))
             }
         };
+
+        if self.dialect == Dialect::Gml2 && *shape == Shape::empty(shape.kind()) {
+            return format!("<gml:{name}/>");
+        }
         self.element(name, attribute, &content)
     }
 }

@@ -142,6 +142,8 @@ impl Writer {
             Shape::Point(position) => self.position(&position.unwrap_or(EMPTY)),
             Shape::Line(line) => self.list(line, Self::position),
             Shape::Polygon(rings) => self.list(rings, |writer, ring| writer.list(ring, Self::position)),
+            // Only the extended form keeps the members of a collection without a position.
+            Shape::Multi(..) if !self.is_extended && shape.is_empty() => self.put(0_u32.to_le_bytes()),
             Shape::Multi(_, members) => self.list(members, |writer, member| writer.shape(member, 0)),
         }
     }

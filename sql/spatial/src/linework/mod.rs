@@ -123,8 +123,8 @@ pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     Ok(geometry.with_flat(Shape::simplest(line_shapes(graph.merged_lines(false)), Kind::GeometryCollection)))
 }
 
-/// Implements `ST_Polygonize`: the faces between lines that meet only at their ends. Fails for duplicated lines, and for
-/// rings that cross each other.
+/// Implements `ST_Polygonize`: the faces between lines that meet only at their ends. Fails for duplicated lines, and
+/// for rings that cross each other.
 pub fn polygonize(geometry: Geometry, interrupt: Interrupt) -> Result<Geometry> {
     let geometry = geometry.without_m();
     let faces = faces_between("ST_Polygonize", &geometry.shape, interrupt)?;

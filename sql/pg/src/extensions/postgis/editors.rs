@@ -54,10 +54,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_chaikinsmoothing" => |a| a.try_edit(|geom| edit::smooth(&mut geom.shape, a.int(1), a.flag(2)))?,
     "st_segmentize" => |a| a.try_edit(|geom| linear::segmentize(&mut geom.shape, a.float(1)))?,
 
-    "st_force2d" => |a| a.shape(0)?.with_axes(Axes::XY, Position::default()),
-    "st_force3d" => |a| a.shape(0)?.with_axes(Axes::XYZ, Position { z: a.float(1), ..Position::default() }),
-    "st_force3dm" => |a| a.shape(0)?.with_axes(Axes::XYM, Position { m: a.float(1), ..Position::default() }),
-    "st_force4d" => |a| a.shape(0)?.with_axes(Axes::XYZM, Position { z: a.float(1), m: a.float(2), x: 0.0, y: 0.0 }),
+    "st_force2d" => |a| force_axes(a, Axes::XY, 0.0, 0.0)?,
+    "st_force3d" => |a| force_axes(a, Axes::XYZ, a.float(1), 0.0)?,
+    "st_force3dm" => |a| force_axes(a, Axes::XYM, 0.0, a.float(1))?,
+    "st_force4d" => |a| force_axes(a, Axes::XYZM, a.float(1), a.float(2))?,
     "st_forcepolygoncw" => |a| a.edit(|shape| construct::orient(shape, true))?,
     "st_forcepolygonccw" => |a| a.edit(|shape| construct::orient(shape, false))?,
     "st_reverse" => |a| a.edit(|shape| shape.each_line(|line| line.reverse()))?,
@@ -110,6 +110,11 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     },
     "st_scale_by_point" => |a| scale_by_point(a)?,
 };
+
+/// Gives the first argument these axes. `z` and `m` fill those that it lacks.
+fn force_axes(arguments: Arguments<'_>, axes: Axes, z: f64, m: f64) -> Result<Geometry> {
+    Ok(construct::force_axes(arguments.shape(0)?, axes, Position { x: 0.0, y: 0.0, z, m }))
+}
 
 /// Changes the vertices of the first argument, which must be a line. `change` also gets its axes.
 fn edit_line(

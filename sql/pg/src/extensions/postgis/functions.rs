@@ -150,7 +150,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_exteriorring" => |a| a.part(|shape| Some(Shape::Line(rings(shape)?.first().cloned().unwrap_or_default())))?,
     "st_interiorringn" => |a| a.part(|shape| numbered(rings(shape)?.get(1..)?, a.int(1)).cloned().map(Shape::Line))?,
     "st_pointn" => |a| a.part(|shape| vertex(shape, a.int(1)))?,
-    "st_startpoint" => |a| a.part(|shape| shape.positions().next().map(|at| Shape::Point(Some(at))))?,
+    "st_startpoint" => |a| a.part(construct::start_point)?,
     "st_endpoint" => |a| a.part(|shape| vertex(shape, -1))?,
 
     "st_envelope" => |a| {
