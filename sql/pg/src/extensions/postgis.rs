@@ -10,7 +10,7 @@ mod editors;
 mod formats;
 mod functions;
 mod measures;
-mod pieces;
+mod processing;
 mod rows;
 pub(crate) mod systems;
 pub(crate) mod tiles;
@@ -53,7 +53,7 @@ pub(super) const EXTENSION: Extension = Extension {
         include_str!("postgis/clusters.sql"),
         include_str!("postgis/formats.sql"),
         include_str!("postgis/measures.sql"),
-        include_str!("postgis/pieces.sql"),
+        include_str!("postgis/processing.sql"),
         include_str!("postgis/tiles.sql"),
         include_str!("postgis/rows.sql")
     ),
@@ -81,7 +81,7 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// The bodies of the functions, in one table for each subject.
 const TABLES: &[&[(&str, NativeFunction)]] =
-    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, pieces::ALL, rows::ALL, tiles::ALL];
+    &[functions::ALL, clusters::ALL, editors::ALL, formats::ALL, measures::ALL, processing::ALL, rows::ALL, tiles::ALL];
 
 const FUNCTION_COUNT: usize = {
     let mut count = 0;
@@ -210,12 +210,16 @@ fn from_box2d(value: &Value) -> Result<Value> {
     convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
 }
 
-/// Converts an error of the crate `spatial` to 22023, 0A000 or 57014.
+/// Converts an error of the crate `spatial` to 22023, 0A000, 53200 or 57014.
 pub(crate) fn sql_error(error: spatial::Error) -> Error {
     match error {
         spatial::Error::Invalid(message) => invalid_parameter_error(message),
         spatial::Error::Unsupported(feature) => not_yet(&feature),
         spatial::Error::Interrupted => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
+        spatial::Error::OutOfMemory(bytes) => {
+            let message = format!("out of memory: an operation on geometries needs {} MiB", bytes >> 20);
+            Error::new(SqlState::OUT_OF_MEMORY, message)
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use geo::{Coord, Intersects, Line, LineIntersection, line_intersection::line_intersection};
+use geo::{Coord, Line, LineIntersection, line_intersection::line_intersection};
 
 use super::graph::Graph;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     box_tree::BoxIndex,
     check_position_count, invalid,
     overlay::edge_key,
-    planar::{nearest_fraction, position, segment, segment_bounds},
+    planar::{count_crossings, nearest_fraction, position, segment, segment_bounds},
 };
 
 /// The error of a computed crossing, relative to the greatest coordinate.
@@ -19,8 +19,6 @@ const CROSSING_ERROR: f64 = 16.0 * f64::EPSILON;
 const PIECE_COST: f64 = 10.0;
 /// The greatest number of crossings that [`check_crossing_count`] accepts.
 const MAX_CROSSINGS: usize = 1_000_000;
-/// The segments that each may touch without a crossing, such as the next one in its path and those of an adjacent ring.
-const NEIGHBOURS: usize = 4;
 
 /// Fails if more than a million pairs of segments meet. It goes before an overlay, which keeps each crossing in memory
 /// and cannot be interrupted.
@@ -29,34 +27,44 @@ pub(crate) fn check_crossing_count(segments: &[Line], interrupt: Interrupt) -> R
         return Ok(());
     }
 
-    let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
-    let mut count = 0;
-    for (at, line) in segments.iter().enumerate() {
-        interrupt()?;
-        let later = index.overlapping(segment_bounds(*line)).filter(|other| *other > at);
-        count += later.filter(|other| line.intersects(&segments[*other])).skip(NEIGHBOURS).count();
-        if count > MAX_CROSSINGS {
-            return Err(invalid(format!("the geometry has more than {MAX_CROSSINGS} crossings")));
-        }
+    if count_crossings(segments, MAX_CROSSINGS, interrupt)? > MAX_CROSSINGS {
+        return Err(invalid(format!("the geometry has more than {MAX_CROSSINGS} crossings")));
     }
     Ok(())
 }
 
+/// Returns whether two segments cross at an inner point of both, or have a stretch in common.
+pub(super) fn has_crossing_or_overlap(segments: &[Line], interrupt: Interrupt) -> Result<bool> {
+    let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
+    for (at, line) in segments.iter().copied().enumerate() {
+        interrupt()?;
+        let later = index.overlapping(segment_bounds(line)).filter(|other| *other > at);
+        let is_conflict = |meeting: LineIntersection<f64>| match meeting {
+            LineIntersection::SinglePoint { is_proper, .. } => is_proper,
+            LineIntersection::Collinear { intersection } => intersection.start != intersection.end,
+        };
+        if later.filter_map(|other| line_intersection(line, segments[other])).any(is_conflict) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Distinct segments that meet only at their ends.
-pub(super) struct Pieces {
+pub(super) struct NodedSegments {
     pub segments: Vec<Line>,
     /// Whether the paths had a stretch more than once.
     pub has_overlaps: bool,
 }
 
-impl Pieces {
+impl NodedSegments {
     /// Cuts the segments of paths. Fails if they cross half a million times.
     pub fn new(paths: &[Vec<Position>], interrupt: Interrupt) -> Result<Self> {
         let all = paths.iter().flat_map(|path| path.windows(2)).map(|ends| segment(ends[0], ends[1]));
         let segments = Vec::from_iter(all.filter(|line| line.start != line.end));
         let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
 
-        let mut crossings = Crossings::new(&segments);
+        let mut nodes = NodeIndex::new(&segments);
         let mut pieces = Vec::new();
         for (at, line) in segments.iter().copied().enumerate() {
             interrupt()?;
@@ -66,7 +74,7 @@ impl Pieces {
                 // Both segments of a pair must get the same point, so they are always passed in the same order.
                 match line_intersection(segments[at.min(other)], segments[at.max(other)]) {
                     Some(LineIntersection::SinglePoint { intersection, is_proper: true }) => {
-                        cuts.push(crossings.unify(intersection));
+                        cuts.push(nodes.unify(intersection));
                     }
                     Some(LineIntersection::SinglePoint { intersection, .. }) => cuts.push(intersection),
                     Some(LineIntersection::Collinear { intersection }) => {
@@ -88,7 +96,7 @@ impl Pieces {
         let count = pieces.len();
         let mut distinct = BTreeSet::new();
         pieces.retain(|piece| distinct.insert(edge_key(*piece).0));
-        Ok(Pieces { has_overlaps: pieces.len() < count, segments: pieces })
+        Ok(NodedSegments { has_overlaps: pieces.len() < count, segments: pieces })
     }
 
     pub fn graph(&self) -> Graph {
@@ -97,19 +105,19 @@ impl Pieces {
 }
 
 /// The points at which segments end or cross. Where three cross, each pair computes a slightly different point.
-struct Crossings {
+struct NodeIndex {
     points: Vec<Coord>,
     index: BoxIndex,
     /// The distance on each axis within which two points are the same.
     tolerance: f64,
 }
 
-impl Crossings {
+impl NodeIndex {
     fn new(segments: &[Line]) -> Self {
         let points = Vec::from_iter(segments.iter().flat_map(|line| [line.start, line.end]));
         let index = BoxIndex::new(points.iter().copied().map(point_bounds).enumerate());
         let magnitude = points.iter().map(|point| point.x.abs().max(point.y.abs())).fold(0.0, f64::max);
-        Crossings { points, index, tolerance: CROSSING_ERROR * magnitude }
+        NodeIndex { points, index, tolerance: CROSSING_ERROR * magnitude }
     }
 
     /// Returns the first known point near `point`. Without one, `point` becomes known.

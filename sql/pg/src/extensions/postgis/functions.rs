@@ -132,10 +132,10 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_isempty" => |a| a.shape(0)?.shape.is_empty(),
     "st_iscollection" => |a| matches!(a.shape(0)?.shape, Shape::Multi(..)),
     "st_isclosed" => |a| construct::is_closed(&a.shape(0)?.shape),
-    "st_issimple" => |a| overlay::is_simple(&a.shape(0)?.shape),
+    "st_issimple" => |a| overlay::is_simple(&a.shape(0)?.shape)?,
     "st_isring" => |a| {
         let line = Shape::Line(line(&a.shape(0)?)?.to_vec());
-        construct::is_closed(&line) && overlay::is_simple(&line)
+        construct::is_closed(&line) && overlay::is_simple(&line)?
     },
     "st_isvalid" => |a| planar::invalidity(&a.shape(0)?.shape).is_none(),
     "st_isvalidreason" => |a| planar::invalidity(&a.shape(0)?.shape).unwrap_or_else(|| "Valid Geometry".to_owned()),
@@ -150,7 +150,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_exteriorring" => |a| a.part(|shape| Some(Shape::Line(rings(shape)?.first().cloned().unwrap_or_default())))?,
     "st_interiorringn" => |a| a.part(|shape| numbered(rings(shape)?.get(1..)?, a.int(1)).cloned().map(Shape::Line))?,
     "st_pointn" => |a| a.part(|shape| vertex(shape, a.int(1)))?,
-    "st_startpoint" => |a| a.part(|shape| shape.positions().next().map(|at| Shape::Point(Some(at))))?,
+    "st_startpoint" => |a| a.part(construct::start_point)?,
     "st_endpoint" => |a| a.part(|shape| vertex(shape, -1))?,
 
     "st_envelope" => |a| {
