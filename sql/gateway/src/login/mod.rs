@@ -22,7 +22,7 @@ pub mod user_maps;
 mod verifier;
 
 use self::{
-    provider::{BIND_PASSWORD_OPTION, Provider},
+    provider::{Provider, find_secret_option},
     rules::{BadRule, ClientCert, Method, Rule},
     user_maps::{AllowedIdentities, Mapping, USER_MAPS_SETTING},
 };
@@ -61,17 +61,33 @@ pub struct ExternalCredential {
 }
 
 /// Returns `text` cut off before the first secret, so that it is safe to show to others. That is a password which
-/// [`pg::without_passwords`] finds, or the bind password of a login rule.
+/// [`pg::without_passwords`] finds, or an option of a login rule that [`find_secret_option`] finds.
 pub fn without_secrets(text: &str) -> &str {
     let text = pg::without_passwords(text);
-    text.find(BIND_PASSWORD_OPTION).filter(|_| has_alter_system(text)).map_or(text, |at| &text[..at])
+    find_secret_option(text).filter(|_| may_alter_system(text)).map_or(text, |name| &text[..name.start])
 }
 
-/// Returns whether one of the statements in `text` is ALTER SYSTEM.
-fn has_alter_system(text: &str) -> bool {
+/// Returns whether `text` has ALTER SYSTEM: as a statement, in a string that may run as code, or perhaps in a rest that
+/// is no token, such as a string that was cut short.
+fn may_alter_system(text: &str) -> bool {
     let mut lexer = pg::Lexer::new(text);
-    let kinds = std::iter::from_fn(|| lexer.next_token().ok().map(|token| token.kind).filter(|kind| *kind != 0));
-    Vec::from_iter(kinds).windows(2).any(|pair| pair == [pg::token::ALTER, pg::token::SYSTEM_P])
+    let mut last_kind = 0;
+    while let Ok(token) = lexer.next_token() {
+        match token.kind {
+            0 => return false,
+            pg::token::SYSTEM_P if last_kind == pg::token::ALTER => return true,
+            pg::token::SCONST | pg::token::USCONST if mentions_alter_system(&text[token.start..token.end]) => {
+                return true;
+            }
+            kind => last_kind = kind,
+        }
+    }
+    true
+}
+
+fn mentions_alter_system(code: &str) -> bool {
+    let code = code.to_ascii_lowercase();
+    code.match_indices("alter").any(|(at, verb)| code[at + verb.len()..].trim_start().starts_with("system"))
 }
 
 fn bad_line_error(line: usize, bad: BadRule, source: &str) -> SqlError {
@@ -196,6 +212,11 @@ mod tests {
         assert_eq!(without_secrets(&format!("{shown}ldapbindpasswd=pencil ldapserver=a'")), shown);
         assert!(without_secrets("/* ldapbindpasswd */ DROP TABLE t").ends_with("DROP TABLE t"));
         assert_eq!(without_secrets("ALTER ROLE a PASSWORD 'pencil'"), "ALTER ROLE a PASSWORD");
+        assert_eq!(without_secrets(&format!("{shown}ldapurl=ldap://ann:pencil@a/o=b'")), shown);
+
+        for code in ["SELECT format('Alter System SET hba = %L', 'ldapbindpasswd=pencil')", "DO $$ldapbindpasswd=pen"] {
+            assert!(!without_secrets(code).contains("pen"), "{code}");
+        }
     }
 
     fn alter_postgres(roles: &mut Roles, alter: impl FnOnce(&mut catalog::Role)) {

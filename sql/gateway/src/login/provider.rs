@@ -1,11 +1,17 @@
 //! The options of the login methods `oauth` and `ldap`, which name an identity provider. Pure logic, without I/O.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, ops::Range};
 
 use percent_encoding::percent_decode_str;
 
 /// The option that holds the password with which a node searches a directory.
 pub const BIND_PASSWORD_OPTION: &str = "ldapbindpasswd";
+
+/// The option that names a directory by its URL.
+const URL_OPTION: &str = "ldapurl";
+
+/// The start of the name of PostgreSQL's option with the secrets of RADIUS servers. A rule that has it is refused.
+const RADIUS_SECRET_OPTION: &str = "radiussecret";
 
 /// The path of an issuer's discovery document (OpenID Connect Discovery 1.0, section 4).
 pub const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
@@ -100,6 +106,29 @@ pub fn is_protected_url(url: &str) -> bool {
     matches!(host.map_or(authority, |(host, _)| host), "localhost" | "127.0.0.1" | "[::1]")
 }
 
+/// Returns the bytes that name the first option in `rules` whose value may hold a password. The rules need not be valid
+/// or complete, because a statement is also logged if it fails.
+pub fn find_secret_option(rules: &str) -> Option<Range<usize>> {
+    let passwords = [BIND_PASSWORD_OPTION, RADIUS_SECRET_OPTION].map(|name| rules.match_indices(name).next());
+
+    let mut urls = rules.match_indices(URL_OPTION).zip(rules.split(URL_OPTION).skip(1));
+    let url = urls.find(|(_, value)| !has_plain_url(value)).map(|(name, _)| name);
+
+    let (at, name) = passwords.into_iter().chain([url]).flatten().min()?;
+    Some(at..at + name.len())
+}
+
+/// Returns whether the first line of `text` has an LDAP URL without the two parts that can hold a password: a user
+/// before the host, and extensions after the filter.
+fn has_plain_url(text: &str) -> bool {
+    let line = text.lines().next().unwrap_or_default();
+    let Some((_, rest)) = line.split_once("://") else { return false };
+
+    let server = rest.split(['/', ' ', '"']).next().unwrap_or_default();
+    let has_extensions = rest.matches('?').count() > 3;
+    server_url("ldap", server, 389).is_ok() && !has_extensions
+}
+
 fn take_required<'a>(options: &mut Options<'a>, name: &str) -> Result<&'a str, String> {
     options.remove(name).ok_or_else(|| format!("this authentication method needs the option \"{name}\""))
 }
@@ -135,7 +164,8 @@ type NamedOption = (&'static str, String);
 
 /// Returns the options for which `scheme://server/basedn?attribute?scope?filter` stands (RFC 4516), and its scope.
 fn parse_ldap_url(url: &str) -> Result<(Vec<NamedOption>, LdapScope), String> {
-    let invalid = || format!("could not parse LDAP URL \"{url}\"");
+    // The error does not quote the URL, which may hold a password.
+    let invalid = || format!("the option \"{URL_OPTION}\" is not scheme://server/basedn?attribute?scope?filter");
     let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
     let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
 
@@ -168,7 +198,8 @@ fn parse_ldap_url(url: &str) -> Result<(Vec<NamedOption>, LdapScope), String> {
 
 /// Returns the URL of a directory `server`, which is `host` or `host:port`. Fails with a message if it is neither.
 fn server_url(scheme: &str, server: &str, default_port: u16) -> Result<String, String> {
-    let invalid = || format!("invalid LDAP server: \"{server}\"");
+    // The error does not quote the server, which may follow a user and a password.
+    let invalid = || "an LDAP server is not in the form host or host:port".to_owned();
     let (host, port) = match server.rsplit_once(':') {
         Some((host, port)) if !server.ends_with(']') => (host, port.parse::<u16>().map_err(|_| invalid())?),
         _ => (server, default_port),
@@ -184,7 +215,7 @@ fn server_url(scheme: &str, server: &str, default_port: u16) -> Result<String, S
 impl Ldap {
     /// Takes the method's options out of `options`. Fails with a message if one is missing or invalid.
     pub fn parse(options: &mut Options<'_>) -> Result<Ldap, String> {
-        let Some(url) = options.remove("ldapurl") else { return Ldap::parse_with_scope(options, LdapScope::Subtree) };
+        let Some(url) = options.remove(URL_OPTION) else { return Ldap::parse_with_scope(options, LdapScope::Subtree) };
         let (of_url, scope) = parse_ldap_url(url)?;
 
         let mut all: Options<'_> = options.clone();
@@ -257,6 +288,17 @@ mod tests {
         for url in ["a/o=b", "http://a/o=b", "ldap:///o=b", "ldap://a/o=b??all", "ldap://a/o=b?cn?sub?(sn=$username)"] {
             assert!(parse(url).is_err(), "{url}");
         }
+    }
+
+    #[test]
+    fn a_password_in_an_ldap_url_is_found_and_not_quoted() {
+        for url in ["ldap://ann:pencil@a/o=b", "ldap://ann:pencil", "ann:pencil@a", "ldap://a/o=b????x-bindpw=pencil"] {
+            assert_eq!(find_secret_option(&format!("ldap ldapurl={url} ldapbindpasswd=x")), Some(5..12), "{url}");
+
+            let error = Ldap::parse(&mut [("ldapurl", url)].into()).unwrap_err();
+            assert!(!error.contains("pencil"), "{error}");
+        }
+        assert_eq!(find_secret_option("ldap ldapurl=\"ldap://a:1/o=b??sub?(mail=$username@c)\""), None);
     }
 
     #[test]

@@ -4,16 +4,17 @@
 //! | --- | --- |
 //! | the password of a role | `ALTER ROLE ann PASSWORD <REDACTED> SUPERUSER` |
 //! | the connection string of a subscription | `CREATE SUBSCRIPTION s CONNECTION <REDACTED> PUBLICATION p` |
-//! | a login rule from its bind password on | `ldapbindpasswd<REDACTED>` |
+//! | a login rule from an option with a password on | `ldapbindpasswd<REDACTED>` |
 //! | a key or password for `pgcrypto` | `crypt(<REDACTED>, gen_salt('bf'))` |
 //! | a value for a *template*: a string with an unfinished command of these kinds | `format('ALTER ROLE ann PASSWORD %L', <REDACTED>)` |
+//! | a value for a parameter of dynamic SQL that is such a secret | `EXECUTE 'SELECT crypt($1, $2)' USING <REDACTED>, salt` |
 //!
 //! A string may hold code, so its contents are treated in the same way. Only tokens are read, because the body of a
 //! function and a template have no parse tree.
 
 use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
-use gateway::login::provider::BIND_PASSWORD_OPTION;
+use gateway::login::provider::find_secret_option;
 use pg::{Lexer, Token, TokenValue, token};
 
 /// The replacement of a secret, as in pgaudit.
@@ -26,7 +27,7 @@ const MAX_STRING_DEPTH: usize = 8;
 const MAX_AMBIGUOUS_DEPTH: usize = 2;
 
 /// A text without any of these has no secret.
-const CLUES: [&str; 4] = ["passw", "subscription", "crypt", "hmac"];
+const CLUES: [&str; 6] = ["passw", "subscription", "crypt", "hmac", "ldapurl", "radiussecret"];
 
 /// A text without its secrets.
 #[derive(Default)]
@@ -65,6 +66,10 @@ struct Level {
     has_template: bool,
     /// What the last string of the current expression is about. A string after `||` continues it.
     string_subject: Subject,
+    /// Whether the current statement has had the word EXECUTE.
+    has_execute: bool,
+    /// Whether the arguments are the values after `EXECUTE … USING`.
+    is_using_list: bool,
 }
 
 /// One pass over the tokens of a text.
@@ -78,6 +83,8 @@ struct Scan<'a> {
     /// The new texts of tokens, by their positions.
     replacements: Vec<(usize, String)>,
     has_template: bool,
+    /// The numbers of the secret parameters in the strings so far. EXECUTE may run any of them, through a variable.
+    dynamic_parameters: BTreeSet<i32>,
     result: Redacted,
 }
 
@@ -106,14 +113,14 @@ fn secret_arguments(function: &str) -> Range<usize> {
     }
 }
 
-/// Cuts each login rule before its bind password. A backslash at the end of a line continues the rule.
+/// Cuts each login rule before its first password. A backslash at the end of a line continues the rule.
 fn redact_login_rules(rules: &str) -> String {
     let mut lines = Vec::new();
     let mut is_cut = false;
     for line in rules.lines() {
         if !is_cut {
-            let head = line.split_once(BIND_PASSWORD_OPTION).map(|(head, _)| head);
-            lines.push(head.map_or_else(|| line.to_owned(), |head| format!("{head}{BIND_PASSWORD_OPTION}{REDACTED}")));
+            let head = find_secret_option(line).map(|name| &line[..name.end]);
+            lines.push(head.map_or_else(|| line.to_owned(), |head| format!("{head}{REDACTED}")));
             is_cut = head.is_some();
         }
         is_cut &= line.ends_with('\\');
@@ -182,6 +189,7 @@ fn redact_code(code: &str, subject: Subject, depth: usize) -> Redacted {
         outer_levels: Vec::new(),
         replacements: Vec::new(),
         has_template: false,
+        dynamic_parameters: BTreeSet::new(),
         result: Redacted { subject, ..Redacted::default() },
     };
     (0..tokens.len()).for_each(|at| scan.step(at));
@@ -207,17 +215,25 @@ impl Scan<'_> {
         )
     }
 
-    /// Returns whether a value at the position `at` is an argument that is secret, or is appended to a template.
+    /// Returns whether the value of `ALTER SYSTEM SET hba` stands at the position `at`.
+    fn is_place_of_login_rules(&self, at: usize) -> bool {
+        self.result.subject == Subject::System && self.text_before(at, 2).eq_ignore_ascii_case("hba")
+    }
+
+    /// Returns whether a value at the position `at` is an argument that is secret, is appended to a template, or is
+    /// given for a secret parameter of dynamic SQL.
     fn is_secret_value(&self, at: usize) -> bool {
         let is_appended = self.level.has_template && self.text_before(at, 1) == "||";
-        is_appended || self.level.secret_arguments.contains(&self.level.argument)
+        let is_secret_parameter = self.level.is_using_list
+            && i32::try_from(self.level.argument + 1).is_ok_and(|number| self.dynamic_parameters.contains(&number));
+        is_appended || is_secret_parameter || self.level.secret_arguments.contains(&self.level.argument)
     }
 
     fn step(&mut self, at: usize) {
         let tokens = self.tokens;
         let token = &tokens[at];
         let code = self.code;
-        if self.is_place_of_secret(at) && token.kind != token::NULL_P {
+        if (self.is_place_of_secret(at) || self.is_place_of_login_rules(at)) && token.kind != token::NULL_P {
             // A string with a percent sign may be a pattern of `format`.
             self.result.is_template |= !is_string(token) || code[token.start..token.end].contains('%');
         }
@@ -228,11 +244,19 @@ impl Scan<'_> {
             (token::SUBSCRIPTION, _) if follows_verb => self.result.subject = Subject::Subscription,
             (token::SYSTEM_P, _) if follows_verb => self.result.subject = Subject::System,
             (token::SCONST | token::USCONST, _) => self.redact_string(at),
-            (token::PARAM, _) if self.is_secret_value(at) => {
+            (token::PARAM, _) if self.is_place_of_secret(at) || self.is_secret_value(at) => {
                 if let TokenValue::Integer(number) = token.value {
                     self.result.secret_parameters.insert(number);
                 }
             }
+            // The percent sign may begin a pattern of `format`.
+            (_, "%") if self.is_secret_value(at) => self.result.is_template = true,
+            (token::EXECUTE, _) => self.level.has_execute = true,
+            (token::USING, _) if self.level.has_execute => {
+                self.level = Level { is_using_list: true, ..Level::default() };
+                self.has_template |= !self.dynamic_parameters.is_empty();
+            }
+            (_, word) if self.level.is_using_list && word.eq_ignore_ascii_case("loop") => self.level = Level::default(),
             // The strings of a subquery choose rows, and are no secrets themselves.
             (token::SELECT, _) => self.level = Level::default(),
             (_, "(" | "[") => self.open_level(at),
@@ -270,7 +294,7 @@ impl Scan<'_> {
         let tokens = self.tokens;
         let token = &tokens[at];
         let value = token.text().unwrap_or_default();
-        let new_value = if self.result.subject == Subject::System && value.contains(BIND_PASSWORD_OPTION) {
+        let new_value = if self.result.subject == Subject::System && find_secret_option(value).is_some() {
             redact_login_rules(value)
         } else {
             self.redact_contents(at, value)
@@ -286,6 +310,7 @@ impl Scan<'_> {
         let contents = redact_nested_code(value, subject, self.depth + 1);
 
         self.level.string_subject = contents.subject;
+        self.dynamic_parameters.extend(&contents.secret_parameters);
         if contents.is_template {
             self.has_template = true;
             self.level.has_template = true;
@@ -343,7 +368,8 @@ impl Scan<'_> {
             text.push_str(&self.code[copied..]);
         }
 
-        let is_template = self.result.is_template || is_place_of_secret || is_rest_secret;
+        let awaits_value = self.is_place_of_login_rules(self.tokens.len()) || self.is_secret_value(self.tokens.len());
+        let is_template = self.result.is_template || is_place_of_secret || is_rest_secret || awaits_value;
         Redacted { text, is_template, is_complete, ..self.result }
     }
 }
