@@ -59,6 +59,15 @@ where
     session.guard().run(work)
 }
 
+/// Returns whether a statement may read or change data. The others, such as ROLLBACK and SET, also run on a node that
+/// has no catalog lease.
+fn needs_catalog_lease(portal: &Portal) -> bool {
+    match portal.plan.kind {
+        PlanKind::Empty | PlanKind::Control(_) | PlanKind::Prepare(_) | PlanKind::Fetch(_) => false,
+        _ => portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread()),
+    }
+}
+
 impl Session {
     /// Starts a new statement: clears earlier cancel requests and per-statement state, and starts `statement_timeout`.
     pub fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
@@ -66,6 +75,9 @@ impl Session {
             clock.start_statement();
             self.transaction.message_us = Some(to_unix_us(clock.statement_start()));
         }
+
+        // The lease is read first. Its renewal between the two steps would make old settings count as current.
+        self.transaction.has_outdated_settings = !self.catalog.holds();
         self.settings_editor().reload_system_settings();
 
         // Show the statement in `pg_stat_activity`.
@@ -88,6 +100,21 @@ impl Session {
         self.backend.advisory.check()
     }
 
+    /// Waits for the catalog lease, and then applies the audit settings and quotas that have changed while the node had
+    /// none. Fails with 57P03 if the lease is not renewed.
+    async fn await_current_settings(&mut self) -> SqlResult<()> {
+        let lease = self.catalog.held();
+        let outcome = run_interruptible(self, lease).await;
+        if outcome.is_err() {
+            self.abort_after_error(false);
+            return outcome;
+        }
+
+        self.settings_editor().reload_system_settings();
+        self.transaction.has_outdated_settings = false;
+        Ok(())
+    }
+
     /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
     pub(crate) async fn start_portal(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
@@ -106,6 +133,9 @@ impl Session {
             self.transaction.check_not_failed()?;
         }
 
+        if self.transaction.has_outdated_settings && needs_catalog_lease(portal) {
+            Box::pin(self.await_current_settings()).await?;
+        }
         if let Some(wait) = self.admit_statement(&portal.plan) {
             wait.await?;
         }

@@ -252,6 +252,8 @@ pub(super) struct Transaction {
     /// Whether the client's current message has done something that a rollback does not undo, such as a procedure's
     /// COMMIT. It then must not be retried.
     pub has_lasting_effect: bool,
+    /// Whether the session has last read the cluster's settings without a catalog lease, and so may lack a change.
+    pub has_outdated_settings: bool,
     /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
     /// ([`Txn::get_speculative`]).
     pub is_speculative: bool,
@@ -311,6 +313,7 @@ impl Transaction {
             routines: Default::default(),
             active_queries: Vec::new(),
             has_lasting_effect: false,
+            has_outdated_settings: false,
             is_speculative: false,
             nextval_calls: 0,
             snapshot_catalog: None,
