@@ -184,7 +184,13 @@ impl CatalogChanges {
         let is_view = |object: &Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
         for object in &self.put_objects {
             let is_hidden = is_view(object) && is_twice(&(&object.schema, &object.name));
-            if is_hidden || merged.namesakes(object).any(|id| !self.base.namesakes.contains(&id)) {
+            // An extension has a schema, but its name is unique in the database.
+            let is_installed_twice = object.kind == ObjectKind::Extension
+                && merged
+                    .of_kind(ObjectKind::Extension)
+                    .any(|other| other.name == object.name && other.id != object.id);
+            if is_hidden || is_installed_twice || merged.namesakes(object).any(|id| !self.base.namesakes.contains(&id))
+            {
                 return Err(concurrent_change_error(&format!("an object named \"{}\"", object.name)));
             }
         }

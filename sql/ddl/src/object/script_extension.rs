@@ -38,8 +38,17 @@ pub enum Change<'a> {
         /// The comment of its control file.
         comment: &'a str,
     },
-    /// Notes that a script of the extension with this name begins, which leads to this version.
-    BeginScript(&'a str, &'a str, &'a Control),
+    /// Notes that a script begins. Fails with 40001 if the extension no longer has the version that it updates.
+    BeginScript {
+        /// The extension's name.
+        name: &'a str,
+        /// The version that the script updates; `None` if it installs the extension.
+        from: Option<&'a str>,
+        /// The version to which the script leads.
+        to: &'a str,
+        /// The parameters of that version.
+        control: &'a Control,
+    },
     /// Notes that the running script has ended.
     EndScript,
     /// `pg_extension_config_dump`: pg_dump is to write the rows of this relation that meet this condition.
@@ -65,11 +74,19 @@ pub async fn run(gateway: &Gateway, pending: &mut PendingDdl, change: Change<'_>
             }));
             Ok(())
         }
-        Change::BeginScript(name, version, control) => {
+        Change::BeginScript { name, from, to, control } => {
             let (object, _) = super::extension::find_installed(&catalog, name)?;
+
+            // The script was chosen before the wait for the extension's lock, whose holder may have run it.
+            let installed = object.script_extension().map(|extension| extension.version.as_str());
+            if from.is_some() && from != installed {
+                let detail = format!("Another session updated the extension \"{name}\" at the same time.");
+                return Err(SqlError::serialization(detail));
+            }
+
             pending.require(control.requires.iter().filter_map(|required| Some(catalog.extension(required)?.id)));
             let extension = ScriptExtension {
-                version: version.to_owned(),
+                version: to.to_owned(),
                 relocatable: control.relocatable,
                 requires: control.requires.clone(),
                 no_relocate: control.no_relocate.clone(),

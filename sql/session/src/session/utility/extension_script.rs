@@ -296,10 +296,11 @@ impl Session {
 
     /// Runs a script of the existing extension `name`. After an error, the rollback restores the settings.
     async fn run_extension_script(&mut self, name: &str, control: &Control, script: &Script<'_>) -> SqlResult<()> {
-        let catalog = self.snapshot();
-        let (sql, path) = expand(&catalog, name, control, script.text)?;
-        let role = script_role(&catalog, name, control, script)?;
-        self.change_extension(Change::BeginScript(name, script.to, control)).await?;
+        let role = script_role(&self.snapshot(), name, control, script)?;
+        self.change_extension(Change::BeginScript { name, from: script.from, to: script.to, control }).await?;
+
+        // The extension is locked only now. Until then, another session could move it to another schema.
+        let (sql, path) = expand(&self.snapshot(), name, control, script.text)?;
 
         let is_local = true;
         let level = if self.settings.show("client_min_messages")? == "error" { "error" } else { "warning" };

@@ -64,7 +64,9 @@ impl UtilityStatement for CreatePostgis {
 impl Session {
     /// Creates `spatial_ref_sys` as a member of the extension, and has pg_dump write the rows that users add.
     async fn create_systems_table(&mut self, schema: &str) -> SqlResult<()> {
-        self.change_extension(Change::BeginScript(postgis::NAME, postgis::VERSION, &Control::default())).await?;
+        let control = &Control::default();
+        let begin = Change::BeginScript { name: postgis::NAME, from: None, to: postgis::VERSION, control };
+        self.change_extension(begin).await?;
         self.run_script_statements(&with_schema(postgis::SYSTEMS_SCRIPT, schema)?).await?;
 
         let table = self.snapshot().relations_named(schema, postgis::SYSTEMS_TABLE).next();
