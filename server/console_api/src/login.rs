@@ -207,7 +207,8 @@ async fn authenticate(console: &Console, peer: &Peer, credentials: Credentials) 
     let request = login_request(&user, &database, peer);
     let proof = gateway.proof(&request).await?;
     let authenticator = console.host.sql_listener.authenticator();
-    let verdict = authenticator.check_password(&request, &proof, password, &console.password_checks).await;
+    let verdict =
+        authenticator.check_password(&request, &proof, password, &console.password_checks, gateway.now_us()).await;
     let system_user = verdict.map_err(refusal_error)?;
 
     // Opening a session checks LOGIN, CONNECT and the connection limits.

@@ -194,7 +194,7 @@ impl Client {
         let request = self.login_request(&user, &database);
         let system_user = listener
             .authenticator()
-            .check_password(&request, &credential, password, &self.port.password_checks)
+            .check_password(&request, &credential, password, &self.port.password_checks, sql_node.gateway().now_us())
             .await?;
 
         let slot = listener.claim_session(sql_node.gateway(), &user)?;

@@ -89,7 +89,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
         RequiredCredential::None => return Ok(None),
         RequiredCredential::Certificate => return Ok(certificate_identity(&applicant)),
         RequiredCredential::External(external) => {
-            return authenticate_externally(authenticator, &applicant, &external, wire).await.map(Some);
+            return authenticate_externally(gateway, authenticator, &applicant, &external, wire).await.map(Some);
         }
         RequiredCredential::Password(verifier) => verifier,
         RequiredCredential::Md5Password(hash) => {
@@ -134,6 +134,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
 /// Asks for a token or a directory's password, and returns the client's SYSTEM_USER. Only one mechanism is offered,
 /// because libpq never tries a second one, and some drivers fail on a list with OAUTHBEARER.
 async fn authenticate_externally<S: AsyncRead + AsyncWrite + Unpin>(
+    gateway: &Gateway,
     authenticator: &Authenticator,
     applicant: &LoginRequest<'_>,
     external: &ExternalCredential,
@@ -145,7 +146,7 @@ async fn authenticate_externally<S: AsyncRead + AsyncWrite + Unpin>(
             check_password_transport(provider, applicant)?;
             wire.say().message(Authentication::CleartextPassword);
             let password = read_password(wire).await?;
-            let verdict = authenticator.check_external(applicant, external, &password).await;
+            let verdict = authenticator.check_external(applicant, external, &password, gateway.now_us()).await;
             return verdict.map_err(|refusal| StartupFailure::from(SqlError::from(refusal)));
         }
     };
@@ -156,7 +157,7 @@ async fn authenticate_externally<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(StartupFailure::Discovery(not_confirmed(&external.provider, applicant.user)));
     }
 
-    let verdict = authenticator.check_external(applicant, external, &token).await;
+    let verdict = authenticator.check_external(applicant, external, &token, gateway.now_us()).await;
     if verdict.is_err() {
         // The login counts as refused even if the client leaves without its acknowledgement.
         let _ = send_issuer(wire, options).await;

@@ -87,13 +87,14 @@ pub(crate) fn certificate_identity(request: &LoginRequest<'_>) -> Option<String>
 
 impl Authenticator {
     /// Checks what the client has sent as its password, and returns its SYSTEM_USER. `permits` limits the number of
-    /// passwords that are hashed at once.
+    /// passwords that are hashed at once. `now_us` is cluster time (microseconds since 1970 UTC), by which tokens expire.
     pub async fn check_password(
         &self,
         request: &LoginRequest<'_>,
         required: &RequiredCredential,
         password: String,
         permits: &Arc<Semaphore>,
+        now_us: u64,
     ) -> Result<Option<String>, Refusal> {
         let user = request.user;
         match required {
@@ -101,7 +102,7 @@ impl Authenticator {
             RequiredCredential::Certificate => Ok(certificate_identity(request)),
             RequiredCredential::External(external) => {
                 check_password_transport(&external.provider, request).map_err(Refusal::Failed)?;
-                self.check_external(request, external, &password).await.map(Some)
+                self.check_external(request, external, &password, now_us).await.map(Some)
             }
             RequiredCredential::Password(_) | RequiredCredential::Md5Password(_) => {
                 let is_right = password::matches(permits, user, password, required.clone()).await;
@@ -117,13 +118,14 @@ impl Authenticator {
         request: &LoginRequest<'_>,
         external: &ExternalCredential,
         secret: &str,
+        now_us: u64,
     ) -> Result<String, Refusal> {
         let user = request.user;
         // A client that is refused anyway must not go on guessing at the provider. A success is not recorded.
         let is_right = true;
         self.throttle.lock().attempt(SystemClock.now(), request.address, user, is_right).ok_or(Refusal::Throttled)?;
 
-        let verdict = self.identify(external, user, secret).boxed().await;
+        let verdict = self.identify(external, user, secret, now_us).boxed().await;
         match &verdict {
             Ok(_) => {}
             Err(Failure::Rejected(reason)) => {
@@ -140,12 +142,18 @@ impl Authenticator {
         verdict.map_err(|_| Refusal::Failed(not_confirmed(&external.provider, user)))
     }
 
-    async fn identify(&self, external: &ExternalCredential, user: &str, secret: &str) -> Result<String, Failure> {
+    async fn identify(
+        &self,
+        external: &ExternalCredential,
+        user: &str,
+        secret: &str,
+        now_us: u64,
+    ) -> Result<String, Failure> {
         let (identity, system_user) = match &external.provider {
             Provider::OAuth(options) => {
                 let key_id = token::key_id(secret)?;
                 let keys = self.issuers.keys(&options.issuer, key_id.as_deref()).await?;
-                let identity = token::verify(secret, &keys, options)?;
+                let identity = token::verify(secret, &keys, options, now_us)?;
                 let system_user = format!("oauth:{identity}");
                 (identity, system_user)
             }

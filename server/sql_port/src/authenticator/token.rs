@@ -3,6 +3,8 @@
 //! The issuer's key decides the algorithm, never the token. So an unsigned token fails, and so does one that uses the
 //! public key as an HMAC secret.
 
+use std::time::Duration;
+
 use gateway::login::provider::OAuth;
 use jsonwebtoken::{
     Algorithm, DecodingKey, DecodingKeyKind, Validation,
@@ -16,7 +18,7 @@ use serde_json::Value;
 use super::verdict::Failure;
 
 /// How far the issuer's clock may be ahead for the claim `nbf`. The claim `exp` gets no such allowance.
-const CLOCK_SKEW_SECONDS: u64 = 60;
+const CLOCK_SKEW_SECONDS: f64 = 60.0;
 
 static RING_PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
@@ -94,8 +96,8 @@ pub(super) fn key_id(token: &str) -> Result<Option<String>, Failure> {
 }
 
 /// Returns the identity in a token that one of `keys` has signed, that has not expired, and whose issuer and audience
-/// are those of `options`.
-pub(super) fn verify(token: &str, keys: &[PublicKey], options: &OAuth) -> Result<String, Failure> {
+/// are those of `options`. `now_us` is cluster time, in microseconds since 1970 UTC.
+pub(super) fn verify(token: &str, keys: &[PublicKey], options: &OAuth, now_us: u64) -> Result<String, Failure> {
     // This fails only when the provider is installed already.
     let _ = RING_PROVIDER.install_default();
 
@@ -105,16 +107,33 @@ pub(super) fn verify(token: &str, keys: &[PublicKey], options: &OAuth) -> Result
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         validation.set_issuer(&[&options.issuer]);
         validation.set_audience(&[&options.audience]);
-        validation.validate_nbf = true;
-        validation.leeway = CLOCK_SKEW_SECONDS;
-        validation.reject_tokens_expiring_in_less_than = CLOCK_SKEW_SECONDS;
+        // The crate would compare the times with this node's own clock, which may be wrong.
+        validation.validate_exp = false;
+        validation.validate_nbf = false;
 
         match jsonwebtoken::decode::<Value>(token, &key.key, &validation) {
-            Ok(data) => return identity(&data.claims, &options.claim),
+            Ok(data) => {
+                check_lifetime(&data.claims, now_us)?;
+                return identity(&data.claims, &options.claim);
+            }
             Err(error) => reason = format!("the token is invalid: {error}"),
         }
     }
     Err(Failure::Rejected(reason))
+}
+
+/// Fails unless `now_us` lies between the claims `nbf`, which may be absent, and `exp`.
+fn check_lifetime(claims: &Value, now_us: u64) -> Result<(), Failure> {
+    let now = Duration::from_micros(now_us).as_secs_f64();
+    if claims["exp"].as_f64().is_none_or(|end| end <= now) {
+        return Err(Failure::Rejected("the token has expired".to_owned()));
+    }
+
+    let start = &claims["nbf"];
+    if !start.is_null() && start.as_f64().is_none_or(|start| start > now + CLOCK_SKEW_SECONDS) {
+        return Err(Failure::Rejected("the token is not valid yet".to_owned()));
+    }
+    Ok(())
 }
 
 fn identity(claims: &Value, claim: &str) -> Result<String, Failure> {
@@ -149,7 +168,8 @@ mod tests {
         let jwk = json!({ "kty": "EC", "crv": "P-256", "x": BASE64.encode(x), "y": BASE64.encode(y) });
         let keys = [PublicKey::from_jwk(&jwk).unwrap()];
         let options = OAuth::parse(&mut [("issuer", "https://a"), ("scope", ""), ("audience", "db")].into()).unwrap();
-        let now = jsonwebtoken::get_current_timestamp();
+        // This time is far from that of the machine's clock.
+        let now: u64 = 1_000_000;
 
         for (key, alg, iss, aud, exp, is_valid) in [
             (&own, "ES256", "https://a", "db", now + 600, true),
@@ -162,7 +182,21 @@ mod tests {
             let parts = [json!({ "alg": alg }), json!({ "sub": "ann", "iss": iss, "aud": aud, "exp": exp })];
             let message = parts.map(|part| BASE64.encode(part.to_string())).join(".");
             let token = format!("{message}.{}", BASE64.encode(key.sign(&random, message.as_bytes()).unwrap()));
-            assert_eq!(verify(&token, &keys, &options).is_ok(), is_valid, "{alg} {iss} {aud} {exp}");
+            assert_eq!(verify(&token, &keys, &options, now * 1_000_000).is_ok(), is_valid, "{alg} {iss} {aud} {exp}");
+        }
+    }
+
+    #[test]
+    fn only_the_start_of_a_token_allows_for_clock_skew() {
+        for (claims, is_valid) in [
+            (json!({ "exp": 1000.5 }), true),
+            (json!({ "exp": 1000 }), false),
+            (json!({}), false),
+            (json!({ "exp": 2000, "nbf": 1060 }), true),
+            (json!({ "exp": 2000, "nbf": 1061 }), false),
+            (json!({ "exp": 2000, "nbf": "soon" }), false),
+        ] {
+            assert_eq!(check_lifetime(&claims, 1_000_000_000).is_ok(), is_valid, "{claims}");
         }
     }
 }
