@@ -87,7 +87,7 @@ pub(crate) fn certificate_identity(request: &LoginRequest<'_>) -> Option<String>
 
 impl Authenticator {
     /// Checks what the client has sent as its password, and returns its SYSTEM_USER. `permits` limits the number of
-    /// passwords that are hashed at once. `now_us` is cluster time (microseconds since 1970 UTC), by which tokens expire.
+    /// passwords that are hashed at once. `now_us` is cluster time, in microseconds since 1970 UTC.
     pub async fn check_password(
         &self,
         request: &LoginRequest<'_>,

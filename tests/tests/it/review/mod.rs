@@ -18,3 +18,8 @@ fn each_port_refuses_bad_tokens_and_empty_directory_passwords() {
 fn each_path_to_the_data_has_its_audit_line() {
     run("audit_paths");
 }
+
+#[test]
+fn settings_tokens_and_extensions_hold_on_other_nodes() {
+    run("other_nodes");
+}

@@ -7,7 +7,7 @@
 //! | a login rule from an option with a password on | `ldapbindpasswd<REDACTED>` |
 //! | a key or password for `pgcrypto` | `crypt(<REDACTED>, gen_salt('bf'))` |
 //! | a value for a *template*: a string with an unfinished command of these kinds | `format('ALTER ROLE ann PASSWORD %L', <REDACTED>)` |
-//! | a value for a parameter of dynamic SQL that is such a secret | `EXECUTE 'SELECT crypt($1, $2)' USING <REDACTED>, salt` |
+//! | a value for a secret parameter of dynamic SQL | `EXECUTE 'SELECT crypt($1, salt)' USING <REDACTED>` |
 //!
 //! A string may hold code, so its contents are treated in the same way. Only tokens are read, because the body of a
 //! function and a template have no parse tree.
