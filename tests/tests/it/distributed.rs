@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use tests::cluster::{Cluster, refusal, rows};
+use anyhow::ensure;
+use tests::{
+    cluster::{Cluster, connect, refusal, rows},
+    wait,
+};
 use tokio_postgres::Client;
 
 const SETUP: [&str; 8] = [
@@ -107,6 +111,28 @@ async fn distributed_plans_give_the_executors_answers() {
     // More queries in a row than a worker admits at once.
     for _ in 0..40 {
         assert!(rows(&gateways[0], &format!("EXPLAIN ANALYZE {SUM}")).await.contains("Stage"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_nodes_charge_the_resource_group_of_a_query() {
+    let (cluster, gateways) = start().await;
+    let admin = &gateways[0];
+
+    // Without distribution, the other nodes only serve scans.
+    for distribute in ["force", "off"] {
+        let role = format!("tenant_{distribute}");
+        rows(admin, &format!("CREATE ROLE {role} LOGIN SUPERUSER; ALTER ROLE {role} SET flaredb.cpu_weight = 7")).await;
+        let tenant = connect(&format!("{} user={role}", cluster.nodes()[0].connection())).await.unwrap();
+        rows(&tenant, &format!("SET flaredb.columnar = force; SET flaredb.distribute = {distribute}")).await;
+
+        let usage = format!("SELECT max(cpu_ms) > 20 FROM flaredb.usage WHERE role_name = '{role}' AND sessions = 0");
+        wait::until("a node without the session has worked for it", Duration::from_secs(60), || async {
+            rows(&tenant, "SELECT word, sum(price) FROM t GROUP BY 1").await;
+            ensure!(rows(admin, &usage).await == "t", "not yet");
+            Ok(())
+        })
+        .await;
     }
 }
 
