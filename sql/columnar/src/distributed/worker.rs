@@ -41,7 +41,9 @@ pub const GROUP_HEADER: &str = "flaredb-resource-group";
 pub const WEIGHT_HEADER: &str = "flaredb-resource-weight";
 
 /// The number of other nodes' queries that a node runs at once, for each of its cores.
-const QUERIES_PER_CORE: usize = 4;
+const QUERIES_PER_CORE: usize = 8;
+/// How many of those may belong to one resource group. Its reports can last for hours, and must leave room for others.
+const GROUP_QUERIES_PER_CORE: usize = 4;
 /// How long a query waits for its turn. Two queries can each hold a node that the other waits for, so the wait must end.
 /// The query's gateway then runs it alone.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,10 +54,10 @@ const CLEANUP_INTERVAL: Duration = Duration::from_millis(350);
 /// The number of such calls. The library's cache frees an entry in several steps.
 const CLEANUP_CALLS: usize = 4;
 
-/// A value for each query that has tasks on this node, by the query's id. An entry lasts while its value is held.
-struct ByQuery<T>(Mutex<HashMap<Vec<u8>, Weak<T>>>);
+/// Values by the id of a query or a resource group. An entry lasts while its value is held.
+struct WeakValueMap<T>(Mutex<HashMap<Vec<u8>, Weak<T>>>);
 
-impl<T> ByQuery<T> {
+impl<T> WeakValueMap<T> {
     fn get_or_insert(&self, id: &[u8], create: impl FnOnce() -> Result<Arc<T>>) -> Result<Arc<T>> {
         let mut values = self.0.lock();
         values.retain(|_, value| value.strong_count() > 0);
@@ -67,7 +69,8 @@ impl<T> ByQuery<T> {
 
 /// A query's permission to run on this node. It must be held until each of the gateway's calls has ended.
 pub struct Admission {
-    permit: OnceCell<Option<OwnedSemaphorePermit>>,
+    /// The permits of the query's resource group and of the node.
+    permits: OnceCell<Option<[OwnedSemaphorePermit; 2]>>,
     query_ends: Arc<Notify>,
 }
 
@@ -83,10 +86,11 @@ pub struct Workers {
     pub worker: Worker,
     view: OnceLock<Arc<ClusterView>>,
     /// The settings, memory pool and temporary files that each query's tasks share.
-    tasks: ByQuery<TaskContext>,
-    admissions: ByQuery<Admission>,
+    tasks: WeakValueMap<TaskContext>,
+    admissions: WeakValueMap<Admission>,
     query_ends: Arc<Notify>,
-    permits: Arc<Semaphore>,
+    node_permits: Arc<Semaphore>,
+    group_permits: WeakValueMap<Semaphore>,
 }
 
 impl fmt::Debug for Workers {
@@ -101,10 +105,11 @@ impl Workers {
         Arc::new_cyclic(|workers| Workers {
             worker: Worker::from_session_builder(TaskSessions(workers.clone())),
             view: OnceLock::new(),
-            tasks: ByQuery(Mutex::default()),
-            admissions: ByQuery(Mutex::default()),
+            tasks: WeakValueMap(Mutex::default()),
+            admissions: WeakValueMap(Mutex::default()),
             query_ends: Arc::default(),
-            permits: Arc::new(Semaphore::new(QUERIES_PER_CORE * get_available_parallelism())),
+            node_permits: permits_per_core(QUERIES_PER_CORE),
+            group_permits: WeakValueMap(Mutex::default()),
         })
     }
 
@@ -138,7 +143,7 @@ impl Workers {
     }
 
     fn admission(&self, id: &[u8]) -> Result<Arc<Admission>> {
-        let create = || Ok(Arc::new(Admission { permit: OnceCell::new(), query_ends: Arc::clone(&self.query_ends) }));
+        let create = || Ok(Arc::new(Admission { permits: OnceCell::new(), query_ends: Arc::clone(&self.query_ends) }));
         self.admissions.get_or_insert(id, create)
     }
 
@@ -167,13 +172,27 @@ impl Workers {
     pub async fn admit(&self, headers: &HeaderMap) -> Result<Option<Arc<Admission>>> {
         let Some(id) = headers.get(QUERY_HEADER) else { return Ok(None) };
         let admission = self.admission(id.as_bytes())?;
-        let permit = admission.permit.get_or_init(async || Arc::clone(&self.permits).acquire_owned().await.ok());
+        let permits = admission.permits.get_or_init(|| self.acquire_permits(share_of_request(headers)));
         self.view()?
-            .within(ADMISSION_TIMEOUT, permit)
+            .within(ADMISSION_TIMEOUT, permits)
             .await
             .ok_or_else(|| exec_datafusion_err!("a node runs too many queries"))?;
         Ok(Some(admission))
     }
+
+    /// Waits for a permit of the group first, so that only a few of its queries are in the node's queue.
+    async fn acquire_permits(&self, share: Share) -> Option<[OwnedSemaphorePermit; 2]> {
+        let create = || Ok(permits_per_core(GROUP_QUERIES_PER_CORE));
+        let group_permits = self.group_permits.get_or_insert(&share.group.to_be_bytes(), create).ok()?;
+
+        let group_permit = group_permits.acquire_owned().await.ok()?;
+        let node_permit = Arc::clone(&self.node_permits).acquire_owned().await.ok()?;
+        Some([group_permit, node_permit])
+    }
+}
+
+fn permits_per_core(count: usize) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(count * get_available_parallelism()))
 }
 
 /// Connects to the workers of a cluster.
@@ -232,4 +251,24 @@ pub fn share_of_request(headers: &HeaderMap) -> Share {
         headers.get(name)?.to_str().ok()?.parse().ok()
     }
     Share::from_wire(number(headers, GROUP_HEADER).unwrap_or(0), number(headers, WEIGHT_HEADER).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn one_group_leaves_half_of_the_node_to_others() {
+        let workers = Workers::new();
+        let admit_all = |group| {
+            let admit = || tokio::task::unconstrained(workers.acquire_permits(Share::from_wire(group, 100)));
+            Vec::from_iter(std::iter::from_fn(|| admit().now_or_never()))
+        };
+
+        let half = GROUP_QUERIES_PER_CORE * get_available_parallelism();
+        let permits = [1, 2, 3].map(admit_all);
+        assert_eq!(permits.each_ref().map(Vec::len), [half, half, 0]);
+    }
 }
