@@ -192,8 +192,8 @@ async fn a_running_statement_stops_at_the_size_limit() {
         format!("CREATE TABLE added AS {many_rows}"),
         format!("CREATE TEMPORARY TABLE added AS {many_rows}"),
         "UPDATE t SET body = repeat(md5(n::text), 125)".to_owned(),
-        "CREATE INDEX added ON t (repeat(md5(n::text), 75))".to_owned(),
-        "CREATE INDEX CONCURRENTLY ON t (repeat(md5(n::text), 75))".to_owned(),
+        "CREATE INDEX added ON t (decode(repeat(md5(n::text), 150), 'hex'))".to_owned(),
+        "CREATE INDEX CONCURRENTLY ON t (decode(repeat(md5(n::text), 150), 'hex'))".to_owned(),
         "CREATE TABLE added (body text); SELECT fill()".to_owned(),
         "CREATE TABLE added (body text);
          CREATE TRIGGER fill AFTER DELETE ON t EXECUTE FUNCTION fill_on_delete(); DELETE FROM t"

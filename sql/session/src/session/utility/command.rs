@@ -544,6 +544,8 @@ impl TransactionAccess<'_> {
         if is_alter_system {
             self.check_not_past_or_standby(command)?;
         } else if matches!(statement, SchemaStatement::Ddl(ddl, _) if ddl.may_add_data()) {
+            // The room that the size limit leaves is granted to the open transaction.
+            self.get_or_begin_transaction()?;
             self.admit_growth(command, false)?;
         } else {
             self.admit_write(command, false)?;
