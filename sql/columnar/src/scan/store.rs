@@ -12,7 +12,7 @@ use arrow::{
     array::{ArrayRef, RecordBatch, RecordBatchOptions},
     datatypes::{Field, Schema},
     error::ArrowError,
-    ipc::{reader::StreamReader, writer::StreamWriter},
+    ipc::{reader::StreamDecoder, writer::StreamWriter},
 };
 use bytes::Bytes;
 use kv::{EntryKeys, RowTest, ScanChunk, ScanSink, StoreScan};
@@ -168,8 +168,12 @@ pub(crate) fn to_ipc(batch: &RecordBatch) -> Result<Bytes, ArrowError> {
 }
 
 /// The first batch of an Arrow IPC stream.
+///
+/// `StreamReader` would first allocate as much as a damaged length says, up to 2 GiB.
 pub(crate) fn from_ipc(bytes: &[u8]) -> Result<RecordBatch, ArrowError> {
-    StreamReader::try_new(bytes, None)?.next().ok_or_else(|| ArrowError::IpcError("the stream has no batch".into()))?
+    StreamDecoder::new()
+        .decode(&mut bytes.into())?
+        .ok_or_else(|| ArrowError::IpcError("the stream has no batch".into()))
 }
 
 struct BatchSink {
