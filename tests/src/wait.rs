@@ -2,11 +2,15 @@
 
 use std::{future::Future, time::Duration};
 
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout_at};
 
 /// The interval at which a condition is polled. It is much shorter than a Raft election, but longer than a typical
 /// check takes.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// A long wait polls less often, because a probe may start a process: it pauses for its age divided by this.
+const AGE_PER_PAUSE: u32 = 10;
+/// The longest such pause.
+const MAX_PAUSE: Duration = Duration::from_millis(400);
 
 /// Measures real time.
 pub struct Stopwatch(Instant);
@@ -48,13 +52,14 @@ pub async fn until<T, F>(description: &str, limit: Duration, mut probe: impl FnM
 where
     F: Future<Output = anyhow::Result<T>>,
 {
-    let deadline = now() + limit;
-    let mut pace = Pacer::start();
+    let began = now();
+    let deadline = began + limit;
+    let mut next_probe_at = began;
     let mut last_error = "the first probe did not answer".to_string();
 
     loop {
         let attempt = async {
-            pace.next().await;
+            sleep_until(next_probe_at).await;
             probe().await
         };
         match timeout_at(deadline, attempt).await {
@@ -62,5 +67,6 @@ where
             Ok(Err(error)) => last_error = format!("{error:#}"),
             Err(_) => panic!("{description}: not within {limit:?}; last: {last_error}"),
         }
+        next_probe_at = now() + (now().duration_since(began) / AGE_PER_PAUSE).clamp(POLL_INTERVAL, MAX_PAUSE);
     }
 }

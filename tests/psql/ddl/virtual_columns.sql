@@ -30,8 +30,7 @@ COPY t FROM STDIN;
 COPY alike TO STDOUT;
 COPY t (v) TO STDOUT;
 COPY (SELECT v FROM t WHERE id = 6) TO STDOUT;
-COPY t FROM STDIN WHERE v > 1;
-\.
+\copy t FROM '/dev/null' WHERE v > 1
 ANALYZE t;
 SELECT attname FROM pg_stats WHERE tablename = 't' ORDER BY 1;
 PREPARE one AS SELECT v FROM t WHERE id = 6;

@@ -170,29 +170,31 @@ async fn agrees_after(statements: &[SessionStatement], plant: catalog::planted::
     }
 }
 
-/// Runs random statements on a gateway with the given injected bug. The error describes the fault that they found.
-fn searched(
-    plant: catalog::planted::PlantedSlot,
-    statement: impl Strategy<Value = SessionStatement>,
-) -> Result<(), String> {
+/// Runs random statements on a gateway. The error describes the fault that they found.
+fn find_fault(statement: impl Strategy<Value = SessionStatement>) -> Result<(), String> {
+    let plant = catalog::planted::PlantedSlot::default();
     search(RUNS, statement, async |statements| agrees_after(&statements, plant).await)
 }
 
 #[test]
 fn indexes_agree_with_their_tables() {
-    searched(catalog::planted::PlantedSlot::default(), statement()).expect("they agree");
+    find_fault(statement()).expect("they agree");
 }
 
 #[test]
 fn values_are_not_shared_in_the_end() {
-    searched(catalog::planted::PlantedSlot::default(), late_statement()).expect("they are not");
+    find_fault(late_statement()).expect("they are not");
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn a_forgotten_entry_is_found() {
     let plant = catalog::planted::PlantedSlot::of(catalog::planted::Planted::ForgetEntry);
-    searched(plant, statement()).expect_err("it is found");
+    let check = async |statements: Vec<SessionStatement>| agrees_after(&statements, plant).await;
+
+    // Nobody reads the statements that find it.
+    let max_shrink_iters = 0;
+    crate::support::random::search_and_shrink(RUNS, max_shrink_iters, statement(), check).expect_err("it is found");
 }
 
 #[tokio::test]

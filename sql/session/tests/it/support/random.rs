@@ -73,9 +73,18 @@ pub fn search(
     statement: impl Strategy<Value = SessionStatement>,
     wrong: impl AsyncFn(Vec<SessionStatement>) -> Option<String>,
 ) -> Result<(), String> {
+    search_and_shrink(runs, SHRINKS_MAX, statement, wrong)
+}
+
+/// Like [`search`], with at most `max_shrink_iters` attempts to shrink a sequence.
+pub fn search_and_shrink(
+    runs: u32,
+    max_shrink_iters: u32,
+    statement: impl Strategy<Value = SessionStatement>,
+    wrong: impl AsyncFn(Vec<SessionStatement>) -> Option<String>,
+) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let config =
-        ProptestConfig { cases: runs, max_shrink_iters: SHRINKS_MAX, failure_persistence: None, ..Default::default() };
+    let config = ProptestConfig { cases: runs, max_shrink_iters, failure_persistence: None, ..Default::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let found = runner.run(&prop::collection::vec(statement, STATEMENTS), |statements| {
         match runtime.block_on(wrong(statements)) {
