@@ -2,7 +2,7 @@
 
     ./dev bench summary [--only NAME,…]
 
-Takes about 20 minutes on two cores. Fails at the end if one of the benchmarks has failed or missed a limit.
+Takes about 15 minutes on two cores. Fails at the end if one of the benchmarks has failed or missed a limit.
 """
 
 import argparse
