@@ -107,6 +107,7 @@ impl Kv for Services {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
             let share = request.header.as_ref().map(Share::from).unwrap_or_default();
             let account = services.sql_listener.gateway().and_then(|gateway| gateway.account_for_request(share));
+            let is_scan = matches!(request.body, Some(proto::wire::kv_request::Body::Scan(_)));
 
             let node = services.node.clone();
             let (mut done, response) = oneshot::channel();
@@ -116,7 +117,14 @@ impl Kv for Services {
                     let _ = done.send(answer);
                 }
             };
-            kv::Spawn::spawn_bulk(&services.tasks, resource_group::bulk_task(account, work.boxed()));
+
+            // Others may wait for the locks of a write, so that is charged but takes no turns with its group's scans.
+            let task = if is_scan {
+                resource_group::bulk_task(account, work.boxed())
+            } else {
+                resource_group::scope(account, work.boxed()).map(drop).boxed()
+            };
+            kv::Spawn::spawn_bulk(&services.tasks, task);
 
             response.map(|response| {
                 let stopped = || RegionError::outcome_unknown("the node has stopped working on the request".to_owned());
