@@ -13,7 +13,7 @@
 //! A commit or a rollback does neither.
 //!
 //! Scans, large writes and the tasks of distributed queries count for their group on the node that serves them. That
-//! node cannot delay their transactions, but lets few of them compute at once (see [`kv::resource_group`]).
+//! node cannot delay their transactions, but lets few scans and tasks compute at once (see [`kv::resource_group`]).
 //!
 //! Memory is counted in `table::memory`, and temporary files in `table::spill`.
 
