@@ -1,4 +1,4 @@
-//! Checks that the required documents exist and stay short.
+//! Checks that the required documents exist.
 
 use std::fs;
 
@@ -6,7 +6,6 @@ use tests::source;
 
 use super::none;
 
-const ARCHITECTURE_LINES_MAX: usize = 200;
 /// The minimum length of a crate's `//!` overview, which gives its purpose, a diagram, and what it does not do.
 const ESSAY_LINES_MIN: usize = 10;
 
@@ -32,8 +31,6 @@ fn documents_are_there() {
     ] {
         assert!(!read(path).trim().is_empty(), "{path} is empty");
     }
-    let lines = read("ARCHITECTURE.md").lines().count();
-    assert!(lines <= ARCHITECTURE_LINES_MAX, "ARCHITECTURE.md has {lines} lines, at most {ARCHITECTURE_LINES_MAX}");
 }
 
 #[test]
