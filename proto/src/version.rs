@@ -10,15 +10,15 @@
 //!
 //! So by the time a data directory holds a new format, builds that cannot read it refuse to start there.
 //!
-//! Release 0.2 has version 8. A change of format raises [`LATEST`], and adds a [`Feature`] that is checked before the
-//! first write.
+//! Release 0.2 has version 8. The new formats of a release share one version, [`LATEST`]. Each has a [`Feature`] that is
+//! checked before the first write.
 
 use crate::wire::{Build, ClusterVersion, Store};
 
 /// The oldest cluster version that this build supports.
 pub const OLDEST: u32 = 8;
 /// The newest cluster version that this build supports.
-pub const LATEST: u32 = 8;
+pub const LATEST: u32 = 9;
 /// The cluster version of an imagined next release, which adds only [`Feature::UpgradeTest`]. Tests of rolling upgrades
 /// make a node claim it with `--cluster-versions`.
 pub const NEXT_FOR_TESTS: u32 = LATEST + 1;
@@ -29,6 +29,16 @@ pub const UPGRADE_TEST_TABLE: &str = "flaredb_upgrade_test";
 /// A data format or behaviour that older builds do not know, and that is therefore enabled by the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
+    /// The record of the settings that the whole cluster agrees on.
+    ClusterSettings,
+    /// Nodes without certificates demand a secret of each other. Those of version 8 send none.
+    PortSecret,
+    /// The privilege to read the past, and what is recorded to decide who may read it.
+    PastPrivilege,
+    /// A branch that takes the place of its original.
+    Rewind,
+    /// Subscriptions that apply rows as each table's owner.
+    SubscriptionOwners,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -37,6 +47,11 @@ impl Feature {
     /// The first cluster version that has the feature.
     pub fn since(self) -> u32 {
         match self {
+            Feature::ClusterSettings
+            | Feature::PortSecret
+            | Feature::PastPrivilege
+            | Feature::Rewind
+            | Feature::SubscriptionOwners => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
         }
     }
@@ -44,6 +59,11 @@ impl Feature {
     /// The feature's name in error messages.
     pub fn name(self) -> &'static str {
         match self {
+            Feature::ClusterSettings => "a setting of the cluster",
+            Feature::PortSecret => "a secret between nodes",
+            Feature::PastPrivilege => "the privilege to read the past",
+            Feature::Rewind => "rewinding a database",
+            Feature::SubscriptionOwners => "this option of a subscription",
             Feature::UpgradeTest => "the table that tests upgrades",
         }
     }

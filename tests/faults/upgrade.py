@@ -35,7 +35,7 @@ from tests.harness.systems import logs_on_failure
 NODES = 3
 # `OLDEST` and `NEXT_FOR_TESTS` of proto/src/version.rs.
 OLD_CLUSTER_VERSION = 8
-NEW_CLUSTER_VERSION = 9
+NEW_CLUSTER_VERSION = 10
 # A statement that needs the new cluster version, and its SQLSTATE until the upgrade is finalized.
 GATED_STATEMENT = "CREATE TABLE IF NOT EXISTS flaredb_upgrade_test (k int)"
 NOT_FINALIZED = "55000"
