@@ -65,6 +65,8 @@
             (python3.withPackages (python: [ python.psycopg python.selenium ]))
             shellcheck
             ruff
+            mypy
+            nodejs
             actionlint
             cargo-deny
           ];
