@@ -149,6 +149,23 @@ impl Identity {
         Ok(())
     }
 
+    /// Returns whether this directory, which is at `location`, may be the one on which its store last ran.
+    pub fn may_be_original(&self, location: &str) -> Result<bool, EngineError> {
+        let last_location = read_admission(&*self.engine)?.location;
+        Ok(last_location.is_empty() || last_location == location)
+    }
+
+    /// Returns whether this directory is in the fork called `name`.
+    pub fn is_in_fork(&self, name: &str) -> bool {
+        self.record.as_ref().is_some_and(|record| record.fork_name == name)
+    }
+
+    /// Durably allows the next process at `location` to take the store to another address.
+    pub fn confirm_move(&self, location: &str) -> Result<(), EngineError> {
+        let record = read_admission(&*self.engine)?;
+        write_admission(&*self.engine, &wire::AdmissionRecord { confirmed_location: location.to_owned(), ..record })
+    }
+
     /// Durably records that this store's predecessors are removed from the cluster.
     pub fn forget_predecessors(&mut self) -> Result<(), EngineError> {
         self.put([(Record::Predecessors, Bytes::new())])?;

@@ -78,6 +78,8 @@ const NOT_ADMITTED: &str = "this node has not admitted the sending process";
 pub struct NodeConfig {
     /// The node's gRPC address, as other nodes reach it and as it appears in `--join`.
     pub address: String,
+    /// Names the machine and the data directory on it, so that a copy has another location. Empty if unknown.
+    pub location: String,
     /// The node's SQL address; empty if it has none.
     pub sql_address: String,
     /// The node's HTTP address; empty if it has none.
@@ -381,6 +383,7 @@ impl Node {
             planted: self.config.planted,
         };
 
+        store.load_quarantine().map_err(FoundingError::Engine)?;
         let load = Arc::new(LoadMeter::default());
         let sizes = Arc::new(RegionSizes::new(origin.rules.split_bytes));
         let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone(), pd.time().clone()));
@@ -489,7 +492,11 @@ impl Node {
         let pd = running.pd.clone();
         let clock = self.drivers.clock.clone();
         self.drivers.spawn.spawn(Box::pin(fence_previous_processes(client, pd, clock)));
-        self.drivers.spawn.spawn(Box::pin(running.role.clone().run()));
+
+        let pd = running.pd.clone();
+        let spawn = self.drivers.spawn.clone();
+        let hand_over = move |handover| spawn.spawn(Box::pin(pd.clone().hand_over_timestamps(handover)));
+        self.drivers.spawn.spawn(Box::pin(running.role.clone().run(hand_over)));
         self.drivers.spawn.spawn(Box::pin(heartbeat.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
         self.drivers.spawn.spawn(Box::pin(running.public_kv.eventual.clone().carry()));
@@ -553,8 +560,16 @@ impl Node {
                 // Set `stopping` first. The next heartbeat reports it to PD, which then moves no leaders to this store.
                 self.stopping.store(true, Ordering::Relaxed);
                 let _flush_guard = running.kv_rpc.service.flush_sequences(&proto::KeyRange::default()).await;
+                let own_pd = running.role.service();
                 drain::hand_over(&running.store, &running.kv_rpc.service, &running.client, &*self.drivers.clock, limit)
                     .await;
+
+                // The role sends this in the background too, but the process may end before it arrives.
+                if let Some(service) = own_pd
+                    && !running.role.leadership().borrow().serves
+                {
+                    running.pd.clone().hand_over_timestamps(service.resign()).await;
+                }
             }
         })
     }

@@ -90,6 +90,8 @@ pub struct ClockReading {
     pub monotonic_ms: u64,
     /// Milliseconds since the Unix epoch by the node's wall clock. It may be wrong.
     pub wall_ms: u64,
+    /// The microseconds that the wall clock shows beyond `wall_ms`, below 1,000.
+    pub wall_fraction_us: u64,
 }
 
 /// Bugs that a test can inject into PD on purpose, to check that they are detected. Each breaks one invariant.

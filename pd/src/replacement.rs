@@ -41,7 +41,7 @@ mod tests {
     /// `stores` is a store: `g` is good, `d` damaged, `r` under repair, `s` silent, `l` lags, and `p` has the
     /// permission already.
     fn replaceable(stores: &str) -> Vec<u64> {
-        let now = ClockReading { monotonic_ms: 0, wall_ms: 0 };
+        let now = ClockReading::default();
         let stores = Vec::from_iter((1..).zip(stores.chars()));
         let record = |id: u64| {
             let state = if stores[id as usize - 1].1 == 'p' { StoreState::Down } else { StoreState::Up };

@@ -240,10 +240,12 @@ impl Service {
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.change_notifier.subscribe()
     }
-    /// Stops the service: wakes waiting calls, and answers all further calls with a not-leader error.
-    pub fn resign(&self) {
+    /// Stops the service: wakes waiting calls, and answers all further calls with a not-leader error. Returns the
+    /// message for the next PD. May be repeated.
+    pub fn resign(&self) -> wire::TimestampHandover {
         self.failed.store(true, Ordering::Release);
         self.notify_change();
+        self.oracle.lock().tso.resign()
     }
     /// Returns PD's metrics since it became leader.
     pub fn counts(&self, now: ClockReading) -> Counts {
@@ -304,6 +306,10 @@ impl Service {
         use proto::wire::pd_response::Body as Out;
         Ok(match body {
             Body::Timestamp(r) => Out::Timestamp(self.issue_timestamps(now, r.count).await?),
+            Body::TimestampHandover(handover) => {
+                self.oracle.lock().tso.take_over(*handover);
+                Out::TimestampHandover(wire::TimestampHandoverResponse {})
+            }
             Body::ClusterTime(_) => Out::ClusterTime(self.cluster_time(now).await?),
             Body::ConfirmTime(_) => Out::ConfirmTime(self.confirm_time(now).await?),
             Body::AllocIds(r) => Out::AllocIds(self.alloc_ids(r.count).await?),

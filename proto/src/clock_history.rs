@@ -5,14 +5,15 @@
 //! In a cluster whose clocks never jumped there is no period, and the offset is 0.
 //!
 //! *Confirmed time* leaves out the jumps forward that are not confirmed yet. Only it may expire data: a jump may be
-//! wrong, and rows that were written after a jump back carry early times. Each jump waits on its own, so the lag of a
-//! machine that is switched off every night stays bounded. Such *downtime* waits like any jump, but alarms nobody.
+//! wrong, and rows that were written after a jump back carry early times. Only an operator confirms a jump, unless it is
+//! *downtime*: the gap after a reboot of all machines. That alarms nobody, and each gap confirms itself in time, so the
+//! lag of a machine that is switched off every night stays bounded.
 
 use crate::{Timestamp, wire};
 
 /// The most periods that a history keeps, and the most unconfirmed jumps.
 const MAX_PERIODS: usize = 64;
-/// A jump forward confirms itself once it has lasted for its own size, and at least for this many ms.
+/// Downtime confirms itself once the cluster has run for as long again, and at least for this many ms.
 pub const MIN_CONFIRMATION_MS: u64 = 24 * 3_600_000;
 /// The longest jump that passes for downtime, in ms: a long weekend.
 const MAX_DOWNTIME_MS: u64 = 4 * 24 * 3_600_000;
@@ -96,6 +97,12 @@ impl ClockHistory {
         ts.physical_ms().saturating_add_signed(self.0.confirmed_offset_ms)
     }
 
+    /// Like [`ClockHistory::timestamp_at`], for a time in microseconds.
+    pub fn timestamp_at_micros(&self, unix_us: u64) -> Result<Timestamp, AmbiguousTime> {
+        let millisecond = self.timestamp_at(unix_us / 1_000)?;
+        Ok(Timestamp::at_micros(millisecond.physical_ms() * 1_000 + unix_us % 1_000))
+    }
+
     /// Returns the first timestamp of the millisecond in which cluster time was, or will be, `unix_ms`.
     ///
     /// # Errors
@@ -153,7 +160,7 @@ impl ClockHistory {
         self.with_period(start_ms, offset_ms, false)
     }
 
-    /// Like [`ClockHistory::with_jump`], if the machines may have been switched off or suspended until `start_ms`.
+    /// Like [`ClockHistory::with_jump`], if all machines were switched off until `start_ms`.
     pub fn with_downtime(&self, start_ms: u64, offset_ms: i64) -> ClockHistory {
         self.with_period(start_ms, offset_ms, offset_ms.abs_diff(self.offset_ms()) <= MAX_DOWNTIME_MS)
     }
@@ -191,13 +198,13 @@ impl ClockHistory {
         ClockHistory(next)
     }
 
-    /// Returns the history in which the oldest jump is confirmed that has lasted long enough at the physical time
-    /// `physical_ms`; `None` if there is no such jump.
-    pub fn with_lasting_jump_confirmed(&self, physical_ms: u64) -> Option<ClockHistory> {
-        let has_lasted = |jump: &wire::UnconfirmedJump| {
-            physical_ms.saturating_sub(jump.start_ms) >= jump.size_ms.max(MIN_CONFIRMATION_MS)
+    /// Returns the history in which the oldest downtime is confirmed that lies far enough before the physical time
+    /// `physical_ms`; `None` if there is no such downtime.
+    pub fn with_old_downtime_confirmed(&self, physical_ms: u64) -> Option<ClockHistory> {
+        let is_old_downtime = |jump: &wire::UnconfirmedJump| {
+            jump.is_downtime && physical_ms.saturating_sub(jump.start_ms) >= jump.size_ms.max(MIN_CONFIRMATION_MS)
         };
-        let index = self.0.unconfirmed_jumps.iter().position(has_lasted)?;
+        let index = self.0.unconfirmed_jumps.iter().position(is_old_downtime)?;
 
         let mut next = self.0.clone();
         let jump = next.unconfirmed_jumps.remove(index);
@@ -285,7 +292,7 @@ mod tests {
         let mut history = ClockHistory::default();
         for workday in 1..500 {
             let physical_ms = workday * 8 * HOUR;
-            while let Some(next) = history.with_lasting_jump_confirmed(physical_ms) {
+            while let Some(next) = history.with_old_downtime_confirmed(physical_ms) {
                 history = next;
             }
 
@@ -297,19 +304,26 @@ mod tests {
     }
 
     #[test]
-    fn a_large_jump_is_no_downtime_and_waits_for_its_own_size() {
+    fn a_large_jump_is_no_downtime_and_waits_for_an_operator() {
         let size_ms = 40 * 24 * HOUR;
         let ahead = ClockHistory::default().with_downtime(HOUR, size_ms as i64);
         assert_eq!(ahead.suspect_jump_ms(), size_ms);
-        assert_eq!(ahead.with_lasting_jump_confirmed(size_ms), None);
-        assert_eq!(ahead.with_lasting_jump_confirmed(HOUR + size_ms), Some(ahead.with_confirmation()));
+        assert_eq!(ahead.with_old_downtime_confirmed(u64::MAX), None);
 
         let right_again = ahead.with_jump(2 * HOUR, 0);
         assert_eq!(right_again.suspect_jump_ms(), 0);
-        assert_eq!(right_again.with_lasting_jump_confirmed(u64::MAX), None);
+        assert_eq!(right_again.with_old_downtime_confirmed(u64::MAX), None);
     }
 
     proptest! {
+        #[test]
+        fn a_microsecond_parts_the_timestamps_before_it_from_those_after_it(ts in 1u64 << 40..1 << 60) {
+            let history = ClockHistory::default();
+            let unix_us = Timestamp(ts).physical_us();
+            prop_assert!(history.timestamp_at_micros(unix_us).unwrap() >= Timestamp(ts));
+            prop_assert!(history.timestamp_at_micros(unix_us - 1).unwrap() < Timestamp(ts));
+        }
+
         /// The time of a timestamp leads back to it or is refused, also after its period has been dropped.
         #[test]
         fn a_time_is_exact_or_refused(

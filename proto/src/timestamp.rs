@@ -21,9 +21,22 @@ impl Timestamp {
         debug_assert!(logical < 1 << LOGICAL_BITS);
         Timestamp(physical_ms << LOGICAL_BITS | logical)
     }
+    /// Returns the first timestamp of a microsecond. Each microsecond has its share of the logical counter, so that a
+    /// time tells apart the commits of one millisecond. A time beyond the range of timestamps is after all of them.
+    pub fn at_micros(physical_us: u64) -> Self {
+        let physical_ms = physical_us / 1_000;
+        if physical_ms > Timestamp::MAX.physical_ms() {
+            return Timestamp::MAX;
+        }
+        Timestamp::new(physical_ms, ((physical_us % 1_000) << LOGICAL_BITS) / 1_000)
+    }
     /// Elapsed milliseconds. They equal Unix time unless the wall clocks have jumped; see [`crate::clock_history`].
     pub fn physical_ms(self) -> u64 {
         self.0 >> LOGICAL_BITS
+    }
+    /// Elapsed microseconds: the first time for which [`Timestamp::at_micros`] is not before this timestamp.
+    pub fn physical_us(self) -> u64 {
+        self.physical_ms() * 1_000 + (self.logical() * 1_000).div_ceil(1 << LOGICAL_BITS)
     }
     /// Returns the logical part, which orders the timestamps within one millisecond.
     pub fn logical(self) -> u64 {

@@ -10,6 +10,7 @@
 //!   'M' region u64                        1u8 ‖ wire::MergeRecord (protobuf)  the region's merge state, if it has one
 //!   'S' region u64                        1u8 ‖ wire::SnapshotMarker (protobuf)      a snapshot is being installed
 //!   'W'                                   u64                                the number of the last sync
+//!   'Q'                                   wire::Quarantine (protobuf)        where the store differs from its peers
 //!
 //! RocksDB, column families `data`, `lock`
 //!   the users' keys as they are: a region's records are those inside its range
@@ -47,6 +48,8 @@ const SNAPSHOT_INSTALL_MARKER_PREFIX: u8 = b'S';
 const MERGE_STATE_PREFIX: u8 = b'M';
 /// The key in `meta` under which each sync of the state engine writes its number.
 pub(crate) const ENGINE_SYNC_COUNTER_KEY: &[u8] = b"W";
+/// The key in `meta` of the store's quarantined ranges.
+pub(crate) const QUARANTINE_KEY: &[u8] = b"Q";
 
 /// The position at which a new region's log starts, as if earlier entries had been applied and truncated. It is not 0,
 /// so that an empty replica cannot catch up by appends alone and needs a snapshot.

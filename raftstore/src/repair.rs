@@ -61,7 +61,8 @@ impl RepairProgress {
     }
 }
 
-fn subtract_range(ranges: &mut Vec<KeyRange>, subtrahend: &KeyRange) {
+/// Removes the keys of `subtrahend` from `ranges`.
+pub(crate) fn subtract_range(ranges: &mut Vec<KeyRange>, subtrahend: &KeyRange) {
     for range in std::mem::take(ranges) {
         let Some(overlap) = range.intersect(subtrahend) else {
             ranges.push(range);

@@ -170,7 +170,7 @@ impl Server {
             version,
         };
 
-        let node = Node::open(node_config(&settings), drivers)?;
+        let node = Node::open(node_config(&settings, data_dir.location()?), drivers)?;
         let weak_node = Arc::downgrade(&node);
         routes.expect_peers(move |address| weak_node.upgrade().map(|node| node.stores_at(address)).unwrap_or_default());
         let session_hosts = SessionHosts { node: node.clone(), channels: channels.clone() };
@@ -489,10 +489,11 @@ async fn bind(flag: &str, address: &mut SocketAddr) -> anyhow::Result<TcpListene
     Ok(listener)
 }
 
-fn node_config(settings: &NodeSettings) -> NodeConfig {
+fn node_config(settings: &NodeSettings, location: String) -> NodeConfig {
     let (seed, _) = Uuid::new_v4().as_u64_pair();
     NodeConfig {
         address: settings.advertise.clone(),
+        location,
         sql_address: settings.sql_listen.to_string(),
         http_address: settings.http_listen.to_string(),
         labels: settings.placement.labels.clone(),

@@ -171,7 +171,7 @@ def check_rotation(trial, checks):
 def check_offline_tools(trial, checks):
     cluster = trial.cluster
     survey = ["ctl", "unsafe-recover", "survey", "--out", cluster.folder / "survey"]
-    for name, verb in [("unsafe-recover", survey), ("fork", ["fork", "--name", "copy"])]:
+    for name, verb in [("unsafe-recover", survey), ("fork", ["fork", "--name", "copy", "--in-place"])]:
         command = [cluster.binary, *verb, "--data-dir", trial.directory(0)]
         without_key = subprocess.run(command, capture_output=True, text=True)
         with_key = subprocess.run([*command, *cluster.node_flags(0)], capture_output=True, text=True)

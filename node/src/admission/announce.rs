@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::{
     Admission, CHECK_INTERVAL, advise_on_duplicate,
     registry::{Occupant, SILENCE_LIMIT, duplicate_reason, is_planted, stamp_of},
+    relocation,
 };
 use crate::{CallError, FoundingError, StartError};
 
@@ -44,7 +45,8 @@ struct Round {
 
 impl Admission {
     /// Completes when no peer that answers objects to this process, and its first generation is on disk. Fails if
-    /// another process runs the store. An outdated directory is reported as damage, and the call never completes.
+    /// another process runs the store, or if it has moved without a confirmation. An outdated directory is reported as
+    /// damage, and the call never completes.
     pub(crate) async fn enter(self: &Arc<Self>, store: StoreId) -> Result<(), StartError> {
         let incumbents = self.registry.lock().incumbents();
         for process in &incumbents {
@@ -59,7 +61,11 @@ impl Admission {
                 self.give_up_directory(reason);
                 std::future::pending().await
             }
-            None => self.advance_generation().map_err(|error| FoundingError::Engine(error).into()),
+            None => {
+                relocation::check(&self.record_at_start, store, self.membership.address(), &self.location, &incumbents)
+                    .map_err(StartError::Refused)?;
+                self.advance_generation().map_err(|error| FoundingError::Engine(error).into())
+            }
         }
     }
 

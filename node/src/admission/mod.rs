@@ -10,11 +10,13 @@
 //!
 //! Each process (*incarnation*) has a random id, which it puts on its Raft traffic and heartbeats. The receiver drops
 //! those until it has admitted the process, so safety does not rest on the sender. `registry` holds the receiver's
-//! rules, and `announce` is the side of the process that asks. `docs/internals/admission.md` has the details.
+//! rules, and `announce` is the side of the process that asks. No peer can tell a fresh copy from an original that has
+//! moved, so `relocation` leaves that to the operator. `docs/internals/admission.md` has the details.
 
 mod announce;
 mod lineage;
 mod registry;
+mod relocation;
 
 use std::{
     collections::BTreeMap,
@@ -70,6 +72,8 @@ pub(crate) struct Admission {
     membership: Arc<Membership>,
     book: Arc<AddressBook>,
     join: Vec<String>,
+    /// Where the data directory is.
+    location: String,
     planted: Planted,
     /// The directory's record as this process has found it, without the peers.
     record_at_start: AdmissionRecord,
@@ -105,6 +109,7 @@ impl Admission {
             membership,
             book,
             join: config.join.clone(),
+            location: config.location.clone(),
             planted,
             record_at_start: record.clone(),
             own_process: OnceLock::new(),
@@ -314,6 +319,8 @@ impl Admission {
         let mut record = self.record.lock();
         let stamp = lineage::advance(&mut record.lineage, own_stamp.get().incarnation);
         record.address = self.membership.address().to_owned();
+        record.location.clone_from(&self.location);
+        record.confirmed_location.clear();
 
         self.persist(&record)?;
         own_stamp.generation.store(stamp.generation, Ordering::Relaxed);

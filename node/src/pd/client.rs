@@ -442,6 +442,14 @@ impl PdClient {
         }
     }
 
+    /// Tells the next PD where this node's has stopped. Gives up when that would no longer shorten its wait.
+    pub async fn hand_over_timestamps(self, handover: wire::TimestampHandover) {
+        let deadline = self.inner.drivers.clock.now() + Duration::from_millis(pd::tso::WINDOW_MS);
+        if let Err(error) = self.call(Body::TimestampHandover(handover), deadline).await {
+            tracing::debug!(%error, "the next PD has not taken the handover");
+        }
+    }
+
     /// Asks PD for a region change, such as a split or a move. Returns the operators (multi-step changes) that PD has
     /// started for it; none if nothing needs to change.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {

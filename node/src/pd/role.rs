@@ -77,7 +77,9 @@ pub struct PdRole {
 
 /// Returns this node's monotonic and wall clock times, in the form that PD's state machines take as input.
 pub fn now(clock: &dyn Clock) -> ClockReading {
-    ClockReading { monotonic_ms: clock.now().0.as_millis() as u64, wall_ms: clock.wall_ms() }
+    let wall_us = clock.wall_us();
+    let monotonic_ms = clock.now().0.as_millis() as u64;
+    ClockReading { monotonic_ms, wall_ms: wall_us / 1_000, wall_fraction_us: wall_us % 1_000 }
 }
 
 impl PdRole {
@@ -118,12 +120,17 @@ impl PdRole {
     }
 
     /// Starts PD's service when this store becomes the leader of region 1, and stops it when the store loses that
-    /// leadership. Returns when the store stops.
-    pub async fn run(self: Arc<Self>) {
+    /// leadership. Then it passes the message for the next PD to `hand_over`. Returns when the store stops.
+    pub async fn run(self: Arc<Self>, hand_over: impl Fn(wire::TimestampHandover)) {
         let mut leadership = self.leadership.clone();
         loop {
             let now = *leadership.borrow_and_update();
-            self.track_leadership(now).await;
+            if let Some(handover) = self.resign_if_deposed(now) {
+                hand_over(handover);
+            }
+            if now.serves && !self.is_running() {
+                self.take_office(now).await;
+            }
 
             let next = std::pin::pin!(leadership.changed());
             let woken = select(next, self.clock.sleep(self.tick_delay(now))).await;
@@ -132,7 +139,10 @@ impl PdRole {
             }
 
             match woken {
-                Either::Left((Err(_), _)) => return self.resign("the store stopped"),
+                Either::Left((Err(_), _)) => {
+                    self.resign("the store stopped");
+                    return;
+                }
                 Either::Left((Ok(()), _)) => {}
                 Either::Right(_) => self.tick().await,
             }
@@ -149,18 +159,18 @@ impl PdRole {
         }
     }
 
-    async fn track_leadership(&self, leadership: Leadership) {
-        let current = self.running.read().clone();
-        if let Some(service) = current {
-            if leadership.serves && service.term() == leadership.term && !service.has_failed() {
-                return;
-            }
-            self.resign(if service.has_failed() { "a write's outcome was lost" } else { "region 1 is led by another" });
+    fn resign_if_deposed(&self, leadership: Leadership) -> Option<wire::TimestampHandover> {
+        let service = self.service()?;
+        if service.has_failed() {
+            return self.resign("a write's outcome was lost");
         }
+        if leadership.serves && service.term() == leadership.term {
+            return None;
+        }
+        self.resign("region 1 is led by another")
+    }
 
-        if !leadership.serves {
-            return;
-        }
+    async fn take_office(&self, leadership: Leadership) {
         let Some(view) = self.region_one() else { return };
         let meta = Arc::new(RegionOne::new(self.store.clone(), &view.region, leadership.term));
 
@@ -192,11 +202,10 @@ impl PdRole {
         self.store.status(PD_REGION).map(|s| s.view)
     }
 
-    fn resign(&self, reason: &str) {
-        if let Some(service) = self.running.write().take() {
-            tracing::info!(term = service.term().0, reason, "PD leaves office");
-            service.resign();
-        }
+    fn resign(&self, reason: &str) -> Option<wire::TimestampHandover> {
+        let service = self.running.write().take()?;
+        tracing::info!(term = service.term().0, reason, "PD leaves office");
+        Some(service.resign())
     }
 
     async fn tick(&self) {

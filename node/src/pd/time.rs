@@ -1,7 +1,8 @@
 //! This node's estimate of the cluster's time, from PD's responses and the monotonic clock.
 //!
-//! The estimate replaces a wall clock that is far off, and tells a new PD how much time has passed. An *anchor* on disk
-//! carries it over a restart of the process, as long as the machine has not rebooted.
+//! The estimate replaces a wall clock that differs from PD's, so that `now()` on any node names the commits before it.
+//! It also tells a new PD how much time has passed. An *anchor* on disk carries it over a restart of the process, as
+//! long as the machine has not rebooted.
 
 use std::{
     sync::{
@@ -30,6 +31,8 @@ use raftstore::{
 const ANCHOR_KEY: &[u8] = b"Nc";
 /// The anchor is written again when the estimate has moved by more than this many ms.
 const MAX_ANCHOR_ERROR_MS: u64 = 200;
+/// The estimate is made of readings in whole milliseconds, so a wall clock within this many µs of it may be the better.
+const ROUNDING_ERROR_US: u64 = 3_000;
 /// How long a wall clock is far off before the node reports it. A jump of all clocks reaches cluster time sooner.
 const REPORT_SKEW_AFTER: Duration = Duration::from_secs(3);
 /// The value of `ClusterClock::cluster_origin_ms` while the node has no estimate.
@@ -105,7 +108,7 @@ impl ClusterClock {
         }
 
         let estimate_us = (self.clock.now().0.as_micros() as u64).saturating_add_signed(origin_ms.saturating_mul(1000));
-        if estimate_us.abs_diff(wall_us) <= MAX_SKEW_MS * 1000 { wall_us } else { estimate_us }
+        if estimate_us.abs_diff(wall_us) <= ROUNDING_ERROR_US { wall_us } else { estimate_us }
     }
 
     /// See [`kv::Pd::clock_skew_ms`].
@@ -132,7 +135,7 @@ impl ClusterClock {
         } else if jump_ms != 0 && !is_first {
             tracing::warn!(jump_ms, "the cluster's clocks have jumped");
         } else if unconfirmed_jump_ms > 0 {
-            tracing::info!(unconfirmed_jump_ms, "the machines were off or suspended: rows expire that much later");
+            tracing::info!(unconfirmed_jump_ms, "the machines were off: rows expire that much later");
         } else if state.history.unconfirmed_jump_ms() > 0 {
             tracing::info!("the jump of the cluster's clocks is confirmed");
         }
@@ -152,8 +155,7 @@ impl ClusterClock {
         let earliest_ms = sample.physical_ms.cast_signed().saturating_sub(now_ms);
         let latest_ms = sample.physical_ms.cast_signed().saturating_sub(millis(requested_at));
         let mut state = self.state.lock();
-        let first_guess_ms = if (earliest_ms..=latest_ms).contains(&by_wall_ms) { by_wall_ms } else { earliest_ms };
-        state.origin_ms = Some(state.origin_ms.unwrap_or(first_guess_ms).min(latest_ms).max(earliest_ms));
+        state.origin_ms = Some(state.origin_ms.unwrap_or(by_wall_ms).min(latest_ms).max(earliest_ms));
         self.cluster_origin_ms.store(state.cluster_origin_ms(), Ordering::Relaxed);
     }
 
@@ -182,7 +184,7 @@ impl ClusterClock {
     pub(super) fn check_wall_clock(&self) {
         let wall_us = self.clock.wall_us();
         let skew_ms = wall_us.cast_signed().saturating_sub(self.cluster_time_us(wall_us).cast_signed()) / 1000;
-        if skew_ms == 0 {
+        if skew_ms.unsigned_abs() <= MAX_SKEW_MS {
             self.state.lock().far_off_since = None;
             if self.skew_ms.swap(0, Ordering::Relaxed) != 0 {
                 tracing::info!("this node's clock agrees with the cluster's time again");

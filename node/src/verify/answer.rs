@@ -20,6 +20,13 @@ use raftstore::{
 pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyResponse {
     let region = RegionId(request.region_id);
     let mark = request.mark;
+    if let Some(quarantine) = request.quarantine.clone() {
+        let Some(scope) = quarantine.scope else { return VerifyResponse::default() };
+        let ranges = Vec::from_iter(quarantine.ranges.into_iter().map(KeyRange::from));
+        let refusal = store.set_quarantine(&scope.into(), &ranges).err().map(|error| error.to_string());
+        return VerifyResponse { refusal: refusal.unwrap_or_default(), hash: None };
+    }
+
     if let Some(epoch) = request.begin {
         let target = Target { region, epoch: epoch.into(), term: None };
         // Do not report a proposal with an unknown outcome as refused. The log entry that triggers hashing may have

@@ -8,15 +8,17 @@
 //! Any node can run a comparison. The stores compute the hashes ([`raftstore::verify`]); this module collects and
 //! compares them. If a replica does not answer, it is listed, and the result is never "equal".
 //!
-//! Replicas that differ stay in service, because the majority is not necessarily right. An administrator decides which
-//! replica is wrong, moves it (which rebuilds it from the leader's), and verifies again.
-//! See `docs/operate/check.md`.
+//! A replica outside the majority then *quarantines* those ranges: it answers no read of them. Without a majority, all
+//! do. Nothing is repaired, because the majority need not be right. An administrator moves the wrong replica, which
+//! rebuilds it from the leader's. See `docs/operate/check.md`.
 //!
+//! - `quorum`: which replicas quarantine what.
 //! - [`answer`]: a store's side of a comparison.
 //! - [`periodic`]: the background pass over all regions.
 
 pub mod answer;
 pub mod periodic;
+mod quorum;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,7 +26,7 @@ use kv::{Clock, Pd, PdError};
 use proto::{
     ClusterId, Region, RegionId, StoreId,
     wire::{
-        FindRegionRequest, RegionStatus, ReplicaDifference, ReplicaHash, ReplicaVerdict, VerifyOutcome,
+        FindRegionRequest, Quarantine, RegionStatus, ReplicaDifference, ReplicaHash, ReplicaVerdict, VerifyOutcome,
         VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
@@ -92,10 +94,43 @@ impl Verifier {
 
             let waits = replies.values().any(|s| matches!(s, Ok(None)));
             if !waits || self.clock.now() >= deadline {
-                return Ok(self.compare_replicas(mark, &region, replies).await);
+                let trusted = Some(StoreId(request.trusted_store_id)).filter(|store| store.0 != 0);
+                let comparison = self.compare_replicas(mark, &region, replies, trusted).await;
+                self.quarantine(&region, &comparison, trusted).await?;
+                return Ok(comparison);
             }
             self.clock.sleep(LOOK_AGAIN).await;
         }
+    }
+
+    /// Tells each store that has answered where it differs. Fails if the comparison has ended without the trusted store.
+    async fn quarantine(
+        &self,
+        region: &Region,
+        comparison: &VerifyRegionResponse,
+        trusted: Option<StoreId>,
+    ) -> Result<(), PdError> {
+        if let Some(store) = trusted
+            && !comparison.replicas.iter().any(|replica| replica.answered && replica.store_id == store.0)
+        {
+            let reason = format!("store {} has no replica of region {} that answers", store.0, region.id.0);
+            return if comparison.ended { Err(PdError::Refused(reason)) } else { Ok(()) };
+        }
+
+        for (store, ranges) in quorum::quarantines(comparison, trusted.is_some()) {
+            let quarantine = Some(Quarantine { scope: Some((&region.range).into()), ranges });
+            let request = VerifyRequest { quarantine, ..self.request(region.id, comparison.mark, false) };
+            let refusal = self.call(store, request).await.map_or_else(|reason| reason, |answer| answer.refusal);
+            if !refusal.is_empty() {
+                tracing::warn!(
+                    region = region.id.0,
+                    store = store.0,
+                    refusal,
+                    "a store has missed a comparison's outcome"
+                );
+            }
+        }
+        Ok(())
     }
 
     async fn find(&self, region: RegionId) -> Result<RegionStatus, PdError> {
@@ -132,7 +167,7 @@ impl Verifier {
     }
 
     fn request(&self, region: RegionId, mark: u64, levels: bool) -> VerifyRequest {
-        VerifyRequest { cluster_id: self.cluster.0, region_id: region.0, mark, begin: None, levels }
+        VerifyRequest { cluster_id: self.cluster.0, region_id: region.0, mark, begin: None, levels, quarantine: None }
     }
 
     async fn call(&self, store: StoreId, request: VerifyRequest) -> Result<VerifyResponse, String> {
@@ -153,6 +188,7 @@ impl Verifier {
         mark: u64,
         region: &Region,
         replies: BTreeMap<StoreId, HashReply>,
+        trusted: Option<StoreId>,
     ) -> VerifyRegionResponse {
         let replicas = replies.iter().map(|(store, reply)| verdict(*store, reply)).collect::<Vec<_>>();
         let ended = !replies.values().any(|s| matches!(s, Ok(None)));
@@ -160,7 +196,8 @@ impl Verifier {
             replies.into_iter().filter_map(|(store, reply)| Some((store, reply.ok()??))).collect();
 
         let mut differences = Vec::new();
-        if let Some(reference) = majority_store(&hashes) {
+        if let Some(reference) = trusted.filter(|store| hashes.contains_key(store)).or_else(|| majority_store(&hashes))
+        {
             for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&reference])) {
                 differences.push(
                     self.find_differences(region.id, mark, reference, &hashes[&reference], *store, &hashes[store])

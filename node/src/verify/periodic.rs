@@ -115,7 +115,7 @@ impl PeriodicVerifier {
 
     async fn verify_and_wait(&self, region: RegionId) -> Result<VerifyRegionResponse, PdError> {
         let wait_ms = WAIT_MAX.as_millis() as u64;
-        let mut request = VerifyRegionRequest { region_id: region.0, mark: 0, wait_ms };
+        let mut request = VerifyRegionRequest { region_id: region.0, wait_ms, ..Default::default() };
         for _ in 1..LOOKS_AT_MOST {
             let answer = self.verifier.verify(&request).await?;
             if answer.ended {

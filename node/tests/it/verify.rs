@@ -18,7 +18,7 @@ fn key(row: u32) -> Bytes {
 }
 
 async fn verify(host: &Host, region_id: u64) -> VerifyRegionResponse {
-    let request = VerifyRegionRequest { region_id, mark: 0, wait_ms: 5_000 };
+    let request = VerifyRegionRequest { region_id, wait_ms: 5_000, ..Default::default() };
     host.node.verifier().verify(&request).await.expect("it is marked")
 }
 
@@ -63,7 +63,7 @@ async fn a_rotten_record_is_named_and_who_does_not_answer_too() {
     assert_eq!((answer.outcome(), silent.len()), (VerifyOutcome::Incomplete, 1), "{answer:?}");
     assert!(silent[0].store_id == difference.store_id && !silent[0].trouble.is_empty(), "{silent:?}");
 
-    let none = VerifyRegionRequest { region_id: 999, mark: 0, wait_ms: 0 };
+    let none = VerifyRegionRequest { region_id: 999, ..Default::default() };
     let refused = hosts[0].node.verifier().verify(&none).await;
     assert!(matches!(&refused, Err(PdError::Refused(reason)) if reason.contains("no region 999")), "{refused:?}");
 }

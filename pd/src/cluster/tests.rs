@@ -113,7 +113,7 @@ fn check_picture(cluster: &Cluster) -> Result<(), TestCaseError> {
 
 #[test]
 fn a_score_near_the_border_does_not_change_the_verdict_to_and_fro() {
-    let now = ClockReading { monotonic_ms: 0, wall_ms: 0 };
+    let now = ClockReading::default();
     let store = wire::Store { id: 1, ..wire::Store::default() };
     let mut cluster = Cluster::new(now, vec![store.clone()], Vec::new());
     let verdicts = [49, 50, 49, 35, 34, 49].map(|slow_score| {

@@ -66,15 +66,23 @@ impl Runner for TsoScript {
             return Ok(String::new());
         }
 
+        if command.name == "handover" {
+            let bound_ms = number(&mut args, "bound")?.ok_or("bound=")?;
+            let last_issued = proto::Timestamp::new(number(&mut args, "last")?.ok_or("last=")?, 0).0;
+            self.0.take_over(proto::wire::TimestampHandover { bound_ms, last_issued });
+            return Ok(String::new());
+        }
+
         let physical_ms = number(&mut args, "at")?.ok_or("at=")?;
         let count = number(&mut args, "count")?.unwrap_or(1);
         args.reject_next()?;
 
         Ok(match command.name.as_str() {
-            "allocate" => match self.0.allocate(physical_ms, count) {
+            "allocate" => match self.0.allocate(proto::Timestamp::new(physical_ms, 0), count) {
                 Ok(last) => last.to_string(),
                 Err(TsoUnavailable::Extend(bound)) => format!("extend {bound}"),
                 Err(TsoUnavailable::ClocksUnknown) => "clocks unknown".into(),
+                Err(TsoUnavailable::ChangeOfOffice) => "wait".into(),
             },
             "refresh" => self.0.refresh(physical_ms).map_or("enough".into(), |b| b.to_string()),
             other => return Err(format!("unknown command {other}").into()),

@@ -90,7 +90,7 @@ impl Service {
         report: Option<&wire::SafePointReport>,
     ) -> wire::SafePointGrant {
         let mut state = self.state.lock();
-        let now_ts = self.oracle.lock().tso.last();
+        let now_ts = self.oracle.lock().tso.floor();
         if let Some(report) = report {
             let report = Report {
                 oldest: proto::Timestamp(report.oldest_snapshot),
@@ -110,7 +110,7 @@ impl Service {
 
     /// Tells how far garbage collection has come, and begins the purge that the request may ask for.
     pub(super) fn gc_status(&self, request: &wire::GcStatusRequest) -> wire::GcStatus {
-        let now = self.oracle.lock().tso.last();
+        let now = self.oracle.lock().tso.floor();
         let safe_point = &mut self.state.lock().safe_point;
         safe_point.purge(now.min(proto::Timestamp(request.purge_until)));
 
@@ -126,7 +126,7 @@ impl Service {
         let next = {
             let state = self.state.lock();
             let stores = state.cluster.member_ids();
-            state.safe_point.next(now.monotonic_ms, self.oracle.lock().tso.last(), &stores)
+            state.safe_point.next(now.monotonic_ms, self.oracle.lock().tso.floor(), &stores)
         };
 
         // The safe point is durable before any store hears of it, so that a new PD never goes back below it.

@@ -105,7 +105,7 @@ async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
 }
 
 fn now(ms: u64) -> ClockReading {
-    ClockReading { monotonic_ms: ms, wall_ms: 1_000_000 + ms }
+    ClockReading { monotonic_ms: ms, wall_ms: 1_000_000 + ms, wall_fraction_us: 0 }
 }
 
 fn beat(id: u64, at: ClockReading) -> HeartbeatRequest {
@@ -150,11 +150,26 @@ async fn timestamps_grow_over_a_change_of_pd_whose_clock_is_behind() {
     report_all(&first, now(0)).await;
     let before = timestamp(&first, now(10)).await.expect("reported");
     let second = lead(&region, 6, now(0)).await;
-    let after = timestamp(&second, ClockReading { monotonic_ms: 0, wall_ms: 5 }).await.expect("there is a past");
+    let with_wrong_clock = |ms| ClockReading { wall_ms: 5, ..now(ms) };
+    assert!(timestamp(&second, with_wrong_clock(0)).await.is_err(), "no timestamp is ahead of the time");
+    let after = timestamp(&second, with_wrong_clock(2_000)).await.expect("the bound has passed");
     assert!(after > before);
     let refused = timestamp(&first, now(20)).await.expect_err("deposed");
     assert!(refused.error.is_some());
     assert_eq!(first.try_timestamps(now(20), 1), None);
+}
+
+#[tokio::test]
+async fn timestamps_tell_the_time_right_after_a_handover() {
+    let region = Arc::new(Region1::default());
+    let first = lead(&region, 5, now(0)).await;
+    report_all(&first, now(0)).await;
+    timestamp(&first, now(10)).await.expect("reported");
+
+    let second = lead(&region, 6, now(20)).await;
+    ask(&second, now(20), Body::TimestampHandover(first.resign())).await;
+    let after = timestamp(&second, ClockReading { wall_fraction_us: 750, ..now(20) }).await.expect("handed over");
+    assert_eq!(after.physical_us(), 1_000_020_750);
 }
 
 #[tokio::test]
@@ -242,6 +257,7 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
 
     let new = lead(&region, 6, now(0)).await;
     report_all(&new, now(5)).await;
+    ask(&new, now(5), Body::TimestampHandover(pd.resign())).await;
     let mut at = 6;
     let request = PdRequest { header: None, body: Some(publish(3)) };
     while let CallOutcome::Wait { recheck_ms, .. } = new.call(now(at), &request).await {
@@ -288,9 +304,10 @@ async fn a_catalog_version_is_durable_only_when_a_gateway_has_missed_it() {
         }
         ask(&pd, now(crate::catalog_lease::LEASE_MS + 1), publish).await;
 
-        let next = lead(&region, 6, now(9_000)).await;
-        report_all(&next, now(9_000)).await;
-        assert_eq!(lease_of(&next, now(9_001), 3, 1).await.published_version, durable);
+        let later = now(crate::catalog_lease::LEASE_MS + 2_000);
+        let next = lead(&region, 6, later).await;
+        report_all(&next, later).await;
+        assert_eq!(lease_of(&next, later, 3, 1).await.published_version, durable);
     }
 }
 

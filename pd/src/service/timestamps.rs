@@ -18,17 +18,17 @@ pub(super) struct TimestampOracle {
 }
 
 impl TimestampOracle {
-    fn physical_ms(&self, now: ClockReading) -> Option<u64> {
+    fn clock(&self, now: ClockReading) -> Option<Timestamp> {
         #[cfg(feature = "planted-bugs")]
         if self.planted == Some(crate::Planted::TimestampsFollowWallClock) {
-            return Some(now.wall_ms);
+            return Some(Timestamp::new(now.wall_ms, 0));
         }
-        self.timekeeper.physical_ms(now)
+        self.timekeeper.timestamp(now)
     }
 
     fn allocate(&mut self, now: ClockReading, count: u32) -> Result<Timestamp, TsoUnavailable> {
-        let physical_ms = self.physical_ms(now).ok_or(TsoUnavailable::ClocksUnknown)?;
-        self.tso.allocate(physical_ms, count)
+        let clock = self.clock(now).ok_or(TsoUnavailable::ClocksUnknown)?;
+        self.tso.allocate(clock, count)
     }
 }
 
@@ -72,6 +72,9 @@ impl Service {
                         "the queue of timestamps (a majority of the stores has not reported its clock yet)";
                     return Err(RequestError::Busy(description.into()));
                 }
+                TsoUnavailable::ChangeOfOffice => {
+                    return Err(RequestError::Busy("the queue of timestamps (PD has just moved)".into()));
+                }
                 TsoUnavailable::Extend(bound_ms) => self.extend_tso_window(bound_ms).await?,
             }
         }
@@ -85,8 +88,7 @@ impl Service {
         let new_limit = {
             let mut oracle = self.oracle.lock();
             oracle.timekeeper.slew(now);
-            let physical_ms = oracle.physical_ms(now);
-            physical_ms.and_then(|physical_ms| oracle.tso.refresh(physical_ms))
+            oracle.clock(now).and_then(|clock| oracle.tso.refresh(clock.physical_ms()))
         };
         match new_limit {
             Some(bound_ms) => self.extend_tso_window(bound_ms).await,

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::{StoreId, clock_history::ClockHistory, wire::TimeEstimate};
+use proto::{StoreId, Timestamp, clock_history::ClockHistory, wire::TimeEstimate};
 
 use super::WINDOW_MS;
 use crate::ClockReading;
@@ -111,6 +111,13 @@ impl Timekeeper {
         Some(if by_wall_ms.abs_diff(elapsed_ms) <= MAX_SKEW_MS { by_wall_ms } else { elapsed_ms })
     }
 
+    /// Like [`Timekeeper::physical_ms`], as a timestamp. It has the microseconds if PD's wall clock gives the reading.
+    pub fn timestamp(&self, now: ClockReading) -> Option<Timestamp> {
+        let physical_ms = self.physical_ms(now)?;
+        let fraction_us = if physical_ms == self.without_offset(now.wall_ms) { now.wall_fraction_us } else { 0 };
+        Some(Timestamp::at_micros(physical_ms * 1_000 + fraction_us))
+    }
+
     /// Sets the stores of which a majority decides.
     pub fn set_members(&mut self, members: Vec<StoreId>) {
         self.reports.retain(|store, _| members.contains(store));
@@ -146,13 +153,13 @@ impl Timekeeper {
         }
     }
 
-    /// Returns the change that is due: the start of this PD's time, a jump, or the confirmation of a lasting jump.
+    /// Returns the change that is due: the start of this PD's time, a jump, or the confirmation of downtime.
     pub fn due_adjustment(&self, now: ClockReading) -> Option<Adjustment> {
         let physical = self.physical.or_else(|| self.starting_time(now))?;
         let physical_ms = physical.read(now);
 
         let after_jump = self.history_after_jump(now, physical_ms);
-        let history = after_jump.or_else(|| self.history.with_lasting_jump_confirmed(physical_ms));
+        let history = after_jump.or_else(|| self.history.with_old_downtime_confirmed(physical_ms));
         (history.is_some() || self.physical.is_none()).then_some(Adjustment { physical, history })
     }
 
@@ -178,7 +185,7 @@ impl Timekeeper {
     /// Returns the slowest clock that this PD may start with. Timestamps wait until the clock has reached the inherited
     /// bound, which is one window ahead of it, or two after an unsafe recovery.
     fn earliest_start(&self) -> Origin {
-        let start = ClockReading { monotonic_ms: self.started_ms, wall_ms: 0 };
+        let start = ClockReading { monotonic_ms: self.started_ms, ..ClockReading::default() };
         Origin::of(self.inherited_bound_ms.saturating_sub(2 * WINDOW_MS), start)
     }
 
@@ -217,8 +224,10 @@ impl Timekeeper {
         let earlier_offset = earlier_offsets.into_iter().find(|earlier| earlier.abs_diff(offset_ms) <= MAX_SKEW_MS);
         let offset_ms = earlier_offset.unwrap_or(offset_ms);
 
-        // A single node may be in a virtual machine, whose monotonic clock stands still while its host is suspended.
-        if self.physical.is_none() || self.members.len() == 1 {
+        // Only a reboot takes a node's estimate away. A suspended virtual machine looks like a wrong clock.
+        let have_all_rebooted =
+            self.physical.is_none() && self.reports.values().all(|report| report.estimate.is_none());
+        if have_all_rebooted {
             return Some(self.history.with_downtime(physical_ms, offset_ms));
         }
         Some(self.history.with_jump(physical_ms, offset_ms))

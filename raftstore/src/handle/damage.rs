@@ -50,6 +50,26 @@ impl StoreHandle {
         Ok(())
     }
 
+    /// Loads the ranges that earlier processes have quarantined. Call it before the store serves reads.
+    pub fn load_quarantine(&self) -> Result<(), EngineError> {
+        self.shared.quarantine.load(&*self.shared.engine)
+    }
+
+    /// Durably makes `ranges` the only ones within `scope` whose reads fail, because the store differs from other
+    /// replicas there. Blocks for a sync if that is a change.
+    pub fn set_quarantine(&self, scope: &KeyRange, ranges: &[KeyRange]) -> Result<(), EngineError> {
+        if !self.shared.quarantine.replace(&*self.shared.engine, scope, ranges)? {
+            return Ok(());
+        }
+
+        if ranges.is_empty() {
+            tracing::info!(?scope, "a replica is released from quarantine");
+        } else {
+            tracing::error!(?ranges, "a replica differs from others, and answers no more reads of these ranges");
+        }
+        Ok(())
+    }
+
     /// Reports that the engine has failed a read of `region`, and hands the region's leadership over. Returns whether
     /// the reader should retry. It should not if there is no other voter, or if all have just been tried.
     pub fn read_failed(&self, region: RegionId) -> bool {

@@ -110,7 +110,7 @@ impl StoreHandle {
 
         // The applied index is read first, so that the snapshot contains at least the entries up to it.
         let applied = replica.applied_index();
-        let engine = self.shared.engine.snapshot();
+        let engine = self.engine_snapshot();
 
         // Check the lease again. If it was valid before and after taking the snapshot, in the same term, the snapshot
         // contains every write acknowledged before this call.
@@ -180,7 +180,7 @@ impl StoreHandle {
         // A quorum has confirmed the leader. The applied index is read first, so that the snapshot contains at least
         // the entries up to it.
         let applied = replica.applied_index();
-        let engine = self.shared.engine.snapshot();
+        let engine = self.engine_snapshot();
 
         // Check that the replica was not destroyed while this call waited. A destroyed replica's last published state
         // could still pass the checks below.
@@ -227,7 +227,7 @@ impl StoreHandle {
     }
 
     /// Takes a snapshot for a follower read. Returns `None` if the local replica is missing, fails `has_caught_up`, has
-    /// another epoch, is being merged or installs a Raft snapshot.
+    /// another epoch, is being merged, installs a Raft snapshot or has quarantined keys.
     fn follower_read_snapshot(
         &self,
         target: &Target,
@@ -239,9 +239,12 @@ impl StoreHandle {
         if !can_serve_follower_read(config, &before, target) || !has_caught_up(&replica) {
             return None;
         }
+        if self.shared.quarantine.overlaps(&before.region.range) {
+            return None;
+        }
 
         let applied = replica.applied_index();
-        let engine = self.shared.engine.snapshot();
+        let engine = self.engine_snapshot();
 
         // Check that the replica was not removed or overwritten by a Raft snapshot while the engine snapshot was taken.
         // Both show in the replica's published state before they change any data.
@@ -534,7 +537,7 @@ impl StoreHandle {
             Err(_) => None,
         };
         let replicas = if let Some(RequestOutcome::Seen) = answer { self.statuses() } else { Vec::new() };
-        (replicas, self.shared.engine.snapshot())
+        (replicas, self.engine_snapshot())
     }
 
     /// Returns the last published state of all replicas, by region id. It is cheaper than [`StoreHandle::statuses`].
@@ -542,9 +545,9 @@ impl StoreHandle {
         self.shared.replicas.all_replicas().iter().map(|replica| replica.published_state()).collect()
     }
 
-    /// Takes a snapshot of the state engine, without checking any region's leadership.
+    /// Takes a snapshot of the state engine, without checking any region's leadership. It fails at quarantined keys.
     pub fn engine_snapshot(&self) -> Arc<dyn Snapshot> {
-        self.shared.engine.snapshot()
+        self.shared.quarantine.guard(self.shared.engine.snapshot())
     }
 
     /// Registers `observer` to be notified of all later writes to the state engine. It replaces any earlier observer.

@@ -26,7 +26,7 @@ use crate::{
         ReplicaView, Role,
         resolved_ts::{ResolvedTsMark, ResolvedTsState},
     },
-    verify::RecentMerkleTrees,
+    verify::{RecentMerkleTrees, quarantine::Quarantine},
 };
 
 /// A region's leader and term, as one of its replicas sees them.
@@ -444,6 +444,7 @@ pub(crate) struct SharedStoreState {
     pub(crate) failed_reads_by_region: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
     /// The first region whose leader has contradicted committed entries.
     pub(crate) diverged_region: OnceLock<RegionId>,
+    pub(crate) quarantine: Quarantine,
 }
 
 impl SharedStoreState {
@@ -457,6 +458,7 @@ impl SharedStoreState {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
             diverged_region: OnceLock::new(),
+            quarantine: Quarantine::default(),
             recent_merkle_trees: RecentMerkleTrees::default(),
             failed_reads_by_region: Mutex::default(),
             config,

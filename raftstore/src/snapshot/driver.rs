@@ -97,6 +97,9 @@ impl SnapshotDriver {
 
     /// Reports to the store that a snapshot installation has finished its last step.
     pub fn taken(&self, installer: &SnapshotInstaller) {
+        if let Err(error) = self.store_handle.set_quarantine(installer.range(), &[]) {
+            warn!(region = installer.region().0, %error, "the end of a quarantine cannot be stored");
+        }
         self.store_handle.complete(Event::SnapshotTaken(installer.region()));
     }
 
@@ -152,7 +155,7 @@ impl SnapshotDriver {
 
     /// Writes the region's data to files in `folder`. Data and metadata come from one engine snapshot, so they match.
     fn export_region(&self, region: RegionId, folder: &str) -> Result<GeneratedSnapshot, String> {
-        let snapshot = self.engine.snapshot();
+        let snapshot = self.store_handle.engine_snapshot();
         let (region, position, merges) = install::read_region_state(&*snapshot, region)?;
 
         // Create `GeneratedSnapshot` before exporting, so that its `Drop` deletes the folder if the export fails.

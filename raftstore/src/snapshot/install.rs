@@ -172,6 +172,11 @@ impl SnapshotInstaller {
         self.task.content.region.id
     }
 
+    /// The keys whose records are being replaced.
+    pub(super) fn range(&self) -> &KeyRange {
+        &self.task.content.region.range
+    }
+
     /// Runs the next step of the snapshot installation, and returns whether it was the last. After an error the store
     /// must stop.
     pub fn step(&mut self) -> Result<bool, InstallError> {

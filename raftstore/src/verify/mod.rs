@@ -17,7 +17,9 @@
 //!
 //! A store hashes one region at a time, and keeps the latest trees in memory. A replica has no tree if it was down, or
 //! caught up past the mark through a snapshot. Nothing here repairs a difference or decides which replica is correct.
+//! The asker tells each store where it must stop answering (`quarantine`).
 
+pub(crate) mod quarantine;
 mod recent_hashes;
 pub mod tree;
 

@@ -190,16 +190,16 @@ fn parse_time(text: &str) -> Result<PastTime, &'static str> {
 
 /// Returns the timestamp of `time` in the cluster that has written to `storage`. Fails if the time is ambiguous.
 async fn resolve_time(time: PastTime, storage: &Storage) -> anyhow::Result<Timestamp> {
-    let unix_ms = match time {
+    let unix_us = match time {
         PastTime::Timestamp(ts) => return Ok(ts),
-        PastTime::UnixMs(ms) => ms,
-        PastTime::Ago(ms) => SystemClock.wall_ms().saturating_sub(ms),
+        PastTime::UnixUs(us) => us,
+        PastTime::Ago(ms) => SystemClock.wall_us().saturating_sub(ms.saturating_mul(1_000)),
     };
 
     let history = storage.clock_history().await.context("only a timestamp can be restored without the newest files")?;
-    let ts = history.timestamp_at(unix_ms).map_err(|error| anyhow!("{error}\ngive one of them to --to-time"))?;
+    let ts = history.timestamp_at_micros(unix_us).map_err(|error| anyhow!("{error}\ngive one of them to --to-time"))?;
     ensure!(
-        matches!(time, PastTime::UnixMs(_)) || ts.physical_ms() >= history.last_jump_ms(),
+        matches!(time, PastTime::UnixUs(_)) || ts.physical_ms() >= history.last_jump_ms(),
         "the cluster's clocks have jumped since then: give --to-time a date and time, or a timestamp"
     );
     Ok(ts)

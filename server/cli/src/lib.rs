@@ -57,6 +57,8 @@ enum Command {
     Promote(backup::PromoteOptions),
     /// Turns the copy of a data directory into a node of a new cluster, such as a staging system.
     Fork(tools::fork::ForkOptions),
+    /// Allows a stopped node's data directory to start once at another address. A copy would need `fork` instead.
+    ConfirmMove(tools::offline_store::ConfirmMoveOptions),
     /// Moves a database from PostgreSQL into a cluster, while its application goes on writing. May be repeated after a
     /// failure.
     Migrate(tools::migrate::MigrateOptions),
@@ -83,6 +85,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Restore(options) => remote::print(backup::restore(options)),
         Command::Promote(options) => remote::print(backup::promote(options)),
         Command::Fork(options) => tools::fork::run(&options),
+        Command::ConfirmMove(options) => tools::offline_store::confirm_move(&options),
         Command::Migrate(options) => tools::migrate::run(options),
         Command::Workload(options) => workload::run(options),
     }

@@ -18,6 +18,7 @@ pub mod debug;
 pub mod encryption_key;
 pub mod fork;
 pub mod migrate;
+pub mod offline_store;
 pub mod output;
 pub mod postgres_client;
 pub mod progress;

@@ -97,8 +97,8 @@ pub enum PastTime {
     Timestamp(Timestamp),
     /// So many milliseconds of elapsed time ago.
     Ago(u64),
-    /// When cluster time was so many milliseconds after 1970.
-    UnixMs(u64),
+    /// When cluster time was so many microseconds after 1970.
+    UnixUs(u64),
 }
 
 impl AsOfTime {
@@ -119,10 +119,8 @@ impl AsOfTime {
                 None => {
                     let timestamp = text::parse_plain(&Text::from(&**text), PgType::TimestampTz, settings)?;
                     let micros = if let Datum::TimestampTz(micros) = timestamp { micros } else { 0 };
-                    u64::try_from(micros / 1_000)
-                        .ok()
-                        .filter(|ms| (1..1_u64 << MS_BITS).contains(ms))
-                        .map(PastTime::UnixMs)
+                    let is_in_range = |micros: &u64| (1..1_u64 << MS_BITS).contains(&(micros / 1_000));
+                    u64::try_from(micros).ok().filter(is_in_range).map(PastTime::UnixUs)
                 }
             },
         };
@@ -130,15 +128,15 @@ impl AsOfTime {
     }
 
     /// Returns the timestamp of `time`, which [`AsOfTime::parse`] has returned, given PD's current timestamp `now`.
-    /// Only [`PastTime::UnixMs`] needs `history`. Fails with 22023 for a time that is ambiguous or not of the past.
+    /// Only [`PastTime::UnixUs`] needs `history`. Fails with 22023 for a time that is ambiguous or not of the past.
     pub fn resolve(&self, time: PastTime, now: Timestamp, history: &ClockHistory) -> SqlResult<Timestamp> {
         let text = self.text();
         let timestamp = match time {
             PastTime::Timestamp(timestamp) => timestamp,
             PastTime::Ago(0) => now,
             PastTime::Ago(ms) if ms >= now.physical_ms() => return Err(invalid_time(text)),
-            PastTime::Ago(ms) => Timestamp::new(now.physical_ms() - ms, 0),
-            PastTime::UnixMs(ms) => history.timestamp_at(ms).map_err(|error| ambiguous_time(text, &error))?,
+            PastTime::Ago(ms) => Timestamp::new(now.physical_ms() - ms, now.logical()),
+            PastTime::UnixUs(us) => history.timestamp_at_micros(us).map_err(|error| ambiguous_time(text, &error))?,
         };
 
         if timestamp > now {

@@ -31,7 +31,8 @@ impl Stores {
     }
 
     fn now(&self) -> ClockReading {
-        ClockReading { monotonic_ms: self.elapsed_ms, wall_ms: self.true_ms().saturating_add_signed(self.errors_ms[0]) }
+        let wall_ms = self.true_ms().saturating_add_signed(self.errors_ms[0]);
+        ClockReading { monotonic_ms: self.elapsed_ms, wall_ms, wall_fraction_us: 0 }
     }
 
     fn physical_ms(&self) -> u64 {
@@ -73,17 +74,25 @@ fn one_wrong_clock_changes_nothing_even_if_it_is_that_of_pd() {
 }
 
 #[test]
-fn a_jump_of_all_clocks_changes_only_the_offset_and_confirms_itself_after_a_day() {
+fn a_jump_of_all_clocks_changes_only_the_offset_and_waits_for_an_operator() {
     let mut stores = Stores::boot(0, [0; 3]);
     stores.run(2, [HOUR_MS; 3]);
     assert_eq!(stores.physical_ms(), stores.true_ms());
     assert_eq!(stores.keeper.history().offset_ms(), HOUR_MS);
 
-    stores.elapsed_ms += MIN_CONFIRMATION_MS - 10_000;
-    stores.run(1, [HOUR_MS; 3]);
-    assert_eq!(stores.keeper.history().unconfirmed_jump_ms(), HOUR_MS as u64);
+    stores.elapsed_ms += 100 * MIN_CONFIRMATION_MS;
     stores.run(10, [HOUR_MS; 3]);
+    assert_eq!(stores.keeper.history().suspect_jump_ms(), HOUR_MS as u64);
+    stores.keeper.apply(stores.keeper.confirmation().expect("a jump is unconfirmed"));
     assert_eq!(stores.keeper.history().confirmed_offset_ms(), HOUR_MS);
+}
+
+#[test]
+fn a_jump_of_a_single_node_is_no_downtime() {
+    let mut stores = Stores::boot(0, [0; 3]);
+    stores.keeper.set_members(vec![StoreId(0)]);
+    stores.run(2, [HOUR_MS; 3]);
+    assert_eq!(stores.keeper.history().suspect_jump_ms(), HOUR_MS as u64);
 }
 
 #[test]
@@ -109,15 +118,19 @@ fn delayed_reports_are_no_jump() {
 #[test]
 fn the_gap_after_a_reboot_of_all_machines_is_an_unconfirmed_jump() {
     let bound_ms = START_MS - HOUR_MS as u64;
-    let stores = Stores::boot(bound_ms, [0; 3]);
+    let mut stores = Stores::boot(bound_ms, [0; 3]);
     assert_eq!(stores.physical_ms(), bound_ms);
     assert_eq!(stores.keeper.history().unconfirmed_jump_ms(), stores.true_ms() - bound_ms);
     assert_eq!(stores.keeper.history().suspect_jump_ms(), 0);
+
+    stores.elapsed_ms += MIN_CONFIRMATION_MS;
+    stores.run(2, [0; 3]);
+    assert_eq!(stores.keeper.history().unconfirmed_jump_ms(), 0, "downtime confirms itself");
 }
 
 #[test]
 fn one_estimate_tells_a_new_pd_how_much_time_has_passed() {
-    let now = ClockReading { monotonic_ms: 7, wall_ms: 5 };
+    let now = ClockReading { monotonic_ms: 7, wall_ms: 5, wall_fraction_us: 0 };
     let estimate = Some(TimeEstimate { physical_ms: START_MS, history_revision: 0 });
     let own = Timekeeper::restore(now, 1_000, ClockHistory::default(), estimate);
     assert_eq!(own.physical_ms(now), Some(START_MS));

@@ -19,7 +19,7 @@ pub mod unreadable;
 use std::{
     fs::{self, File, OpenOptions, Permissions},
     io::{Read, Seek, Write},
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -108,6 +108,13 @@ impl DataDir {
     /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+    /// Names the machine, and the directory on it. A copy has another location, unless the whole machine was cloned.
+    pub fn location(&self) -> anyhow::Result<String> {
+        let path = self.path.canonicalize().with_context(|| format!("{} cannot be resolved", self.path.display()))?;
+        let inode = path.metadata().with_context(|| format!("{} cannot be read", path.display()))?.ino();
+        let machine = rustix::system::uname();
+        Ok(format!("{}:{} (inode {inode})", machine.nodename().to_string_lossy(), path.display()))
     }
     /// The keys of the directory; `None` if it is not encrypted.
     pub fn key_file(&self) -> Option<&KeyFile> {

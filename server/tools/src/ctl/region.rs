@@ -78,6 +78,10 @@ pub(super) enum RegionCommand {
         /// Verifies every region, one after another.
         #[arg(long, conflicts_with = "id", required_unless_present = "id")]
         all: bool,
+        /// Takes this store's replica for the right one. Those that differ from it stop answering, instead of the
+        /// minority.
+        #[arg(long, value_name = "STORE", conflicts_with = "all")]
+        trust: Option<u64>,
         #[command(flatten)]
         patience: WaitOptions,
     },
@@ -132,7 +136,9 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
             let response = find(client, id.unwrap_or(0), key.as_deref()).await?;
             return show(&response, output);
         }
-        RegionCommand::Verify { id, patience, .. } => return verify::run(client, *id, *patience, output).await,
+        RegionCommand::Verify { id, trust, patience, .. } => {
+            return verify::run(client, *id, *trust, *patience, output).await;
+        }
         RegionCommand::Split { id, key, at_half, change } => {
             ensure!(*at_half || !key.is_empty(), "where? --key HEX or --at-half");
             let keys = key.iter().map(|text| unhex(text)).collect::<anyhow::Result<Vec<_>>>()?;

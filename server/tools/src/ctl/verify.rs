@@ -20,6 +20,7 @@ const WAIT_MS: u64 = 2_000;
 pub(super) async fn run(
     client: &mut Client,
     id: Option<u64>,
+    trusted_store: Option<u64>,
     patience: WaitOptions,
     output: Output,
 ) -> anyhow::Result<String> {
@@ -31,7 +32,7 @@ pub(super) async fn run(
     let mut table = Table::new(&["region", "outcome", "epoch", "index", "records", "stores", "silent", "differences"]);
     let mut unequal_regions = 0;
     for region in crate::progress::bar("comparing replicas", regions.len(), "regions").wrap_iter(regions.iter()) {
-        let (id, answer) = verify_across_merges(client, region, patience).await?;
+        let (id, answer) = verify_across_merges(client, region, trusted_store, patience).await?;
         unequal_regions += usize::from(answer.outcome() != VerifyOutcome::Equal);
         table.row(result_row(id, &answer));
     }
@@ -54,11 +55,12 @@ async fn list_regions(client: &mut Client, range: KeyRange) -> anyhow::Result<Ve
 async fn verify_across_merges(
     client: &mut Client,
     region: &Region,
+    trusted_store: Option<u64>,
     patience: WaitOptions,
 ) -> anyhow::Result<(u64, VerifyRegionResponse)> {
     let mut id = region.id;
     loop {
-        let error = match await_verification(client, id, patience).await {
+        let error = match await_verification(client, id, trusted_store, patience).await {
             Ok(answer) => return Ok((id, answer)),
             Err(error) => error,
         };
@@ -75,12 +77,14 @@ async fn verify_across_merges(
 async fn await_verification(
     client: &mut Client,
     region_id: u64,
+    trusted_store: Option<u64>,
     patience: WaitOptions,
 ) -> anyhow::Result<VerifyRegionResponse> {
     ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
 
     let started = SystemClock.now();
-    let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };
+    let trusted_store_id = trusted_store.unwrap_or(0);
+    let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS, trusted_store_id };
     loop {
         let answer = client.verify_region(request).await.map_err(describe_status)?.into_inner();
         if answer.ended || SystemClock.now().since(started) >= patience.timeout {

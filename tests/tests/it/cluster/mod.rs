@@ -1,6 +1,7 @@
 //! Running a cluster: its members, the placement of its regions, its health and its upgrades.
 
 mod cron;
+mod exact_times;
 mod health;
 mod long_rows;
 mod membership;

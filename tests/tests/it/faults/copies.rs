@@ -160,6 +160,28 @@ async fn copies_are_refused_while_the_originals_run() {
 }
 
 #[tokio::test]
+async fn a_fresh_copy_takes_its_store_to_another_address_only_after_a_confirmation() {
+    let mut cluster = start_with_20_rows().await;
+    let join = Vec::from_iter(cluster.nodes().iter().map(Node::address));
+    let port = Port::reserve();
+    cluster.kill(2);
+    let copy = cluster.dir().join("copy");
+    output(Command::new("cp").arg("-a").arg(cluster.nodes()[2].data_dir()).arg(&copy)).expect("a copy");
+
+    Twin::start(&copy, &port, &join).expect_refusal("flaredb confirm-move").await;
+    assert!(cluster.nodes().iter().all(|node| !node.log().contains("a store has moved")));
+
+    output(Command::new(binary()).args(["confirm-move", "--data-dir"]).arg(&copy)).expect("a confirmation");
+    let _moved = Twin::start(&copy, &port, &join);
+    wait::until("PD lists the new address", LIMIT, || async {
+        let stores = cluster.nodes()[0].ctl(&["store", "list"])?.to_string();
+        ensure!(stores.contains(&port.address()), "{stores}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn an_older_directory_forms_no_quorum_with_a_peer_that_knows_better() {
     let mut cluster = start_with_20_rows().await;
     let copy = snapshot(&cluster, 2);

@@ -48,6 +48,9 @@ fn copy_of(original: &mut Cluster) -> Cluster {
         output(Command::new("cp").arg("-a").arg(from.data_dir()).arg(to.data_dir())).unwrap();
     }
 
+    let refusal = fork(original.nodes()[0].data_dir()).unwrap_err().to_string();
+    assert!(refusal.contains("may be the original directory"), "{refusal}");
+
     for index in 0..3 {
         original.start(index);
     }

@@ -8,7 +8,10 @@ use raftstore::engine::{
     Engine, WriteBatch, WriteOp,
     rocks::{RocksEngine, RocksOptions},
 };
-use tests::{cluster::Cluster, wait};
+use tests::{
+    cluster::{Cluster, refusal, rows},
+    wait,
+};
 
 /// The time limit for a restarted replica to catch up and for the background check to run, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -86,6 +89,63 @@ async fn a_record_that_rots_on_one_disk_is_named() {
         Ok(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_replica_that_differs_answers_no_read_and_without_a_majority_none_does() {
+    const COUNT: &str = "SELECT count(*) FROM t WHERE body = 'x'";
+    let mut cluster = Cluster::launch_with(3, &["--verify-every", "0"], false);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY, body text)").await;
+    rows(&client, "INSERT INTO t SELECT generate_series(1, 2000), 'x'").await;
+    wait::until("all replicas have the rows", LIMIT, || async {
+        cluster.nodes()[0].ctl(&["region", "verify", "--all"])
+    })
+    .await;
+
+    // The third store's last row is changed, and the comparison is remembered across a restart.
+    let key = rot_while_stopped(&mut cluster, 2, 1).await;
+    let region = cluster.nodes()[0].ctl(&["region", "show", "--key", &key]).expect("it is led")["id"].to_string();
+    wait_for_differences(&cluster, &region, 1).await;
+    rot_while_stopped(&mut cluster, 2, 0).await;
+    let _ = cluster.nodes()[0].ctl(&["region", "transfer-leader", &region, &store_of(&cluster, 2)]);
+    let at_rotten_store = wait::until("the node serves", LIMIT, || cluster.nodes()[2].connect()).await;
+    assert_eq!(rows(&at_rotten_store, COUNT).await, "2000");
+
+    rot_while_stopped(&mut cluster, 1, 2).await;
+    wait_for_differences(&cluster, &region, 2).await;
+    assert_eq!(refusal(&client, COUNT).await, "XX001");
+
+    let trust = ["region", "verify", &region, "--trust", &store_of(&cluster, 0)];
+    cluster.nodes()[0].ctl(&trust).expect_err("they still differ");
+    wait::until("the trusted replica answers", LIMIT, || async { Ok(client.simple_query(COUNT).await?) }).await;
+    assert_eq!(rows(&client, COUNT).await, "2000");
+}
+
+/// Restarts a node, and meanwhile corrupts its last record so many times. Returns that record's key.
+async fn rot_while_stopped(cluster: &mut Cluster, node: usize, times: usize) -> String {
+    assert!(cluster.terminate(node).success());
+    let key = Vec::from_iter((0..times).map(|_| rot(cluster.nodes()[node].data_dir()))).pop();
+    cluster.start(node);
+    cluster.wait_ready().await;
+    key.unwrap_or_default()
+}
+
+async fn wait_for_differences(cluster: &Cluster, region: &str, count: usize) {
+    wait::until("all three replicas are compared", LIMIT, || async {
+        let answer = cluster.nodes()[0].verify(region)?;
+        let length = |field: &str| answer[field].as_array().map_or(0, Vec::len);
+        ensure!(length("stores") == 3 && length("differences") == count, "{answer}");
+        Ok(())
+    })
+    .await;
+}
+
+fn store_of(cluster: &Cluster, node: usize) -> String {
+    let stores = cluster.nodes()[0].ctl(&["store", "list"]).expect("PD answers");
+    let address = cluster.nodes()[node].address();
+    stores.as_array().unwrap().iter().find(|store| store["address"] == *address).unwrap()["id"].to_string()
 }
 
 #[tokio::test]

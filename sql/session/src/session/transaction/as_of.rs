@@ -180,7 +180,7 @@ impl TransactionAccess<'_> {
         let client = self.gateway.client();
         let resolve = async {
             let history = match time {
-                PastTime::UnixMs(_) => client.pd().cluster_time().await?.1,
+                PastTime::UnixUs(_) => client.pd().cluster_time().await?.1,
                 PastTime::Timestamp(_) | PastTime::Ago(_) => ClockHistory::default(),
             };
             as_of_time.resolve(time, client.timestamp().await?, &history)
