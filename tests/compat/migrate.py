@@ -50,6 +50,8 @@ CREATE TABLE early PARTITION OF events FOR VALUES FROM (0) TO (100); CREATE TABL
 CREATE TYPE letter AS ENUM ('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'); CREATE TABLE hashed (k letter PRIMARY KEY) PARTITION BY HASH (k);
 CREATE TABLE hashed_0 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0);
 CREATE TABLE hashed_1 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 1); INSERT INTO hashed SELECT unnest(enum_range(NULL::letter));
+CREATE TABLE forced (id int PRIMARY KEY); INSERT INTO forced VALUES (1);
+ALTER TABLE forced OWNER TO objects_reader, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE TABLE log (id serial PRIMARY KEY, event int);
 CREATE FUNCTION logged() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.log (event) VALUES (NEW.id); RETURN NULL; END';
 CREATE TRIGGER logged AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION logged(); ALTER TABLE events ENABLE ALWAYS TRIGGER logged;
@@ -69,6 +71,7 @@ OBJECT_QUERIES = [
     "TABLE a_view",
     "TABLE hashed",
     "TABLE days",
+    "SELECT id, relforcerowsecurity FROM forced, pg_class WHERE relname = 'forced'",
     "SELECT md5(lo_get(oid)), lomacl FROM pg_largeobject_metadata",
     "SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1",
     "SELECT conrelid::regclass::text, convalidated, obj_description(oid) FROM pg_constraint WHERE conname = 'positive' ORDER BY 1",

@@ -1,10 +1,10 @@
 """A subscription in FlareDB follows PostgreSQL or another FlareDB through each feature of logical replication.
 
-    ./dev compat subscription [--publisher postgresql|postgresql-18|flaredb] [--subscriber flaredb|postgresql]
-        [--only CASE]
+    ./dev compat subscription [--publisher postgresql|postgresql-18|flaredb]
+        [--subscriber flaredb|postgresql-18] [--only CASE]
 
-The cases run at once, each in a database of its own. `--subscriber postgresql` shows that they are fair, and leaves out
-those in which PostgreSQL loses data silently.
+The cases run at once, each in a database of its own. `--subscriber postgresql-18` shows that they are fair, and leaves
+out those in which PostgreSQL loses data silently or lends rights.
 """
 
 import argparse
@@ -33,13 +33,16 @@ class LogicalPostgres(Postgres):
 
     def __init__(self, folder, version):
         super().__init__(folder, standbys=0)
-        self.bin = system_bin() if version == "postgresql" else reference_bin()
+        self.is_reference = version == "postgresql-18"
+        self.bin = reference_bin() if self.is_reference else system_bin()
 
     def __enter__(self):
         super().__enter__()
         self.serve_tls()
         self.sql("ALTER SYSTEM SET wal_level = logical")
         self.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = 200")
+        if self.is_reference:
+            self.sql("ALTER SYSTEM SET max_active_replication_origins = 40")
         for limit in (
             "max_wal_senders",
             "max_replication_slots",
@@ -354,9 +357,191 @@ def owner(pair):
         [("keeper", "logical replication worker")],
     )
     pair.source.execute("INSERT INTO t VALUES (1)")
-    pair.failure("42501")
+    pair.expect("SELECT error FROM flaredb.subscriptions", [('role "keeper" cannot SET ROLE to "postgres"',)])
+    pair.alter("SET (run_as_owner)")
+    pair.expect("SELECT error FROM flaredb.subscriptions", [("permission denied for table t",)])
     pair.target.execute(f"GRANT INSERT ON t TO keeper; ALTER SUBSCRIPTION {pair.name} ENABLE")
     pair.same("t")
+
+
+def add_log(pair, *roles):
+    """Creates roles, and the trigger function `note`, which logs its table, its operation and its role."""
+    for role in roles:
+        pair.target.execute(f"CREATE ROLE {role}")
+    pair.target.execute("""CREATE TABLE log (entry text); GRANT ALL ON log TO PUBLIC;
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            INSERT INTO public.log VALUES (concat_ws(' ', TG_TABLE_NAME, TG_OP, current_user)); RETURN coalesce(NEW, OLD);
+        END$$""")
+
+
+def always(table, definition, name="g"):
+    """Returns the statements that create a trigger which also fires on a replica."""
+    return f"CREATE {definition.format(name=name, table=table)}; ALTER TABLE {table} ENABLE ALWAYS TRIGGER {name}"
+
+
+ROW_TRIGGER = "TRIGGER {name} BEFORE INSERT OR UPDATE OR DELETE ON {table} FOR EACH ROW EXECUTE FUNCTION note()"
+
+
+def expect_log(pair, *entries):
+    pair.expect('SELECT DISTINCT entry COLLATE "C" FROM log ORDER BY 1', [(entry,) for entry in sorted(entries)])
+
+
+@case
+def table_owner(pair):
+    """All code of a table runs as its owner, until `run_as_owner` is set."""
+    pair.both(
+        "CREATE SCHEMA closed; CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE closed.u (id int PRIMARY KEY)"
+    )
+    add_log(pair, "plain")
+    if not pair.is_flaredb:
+        # Only PostgreSQL demands this of the owner.
+        pair.target.execute("GRANT USAGE ON SCHEMA closed TO plain")
+    pair.target.execute(f"""CREATE FUNCTION safe(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+            IF current_user <> 'plain' OR current_setting('search_path') <> '' THEN RAISE 'runs as %', current_user; END IF;
+            RETURN $1;
+        END$$;
+        CREATE DOMAIN checked AS int CHECK (safe(VALUE) > 0);
+        ALTER TABLE t OWNER TO plain; ALTER TABLE closed.u OWNER TO plain;
+        ALTER TABLE t ALTER v TYPE checked, ADD CHECK (safe(id) > 0), ADD d int, ADD who name,
+            ADD g int GENERATED ALWAYS AS (safe(v)) STORED;
+        ALTER TABLE t ALTER d SET DEFAULT safe(7), ALTER who SET DEFAULT current_user; CREATE INDEX ON t (safe(id));
+        {always("t", ROW_TRIGGER)}; {always("closed.u", ROW_TRIGGER)};
+        {always("t", "TRIGGER {name} AFTER TRUNCATE ON {table} EXECUTE FUNCTION note()", "emptied")}""")
+    pair.source.execute("INSERT INTO t VALUES (1, 1); INSERT INTO closed.u VALUES (1)")
+    pair.subscribe()
+    pair.ready()
+    pair.source.execute("INSERT INTO t VALUES (2, 2), (3, 3); UPDATE t SET v = v + 1; DELETE FROM t WHERE id = 3")
+    pair.expect("SELECT id, g, d, who FROM t ORDER BY id", [(1, 2, 7, "plain"), (2, 3, 7, "plain")])
+    pair.source.execute("TRUNCATE t; UPDATE closed.u SET id = 2")
+    entries = [f"t {operation} plain" for operation in ("INSERT", "UPDATE", "DELETE", "TRUNCATE")]
+    entries += ["u INSERT plain", "u UPDATE plain"]
+    expect_log(pair, *entries)
+
+    own = f"FROM pg_subscription WHERE subname = '{pair.name}'"
+    assert rows(pair.target, f"SELECT subrunasowner {own}") == [(False,)]
+    pair.alter("SET (run_as_owner = true)")
+    assert rows(pair.target, f"SELECT subrunasowner {own}") == [(True,)]
+    pair.source.execute("DELETE FROM closed.u")
+    expect_log(pair, *entries, "u DELETE postgres")
+
+
+@case
+def restricted_owner(pair):
+    """A trigger runs the command in each new row. None raises its role, or reaches the trigger of another table."""
+    pair.both("CREATE TABLE t (command text); CREATE TABLE other (id int)")
+    add_log(pair, "climber")
+    pair.target.execute(f"""CREATE FUNCTION obey() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            EXECUTE NEW.command; RETURN NULL;
+        EXCEPTION WHEN insufficient_privilege THEN RETURN NEW;
+        END$$;
+        ALTER TABLE t OWNER TO climber;
+        {always("t", "TRIGGER {name} BEFORE INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION obey()")};
+        ALTER TABLE other ADD path text DEFAULT current_setting('search_path')""")
+    refused = [
+        "ALTER ROLE climber SUPERUSER",
+        "CREATE TEMP TABLE log ()",
+        "CREATE TEMP VIEW log AS SELECT",
+        "DECLARE c CURSOR WITH HOLD FOR SELECT",
+        "PREPARE p AS SELECT",
+        "RESET ROLE",
+        "RESET SESSION AUTHORIZATION",
+        "SELECT set_config('role', 'postgres', false)",
+    ]
+    pair.subscribe(options="WITH (copy_data = false)")
+    pair.source.execute("INSERT INTO t SELECT unnest(%s::text[])", [refused])
+    for command in ("SET search_path = public", "RESET ALL"):
+        pair.source.execute(f"INSERT INTO t VALUES ('{command}'); INSERT INTO other VALUES (1)")
+        pair.source.execute("INSERT INTO other VALUES (2)")
+    pair.expect("SELECT path, count(*) FROM other GROUP BY 1", [("", 4)])
+    pair.expect('SELECT command FROM t ORDER BY command COLLATE "C"', [(command,) for command in refused])
+
+
+@flaredb_case
+def deferred_code(pair):
+    """Deferred triggers and exclusion constraints run at the commit, and still as the table's owner."""
+    pair.both("CREATE TABLE t (id int)")
+    add_log(pair, "late")
+    deferred = "CONSTRAINT TRIGGER {name} AFTER INSERT ON {table} INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION "
+    pair.target.execute(f"""CREATE FUNCTION safe(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+            $$BEGIN IF current_user <> 'late' THEN RAISE 'runs as %', current_user; END IF; RETURN $1; END$$;
+        CREATE FUNCTION plant() RETURNS trigger LANGUAGE plpgsql AS
+            $$BEGIN CREATE TEMP TABLE planted (); RAISE 'it is planted';
+            EXCEPTION WHEN insufficient_privilege THEN RETURN NULL; END$$;
+        ALTER TABLE t OWNER TO late, ADD EXCLUDE USING btree (safe(id) WITH =) INITIALLY DEFERRED;
+        {always("t", deferred + "note()")}; {always("t", deferred + "plant()", "planting")}""")
+    pair.source.execute("INSERT INTO t VALUES (1)")
+    pair.subscribe()
+    pair.ready()
+    pair.source.execute("INSERT INTO t VALUES (2)")
+    pair.expect("TABLE log", [("t INSERT late",)] * 2)
+
+
+@flaredb_case
+def partition_owners(pair):
+    """PostgreSQL would run the triggers of all partitions as the owner of the partitioned table."""
+    pair.source.execute(r"""CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE leaf (id int PRIMARY KEY);
+        INSERT INTO t VALUES (1, E'a\tb\n\\'), (11, NULL), (21, ''); INSERT INTO leaf VALUES (1)""")
+    add_log(pair, "alice", "bob")
+    pair.target.execute(f"""CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
+        CREATE TABLE a PARTITION OF t FOR VALUES FROM (0) TO (10); ALTER TABLE a OWNER TO alice;
+        CREATE TABLE b (v text, id int NOT NULL); ALTER TABLE t ATTACH PARTITION b FOR VALUES FROM (10) TO (20);
+        ALTER TABLE b OWNER TO bob; CREATE TABLE c PARTITION OF t DEFAULT;
+        CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY RANGE (id); ALTER TABLE parent OWNER TO alice;
+        CREATE TABLE leaf PARTITION OF parent DEFAULT;
+        {"; ".join(always(table, ROW_TRIGGER) for table in ("a", "b", "c", "leaf"))}""")
+    pair.subscribe()
+    pair.ready()
+    pair.same("t")
+    pair.source.execute(
+        "UPDATE t SET v = 'x' WHERE id = 11; UPDATE t SET id = 12 WHERE id = 1; DELETE FROM t WHERE id = 21"
+    )
+    pair.same("t")
+    of_partitions = ["a INSERT alice", "a DELETE alice", "b INSERT bob", "b UPDATE bob"]
+    expect_log(pair, *of_partitions, "c INSERT postgres", "c DELETE postgres", "leaf INSERT alice")
+
+
+@flaredb_case
+def forced_row_security(pair):
+    pair.both("CREATE TABLE t (id int PRIMARY KEY)")
+    pair.target.execute("CREATE ROLE bound_owner; ALTER TABLE t OWNER TO bound_owner, ENABLE ROW LEVEL SECURITY")
+    pair.source.execute("INSERT INTO t VALUES (1)")
+    pair.subscribe()
+    pair.same("t")
+    pair.target.execute("ALTER TABLE t FORCE ROW LEVEL SECURITY")
+    pair.source.execute("DELETE FROM t")
+    pair.failure("0A000")
+    pair.target.execute(f"ALTER ROLE bound_owner BYPASSRLS; ALTER SUBSCRIPTION {pair.name} ENABLE")
+    pair.same("t")
+
+
+@case
+def equal_values(pair):
+    """Without a key, a row is found by equal values if none has identical ones."""
+    pair.both("""CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('sad'); CREATE DOMAIN feeling AS mood;
+        CREATE TABLE t (n numeric, c citext, f feeling, a int[]); ALTER TABLE t REPLICA IDENTITY FULL""")
+    pair.source.execute("INSERT INTO t VALUES (1.0, 'a', 'sad', NULL), (2.0, NULL, NULL, '{}')")
+    pair.target.execute("INSERT INTO t VALUES (1.00, 'A', 'sad', NULL), (2.00, NULL, NULL, '{}')")
+    pair.subscribe(options="WITH (copy_data = false)")
+    pair.source.execute("DELETE FROM t WHERE n = 1; UPDATE t SET n = 3")
+    pair.same("t")
+
+
+@case
+def unusual_tables(pair):
+    """Rules do not apply, identities are assigned, a domain may read a table, and only partitions may have a key."""
+    pair.both("""CREATE EXTENSION citext; CREATE TABLE remote (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY, v int);
+        CREATE TABLE nothing (); CREATE TABLE words (word citext PRIMARY KEY, v varchar(3), acl aclitem[])""")
+    pair.source.execute("CREATE TABLE split (id int PRIMARY KEY, v int)")
+    pair.target.execute("""CREATE RULE r AS ON INSERT TO remote DO INSTEAD NOTHING; ALTER TABLE remote ENABLE ALWAYS RULE r;
+        CREATE TABLE allowed AS SELECT 1 AS v;
+        CREATE FUNCTION is_allowed(int) RETURNS bool LANGUAGE sql AS 'SELECT $1 IN (TABLE public.allowed)';
+        CREATE DOMAIN listed AS int CHECK (is_allowed(VALUE)); ALTER TABLE remote ALTER v TYPE listed;
+        CREATE TABLE split (id int, v int) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF split (PRIMARY KEY (id)) DEFAULT""")
+    pair.subscribe(options="WITH (copy_data = false)")
+    pair.source.execute("""INSERT INTO remote (v) VALUES (1), (1); UPDATE remote SET id = DEFAULT; INSERT INTO nothing DEFAULT VALUES;
+        INSERT INTO words VALUES ('a', 'x', '{postgres=r/postgres}'), ('b', 'y', NULL); UPDATE words SET v = 'z';
+        DELETE FROM words WHERE word = 'B'; INSERT INTO split VALUES (1), (2); UPDATE split SET v = id""")
+    pair.same("remote", "nothing", "words", "split")
 
 
 @case
@@ -434,7 +619,7 @@ def main():
         prog="./dev compat subscription", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--publisher", choices=("postgresql", "postgresql-18", "flaredb"), default="postgresql")
-    parser.add_argument("--subscriber", choices=("flaredb", "postgresql"), default="flaredb")
+    parser.add_argument("--subscriber", choices=("flaredb", "postgresql-18"), default="flaredb")
     parser.add_argument(
         "--only", action="append", choices=[function.__name__ for function in CASES], help="may be repeated"
     )

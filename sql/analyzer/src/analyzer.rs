@@ -30,6 +30,8 @@ pub struct Analyzer<'a> {
     pub(crate) source: Source<'a>,
     /// The numbers and positions of the references to parameters that have no type yet.
     pub(crate) untyped_parameters: Vec<(usize, Option<usize>)>,
+    /// The columns of the publisher's rows, if the statement is one of a subscription.
+    pub(crate) remote_columns: Option<Vec<pg::tree::Column>>,
     nesting: usize,
 }
 
@@ -120,6 +122,7 @@ impl<'a> Analyzer<'a> {
             lookups: RefCell::default(),
             source: Source::default(),
             untyped_parameters: Vec::new(),
+            remote_columns: None,
             nesting: 0,
         };
         analyzer.source.path = analyzer.path_of(&session.schemas);

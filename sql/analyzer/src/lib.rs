@@ -23,6 +23,7 @@ mod lookups;
 mod place;
 mod query;
 pub mod references;
+mod remote_rows;
 mod resolve;
 mod rewrite;
 mod routine;
@@ -37,6 +38,7 @@ pub use self::analyzer::{Analyzer, ExpressionScope, Parameters, Precedence, Vari
 pub use self::builtin_operator::builtin_operator;
 pub use self::lookups::{Lookup, Lookups, clock_probe_shift};
 pub use self::place::Place;
+pub use self::remote_rows::REMOTE_ROWS;
 pub use self::resolve::{Coercion, KeyEquality, SortOperators, is_polymorphic};
 pub use self::routine::{FunctionCall, locate_in_statement, standard_statements};
 pub use self::{

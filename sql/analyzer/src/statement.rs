@@ -114,7 +114,8 @@ impl Analyzer<'_> {
         check_plan_depth(&query)?;
 
         let authority = self.session.user.authority.as_deref();
-        let refusal = authority.and_then(|authority| self.check_relations(&query, authority).err());
+        let of_relations = authority.filter(|_| !self.is_of_subscription());
+        let refusal = of_relations.and_then(|authority| self.check_relations(&query, authority).err());
         let mentions = tree::RelationMention::all_in(&query);
 
         self.expand_query(&mut query)?;

@@ -60,6 +60,7 @@ pub mod snapshot;
 pub mod store;
 pub mod subscription;
 pub mod system_table;
+mod table_code;
 pub mod table_locks;
 pub mod temporary;
 pub mod toast;

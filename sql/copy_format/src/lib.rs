@@ -22,6 +22,7 @@ mod out;
 pub mod recode;
 mod tuples;
 
+pub use fields::split as split_fields;
 pub use input::{Input, InputLine};
 pub use name_parser::NameParser;
 pub use options::CopyStatement;

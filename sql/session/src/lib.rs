@@ -17,13 +17,8 @@
 //! | `keyplan` | compiles and runs simple statements by key |
 //!
 //! A [`Session`] has two kinds of callers. `sql_port` passes it the client's messages, and sends the [`Step`]s
-//! that it returns. A subscription's worker writes rows without SQL, and so takes the steps of a statement itself:
-//!
-//! 1. [`Session::begin_statement`] and [`TransactionAccess::begin_block`], on [`Session::transaction`].
-//! 2. [`TransactionAccess::try_lock_tables`], [`TransactionAccess::admit_write`], [`TransactionAccess::reader`] and
-//!    [`TransactionAccess::make_readable`].
-//! 3. Its writes, with [`SessionEvaluator`] for expressions and [`Session::with_runtime`] for triggers.
-//! 4. [`Session::run_deferred`] and [`Session::commit_at_origin`].
+//! that it returns. A subscription's worker opens its transaction itself, runs each [`RemoteRowsStatement`] within
+//! [`Session::in_apply_scope`], and ends with [`Session::commit_at_origin`].
 //!
 //! This crate does not frame messages (`sql_port`), route keys to regions or commit (`kv`). A feature that is missing
 //! answers SQLSTATE 0A000 with its name.
@@ -35,8 +30,8 @@ mod session;
 
 pub use field::Field;
 pub use session::{
-    CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession, RowBatch,
-    RowShape, Session, SessionEvaluator, SessionHost, SessionLog, SessionView, SettingsEditor, SqlNode,
-    StatementDescription, Step, StreamMessage, TransactionAccess, TransactionStatus, WalSender, asks_for_replication,
-    is_audited_in_cluster,
+    ApplyRole, CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession,
+    OwnerScope, RemoteRowsStatement, RowBatch, RowShape, Session, SessionHost, SessionLog, SessionView, SettingsEditor,
+    SqlNode, StatementDescription, Step, StreamMessage, TransactionAccess, TransactionStatus, WalSender,
+    asks_for_replication, is_audited_in_cluster,
 };

@@ -12,20 +12,21 @@ use replication::{
         stream::{Change, RemoteRelation, RemoteTransaction, RowChange},
     },
 };
-use session::Session;
+use session::{ApplyRole, Session};
 
 use super::{
     LABEL,
-    batch::{ApplyBatch, ApplyError},
+    error::ApplyError,
     mapping::{self, RelationMapping},
+    write::{self, RowWrite},
 };
 
-/// The maximum number of changes whose rows are locked and read together.
+/// The maximum number of changes that are written together.
 const BATCH_CHANGES: usize = 1024;
 
 /// What a worker keeps from one remote transaction to the next.
-#[derive(Default)]
 pub(crate) struct Applier {
+    apply_role: ApplyRole,
     /// The tables that follow the stream, by id, each with the lowest commit LSN that its first copy lacks.
     table_start_lsns: BTreeMap<u32, Lsn>,
     /// The catalog that `mappings` are made from.
@@ -36,9 +37,62 @@ pub(crate) struct Applier {
     missing_rows: (u64, u64),
 }
 
+/// Row changes that are written together.
+#[derive(Default)]
+struct Batch<'a> {
+    writes: Vec<RowWrite<'a>>,
+    /// For each table that may be written, the mapping by which it is.
+    mappings: BTreeMap<u32, Arc<RelationMapping>>,
+    /// For each table and operation, the first such change.
+    operations: BTreeMap<(u32, i16), (Arc<RelationMapping>, &'a RowChange)>,
+    /// The new partition, if the only change moves a row between partitions that are written by name.
+    move_target: Option<Arc<RelationMapping>>,
+    is_closed: bool,
+}
+
+impl<'a> Batch<'a> {
+    /// Adds a change, unless it needs another batch. The first one is always added.
+    fn try_add(
+        &mut self,
+        session: &mut Session,
+        change: &'a RowChange,
+        named: &Arc<RelationMapping>,
+    ) -> SqlResult<bool> {
+        // A table whose remote columns have changed may find its rows in another way.
+        let is_known = self.mappings.get(&named.table.id).is_some_and(|known| Arc::ptr_eq(known, named));
+        if self.is_closed || (!is_known && named.members.iter().any(|id| self.mappings.contains_key(id))) {
+            return Ok(false);
+        }
+
+        let (mapping, move_target) = write::destinations(session, named, change)?;
+        let needs_own_batch = mapping.is_observed || move_target.is_some();
+        if needs_own_batch && !self.writes.is_empty() {
+            return Ok(false);
+        }
+
+        if !is_known {
+            self.mappings.extend(named.members.iter().map(|id| (*id, Arc::clone(named))));
+        }
+        for written in [named, &mapping].into_iter().chain(&move_target) {
+            let key = (written.table.id, change.operation as i16);
+            self.operations.entry(key).or_insert_with(|| (Arc::clone(written), change));
+        }
+        self.writes.push(RowWrite { change, mapping });
+        self.move_target = move_target;
+        self.is_closed = needs_own_batch;
+        Ok(true)
+    }
+}
+
 impl Applier {
-    pub fn new(tables: BTreeMap<u32, Lsn>) -> Self {
-        Applier { table_start_lsns: tables, ..Applier::default() }
+    pub fn new(table_start_lsns: BTreeMap<u32, Lsn>, apply_role: ApplyRole) -> Self {
+        Applier {
+            apply_role,
+            table_start_lsns,
+            catalog: Arc::default(),
+            mappings: BTreeMap::new(),
+            missing_rows: (0, 0),
+        }
     }
 
     /// Notes that the open transaction has committed.
@@ -83,7 +137,7 @@ impl Applier {
                 }
 
                 let mapping = if self.table_start_lsns.contains_key(&table.id) {
-                    Some(Arc::new(RelationMapping::new(&self.catalog, remote, table)?))
+                    Some(Arc::new(RelationMapping::new(&self.catalog, remote, table, self.apply_role)?))
                 } else {
                     None
                 };
@@ -127,60 +181,42 @@ impl Applier {
     fn apply_rows(&mut self, session: &mut Session, changes: &[(Lsn, &Change)]) -> Result<usize, ApplyError> {
         self.use_catalog(session.snapshot());
 
-        let mut rows: Vec<(&RowChange, Option<Arc<RelationMapping>>)> = Vec::new();
-        let mut used = BTreeMap::new();
+        let mut batch = Batch::default();
+        let mut count = 0;
         for (lsn, change) in changes.iter().take(BATCH_CHANGES) {
             let Change::Row(row) = change else { break };
             let mapping = self.mapping(&row.relation, *lsn).map_err(|error| ApplyError::of_table(error, row))?;
-            let is_observed = mapping.as_ref().is_some_and(|mapping| mapping.is_observed);
-            if is_observed && !used.is_empty() {
+            if let Some(mapping) = mapping
+                && !batch.try_add(session, row, &mapping).map_err(|error| ApplyError::of_row(error, row))?
+            {
                 break;
             }
-
-            if let Some(mapping) = &mapping {
-                used.entry((mapping.table.id, row.operation as i16)).or_insert_with(|| (row, Arc::clone(mapping)));
-            }
-            rows.push((row, mapping));
-            if is_observed {
-                break;
-            }
+            count += 1;
+        }
+        if batch.writes.is_empty() {
+            return Ok(count);
         }
 
-        if used.is_empty() {
-            return Ok(rows.len());
-        }
-
-        let mut locks = Vec::new();
-        for (row, mapping) in used.values() {
-            self.check_permitted(mapping, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
-            locks.extend(
-                self.catalog.with_partitions(mapping.table.id).iter().map(|table| (table.id, Mode::RowExclusive)),
-            );
-        }
-        locks.sort_by_key(|(id, _)| *id);
-        locks.dedup();
-
+        // Under the locks, the tables keep the owners and triggers that their mappings have.
+        let locks = Vec::from_iter(batch.mappings.keys().map(|id| (*id, Mode::RowExclusive)));
         let guard = session.guard();
-        let mut access = session.transaction();
-        if !guard.block_on(Box::pin(access.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
+        if !guard.block_on(Box::pin(session.transaction().try_lock_tables(&locks, &self.catalog, LABEL)))?? {
             return Ok(0);
         }
 
-        for (row, mapping) in used.values() {
+        for (mapping, row) in batch.operations.values() {
+            mapping.check_permitted(&self.catalog, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
             session.audit_applied_changes(&mapping.table, row.operation)?;
         }
 
-        let mut batch = ApplyBatch::begin(session, &locks)?;
-        let applied_count = batch.apply(&rows)?;
-        self.missing_rows.0 += batch.finish()?;
-        Ok(applied_count)
-    }
-
-    /// Fails if the subscription's owner, or a local publication, does not allow an operation on a table.
-    fn check_permitted(&self, mapping: &RelationMapping, operation: Operation) -> SqlResult<()> {
-        mapping::check_privileges(&self.catalog, &mapping.table, operation)?;
-        let mut tables = mapping.destinations.values().filter(|_| operation != Operation::Insert);
-        tables.try_for_each(|table| self.catalog.check_replica_identity(table.table(), operation))
+        self.missing_rows.0 += match (&batch.writes[..], &batch.move_target) {
+            ([write], Some(target)) => {
+                let moved = write::move_row(session, write, target);
+                u64::from(!moved.map_err(|error| ApplyError::of_row(error, write.change))?)
+            }
+            (writes, _) => write::write_all(session, writes)?,
+        };
+        Ok(count)
     }
 
     /// Empties the tables that follow the stream. As in PostgreSQL, a remote CASCADE reaches no other local table.
@@ -196,7 +232,7 @@ impl Applier {
         for remote in relations {
             let table = replication::subscription::local_table(&catalog, &remote.schema, &remote.name)?;
             if self.table_start_lsns.get(&table.id).is_some_and(|first| *first <= lsn) {
-                mapping::check_privileges(&catalog, table, Operation::Truncate)?;
+                mapping::check_privileges(&catalog, table, Operation::Truncate, catalog.user())?;
                 let only = if table.family.partitioned_by.is_some() { "" } else { "ONLY " };
                 names.push(format!("{only}{}.{}", identifier(&table.schema), identifier(&table.name)));
             }

@@ -22,9 +22,9 @@ use replication::subscription::{
     origin::{self, Origin},
     state,
 };
-use session::{Session, SqlNode};
+use session::{ApplyRole, Session, SqlNode};
 
-use super::worker::Worker;
+use super::worker::{Worker, apply_role};
 
 /// How often a node looks for subscriptions whose worker has ended. A change of the catalog is noticed at once.
 const POLL: Duration = Duration::from_millis(500);
@@ -33,11 +33,12 @@ const TRANSIENT_PAUSE: Duration = Duration::from_millis(500);
 /// The pause before a new worker starts after a conflict: PostgreSQL's `wal_retrieve_retry_interval`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// The settings of a worker's session, whatever the defaults of its role and database are.
-const SETTINGS: [(&str, &str); 11] = [
+const SETTINGS: [(&str, &str); 12] = [
     ("role", "none"),
     ("session_replication_role", "replica"),
     ("search_path", ""),
     ("client_encoding", "UTF8"),
+    ("extra_float_digits", "3"),
     ("datestyle", "ISO"),
     ("intervalstyle", "postgres"),
     ("default_transaction_isolation", "read committed"),
@@ -184,9 +185,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
     // The database may have been evicted since the launcher has listed its subscriptions.
     catalog.load(database.id).await?;
     let mut session = Session::new(Arc::clone(node), catalog, &startup, *owner, database.clone())?;
-    for (name, value) in SETTINGS {
-        session.settings_editor().apply_setting(name, Some(value), false)?;
-    }
+    session.become_worker(object.subscription().map_or(ApplyRole::TableOwner, apply_role), &SETTINGS)?;
 
     let cancel = session.cancel_token();
     let (end, ended) = oneshot::channel::<()>();

@@ -1,110 +1,100 @@
-//! How the columns and rows of a remote table correspond to those of the local table with its name. Pure logic, without
-//! I/O.
+//! How the columns and rows of a remote table correspond to those of the local table with its name, and as whom they are
+//! written. Pure logic, without I/O.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use analyzer::Analyzer;
 use catalog::{
-    CatalogSnapshot, Sequence, Table, TableDescriptor,
+    CatalogSnapshot, Table, TableDescriptor,
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
-    oids,
     role::acl,
-    types::{Datum, FormatSettings, binary},
 };
-use copy_format::NameParser;
 use parking_lot::Mutex;
-use pg::{Catalog, PartitionRouter};
-use planner::triggers::{Event, Operation, Timing, Trigger, triggers};
+use pg::{Catalog, PartitionRouter, SessionSnapshot};
+use planner::triggers::{Event, Operation, Timing, triggers};
 use replication::subscription::stream::RemoteRelation;
+use session::{ApplyRole, RemoteRowsStatement};
 use table::{
     expression::{Check, Expression},
     write::Target,
 };
 
+use super::statements::Purpose;
+
 /// A remote table's local counterpart, as of one version of the catalog.
 pub(crate) struct RelationMapping {
     pub table: Table,
-    /// For each remote column, its position in `table`.
-    pub positions: Vec<usize>,
-    /// The defaults of the columns that the remote table lacks, with their positions.
-    pub defaults: Vec<(usize, ColumnDefault)>,
-    /// The tables that store the rows, by oid: `table` itself, or its partitions.
-    pub destinations: BTreeMap<u32, Arc<Destination>>,
-    /// Finds the partition of a row, if `table` is partitioned.
-    pub router: Option<(Arc<dyn Catalog>, Mutex<PartitionRouter>)>,
-    /// Parses the values that name objects, if `table` has such columns.
-    pub name_parser: Option<NameParser>,
+    /// The ids of `table` and its partitions.
+    pub members: Vec<u32>,
+    /// The role as which the rows are written.
+    pub role: u32,
+    /// The role that needs the privileges on `table`. It differs from `role` as [`CatalogSnapshot::code_owner`] says.
+    pub privileged_role: u32,
+    /// For each remote column, the local one.
+    pub columns: Vec<LocalColumn>,
+    /// How to find the row of an update or a delete, or why that is not possible.
+    lookup: SqlResult<RowLookup>,
+    /// If some partition is written as another role, each row is routed first, and written to its partition by name.
+    pub partitions: Option<Partitions>,
     /// Whether a trigger or a function can see each write, so that the writes cannot be batched.
     pub is_observed: bool,
+    /// Whether a local publication passes the changes on.
+    pub is_published: bool,
+    /// The statements that have been needed so far.
+    pub statements: Mutex<BTreeMap<Purpose, RemoteRowsStatement>>,
 }
 
-/// Where the value of a column comes from if the remote table lacks it.
-pub(crate) enum ColumnDefault {
-    Sequence(Sequence),
-    Expression(Box<Expression>),
-}
-
-impl ColumnDefault {
-    /// Returns whether the default calls a volatile function of a user, which must see the earlier writes.
-    fn sees_writes(&self) -> bool {
-        matches!(self, ColumnDefault::Expression(expression) if expression.calls_users() && expression.is_volatile())
-    }
-}
-
-/// A local table that stores the rows of a remote one.
-pub(crate) struct Destination {
-    pub target: Arc<Target>,
-    /// For each column of the mapping's table, its position in this one; `None` for the hidden row id.
-    pub layout: Vec<Option<usize>>,
-    /// For each remote column, its position in this table.
-    pub positions: Vec<usize>,
-    /// The generated columns, with their positions.
-    pub generated: Vec<(usize, Expression)>,
-    /// How to find the row of an update or a delete, or why that is not possible.
-    pub locator: SqlResult<RowLookup>,
-    /// The row triggers that fire on a replica, if there are any.
-    pub triggers: Option<RowTriggers>,
-}
-
-/// The row triggers of a table, each with its operation.
-pub(crate) struct RowTriggers {
-    pub catalog: Arc<dyn Catalog>,
-    by_operation: Vec<(Operation, Trigger)>,
+pub(crate) struct LocalColumn {
+    /// The column's position in the local table.
+    pub position: usize,
+    /// The oid and the modifier of the type below all domains.
+    pub base_type: u32,
+    pub type_mod: i32,
+    pub collation: u32,
 }
 
 /// How the local row of a remote row is found.
 pub(crate) struct RowLookup {
-    pub access: LookupMethod,
-    /// The positions of the local columns that identify the row.
+    /// The indexes of the remote columns that identify the row.
     pub columns: Vec<usize>,
+    /// Whether they are a key. If not, the table is scanned for one of the rows with these values.
+    pub is_unique: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LookupMethod {
-    PrimaryKey,
-    /// By the unique index at this position of [`Target::indexes`].
-    Index(usize),
-    /// By a scan for a row with identical values. Equal ones are not enough: 1.0 is not 1.00, and `json` has no `=`.
-    Scan,
+pub(crate) struct Partitions {
+    pub router: Mutex<PartitionRouter>,
+    /// The partitions that store rows, by oid.
+    pub leaves: BTreeMap<u32, Arc<RelationMapping>>,
 }
 
 fn prerequisite_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-/// Returns the positions of the columns with these names. Fails with 55000 if one is missing or generated.
-pub(crate) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item = &'a str>) -> SqlResult<Vec<usize>> {
-    let mut positions = Vec::new();
+/// Returns the local columns with the names of the remote ones. Fails with 55000 if one is missing or generated.
+fn local_columns(catalog: &Arc<dyn Catalog>, remote: &RemoteRelation, table: &Table) -> SqlResult<Vec<LocalColumn>> {
+    let relation = catalog.relation(table.id).ok_or_else(|| SqlError::undefined_table(&table.name))?;
+    let session = SessionSnapshot::without_path();
+    let analyzer = Analyzer::new(catalog, &session);
+
+    let mut columns = Vec::new();
     let mut missing = Vec::new();
-    for name in names {
-        match table.place_of(name).ok().filter(|at| table.columns[*at].generated.is_none()) {
-            Some(at) => positions.push(at),
-            None => missing.push(format!("\"{name}\"")),
-        }
+    for name in remote.columns.iter().map(|column| &*column.name) {
+        let position = table.place_of(name).ok().filter(|at| table.columns[*at].generated.is_none());
+        let Some((position, attribute)) = position.zip(relation.columns.iter().find(|column| column.name == name))
+        else {
+            missing.push(format!("\"{name}\""));
+            continue;
+        };
+        let (base_type, type_mod) = analyzer.base_type_and_typmod(attribute.ty, attribute.typmod);
+        columns.push(LocalColumn { position, base_type, type_mod, collation: attribute.collation });
     }
     if missing.is_empty() {
-        return Ok(positions);
+        return Ok(columns);
     }
 
     let schema = &table.schema;
@@ -116,222 +106,200 @@ pub(crate) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item =
     )))
 }
 
-/// Fails unless the subscription's owner may apply `operation` to a table: with 42501 without the privilege, and with
-/// 0A000 if row security applies to the owner.
+/// Fails unless `role` may apply `operation` to a table: with 42501 without the privilege, and with 0A000 if row
+/// security applies to the role.
 pub(crate) fn check_privileges(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     operation: Operation,
+    role: u32,
 ) -> SqlResult<()> {
-    if catalog.is_superuser() {
+    let needed = match operation {
+        Operation::Insert => acl::INSERT,
+        Operation::Update => acl::SELECT | acl::UPDATE,
+        Operation::Delete => acl::SELECT | acl::DELETE,
+        Operation::Truncate => acl::TRUNCATE,
+    };
+    if catalog.held(role, &Securable::table(table)).privileges & needed != needed {
+        return Err(denied(format!("permission denied for table {}", table.name)));
+    }
+    check_no_row_security(catalog, table, role)
+}
+
+fn check_no_row_security(catalog: &CatalogSnapshot, table: &TableDescriptor, role: u32) -> SqlResult<()> {
+    if !catalog.has_row_security(table, role) {
         return Ok(());
     }
 
-    let privileges: &[acl::Privileges] = match operation {
-        Operation::Insert => &[acl::INSERT],
-        Operation::Update => &[acl::SELECT, acl::UPDATE],
-        Operation::Delete => &[acl::SELECT, acl::DELETE],
-        Operation::Truncate => &[acl::TRUNCATE],
-    };
-    if privileges.iter().any(|privilege| catalog.check(&Securable::table(table), *privilege).is_err()) {
-        return Err(denied(format!("permission denied for table {}", table.name)));
-    }
-
-    if catalog.has_row_security(table, catalog.user()) {
-        let user = catalog.roles().name_of(catalog.user());
-        let name = &table.name;
-        let message =
-            format!("user \"{user}\" cannot replicate into relation with row-level security enabled: \"{name}\"");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-    }
-    Ok(())
+    let user = catalog.roles().name_of(role);
+    let name = &table.name;
+    let message = format!("user \"{user}\" cannot replicate into relation with row-level security enabled: \"{name}\"");
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        .with_hint("Give that role BYPASSRLS, or do not force row security on the table."))
 }
 
 impl RelationMapping {
-    /// Maps a remote table to the local `table`. Fails with 55000 if that lacks a column.
-    pub fn new(catalog: &CatalogSnapshot, remote: &RemoteRelation, table: &Table) -> SqlResult<Self> {
-        let positions = positions(table, remote.columns.iter().map(|column| &*column.name))?;
-
-        let mut members = catalog.with_partitions(table.id);
-        members.retain(|member| member.family.partitioned_by.is_none());
-        let is_partitioned = table.family.partitioned_by.is_some();
-        let shared = catalog.shared();
-        let mut destinations = BTreeMap::new();
-        for member in members {
-            let triggers = catalog.has_triggers(member.id).then_some(&shared);
-            let destination = Destination::new(member, remote, table, &positions, triggers)?;
-            destinations.insert(member.id, Arc::new(destination));
-        }
-
-        let defaults = defaults(catalog, table, &positions)?;
-        let is_observed = defaults.iter().any(|(_, default)| default.sees_writes())
-            || destinations.values().any(|candidate| {
-                candidate.triggers.is_some() || candidate.target.checks.iter().any(Check::sees_writes)
-            });
-        Ok(RelationMapping {
-            defaults,
-            table: Arc::clone(table),
-            positions,
-            destinations,
-            router: is_partitioned.then(|| (shared, Mutex::default())),
-            name_parser: NameParser::new(table, catalog),
-            is_observed,
-        })
-    }
-}
-
-/// Compiles the defaults of the columns of `table` that are not at one of `positions`.
-fn defaults(catalog: &CatalogSnapshot, table: &Table, positions: &[usize]) -> SqlResult<Vec<(usize, ColumnDefault)>> {
-    let mut defaults = Vec::new();
-    for (at, column) in table.visible().filter(|(at, column)| !positions.contains(at) && column.generated.is_none()) {
-        let of_domain = pg::types::is_domain(column.column_type.pg_type.oid()).then_some("DEFAULT");
-        if let Some(sequence) = column.sequence.and_then(|id| catalog.sequence(id)) {
-            defaults.push((at, ColumnDefault::Sequence(Arc::clone(sequence))));
-        } else if let Some(text) = column.default.as_deref().or(of_domain) {
-            let expression = Expression::default(text, column, &table.family.callable)?;
-            defaults.push((at, ColumnDefault::Expression(Box::new(expression))));
-        }
-    }
-    Ok(defaults)
-}
-
-impl Destination {
-    /// Prepares `table`, which is `named_table` or one of its partitions. `named_positions` are the positions of the
-    /// remote columns in `named_table`. The table's triggers, if it has any, are in `catalog`.
-    fn new(
-        table: &Table,
+    /// Maps a remote table to the local `table`, in the catalog as the subscription's owner sees it. Fails with 55000 if
+    /// the table lacks a column.
+    pub fn new(
+        catalog: &CatalogSnapshot,
         remote: &RemoteRelation,
-        named_table: &TableDescriptor,
-        named_positions: &[usize],
-        catalog: Option<&Arc<dyn Catalog>>,
+        table: &Table,
+        apply_role: ApplyRole,
     ) -> SqlResult<Self> {
-        table.check_collator_versions()?;
-        let positions = named_positions.iter().map(|at| table.place_of(&named_table.columns[*at].name));
-        let positions = positions.collect::<SqlResult<Vec<_>>>()?;
+        let shared = catalog.shared();
+        let columns = local_columns(&shared, remote, table)?;
+        let members = catalog.with_partitions(table.id);
+        let leaves = Vec::from_iter(members.iter().copied().filter(|member| member.family.partitioned_by.is_none()));
 
-        let mut generated = Vec::new();
-        for (at, column) in table.visible() {
-            if let Some(text) = &column.generated {
-                generated.push((at, Expression::assigned(text, table, column)?));
-            }
+        let (role, privileged_role) = match apply_role {
+            ApplyRole::TableOwner => (catalog.code_owner(table), catalog.protection(&Securable::table(table)).owner),
+            ApplyRole::SubscriptionOwner => (catalog.user(), catalog.user()),
+        };
+        let has_other_role =
+            |member: &&Table| apply_role == ApplyRole::TableOwner && catalog.code_owner(member) != role;
+        let others = Vec::from_iter(members.iter().copied().filter(has_other_role));
+        let partitions =
+            if others.is_empty() { None } else { Some(Partitions::new(catalog, remote, &others, &leaves)?) };
+
+        let mut is_observed = has_observing_default(table, &columns)?;
+        for leaf in &leaves {
+            is_observed |= Target::of(leaf).checks.iter().any(Check::sees_writes)
+                || (catalog.has_triggers(leaf.id) && has_replica_triggers(&shared, leaf)?);
         }
 
-        let target = Target::of(table);
-        Ok(Destination {
-            layout: named_table.columns.iter().map(|column| table.place_of(&column.name).ok()).collect(),
-            locator: RowLookup::new(&target, remote, &positions),
-            triggers: catalog.map(|catalog| RowTriggers::new(catalog, table, &positions)).transpose()?.flatten(),
-            target,
-            positions,
-            generated,
+        Ok(RelationMapping {
+            table: Arc::clone(table),
+            members: members.iter().map(|member| member.id).collect(),
+            role,
+            privileged_role,
+            columns,
+            lookup: RowLookup::new(remote, table, &members),
+            partitions,
+            is_observed,
+            is_published: leaves.iter().any(|leaf| catalog.publishes(leaf.id)),
+            statements: Mutex::default(),
         })
     }
 
-    pub fn table(&self) -> &Table {
-        &self.target.table
+    /// Fails with 55000 if the publisher sends nothing by which the table's rows can be found.
+    pub fn lookup(&self) -> SqlResult<&RowLookup> {
+        self.lookup.as_ref().map_err(Clone::clone)
     }
 
-    /// Converts a row of the mapping's table to a row of this one.
-    pub fn convert(&self, named_row: Vec<Datum>) -> Vec<Datum> {
-        let mut row = vec![Datum::Null; self.table().columns.len()];
-        for (at, datum) in self.layout.iter().zip(named_row) {
-            if let Some(at) = at {
-                row[*at] = datum;
+    /// Fails as [`check_privileges`] does.
+    pub fn check_permitted(&self, catalog: &CatalogSnapshot, operation: Operation) -> SqlResult<()> {
+        check_privileges(catalog, &self.table, operation, self.privileged_role)?;
+        check_no_row_security(catalog, &self.table, self.role)
+    }
+}
+
+impl Partitions {
+    /// Maps each of `leaves`. `others` are the partitions of any level that run as another role than the named table.
+    fn new(
+        catalog: &CatalogSnapshot,
+        remote: &RemoteRelation,
+        others: &[&Table],
+        leaves: &[&Table],
+    ) -> SqlResult<Self> {
+        // Rows are routed as the named table's role, which must not evaluate what another owner has written.
+        for partition in others {
+            let key = catalog.partition_key(partition)?;
+            if key.is_some_and(|key| key.parts.iter().any(|part| part.column() == 0)) {
+                let feature = format!("routing a subscription's rows by an expression of \"{}\"", partition.name);
+                return Err(SqlError::unsupported(feature).with_hint("Give that partition the owner of its parent."));
             }
         }
-        row
+
+        let mut mappings = BTreeMap::new();
+        for leaf in leaves {
+            mappings.insert(leaf.id, Arc::new(RelationMapping::new(catalog, remote, leaf, ApplyRole::TableOwner)?));
+        }
+        Ok(Partitions { router: Mutex::default(), leaves: mappings })
+    }
+}
+
+/// Returns whether a column that the publisher does not send has a default that calls a volatile function of a user,
+/// which must see the earlier writes.
+fn has_observing_default(table: &Table, sent: &[LocalColumn]) -> SqlResult<bool> {
+    for (at, column) in table.visible().filter(|(_, column)| column.generated.is_none() && column.sequence.is_none()) {
+        let of_domain = pg::types::is_domain(column.column_type.pg_type.oid()).then_some("DEFAULT");
+        if let Some(text) = column.default.as_deref().or(of_domain)
+            && !sent.iter().any(|sent| sent.position == at)
+        {
+            let default = Expression::default(text, column, &table.family.callable)?;
+            if default.calls_users() && default.is_volatile() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a row trigger of `table` is enabled for replicas.
+fn has_replica_triggers(catalog: &Arc<dyn Catalog>, table: &Table) -> SqlResult<bool> {
+    for operation in [Operation::Insert, Operation::Update, Operation::Delete] {
+        let event = Event { relation: table.id, operation, updated: (0..table.columns.len()).collect() };
+        for timing in [Timing::BeforeRow, Timing::AfterRow] {
+            if triggers(catalog, &event, timing)?.iter().any(|trigger| trigger.is_enabled(true)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the keys by which a subscriber may find the rows of `table`: its replica identity, then its primary key.
+fn keys(table: &Table) -> impl Iterator<Item = Vec<usize>> {
+    let primary = table.primary_key.as_ref().map(|_| table.key.clone());
+    table.replica_identity_index().map(|(_, columns)| columns).into_iter().chain(primary)
+}
+
+/// Returns the first of the [`keys`] whose old values the publisher sends, as indexes of remote columns.
+fn sent_key(remote: &RemoteRelation, table: &Table) -> Option<Vec<usize>> {
+    let index_of = |at: &usize| {
+        remote.columns.iter().position(|column| column.is_key() && *column.name == *table.columns[*at].name)
+    };
+    keys(table).find_map(|key| key.iter().map(index_of).collect())
+}
+
+/// Returns the columns that identify a row of a partitioned table without a key, if each partition has a sent one.
+fn key_of_partitions(remote: &RemoteRelation, members: &[&Table], sent: &[usize]) -> Option<Vec<usize>> {
+    let mut columns = BTreeSet::new();
+    for leaf in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
+        columns.extend(sent_key(remote, leaf)?);
+    }
+    if !remote.has_full_identity {
+        return Some(sent.to_vec()).filter(|sent| !sent.is_empty());
     }
 
-    /// Returns the bytes by which the table's [`RowLookup`] finds a row: a key, or the values in binary form. `None` if
-    /// the row has a NULL in that key.
-    pub fn identity(&self, row: &[Datum], settings: &FormatSettings) -> SqlResult<Option<Bytes>> {
-        let RowLookup { access, columns } = self.locator.as_ref().map_err(Clone::clone)?;
-        match *access {
-            LookupMethod::PrimaryKey | LookupMethod::Index(_) if columns.iter().any(|at| row[*at].is_null()) => {
-                Ok(None)
-            }
-            LookupMethod::PrimaryKey => self.target.codec.key(row).map(Some),
-            LookupMethod::Index(index) => {
-                let values = Vec::from_iter(columns.iter().map(|at| row[*at].clone()));
-                self.target.indexes[index].form().key_of(&values).map(Some)
-            }
-            LookupMethod::Scan => {
-                let mut image = BytesMut::new();
-                for at in columns {
-                    let start = image.len();
-                    if !row[*at].is_null() {
-                        binary::send(&row[*at], self.table().columns[*at].column_type, settings, &mut image)?;
-                    }
-                    image.put_i32(if row[*at].is_null() { -1 } else { (image.len() - start) as i32 });
-                }
-                Ok(Some(image.freeze()))
-            }
-        }
-    }
+    // Rows of two partitions may have the same key, unless it also decides the partition.
+    let is_in_key = |name: &String| columns.iter().any(|index| *remote.columns[*index].name == **name);
+    let is_unique = members.iter().all(|member| member.partition_columns().iter().all(is_in_key));
+    is_unique.then(|| Vec::from_iter(columns.iter().copied()))
 }
 
 impl RowLookup {
-    /// Chooses how to find rows. The table's replica identity comes first, then its primary key, if the publisher
-    /// sends their old values. `positions` has the position of each remote column.
-    fn new(target: &Target, remote: &RemoteRelation, positions: &[usize]) -> SqlResult<Self> {
-        let table = &target.table;
-        let RemoteRelation { schema, name, .. } = remote;
-
-        let sent = remote.columns.iter().zip(positions).filter(|(column, _)| column.is_key()).map(|(_, at)| *at);
-        let sent = Vec::from_iter(sent);
-        let primary = table.primary_key.as_ref().map(|_| (oids::primary_index(table), table.key.clone()));
-        let keys = Vec::from_iter(table.replica_identity_index().into_iter().chain(primary));
-        if let Some((oid, columns)) = keys.iter().find(|(_, columns)| columns.iter().all(|at| sent.contains(at))) {
-            let index = table.indexes.iter().position(|index| index.id == *oid && index.public);
-            let access = match index {
-                Some(index) => LookupMethod::Index(index),
-                None if table.primary_key.is_some() && *columns == table.key => LookupMethod::PrimaryKey,
-                None => LookupMethod::Scan,
-            };
-            return Ok(RowLookup { access, columns: columns.clone() });
+    /// Chooses how to find the rows of `table`, whose `members` are itself and its partitions.
+    fn new(remote: &RemoteRelation, table: &Table, members: &[&Table]) -> SqlResult<Self> {
+        let sent = Vec::from_iter((0..remote.columns.len()).filter(|index| remote.columns[*index].is_key()));
+        if let Some(columns) = sent_key(remote, table).or_else(|| key_of_partitions(remote, members, &sent)) {
+            return Ok(RowLookup { columns, is_unique: true });
+        }
+        if remote.has_full_identity {
+            return Ok(RowLookup { columns: sent, is_unique: false });
         }
 
-        match (remote.has_full_identity, keys.is_empty()) {
-            (true, _) => Ok(RowLookup { access: LookupMethod::Scan, columns: sent }),
-            (false, true) => Err(prerequisite_error(format!(
+        let RemoteRelation { schema, name, .. } = remote;
+        if keys(table).next().is_none() {
+            return Err(prerequisite_error(format!(
                 "logical replication target relation \"{schema}.{name}\" has neither REPLICA IDENTITY index nor PRIMARY \
                  KEY and published relation does not have REPLICA IDENTITY FULL"
-            ))),
-            (false, false) => Err(prerequisite_error(format!(
-                "publisher did not send replica identity column expected by the logical replication target relation \
-                 \"{schema}.{name}\""
-            ))),
+            )));
         }
-    }
-}
-
-impl RowTriggers {
-    /// Returns the triggers of `table` that fire on a replica, for changes of the columns at `positions`.
-    fn new(catalog: &Arc<dyn Catalog>, table: &Table, positions: &[usize]) -> SqlResult<Option<Self>> {
-        let updated = table.visible().enumerate().filter(|(_, (at, _))| positions.contains(at));
-        let updated = Vec::from_iter(updated.map(|(visible, _)| visible));
-
-        let mut all = Vec::new();
-        for operation in [Operation::Insert, Operation::Update, Operation::Delete] {
-            let event = Event { relation: table.id, operation, updated: updated.clone() };
-            for timing in [Timing::BeforeRow, Timing::AfterRow] {
-                let enabled = triggers(catalog, &event, timing)?.into_iter().filter(|trigger| trigger.is_enabled(true));
-                all.extend(enabled.map(|trigger| (operation, trigger)));
-            }
-        }
-
-        if all.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(RowTriggers { catalog: Arc::clone(catalog), by_operation: all }))
-    }
-
-    /// Returns the triggers of an operation in the order in which they fire.
-    pub fn of(&self, operation: Operation, timing: Timing) -> Vec<Trigger> {
-        let matching = self
-            .by_operation
-            .iter()
-            .filter(|(candidate, trigger)| *candidate == operation && trigger.timing() == timing);
-        matching.map(|(_, trigger)| trigger.clone()).collect()
+        Err(prerequisite_error(format!(
+            "publisher did not send replica identity column expected by the logical replication target relation \
+             \"{schema}.{name}\""
+        )))
     }
 }

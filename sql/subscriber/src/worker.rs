@@ -24,9 +24,9 @@ use replication::{
         stream::{RemoteTransaction, Stream, status_update},
     },
 };
-use session::Session;
+use session::{ApplyRole, Session};
 
-use super::{LABEL, apply::Applier, batch::ApplyError, watchdog::Watchdog};
+use super::{LABEL, apply::Applier, error::ApplyError, watchdog::Watchdog};
 
 /// How often a worker stores a changed position, and asks an idle publisher for a keepalive.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +67,11 @@ pub(crate) async fn interruptible<T>(cancel: &CancelToken, work: impl Future<Out
     }
 }
 
+/// Returns as whom a subscription runs the code of its tables.
+pub(crate) fn apply_role(subscription: &Subscription) -> ApplyRole {
+    if subscription.run_as_owner { ApplyRole::SubscriptionOwner } else { ApplyRole::TableOwner }
+}
+
 pub(crate) struct Worker {
     pub session: Session,
     pub cancel: CancelToken,
@@ -82,13 +87,14 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub fn new(session: Session, object: Object) -> Self {
+        let parameters = object.subscription().cloned().unwrap_or_default();
         Worker {
             cancel: session.cancel_token(),
-            parameters: object.subscription().cloned().unwrap_or_default(),
+            applier: Applier::new(BTreeMap::new(), apply_role(&parameters)),
+            parameters,
             object,
             tables: BTreeMap::new(),
             activity: Activity::default(),
-            applier: Applier::default(),
             last_report: (session.gateway().config().clock.now(), 0),
             session,
         }
@@ -150,7 +156,8 @@ impl Worker {
         let has_all = self.copy_tables(&mut publisher).await?;
         let retry_at = (!has_all).then(|| self.now() + COPY_RETRY_PAUSE.max(self.now().since(began)));
         let copied = self.tables.values().filter(|state| !state.awaits_copy());
-        self.applier = Applier::new(copied.map(|state| (state.table, Lsn(state.copied_lsn))).collect());
+        let start_lsns = copied.map(|state| (state.table, Lsn(state.copied_lsn))).collect();
+        self.applier = Applier::new(start_lsns, apply_role(&self.parameters));
 
         let slot = self.parameters.slot_name.clone().unwrap_or_default();
         let reply_limit = interruptible(&self.cancel, publisher.reply_limit()).await?;
@@ -206,6 +213,7 @@ impl Worker {
             if !self.session.has_open_transaction() {
                 self.mark_ready_tables().await?;
                 self.session.take_notices();
+                self.session.take_parameter_changes();
                 self.session.rest();
             }
             if let Err(error) = self.report_progress(retry_at.is_none()).await {
@@ -328,7 +336,7 @@ impl Worker {
     }
 
     /// Commits the open transaction, and with it the origin's new position `end_lsn`, unless that is zero.
-    async fn commit(&mut self, end_lsn: Lsn) -> SqlResult<()> {
+    pub async fn commit(&mut self, end_lsn: Lsn) -> SqlResult<()> {
         self.check_current()?;
         self.session.commit_at_origin(end_lsn).await
     }

@@ -90,6 +90,9 @@ const POSTPONED: &str = "
             format('ALTER %s ADD CONSTRAINT %I %s', own, conname, pg_get_constraintdef(oid)),
             format('COMMENT ON CONSTRAINT %I ON %s IS ', conname, commented)
                 || quote_literal(obj_description(oid, 'pg_constraint'))] FROM checks
+        UNION ALL SELECT 1, format('ALTER TABLE ONLY %s NO FORCE ROW LEVEL SECURITY', c.oid::regclass),
+            ARRAY[format('ALTER TABLE ONLY %s FORCE ROW LEVEL SECURITY', c.oid::regclass)]
+            FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER} AND relforcerowsecurity
         UNION ALL SELECT 2, format('DROP TRIGGER IF EXISTS %I ON %s', tgname, own), ARRAY[pg_get_triggerdef(oid)]
             FROM triggers WHERE tgparentid = 0
         UNION ALL SELECT 3 + (SELECT count(*) FROM pg_partition_ancestors(own)), NULL, ARRAY[
@@ -232,9 +235,9 @@ pub(super) async fn schema_statements(
     Ok(statements)
 }
 
-/// What the target lacks until the cut-over: triggers, event triggers, and CHECK and NOT NULL constraints that are NOT
-/// VALID. A trigger would repeat what it has done at the source, or rule out a bulk load. Such a constraint may refuse
-/// old rows.
+/// What the target lacks until the cut-over: triggers, event triggers, CHECK and NOT NULL constraints that are NOT
+/// VALID, and FORCE ROW LEVEL SECURITY. A trigger would repeat what it has done at the source, or rule out a bulk load.
+/// Such a constraint may refuse old rows. The subscription writes as each table's owner, whom no policy may bind.
 #[derive(Default)]
 pub(super) struct PostDataObjects {
     /// The statements that remove them. They can be repeated.

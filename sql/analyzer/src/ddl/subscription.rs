@@ -103,6 +103,7 @@ pub struct SubscriptionOptions {
     /// Whether `streaming` is `parallel`.
     pub parallel: Option<bool>,
     pub password_required: Option<bool>,
+    pub run_as_owner: Option<bool>,
     /// Whether `origin` is `none` rather than `any`.
     pub only_local: Option<bool>,
     pub disable_on_error: Option<bool>,
@@ -121,7 +122,7 @@ impl fmt::Debug for SubscriptionStatement {
 
 impl SubscriptionStatement {
     /// Converts a parsed statement, or returns `None` if it is of another kind. Fails with 42601 for invalid options
-    /// and for the clauses of later PostgreSQL versions, and with 0A000 for `two_phase`, `failover` and `run_as_owner = false`.
+    /// and for the clauses of later PostgreSQL versions, and with 0A000 for `two_phase` and `failover`.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let (name, action) = match parsed.node() {
             Node::CreateSubscriptionStmt(create) if create.servername.is_some() => {
@@ -236,15 +237,11 @@ impl SubscriptionOptions {
                 self.streaming = Some(is_parallel || boolean_option(option)?);
                 return Ok(self.parallel.replace(is_parallel).is_some());
             }
-            // Each of these options has one value that FlareDB supports.
-            "two_phase" | "failover" | "run_as_owner" => {
-                let value = boolean_option(option)?;
-                let is_supported = value == (name == "run_as_owner");
-                if !is_supported {
-                    return Err(not_yet(&format!("a subscription with {name} = {value}")));
-                }
-                return Ok(false);
+            "two_phase" | "failover" if boolean_option(option)? => {
+                return Err(not_yet(&format!("a subscription with {name} = true")));
             }
+            "two_phase" | "failover" => return Ok(false),
+            "run_as_owner" => &mut self.run_as_owner,
             "connect" => &mut self.connect,
             "enabled" => &mut self.enabled,
             "create_slot" => &mut self.create_slot,

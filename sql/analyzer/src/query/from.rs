@@ -64,6 +64,10 @@ impl Analyzer<'_> {
                 return Ok(Item { unexpanded, ..self.add_relation(aliased(relation, alias)?) });
             }
 
+            if let Some(relation) = self.remote_rows_named(bare) {
+                return Ok(self.add_relation(aliased(relation, alias)?));
+            }
+
             if let Some(&(_, table)) = self.source.transition_tables.iter().find(|(name, _)| name == bare) {
                 let columns = table_columns(&*self.relation_by_oid(table)?);
                 let origins = (1..).zip(&columns).map(|(number, _)| Some((table, number))).collect();

@@ -102,8 +102,9 @@ impl Analyzer<'_> {
     /// Checks USAGE on the schema of an object that the user has written with a qualified name. If the name has found
     /// nothing, `object` is the schema itself.
     pub(crate) fn check_usage(&self, is_qualified: bool, object: u32) -> Result<()> {
+        let is_of_user = self.source.stored.is_none() && !self.is_of_subscription();
         match &self.session.user.authority {
-            Some(authority) if is_qualified && self.source.stored.is_none() => authority.check_schema_of(object),
+            Some(authority) if is_qualified && is_of_user => authority.check_schema_of(object),
             _ => Ok(()),
         }
     }
@@ -157,6 +158,10 @@ impl Analyzer<'_> {
     pub fn rules_of(&self, relation: u32) -> Vec<Arc<Rule>> {
         if pg::oids::is_system(relation) {
             return pg::catalog::builtin::rules(relation);
+        }
+
+        if self.is_of_subscription() {
+            return Vec::new();
         }
 
         let rules = self.catalog.rules(relation);

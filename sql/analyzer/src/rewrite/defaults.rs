@@ -241,7 +241,7 @@ impl Analyzer<'_> {
                     None if column.generated.is_some() => column_var(0, number, column),
                     None => self.column_null(column)?,
                 };
-            } else if column.generated.is_some() || column.identity == Some(true) {
+            } else if column.generated.is_some() || (column.identity == Some(true) && !self.is_of_subscription()) {
                 return Err(generated_error(column, WriteKind::Update));
             }
             assignments.push(Assignment { column: number, value });

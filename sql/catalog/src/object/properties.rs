@@ -133,6 +133,9 @@ pub struct Subscription {
     /// True for `origin = none`: the publisher is to leave out what it has itself received by replication.
     #[prost(bool, tag = "13")]
     pub only_local: bool,
+    /// Whether the code of the tables runs as the subscription's owner, and not as the owner of each table.
+    #[prost(bool, tag = "14")]
+    pub run_as_owner: bool,
 }
 
 impl std::fmt::Debug for Subscription {

@@ -101,6 +101,7 @@ fn set_options(subscription: &mut Subscription, options: &SubscriptionOptions) {
     subscription.streaming = options.streaming.unwrap_or(subscription.streaming);
     subscription.parallel = options.parallel.unwrap_or(subscription.parallel);
     subscription.password_optional = options.password_required.map_or(subscription.password_optional, |is_on| !is_on);
+    subscription.run_as_owner = options.run_as_owner.unwrap_or(subscription.run_as_owner);
     subscription.only_local = options.only_local.unwrap_or(subscription.only_local);
     subscription.disable_on_error = options.disable_on_error.unwrap_or(subscription.disable_on_error);
 

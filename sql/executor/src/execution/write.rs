@@ -33,6 +33,8 @@ pub struct WriteState {
     /// Lets a plain INSERT finish without checking its unique keys for duplicates. The caller must then collect those
     /// keys with [`CarriedKeys::take_from`], and have them checked later.
     pub may_carry_keys: bool,
+    /// Fires no statement triggers, as for the rows of a subscription.
+    pub skips_statement_triggers: bool,
     /// The queued AFTER triggers and constraint checks, which [`crate::Executor::finish`] fires. A foreign key action
     /// such as ON DELETE CASCADE uses the queue of the statement that caused it.
     pub queue: Option<Box<TriggerQueue>>,

@@ -56,6 +56,7 @@ mod cursor;
 mod functions;
 mod host;
 mod node;
+mod owner_scope;
 mod parts;
 mod protocol;
 mod query;
@@ -92,13 +93,15 @@ use self::{
 use crate::field::Field;
 
 pub use self::{
-    host::{HostScope, SessionHost, evaluator::SessionEvaluator},
+    host::{HostScope, SessionHost},
     node::{SqlNode, local::LocalSession},
+    owner_scope::{ApplyRole, OwnerScope},
     parts::{SessionLog, SessionView, SettingsEditor, TransactionAccess},
     protocol::{
         function_call::FunctionCall,
         step::{CopyFormat, RowBatch, RowShape, Step},
     },
+    query::remote_rows::RemoteRowsStatement,
     settings::{
         audit_settings::is_audited_in_cluster, connection_settings::ConnectionSettings,
         start_options::asks_for_replication,

@@ -38,8 +38,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("subtwophasestate", text("d")),
             ("subdisableonerr", truth(subscription.disable_on_error)),
             ("subpasswordrequired", truth(!subscription.password_optional)),
-            // A worker never takes the role of a table's owner.
-            ("subrunasowner", truth(true)),
+            ("subrunasowner", truth(subscription.run_as_owner)),
             ("subfailover", truth(false)),
             ("suborigin", text(if subscription.only_local { "none" } else { "any" })),
             ("subconninfo", text(&subscription.connection)),

@@ -266,9 +266,10 @@ fn sort_type(column_type: ColumnType, order: KeyOrder) -> Option<u32> {
 
 impl IndexExpressions {
     fn new(table: &TableDescriptor, index: &ExpressionIndex) -> SqlResult<Self> {
-        let keys =
-            index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
+        let keys = index.keys.iter().map(|key| Expression::computed(&key.expr, table));
+        let keys = keys.map(|key| key.map(Expression::into_index_expression)).collect::<SqlResult<Vec<_>>>()?;
         let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
+        let predicate = predicate.map(Expression::into_index_expression);
         let inverted =
             matches!(index.entries, IndexEntryKind::Terms | IndexEntryKind::SpatialTerms | IndexEntryKind::ClassTerms);
         let terms = TermKind::of_keys(index, &keys);

@@ -94,6 +94,9 @@ pub struct Expression {
     calls_users: bool,
     /// Whether the expression can be evaluated without an [`Evaluator`].
     is_self_contained: bool,
+    /// The id of the table whose row the expression reads, if there is one.
+    table_id: Option<u32>,
+    is_of_index: bool,
 }
 
 impl fmt::Debug for Expression {
@@ -174,6 +177,8 @@ impl Expression {
             volatility,
             calls_users,
             is_self_contained: is_constant && !calls_users && !checks_domain,
+            table_id: table.map(|table| table.id),
+            is_of_index: false,
         };
 
         if expression.is_self_contained {
@@ -325,6 +330,22 @@ impl Expression {
     /// Returns a catalog with the types, functions and relations that the expression refers to.
     pub fn catalog(&self) -> &Arc<dyn Catalog> {
         &self.catalog
+    }
+
+    /// Returns the id of the table whose row the expression reads; `None` for a default.
+    pub fn table_id(&self) -> Option<u32> {
+        self.table_id
+    }
+
+    /// Marks the expression as a key or the predicate of an index.
+    #[must_use]
+    pub(crate) fn into_index_expression(self) -> Self {
+        Expression { is_of_index: true, ..self }
+    }
+
+    /// Whether the expression is a key or the predicate of an index.
+    pub fn is_of_index(&self) -> bool {
+        self.is_of_index
     }
 
     /// Whether the expression calls a user-defined function.

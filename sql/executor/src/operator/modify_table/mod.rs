@@ -121,7 +121,7 @@ impl Operator for ModifyTableState {
                     triggers,
                     &session.constraints.spill,
                 );
-                if is_first_write {
+                if is_first_write && !execution.state.writes.skips_statement_triggers {
                     trigger::fire_for_statement(&triggers.before, session.constraints.replica, execution.runtime)?;
                 }
             }
@@ -298,6 +298,9 @@ impl ModifyTableContext<'_, '_> {
             }
         }
 
+        if self.execution.state.writes.skips_statement_triggers {
+            return Ok(());
+        }
         // PostgreSQL fires these in the reverse order of the BEFORE STATEMENT triggers.
         for triggers in self.node.relation.operations.iter().rev() {
             self.queue_after_triggers(&triggers.after, triggers.operation, &mut [None, None])?;

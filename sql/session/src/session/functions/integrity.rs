@@ -93,7 +93,7 @@ impl Session {
             if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
                 let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
                 let guard = self.guard();
-                let evaluator = SessionEvaluator::for_indexes(self, table);
+                let evaluator = SessionEvaluator::for_maintenance(self, table);
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
                 // A schema change or an expired catalog lease during the check could have produced false faults.

@@ -3,7 +3,6 @@
 
 use catalog::{
     TableDescriptor,
-    access::Securable,
     error::{SqlError, SqlResult},
 };
 use parking_lot::Mutex;
@@ -14,25 +13,63 @@ use super::HostScope;
 use crate::session::Session;
 
 /// Evaluates expressions in a session for ALTER TABLE, index builds and integrity checks, so that their functions can
-/// read tables, sequences and settings.
-pub struct SessionEvaluator<'a> {
+/// read tables, sequences and settings. The session must already be running on its dedicated thread.
+pub(crate) struct SessionEvaluator<'a> {
     session: Mutex<&'a mut Session>,
-    /// The role as which the expressions run, in a security-restricted operation.
-    run_as_role: Option<u32>,
+    run_as: RunAs,
+}
+
+/// As whom the expressions run. Any role but the current user runs them in a maintenance scope.
+#[derive(Clone, Copy)]
+enum RunAs {
+    CurrentUser,
+    /// Those of indexes run as the [`catalog::CatalogSnapshot::code_owner`] of their table, others as the current user.
+    OwnerForIndexes,
+    /// Each runs as the code owner of its table, and as this role if it has no table.
+    OwnerOr(u32),
+    Role(u32),
 }
 
 impl<'a> SessionEvaluator<'a> {
-    /// Creates an evaluator that uses `session`. The session must already be running on its dedicated thread.
-    pub fn new(session: &'a mut Session) -> Self {
-        SessionEvaluator { session: Mutex::new(session), run_as_role: None }
+    /// Creates the evaluator of ALTER TABLE and the like. As in PostgreSQL, it runs defaults, checks and conversions as
+    /// the current user, and the indexes that it rebuilds as their table's owner.
+    pub(crate) fn for_table_change(session: &'a mut Session) -> Self {
+        SessionEvaluator { session: Mutex::new(session), run_as: RunAs::OwnerForIndexes }
     }
 
-    /// Like `new`, for building or checking the indexes of a table. Their functions run as the table's owner, so that
-    /// the owner cannot gain the privileges of the user who maintains the table.
-    pub(crate) fn for_indexes(session: &'a mut Session, table: &TableDescriptor) -> Self {
-        let catalog = session.snapshot();
-        let owner = catalog.protection(&Securable::table(table)).owner;
-        SessionEvaluator { session: Mutex::new(session), run_as_role: Some(owner) }
+    /// Creates the evaluator of deferred exclusion constraints, which the user who commits checks. The worker of a
+    /// subscription has not written the rows as itself.
+    pub(crate) fn for_deferred_checks(session: &'a mut Session) -> Self {
+        let run_as = if session.applies_as_table_owners() { RunAs::OwnerForIndexes } else { RunAs::CurrentUser };
+        SessionEvaluator { session: Mutex::new(session), run_as }
+    }
+
+    /// Creates the evaluator that rebuilds, analyses or checks a table and its partitions, each as its owner.
+    pub(crate) fn for_maintenance(session: &'a mut Session, table: &TableDescriptor) -> Self {
+        let run_as = RunAs::OwnerOr(session.snapshot().code_owner(table));
+        SessionEvaluator { session: Mutex::new(session), run_as }
+    }
+
+    /// Creates the evaluator of CREATE INDEX. The expressions come from the owner of `table`, who must not gain the
+    /// rights of a partition's owner by them.
+    pub(crate) fn for_new_index(session: &'a mut Session, table: &TableDescriptor) -> Self {
+        let run_as = RunAs::Role(session.snapshot().code_owner(table));
+        SessionEvaluator { session: Mutex::new(session), run_as }
+    }
+
+    /// Returns the role as which `expression` runs; `None` for the current user.
+    fn role_for(&self, expression: &Expression, session: &Session) -> Option<u32> {
+        let owner = || {
+            let catalog = session.snapshot();
+            // A table that the catalog lacks is being created by the current user.
+            catalog.by_id(expression.table_id()?).map(|table| catalog.code_owner(table))
+        };
+        match self.run_as {
+            RunAs::OwnerForIndexes if expression.is_of_index() => owner(),
+            RunAs::CurrentUser | RunAs::OwnerForIndexes => None,
+            RunAs::OwnerOr(role) => Some(owner().unwrap_or(role)),
+            RunAs::Role(role) => Some(role),
+        }
     }
 
     /// Fires the events that are due before a schema change reads the rows of the table with this id.
@@ -46,15 +83,14 @@ impl Evaluator for SessionEvaluator<'_> {
         let mut session = self.session.lock();
         let schema_changes = session.name_resolution.schema_changes;
 
-        let depth =
-            self.run_as_role.map(|owner| session.settings_editor().enter_security_restricted(owner)).transpose()?;
+        let role = self.role_for(expression, &session);
+        let scope = role.map(|role| session.enter_maintenance_scope(role)).transpose()?;
         let value = session.with_runtime(expression.catalog(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });
-        if let Some(depth) = depth {
-            session.settings.leave_function_frames(depth);
-        }
+        let left = scope.map(|scope| session.leave_maintenance_scope(scope));
         let value = value?;
+        left.transpose()?;
 
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.

@@ -50,6 +50,11 @@ impl Portals {
         self.0.clear();
     }
 
+    /// Closes all portals that have none of these names.
+    pub fn retain_named(&mut self, names: &[String]) {
+        self.0.retain(|name, _| names.contains(name));
+    }
+
     /// Stores the portal of a Bind message, which replaces only the unnamed one. Fails with 42P03 or 53200.
     pub fn bind(&mut self, name: &str, portal: Portal) -> SqlResult<()> {
         if !name.is_empty() {

@@ -85,6 +85,8 @@ impl StatementPreparer<'_> {
         prepare: &PrepareStatement,
         outer: &PreparedStatement,
     ) -> SqlResult<RunningStatement> {
+        self.access.settings.check_not_security_restricted("execute PREPARE")?;
+
         let InnerStatement { sql, at, command } = &prepare.inner;
         let catalog = self.access.snapshot();
         let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));

@@ -11,6 +11,7 @@ pub(super) mod execute_arguments;
 mod explain;
 mod past_source;
 pub(super) mod query_portal;
+pub(super) mod remote_rows;
 pub(super) mod run;
 mod speculation;
 

@@ -70,7 +70,9 @@ impl SessionView<'_> {
     /// unknown role, and with 42501 for one that the session may not switch to.
     pub(super) fn identity_after_set_role(&self, setting: &str, name: Option<&str>) -> SqlResult<SessionIdentity> {
         if self.settings.security_definer_role().is_some() {
-            return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
+            let is_restricted = self.settings.is_security_restricted();
+            let place = if is_restricted { "security-restricted operation" } else { "security-definer function" };
+            return Err(denied(format!("cannot set parameter \"{setting}\" within {place}")));
         }
 
         let catalog = self.snapshot();
@@ -193,16 +195,6 @@ impl SettingsEditor<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
-    /// asked for it. Returns the depth to pass to [`Settings::leave_function_frames`].
-    pub(crate) fn enter_security_restricted(&mut self, owner: u32) -> SqlResult<usize> {
-        // The caller must not choose what the names in the owner's functions mean.
-        let path = "search_path=pg_catalog, pg_temp".to_owned();
-        let depth = self.enter_function_frame(&[path], Some(owner))?;
-        self.settings.mark_security_restricted();
-        Ok(depth)
     }
 }
 

@@ -749,9 +749,10 @@ impl Settings {
         }
     }
 
-    /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
+    /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does. It
+    /// does not outlast a security-restricted operation.
     pub(super) fn keep_after_function_exit(&mut self, name: &str) {
-        for frame in &mut self.function_frames {
+        for frame in self.function_frames.iter_mut().rev().take_while(|frame| !frame.is_security_restricted) {
             frame.saved_values.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
             if as_role_setting_name(name).is_some() {
                 frame.roles_to_restore = None;

@@ -87,7 +87,11 @@ impl TransactionAccess<'_> {
         })?;
 
         if query.writes && self.backend.resources.has_size_limit() && query.statement().stores_rows() {
-            self.view().check_database_size()?;
+            // The rows of a subscription are exempt, but not those that its triggers write.
+            let is_applied = self.transaction.routines.apply_role.is_some() && !self.transaction.is_in_function();
+            if !is_applied {
+                self.view().check_database_size()?;
+            }
         }
         Ok(())
     }

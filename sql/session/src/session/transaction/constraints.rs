@@ -76,7 +76,7 @@ impl Session {
     }
 
     /// Runs the checks and triggers in `queue`, except those that are deferred until later.
-    pub async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
+    pub(crate) async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
         let settings = self.view().timed_settings();
         let mut triggers = Vec::new();
         while !queue.is_empty() {
@@ -93,7 +93,7 @@ impl Session {
                     gateway::thread::enter().await?;
                     let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
                     let guard = self.guard();
-                    let evaluator = SessionEvaluator::new(self);
+                    let evaluator = SessionEvaluator::for_deferred_checks(self);
                     guard.run(Box::pin(enforcer.check_exclusions(events, &settings, &evaluator))).await?
                 }
                 Some(Step::Action(_)) => return Err(SqlError::internal("the action of a foreign key was deferred")),

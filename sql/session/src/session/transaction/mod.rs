@@ -287,6 +287,8 @@ pub(super) struct FunctionAndTriggerState {
     pub snapshot_exporter: Option<Timestamp>,
     /// The replication origin that the session has set up.
     pub origin: Option<Box<super::functions::origins::SessionOrigin>>,
+    /// As whom the session runs the code of tables, if it is the worker of a subscription.
+    pub apply_role: Option<super::ApplyRole>,
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.

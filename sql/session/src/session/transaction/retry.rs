@@ -108,6 +108,8 @@ impl Session {
             // These end with the command that sets them.
             is_in_vacuum: _,
             ddl_commands: _,
+            // Only the start of a worker sets this.
+            apply_role: _,
         } = &transaction.routines;
 
         RetryCheckpoint {

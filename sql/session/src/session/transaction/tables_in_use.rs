@@ -109,7 +109,7 @@ impl Session {
         let target = &Target::of(table);
         let reader = self.transaction().reader().await?.at_fresh_snapshot();
         let guard = self.guard();
-        let evaluator = &SessionEvaluator::new(self);
+        let evaluator = &SessionEvaluator::for_table_change(self);
 
         for index in &target.indexes {
             let search = ExclusionSearch { target, index, evaluator };

@@ -57,9 +57,7 @@ impl Session {
         for id in tables {
             let catalog = self.snapshot();
             let is_replica = self.settings.session_roles().replica;
-            if catalog.by_id(*id).is_none() {
-                continue;
-            }
+            let Some(owner) = catalog.by_id(*id).map(|table| catalog.code_owner(table)) else { continue };
 
             let catalog = catalog.shared();
             let triggers = triggers(
@@ -67,9 +65,21 @@ impl Session {
                 &Event { relation: *id, operation: Operation::Truncate, updated: Vec::new() },
                 timing,
             )?;
-            self.with_runtime(&catalog, HostScope::default(), |_, runtime| {
-                fire_for_statement(&triggers, is_replica, runtime)
-            })?;
+            if !triggers.iter().any(|trigger| trigger.is_enabled(is_replica)) {
+                continue;
+            }
+
+            let fire = |session: &mut Session| {
+                session.with_runtime(&catalog, HostScope::default(), |_, runtime| {
+                    fire_for_statement(&triggers, is_replica, runtime)
+                })
+            };
+            // Only the worker's own TRUNCATE changes the role. One that a table's code runs stays with that role.
+            if self.transaction.is_in_function() || self.settings.frame_depth() > 0 {
+                fire(self)?;
+            } else {
+                self.in_apply_scope(owner, fire)?;
+            }
         }
         Ok(())
     }
@@ -107,15 +117,11 @@ impl Session {
             return Ok(());
         };
 
-        // A settings frame switches the role for the call. Leaving it restores the caller's role, also after an error.
-        let depth = self.settings.frame_depth();
-        if self.settings.trigger_needs_role_switch(role) {
-            self.settings_editor().enter_function_frame(&[], Some(role))?;
-        }
+        let scope = self.enter_deferred_trigger_scope(role)?;
         let result = self.with_runtime(&cache[position].catalog, HostScope::default(), |_, runtime| {
             Ok(executor::call_trigger(trigger, old, new, &[None, None], runtime).map(drop)?)
         });
-        self.settings.leave_function_frames(depth);
+        self.leave_owner_scope(scope);
         result
     }
 }

@@ -333,7 +333,7 @@ impl Session {
                 // Change the type's definition first, and then (`follow`) the tables that store values of it.
                 let before = Arc::clone(&pending.catalog);
                 self.apply_object_ddl(pending, sql, tag).await?;
-                let evaluator = SessionEvaluator::new(self);
+                let evaluator = SessionEvaluator::for_table_change(self);
                 let before_scan = |table: u32| evaluator.fire_triggers_before_ddl_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
                 let scope = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
@@ -368,7 +368,8 @@ impl Session {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
             }
             SchemaStatement::Domain(alter) => {
-                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+                let transaction =
+                    &DdlTransaction { evaluator: &SessionEvaluator::for_table_change(self), ..transaction };
                 let scope = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(scope, pending, alter).await?))
             }
@@ -388,11 +389,19 @@ impl Session {
         let searched = pending.catalog.searched();
         let schemas = searched.with_builtins(searched.schemas().map(str::to_owned).collect());
         let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.view().session_snapshot() };
+        let schema = self.view().temporary_schema();
+        let count_temporary =
+            |pending: &PendingDdl| pending.changes.put_objects.iter().filter(|object| object.schema == schema).count();
+        let earlier_temporary = count_temporary(pending);
         self.outbox.add_notices(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
 
-        // Note any new temporary object, so that the session drops it when it ends.
-        let schema = self.view().temporary_schema();
-        self.name_resolution.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
+        // A temporary view or type would hide its namesakes from the code of other roles, as a table would.
+        let temporary = count_temporary(pending);
+        if temporary > earlier_temporary {
+            self.settings.check_not_security_restricted("create temporary table")?;
+        }
+        // The session drops its temporary objects when it ends.
+        self.name_resolution.has_temporary |= temporary > 0;
         Ok(())
     }
 
@@ -421,9 +430,9 @@ impl Session {
         // An index's functions run as the table's owner, who must not gain the privileges of the session's user.
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
-                SessionEvaluator::for_indexes(self, table)
+                SessionEvaluator::for_new_index(self, table)
             }
-            _ => SessionEvaluator::new(self),
+            _ => SessionEvaluator::for_table_change(self),
         };
         let before_scan = |table: u32| evaluator.fire_triggers_before_ddl_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };

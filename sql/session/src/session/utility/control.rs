@@ -29,6 +29,10 @@ impl Session {
         statement: &ControlStatement,
         single: bool,
     ) -> SqlResult<RunningStatement> {
+        if let Some(action) = change_of_session(statement) {
+            self.settings.check_not_security_restricted(action)?;
+        }
+
         let tag = match statement {
             ControlStatement::Transaction(control) => self.run_transaction_statement(control, single).await?,
             ControlStatement::Show(name) => return self.run_show(name),
@@ -125,6 +129,18 @@ impl TransactionAccess<'_> {
         self.get_or_begin_transaction()?;
         self.backend.pending.lock().change(change);
         Ok(())
+    }
+}
+
+/// Returns the words for a statement that changes the session for good, as they complete "cannot …".
+fn change_of_session(statement: &ControlStatement) -> Option<&'static str> {
+    match statement {
+        ControlStatement::Transaction(_) | ControlStatement::Show(_) | ControlStatement::Notify { .. } => None,
+        ControlStatement::Discard(_) => Some("execute DISCARD"),
+        ControlStatement::Deallocate(_) => Some("execute DEALLOCATE"),
+        ControlStatement::Close(_) => Some("execute CLOSE"),
+        ControlStatement::Listen(_) => Some("execute LISTEN"),
+        ControlStatement::Unlisten(_) => Some("execute UNLISTEN"),
     }
 }
 

@@ -301,7 +301,7 @@ impl Session {
             if table.id == id || table.family.partition.is_none() {
                 let warnings = {
                     let guard = self.guard();
-                    let evaluator = SessionEvaluator::for_indexes(self, table);
+                    let evaluator = SessionEvaluator::for_maintenance(self, table);
                     // As in PostgreSQL, the indexes of inheritance children are left alone.
                     let of_indexes: Option<SharedEvaluator<'_>> = if table.id == id { Some(&evaluator) } else { None };
                     let result = guard.run(statistics.analyze(table, &options, of_indexes)).await;

@@ -3,7 +3,6 @@
 use analyzer::ddl::{CreateTableAs, Refresh};
 use catalog::{
     Table,
-    access::Securable,
     descriptor::IndexDescriptor,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
@@ -171,9 +170,7 @@ impl Session {
         self.audit_fill(&shown);
 
         // The query runs as the view's owner, whoever asks for the refresh.
-        let deferred = self.ensure_open_transaction()?.deferred.lock().count();
-        let depth =
-            self.settings_editor().enter_security_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
+        let scope = self.enter_maintenance_scope(snapshot.code_owner(&table))?;
         let filled = if let Some(key) = key {
             self.refresh_rows_concurrently(&table, key, &query).map(|()| 0)
         } else if with_data {
@@ -182,12 +179,7 @@ impl Session {
         } else {
             Ok(0)
         };
-
-        // A deferred trigger would run as the user who commits.
-        let has_deferred = self.ensure_open_transaction().is_ok_and(|open| open.deferred.lock().count() > deferred);
-        let allowed =
-            if has_deferred { self.settings.check_not_security_restricted("fire deferred trigger") } else { Ok(()) };
-        self.settings.leave_function_frames(depth);
+        let allowed = self.leave_maintenance_scope(scope);
 
         // Errors are raised only now, after the session has got its own role back.
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());

@@ -170,7 +170,7 @@ impl Session {
                     let lock_request = self.settings.table_lock_request(COMMAND_TAG);
                     let database = self.backend.database.id;
                     let guard = self.guard();
-                    let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
+                    let evaluator = &SessionEvaluator::for_maintenance(self, &target.table);
                     let built = guard
                         .run(Rebuild { target, index, evaluator }.concurrently(
                             &gateway,
@@ -238,7 +238,7 @@ impl Session {
             .filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
         let guard = self.guard();
-        let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
+        let evaluator = &SessionEvaluator::for_maintenance(self, &target.table);
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;
         // A deferrable unique index can store duplicates, so uniqueness needs a check of its own.
         if index.is_deferrable() {

@@ -1,0 +1,329 @@
+//! Writes remote row changes to local tables that are already locked, by ordinary statements of the tables' owners.
+//!
+//! Many changes are first tried together, in a subtransaction and in the few statements of their `schedule`. If one of
+//! those fails or misses a row, each change gets a statement of its own, in the publisher's order. That tells which row
+//! is at fault, and whether any is.
+//!
+//! As in PostgreSQL, row triggers that are enabled for replicas fire, but statement triggers, rules and foreign keys do
+//! not. An update or a delete whose row does not exist is counted and skipped.
+
+use std::{
+    collections::{BTreeSet, btree_map},
+    sync::Arc,
+};
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::text,
+};
+use pg::{Operation, Runtime, Value};
+use pg_walstream::ColumnData;
+use replication::subscription::stream::RowChange;
+use session::{HostScope, Session};
+
+use super::{
+    error::ApplyError,
+    mapping::RelationMapping,
+    schedule::{self, Entry, Kind},
+    statements::{self, Purpose},
+    worker::is_transient,
+};
+
+/// The most statements that are kept for a table. Each set of long values that updates leave out needs another.
+const MAX_STATEMENTS: usize = 64;
+
+/// A change with the table that it is written to.
+pub(crate) struct RowWrite<'a> {
+    pub change: &'a RowChange,
+    pub mapping: Arc<RelationMapping>,
+}
+
+/// The text of the values that identify a row; `None` stands for NULL.
+type Key<'a> = Vec<Option<&'a [u8]>>;
+
+/// The tuples of a row of a statement: the one with its old key, and the one with its new values.
+type Tuples<'a> = (&'a [ColumnData], &'a [ColumnData]);
+
+fn new_tuple(change: &RowChange) -> &[ColumnData] {
+    change.new.as_deref().unwrap_or_default()
+}
+
+/// An update that keeps the key has no old tuple.
+fn old_tuple(change: &RowChange) -> &[ColumnData] {
+    change.old.as_deref().unwrap_or_else(|| new_tuple(change))
+}
+
+fn kind_of(change: &RowChange) -> Kind {
+    let tuple = new_tuple(change);
+    match change.operation {
+        Operation::Insert => Kind::Insert,
+        Operation::Update => Kind::Update((0..tuple.len()).filter(|index| tuple[*index].is_unchanged()).collect()),
+        Operation::Delete | Operation::Truncate => Kind::Delete,
+    }
+}
+
+/// Returns the error for a value that the publisher has left out although it is needed.
+fn value_not_sent_error(description: &str) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("publisher did not send {description}"))
+        .with_hint("Set REPLICA IDENTITY FULL on the published table and its partitions, and copy the row by hand.")
+}
+
+impl<'a> RowWrite<'a> {
+    /// Fails with 55000 if the change lacks a value that is needed to apply it.
+    fn check_complete(&self) -> SqlResult<()> {
+        let change = self.change;
+        if change.operation == Operation::Insert {
+            // PostgreSQL leaves an unchanged long value out when a row filter turns an update into an insert.
+            let Some(index) = new_tuple(change).iter().position(ColumnData::is_unchanged) else { return Ok(()) };
+            let name = &change.relation.columns[index].name;
+            return Err(value_not_sent_error(&format!("the value of column \"{name}\" of a new row")));
+        }
+
+        // A partition may have a narrower identity than the table under whose name it is published.
+        let lookup = self.mapping.lookup()?;
+        let lacks_old_row = change.old.is_none() && !lookup.is_unique;
+        if lacks_old_row || lookup.columns.iter().any(|index| old_tuple(change)[*index].is_unchanged()) {
+            return Err(value_not_sent_error("the old values that identify a row"));
+        }
+        Ok(())
+    }
+
+    fn entry(&self) -> Entry<Key<'a>> {
+        let change = self.change;
+        let lookup = self.mapping.lookup().ok();
+        let key_of = |tuple: &'a [ColumnData]| {
+            let value = |index: &usize| {
+                let data = if tuple[*index].is_unchanged() { &old_tuple(change)[*index] } else { &tuple[*index] };
+                (!data.is_null()).then(|| data.as_bytes())
+            };
+            Some(lookup?.columns.iter().map(value).collect())
+        };
+
+        Entry {
+            table: self.mapping.table.id,
+            kind: kind_of(change),
+            old_key: if change.operation == Operation::Insert { None } else { key_of(old_tuple(change)) },
+            new_key: change.new.as_deref().and_then(key_of),
+            is_unique: lookup.is_some_and(|lookup| lookup.is_unique),
+            keeps_order: self.mapping.is_published,
+        }
+    }
+}
+
+/// Applies changes with the result that they have in their order. Returns the number of rows that were not found.
+pub(crate) fn write_all(session: &mut Session, writes: &[RowWrite<'_>]) -> Result<u64, ApplyError> {
+    let mut attempt = |session: &mut Session| match write_together(session, writes) {
+        Err(error) if !is_transient(&error) => Ok(false),
+        outcome => outcome,
+    };
+    if writes.len() > 1 && session.attempt(&mut attempt)? {
+        return Ok(0);
+    }
+
+    let mut missing_rows = 0;
+    for write in writes {
+        let is_found = write_alone(session, write).map_err(|error| ApplyError::of_row(error, write.change))?;
+        missing_rows += u64::from(!is_found);
+    }
+    Ok(missing_rows)
+}
+
+/// Returns `false` if a row was not found.
+fn write_together(session: &mut Session, writes: &[RowWrite<'_>]) -> SqlResult<bool> {
+    writes.iter().try_for_each(RowWrite::check_complete)?;
+    let entries = Vec::from_iter(writes.iter().map(RowWrite::entry));
+
+    for rows in schedule::statements(&entries) {
+        let mapping = &writes[rows[0].first].mapping;
+        let kind = &entries[rows[0].first].kind;
+        let tuples = rows.iter().map(|row| (old_tuple(writes[row.first].change), new_tuple(writes[row.last].change)));
+        let tuples = Vec::from_iter(tuples);
+
+        let found =
+            session.in_apply_scope(mapping.role, |session| TableWriter { session, mapping }.write(kind, &tuples))?;
+        if found != rows.len() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns `false` if the row was not found.
+fn write_alone(session: &mut Session, write: &RowWrite<'_>) -> SqlResult<bool> {
+    write.check_complete()?;
+    let RowWrite { change, mapping } = write;
+    let kind = kind_of(change);
+    let tuples = [(old_tuple(change), new_tuple(change))];
+    let found =
+        session.in_apply_scope(mapping.role, |session| TableWriter { session, mapping }.write(&kind, &tuples))?;
+    Ok(found > 0)
+}
+
+/// Returns the partition that stores a row of `mapping`, if that routes its rows. Fails with 23514 if none accepts it.
+fn route(
+    session: &mut Session,
+    mapping: &Arc<RelationMapping>,
+    tuple: &[ColumnData],
+) -> SqlResult<Arc<RelationMapping>> {
+    let Some(partitions) = &mapping.partitions else { return Ok(Arc::clone(mapping)) };
+    let value = |position: usize, runtime: &Runtime<'_>| match mapping
+        .columns
+        .iter()
+        .position(|column| column.position == position)
+    {
+        Some(index) if !tuple[index].is_unchanged() => parse(mapping, tuple, index, runtime),
+        _ => Ok(Value::Null),
+    };
+
+    let oid = session.in_apply_scope(mapping.role, |session| {
+        let catalog = session.snapshot().shared();
+        session.with_runtime(&catalog, HostScope::default(), |_, runtime| {
+            let row = mapping.table.visible().map(|(at, _)| value(at, runtime)).collect::<SqlResult<Vec<_>>>()?;
+            Ok(partitions.router.lock().route(mapping.table.id, row, runtime)?.0)
+        })
+    })?;
+    partitions.leaves.get(&oid).cloned().ok_or_else(|| SqlError::internal("a row was routed to an unknown table"))
+}
+
+/// Returns the table to which a change of `mapping` is written. If it moves the row between partitions that are written
+/// by name, also returns the row's new partition.
+pub(crate) fn destinations(
+    session: &mut Session,
+    mapping: &Arc<RelationMapping>,
+    change: &RowChange,
+) -> SqlResult<(Arc<RelationMapping>, Option<Arc<RelationMapping>>)> {
+    let source = route(session, mapping, old_tuple(change))?;
+    if mapping.partitions.is_none() || change.operation != Operation::Update {
+        return Ok((source, None));
+    }
+
+    let target = route(session, mapping, new_tuple(change))?;
+    let moves = !Arc::ptr_eq(&source, &target);
+    Ok((source, moves.then_some(target)))
+}
+
+/// Applies an update as a delete in the partition of `write`, and an insert into `target`. Returns `false` if the row was
+/// not found.
+pub(crate) fn move_row(session: &mut Session, write: &RowWrite<'_>, target: &RelationMapping) -> SqlResult<bool> {
+    write.check_complete()?;
+    let RowWrite { change, mapping } = write;
+    let stored_columns = target.table.visible().filter(|(_, column)| column.generated.is_none()).count();
+    if stored_columns != target.columns.len() || new_tuple(change).iter().any(ColumnData::is_unchanged) {
+        return Err(SqlError::unsupported("moving a row between partitions of several owners without all its values")
+            .with_hint("Give the partitions the owner of their partitioned table."));
+    }
+
+    let tuples = [(old_tuple(change), new_tuple(change))];
+    let mut write_to = |mapping: &RelationMapping, kind: Kind| {
+        session.in_apply_scope(mapping.role, |session| TableWriter { session, mapping }.write(&kind, &tuples))
+    };
+    Ok(write_to(mapping, Kind::Delete)? > 0 && write_to(target, Kind::Insert)? > 0)
+}
+
+/// Parses the value of the remote column with this index, as one of the local column's base type.
+fn parse(mapping: &RelationMapping, tuple: &[ColumnData], index: usize, runtime: &Runtime<'_>) -> SqlResult<Value> {
+    let data = &tuple[index];
+    if data.is_null() {
+        return Ok(Value::Null);
+    }
+    if !data.is_text() {
+        return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "the publisher has sent a value that is not text"));
+    }
+
+    let column = &mapping.columns[index];
+    let value = text::checked_text(&data.raw_bytes())
+        .and_then(|text| Ok(runtime.input(column.base_type, text.as_str(), column.type_mod)?));
+    value.map_err(|error| error.with_place(format!("column \"{}\"", mapping.table.columns[column.position].name)))
+}
+
+/// Runs the statements of one table, in a session that acts as the table's role.
+struct TableWriter<'a> {
+    session: &'a mut Session,
+    mapping: &'a RelationMapping,
+}
+
+impl TableWriter<'_> {
+    /// Writes rows by one statement. Returns how many of them were found, also if a trigger has then skipped them.
+    fn write(&mut self, kind: &Kind, tuples: &[Tuples<'_>]) -> SqlResult<usize> {
+        let all_columns = 0..self.mapping.columns.len();
+        let assigned = match kind {
+            Kind::Insert => Vec::from_iter(all_columns),
+            Kind::Update(unchanged) => Vec::from_iter(all_columns.filter(|index| !unchanged.contains(index))),
+            Kind::Delete => Vec::new(),
+        };
+        let new_rows = self.parse_rows(tuples.iter().map(|(_, new)| *new), &assigned)?;
+        let purpose = Purpose::Write(kind.clone());
+        if *kind == Kind::Insert {
+            return self.run(purpose, &new_rows, &mut drop).map(|_| tuples.len());
+        }
+
+        let lookup = self.mapping.lookup()?;
+        let keys = self.parse_rows(tuples.iter().map(|(old, _)| *old), &lookup.columns)?;
+        let locators = if lookup.is_unique { keys.iter().cloned().map(Some).collect() } else { self.find_rows(&keys)? };
+        let rows = locators.into_iter().zip(new_rows).filter_map(|(locator, values)| Some([locator?, values].concat()));
+        let rows = Vec::from_iter(rows);
+
+        let changes_nothing = *kind != Kind::Delete && assigned.is_empty();
+        let written = if changes_nothing { 0 } else { self.run(purpose, &rows, &mut drop)? };
+        if !lookup.is_unique {
+            return Ok(rows.len());
+        }
+        if written == 0 && (changes_nothing || self.mapping.is_observed) {
+            return self.run(Purpose::FindByKey, &keys, &mut drop);
+        }
+        Ok(written)
+    }
+
+    /// Locks another local row for each of `old_rows`, and returns its `tableoid` and `ctid`.
+    fn find_rows(&mut self, old_rows: &[Vec<Value>]) -> SqlResult<Vec<Option<Vec<Value>>>> {
+        let numbered = (0..).zip(old_rows).map(|(number, row)| [&[Value::Int4(number)][..], &row[..]].concat());
+        let numbered = Vec::from_iter(numbered);
+
+        let mut locators = vec![None; old_rows.len()];
+        let mut taken = BTreeSet::new();
+        let mut take = |found: Vec<Value>| {
+            if let [Value::Int4(number), Value::Oid(table), Value::Int8(ctid)] = found[..]
+                && let Some(locator @ None) = locators.get_mut(number as usize)
+                && taken.insert((table, ctid))
+            {
+                *locator = Some(found[1..].to_vec());
+            }
+        };
+
+        // Equal values cannot be joined by a hash, so only a single row is looked for in that way.
+        if self.run(Purpose::FindIdentical, &numbered, &mut take)? == 0 && old_rows.len() == 1 {
+            self.run(Purpose::FindEqual, &numbered, &mut take)?;
+        }
+        Ok(locators)
+    }
+
+    /// Parses the values of the remote columns with these indexes, for each tuple.
+    fn parse_rows<'t>(
+        &mut self,
+        tuples: impl Iterator<Item = &'t [ColumnData]>,
+        indexes: &[usize],
+    ) -> SqlResult<Vec<Vec<Value>>> {
+        let mapping = self.mapping;
+        let catalog = self.session.snapshot().shared();
+        self.session.with_runtime(&catalog, HostScope::default(), |_, runtime| {
+            runtime.activate();
+            tuples.map(|tuple| indexes.iter().map(|index| parse(mapping, tuple, *index, runtime)).collect()).collect()
+        })
+    }
+
+    fn run(&mut self, purpose: Purpose, rows: &[Vec<Value>], sink: &mut dyn FnMut(Vec<Value>)) -> SqlResult<usize> {
+        let mut statements = self.mapping.statements.lock();
+        if statements.len() >= MAX_STATEMENTS {
+            statements.clear();
+        }
+
+        let statement = match statements.entry(purpose) {
+            btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            btree_map::Entry::Vacant(entry) => {
+                let statement = statements::build(&self.session.snapshot(), self.mapping, entry.key())?;
+                entry.insert(statement)
+            }
+        };
+        Ok(self.session.run_over_remote_rows(statement, rows, sink)? as usize)
+    }
+}
