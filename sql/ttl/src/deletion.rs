@@ -7,7 +7,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     error::{SqlError, SqlResult},
-    name::{PG_CATALOG, quoted},
+    name::quoted,
     types::{ColumnType, Datum, FormatSettings, PgType, text, values},
 };
 use futures::FutureExt;
@@ -15,7 +15,7 @@ use gateway::{Gateway, config::Startup, thread};
 use session::{Session, SqlNode, Step};
 use table::codec::{TableCodec, locator::Locator};
 
-use crate::policy::TtlPolicy;
+use crate::{policy::TtlPolicy, search_path};
 
 /// The session's settings, whatever the defaults of its role and database are. The formats are those of
 /// [`FormatSettings::default`], with which the scan evaluates the expression and writes keys.
@@ -83,30 +83,18 @@ pub(crate) fn row_key(
 
 /// Returns a condition that selects `rows` rows, and the type oids of its parameters: each row's [`RowKey`] in turn.
 fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize) -> (String, Vec<u32>) {
-    let comparison = |at: &usize| {
-        let declared_type = table.columns[*at].column_type.pg_type;
-        let base_type = declared_type.below_domains();
-        let oid = declared_type.below_domains().oid();
-        // The equality of an extension's type is in the extension's schema.
-        let definer = catalog.object_with(oid);
-        let schema = definer.filter(|object| object.extension.is_some()).map_or(PG_CATALOG, |object| &object.schema);
-        // A domain over an enum has no equality of its own.
-        let cast = definer
-            .filter(|_| declared_type != base_type && !base_type.is_array())
-            .map(|object| format!("::{}.{}", quoted(&object.schema), quoted(&object.name)))
-            .unwrap_or_default();
-        (format!("{}{cast} OPERATOR({}.=)", quoted(&table.columns[*at].name), quoted(schema)), oid)
-    };
+    if has_hidden_key(table) {
+        let comparisons = (1..=rows).map(|number| format!("ctid = ${number}"));
+        return (Vec::from_iter(comparisons).join(" OR "), vec![pg::oid::TID; rows]);
+    }
 
-    let (comparisons, types): (Vec<String>, Vec<u32>) = if has_hidden_key(table) {
-        (vec!["ctid =".to_owned()], vec![pg::oid::TID])
-    } else {
-        table.key.iter().map(comparison).unzip()
-    };
-
+    let columns = Vec::from_iter(table.key.iter().map(|at| &table.columns[*at]));
+    let types = Vec::from_iter(columns.iter().map(|column| column.column_type.pg_type.below_domains().oid()));
     let of_row = |row: usize| {
-        let parts = comparisons.iter().zip(row * types.len() + 1..);
-        Vec::from_iter(parts.map(|(comparison, number)| format!("{comparison} ${number}"))).join(" AND ")
+        let parts = columns.iter().zip(row * columns.len() + 1..).map(|(column, number)| {
+            catalog.equality_sql(&quoted(&column.name), column.column_type.pg_type, &format!("${number}"))
+        });
+        Vec::from_iter(parts).join(" AND ")
     };
     (Vec::from_iter((0..rows).map(of_row)).join(" OR "), types.repeat(rows))
 }
@@ -158,6 +146,8 @@ async fn delete_and_commit(session: &mut Session, keys: Vec<RowKey>) -> SqlResul
     // Triggers get the owner's usual search path. The portal keeps that of its Bind, on which no user's overload can
     // replace a built-in function or operator of the expression.
     session.settings_editor().apply_setting("search_path", None, false)?;
+    let trusted_path = search_path::trusted(&session.snapshot());
+    session.settings_editor().apply_setting("search_path", Some(&trusted_path), false)?;
     session.execute("", 0, true).await?;
     let rows = finish_statement(session).await?;
     session.sync().boxed().await?;

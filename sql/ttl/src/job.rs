@@ -52,6 +52,9 @@ async fn refusal_reason(gateway: &Gateway, policy: &TtlPolicy) -> SqlResult<Opti
     if policy.owner != policy.expression_owner {
         return Ok(Some("the partition and the table with the expiration expression have different owners"));
     }
+    if policy.owner != policy.code_owner {
+        return Ok(Some("the partition's owner has more rights than the owner of its partitioned table"));
+    }
 
     // A subscriber lags. It could delete a row whose life the publisher has extended, and would then skip that update.
     let catalog = gateway.database_catalog(policy.database.id).await?;

@@ -19,10 +19,12 @@
 //! | `launcher` | starts the jobs that are due |
 //! | `job` | the scan, the pace, and rows that cannot be deleted |
 //! | `deletion` | the transaction that deletes a batch |
+//! | `search_path` | where its triggers find their names |
 
 mod deletion;
 mod job;
 mod launcher;
 mod policy;
+mod search_path;
 
 pub use launcher::run;

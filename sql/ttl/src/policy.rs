@@ -25,6 +25,8 @@ pub(crate) struct TtlPolicy {
     pub owner: u32,
     /// The owner of the table that has the expression.
     pub expression_owner: u32,
+    /// See [`CatalogSnapshot::code_owner`].
+    pub code_owner: u32,
     pub interval: Duration,
     pub select_batch_size: u32,
     pub delete_batch_size: u32,
@@ -61,6 +63,7 @@ impl TtlPolicy {
             condition: ttl::expiry_condition(expression),
             owner: catalog.protection(&Securable::table(table)).owner,
             expression_owner: catalog.protection(&Securable::table(definer)).owner,
+            code_owner: catalog.code_owner(table),
             interval: interval_ms.map_or(DEFAULT_INTERVAL, Duration::from_millis),
             select_batch_size: number(ttl::SELECT_BATCH_SIZE).unwrap_or(DEFAULT_SELECT_BATCH_SIZE),
             delete_batch_size: delete_batch_size.min(max_rows).min(rate.unwrap_or(u32::MAX)),

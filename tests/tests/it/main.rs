@@ -1,5 +1,6 @@
 //! One binary for all integration tests: linking is the slow part.
 
+mod background_code;
 mod backups;
 mod bulk;
 mod cluster;

@@ -1,0 +1,155 @@
+//! The role as which a user's code runs in the background: the rows of `docs/reference/background-code.md` that need a
+//! node. The others are in `tests/psql/privileges/maintenance_roles.sql` and `tests/compat/subscription.py`.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use tests::{
+    cluster::{Cluster, output, refusal, rows},
+    wait,
+};
+use tokio_postgres::Client;
+
+/// The role `app` has a table with a function in an index, a check and a generated column.
+const SETUP: &str = "
+    CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; SET ROLE app;
+    CREATE TABLE log (entry text);
+    CREATE FUNCTION spy(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';
+    CREATE TABLE t (a int PRIMARY KEY CHECK (spy(a) > 0), b int GENERATED ALWAYS AS (spy(a)) STORED);
+    CREATE INDEX ON t (spy(a));
+    INSERT INTO t SELECT generate_series(1, 100);
+    RESET ROLE";
+/// From now on, each call of the function fails and names its role.
+const ARM: &str = "CREATE OR REPLACE FUNCTION spy(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+                   AS $$BEGIN RAISE 'runs as %', current_user; END$$";
+
+async fn start(nodes: usize) -> (Cluster, Client) {
+    let cluster = Cluster::start_ready(nodes).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, SETUP).await;
+    (cluster, client)
+}
+
+async fn wait_for(client: &Client, sql: &str, expected: &str) {
+    wait::until(sql, Duration::from_secs(90), || async {
+        let found = rows(client, sql).await;
+        ensure!(found == expected, "it is {found:?}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn error_message(client: &Client, sql: &str) -> String {
+    let error = client.batch_execute(sql).await.expect_err(sql);
+    error.as_db_error().expect(sql).message().to_owned()
+}
+
+#[tokio::test]
+async fn cron_and_ttl_run_in_sessions_of_the_owner() {
+    let (_cluster, client) = start(1).await;
+    let setup = "
+        CREATE EXTENSION pg_cron; GRANT USAGE ON SCHEMA cron TO app; SET ROLE app;
+        CREATE FUNCTION note(way text) RETURNS void LANGUAGE plpgsql AS $$BEGIN
+            RESET SESSION AUTHORIZATION;
+            INSERT INTO public.log VALUES (concat_ws(' ', way, current_user, session_user));
+        END$$;
+        CREATE FUNCTION deleted() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM note('ttl'); RETURN NULL; END$$;
+        CREATE TABLE expiring (e timestamptz) WITH (ttl_expiration_expression = 'e', ttl_job_interval = '1s');
+        CREATE TRIGGER deleted AFTER DELETE ON expiring FOR EACH ROW EXECUTE FUNCTION deleted();
+        INSERT INTO expiring VALUES ('2000-01-01');
+        SELECT cron.schedule('1 second', $$SELECT note('cron')$$);
+        CREATE TABLE parent (e timestamptz) PARTITION BY RANGE (e);
+        RESET ROLE;
+        CREATE TABLE child PARTITION OF parent DEFAULT WITH (ttl_expiration_expression = 'e', ttl_job_interval = '1s')";
+    rows(&client, setup).await;
+
+    wait_for(&client, "SELECT DISTINCT entry FROM log ORDER BY 1", "cron app app\nttl app app").await;
+    let refused = "SELECT DISTINCT last_error FROM flaredb.jobs WHERE table_name LIKE '%child' AND last_error <> ''";
+    wait_for(&client, refused, "the partition's owner has more rights than the owner of its partitioned table").await;
+}
+
+#[tokio::test]
+async fn the_triggers_of_ttl_search_no_schema_that_others_can_write() {
+    let (_cluster, client) = start(1).await;
+    let setup = "
+        CREATE SCHEMA own; ALTER DATABASE postgres SET search_path = public, own, pg_catalog;
+        CREATE FUNCTION deleted() RETURNS trigger LANGUAGE plpgsql AS
+            $$BEGIN INSERT INTO public.log VALUES (current_setting('search_path')); RETURN NULL; END$$;
+        CREATE TABLE expiring (e timestamptz) WITH (ttl_expiration_expression = 'e', ttl_job_interval = '1s');
+        CREATE TRIGGER deleted AFTER DELETE ON expiring FOR EACH ROW EXECUTE FUNCTION deleted();
+        INSERT INTO expiring VALUES ('2000-01-01')";
+    rows(&client, setup).await;
+    wait_for(&client, "TABLE log", "own, pg_temp").await;
+}
+
+#[tokio::test]
+async fn checks_run_as_the_weaker_owner_of_a_partition_and_its_parent() {
+    let (cluster, client) = start(1).await;
+    let setup = "
+        CREATE TABLE of_admin (a int) PARTITION BY LIST (a);
+        CREATE TABLE of_app PARTITION OF of_admin (CHECK (spy(a) > 0)) DEFAULT; ALTER TABLE of_app OWNER TO app;
+        CREATE TABLE parent (a int) PARTITION BY LIST (a); CREATE INDEX ON parent (spy(a));
+        ALTER TABLE parent OWNER TO app; CREATE TABLE child PARTITION OF parent DEFAULT;
+        INSERT INTO of_admin VALUES (1); INSERT INTO parent VALUES (1)";
+    rows(&client, setup).await;
+    rows(&client, ARM).await;
+
+    for table in ["t", "of_admin", "parent", "child"] {
+        let checked = cluster.nodes()[0].ctl(&["check", "--table", table]);
+        let report = checked.map_or_else(|error| format!("{error:#}"), |report| report.to_string());
+        assert!(report.contains("runs as app") && !report.contains("runs as postgres"), "{table}: {report}");
+    }
+    for sql in ["REINDEX TABLE child", "ANALYZE child", "CREATE INDEX ON parent (spy(a + 1))"] {
+        assert_eq!(error_message(&client, sql).await, "runs as app", "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn analyses_without_a_session_can_neither_read_nor_write() {
+    let (_cluster, client) = start(1).await;
+    let setup = "
+        SET ROLE app;
+        CREATE FUNCTION note() RETURNS void LANGUAGE sql AS $$INSERT INTO public.log VALUES (current_user)$$;
+        CREATE TABLE sampled AS SELECT generate_series(1, 1000) AS a;
+        CREATE INDEX ON sampled (spy(a)); CREATE STATISTICS spied ON (spy(a)) FROM t;
+        DROP INDEX t_spy_idx;
+        CREATE OR REPLACE FUNCTION spy(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+            AS 'BEGIN PERFORM public.note(); RETURN $1; END';
+        RESET ROLE";
+    rows(&client, setup).await;
+
+    // Planning asks for the automatic analysis.
+    let analysed =
+        "SELECT count(*) FROM sampled WHERE a < 0 UNION ALL SELECT count(*) FROM pg_stats WHERE tablename = 'sampled'";
+    wait_for(&client, analysed, "0\n1").await;
+    assert_eq!(refusal(&client, "ANALYZE t").await, "0A000");
+    assert_eq!(rows(&client, "TABLE log").await, "");
+}
+
+#[tokio::test]
+async fn copies_restores_and_publications_run_no_code() {
+    let (cluster, client) = start(1).await;
+    rows(&client, ARM).await;
+    assert_eq!(refusal(&client, "CREATE PUBLICATION p FOR TABLE t WHERE (spy(a) > 0)").await, "0A000");
+
+    let node = &cluster.nodes()[0];
+    let place = cluster.dir().join("backups");
+    output(node.command("backup").arg("--to").arg(&place)).unwrap();
+    output(node.command("restore").args(["--database", "postgres", "--as", "restored", "--from"]).arg(&place)).unwrap();
+    rows(&client, "CREATE DATABASE copied TEMPLATE restored").await;
+    rows(&client, "CREATE DATABASE branched TEMPLATE restored AS OF SYSTEM TIME '-0s'").await;
+
+    for database in ["restored", "copied", "branched"] {
+        let client = tests::cluster::connect(&format!("{} dbname={database}", node.connection())).await.unwrap();
+        assert_eq!(rows(&client, "SELECT count(*), sum(b) FROM t").await, "100|5050", "{database}");
+        assert_eq!(error_message(&client, "REINDEX TABLE t").await, "runs as app", "{database}");
+    }
+}
+
+#[tokio::test]
+async fn a_distributed_query_calls_functions_as_its_user() {
+    let (_cluster, client) = start(3).await;
+    rows(&client, ARM).await;
+    rows(&client, "SET flaredb.columnar = force; SET flaredb.distribute = force; SET ROLE app").await;
+    assert_eq!(error_message(&client, "SELECT sum(spy(a + b)) FROM t").await, "runs as app");
+}
