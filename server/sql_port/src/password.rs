@@ -1,10 +1,8 @@
 //! Checks a password that a client has sent as it is, as the web console and Flight SQL require.
 
-use std::sync::Arc;
+use std::{num::NonZeroU32, sync::Arc};
 
 use gateway::login::{RequiredCredential, Verifier};
-use hmac::{Hmac, KeyInit, Mac};
-use pgwire::api::auth::sasl::scram::gen_salted_password;
 use platform::clock::on_thread;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
@@ -32,9 +30,8 @@ fn matches_verifier(password: &str, verifier: &Verifier) -> bool {
     if verifier.iterations > ITERATIONS_MAX {
         return false;
     }
-    let salted = gen_salted_password(password, &verifier.salt, verifier.iterations);
-    let Ok(mac) = Hmac::<Sha256>::new_from_slice(&salted) else { return false };
-    let stored_key = Sha256::digest(mac.chain_update("Client Key").finalize().into_bytes());
+    let Some(iterations) = NonZeroU32::new(verifier.iterations as u32) else { return false };
+    let [stored_key, _] = scram::keys(password, &verifier.salt, iterations);
     // Hashes are compared, so that the time of the comparison reveals nothing about the key.
     Sha256::digest(stored_key) == Sha256::digest(&verifier.stored_key)
 }

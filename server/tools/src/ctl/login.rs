@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::Subcommand;
 use proto::wire::{ResetLoginRulesRequest, SetPasswordRequest};
 use serde_json::json;
@@ -24,7 +24,7 @@ pub(super) enum LoginCommand {
 pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output) -> anyhow::Result<String> {
     let outcome = match verb {
         LoginCommand::SetPassword { role } => {
-            let verifier = postgres_protocol::password::scram_sha_256(read_password()?.as_bytes());
+            let verifier = scram::verifier(&read_password()?, uuid::Uuid::new_v4().as_bytes());
             client.set_password(SetPasswordRequest { role: role.clone(), verifier }).await.map_err(describe_status)?;
             format!("{role} has the new password")
         }
@@ -45,8 +45,11 @@ fn read_password() -> anyhow::Result<String> {
         ensure!(first == rpassword::prompt_password("Again: ")?, "the two passwords differ");
         first
     } else {
-        std::io::stdin().lines().next().transpose()?.unwrap_or_default()
+        let line = std::io::stdin().lines().next().transpose().context("the password must be text in UTF-8")?;
+        // Windows begins a file with a byte order mark, and `$(…)` leaves the CR of its last line.
+        line.unwrap_or_default().trim_start_matches('\u{feff}').trim_end_matches('\r').to_owned()
     };
+    ensure!(!password.contains(['\r', '\0']), "the password has a carriage return or a zero byte; is it UTF-16?");
     ensure!(!password.is_empty(), "the password is empty");
     Ok(password)
 }
