@@ -20,7 +20,6 @@ use gateway::{
     login::{Md5Hash, Verifier, parse_rules, parse_user_maps, user_maps::USER_MAPS_SETTING},
 };
 use pg::settings::Assignment;
-use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
 use super::{
@@ -490,7 +489,7 @@ fn stored_password(password: &str, user: &str, hashes_by_md5: bool) -> Option<St
         (Some(hash), _) => (!hash.matches("", user)).then(|| hash.into_text()),
         (_, Ok(verifier)) => (!verifier.is_of_empty_password()).then(|| password.to_owned()),
         _ if hashes_by_md5 => Some(Md5Hash::of(password, user).into_text()),
-        _ => Some(scram_sha_256(password.as_bytes())),
+        _ => Some(scram::verifier(password, Uuid::new_v4().as_bytes())),
     }
 }
 

@@ -19,6 +19,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["proto", "raftstore", "kv", "pd"]),
     ("plpgsql", &[]),
     ("spatial", &[]),
+    ("scram", &[]),
     ("pg", &["spatial"]),
     ("analyzer", &["pg"]),
     ("catalog", &["proto", "kv", "pg", "analyzer"]),
@@ -36,6 +37,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "ddl",
         &[
+            "scram",
             "proto",
             "kv",
             "pg",
@@ -83,11 +85,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("hnsw", &["proto", "kv", "pg", "table"]),
     ("history", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),
-    ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform"]),
+    ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "scram"]),
     ("web-console", &["proto"]),
     (
         "sql_port",
         &[
+            "scram",
             "raftstore",
             "kv",
             "pg",
