@@ -20,6 +20,7 @@ pub mod rules;
 pub mod throttle;
 pub mod user_maps;
 mod verifier;
+mod words;
 
 use self::{
     provider::{Provider, find_secret_option},
@@ -34,6 +35,10 @@ use catalog::{
     Role, Roles,
     error::{SqlError, SqlResult, SqlState},
 };
+
+/// The names of the two texts in errors.
+const RULES: &str = "login rules";
+const USER_MAPS: &str = "user maps";
 
 /// The authentication that is required of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,34 +95,43 @@ fn mentions_alter_system(code: &str) -> bool {
     code.match_indices("alter").any(|(at, verb)| code[at + verb.len()..].trim_start().starts_with("system"))
 }
 
-fn bad_line_error(line: usize, bad: BadRule, source: &str) -> SqlError {
-    let error = match bad {
-        BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
-        BadRule::Unsupported(feature) => SqlError::unsupported(feature),
-    };
-    error.with_place(format!("line {line} of the {source}"))
+fn bad_line_error(source: &str) -> impl Fn((usize, BadRule)) -> SqlError {
+    move |(line, bad)| {
+        let error = match bad {
+            BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
+            BadRule::Unsupported(feature) => SqlError::unsupported(feature),
+        };
+        error.with_place(format!("line {line} of the {source}"))
+    }
 }
 
-/// Parses login rules. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL feature that is not supported.
+fn check_lines(text: &str, check: fn(&str) -> Result<(), BadRule>) -> Result<(), (usize, BadRule)> {
+    (1..).zip(text.lines()).try_for_each(|(number, line)| check(line).map_err(|bad| (number, bad)))
+}
+
+/// Parses login rules that are about to be stored. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL
+/// feature that is not supported.
 pub fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
-    rules::parse(text).map_err(|(line, bad)| bad_line_error(line, bad, "login rules"))
+    check_lines(text, rules::check_new_line).and_then(|()| rules::parse(text)).map_err(bad_line_error(RULES))
 }
 
-/// Parses user maps. Fails with 22023 for an invalid line.
+/// Parses user maps that are about to be stored. Fails as [`parse_rules`] does.
 pub fn parse_user_maps(text: &str) -> SqlResult<Vec<Mapping>> {
-    user_maps::parse(text).map_err(|(line, bad)| bad_line_error(line, bad, "user maps"))
+    let checked = check_lines(text, user_maps::check_new_line);
+    checked.and_then(|()| user_maps::parse(text)).map_err(bad_line_error(USER_MAPS))
 }
 
 /// Returns the cluster's user maps.
 pub fn user_maps_in_force(roles: &Roles) -> SqlResult<Vec<Mapping>> {
-    parse_user_maps(roles.system_settings.get(USER_MAPS_SETTING).map_or("", String::as_str))
+    let text = roles.system_settings.get(USER_MAPS_SETTING).map_or("", String::as_str);
+    user_maps::parse(text).map_err(bad_line_error(USER_MAPS))
 }
 
 /// Returns the login rules in force on a node: the configured ones, or else the default.
 pub fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rule>> {
     let default =
         if trusting && !roles.has_passwords() { "host all all all trust" } else { "host all all all scram-sha-256" };
-    parse_rules(roles.login_rules.as_deref().unwrap_or(default))
+    rules::parse(roles.login_rules.as_deref().unwrap_or(default)).map_err(bad_line_error(RULES))
 }
 
 /// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
@@ -240,6 +254,40 @@ mod tests {
 
         let response = postgres_protocol::authentication::md5_hash(b"postgres", b"pencil", [1, 2, 3, 4]);
         assert!(hash.accepts(&[1, 2, 3, 4], &response) && !hash.accepts(&[1, 2, 3, 5], &response));
+    }
+
+    #[test]
+    fn new_rules_mean_what_they_mean_in_postgresql_or_are_refused() {
+        for (line, sqlstate, cause) in [
+            (r#"host all "/^app_[0-9]{1,2}$" all reject"#, "0A000", "regular expression"),
+            (r#"host all @"banned roles" all reject"#, "0A000", "file"),
+            ("include_dir rules", "0A000", "file"),
+            (r#"host all all "all" trust"#, "0A000", "host name"),
+            ("# for now: \\\r", "0A000", "backslash"),
+            ("# banned\rhost all ann all reject", "22023", "U+000D"),
+            ("host all “ann” all reject", "22023", "U+201C"),
+            ("host all ann\u{200b} all reject", "22023", "U+200B"),
+            ("host all all 010.0.0.0/8 reject", "22023", "invalid address"),
+        ] {
+            let error = parse_rules(&format!("{line}\nhost all all all trust")).unwrap_err();
+            assert!(error.sqlstate.0 == sqlstate && error.message.contains(cause), "{line}: {error:?}");
+        }
+        assert!(parse_rules("\u{feff}# “a”\r\nhost all \"d’art\" all reject\r\n").is_ok());
+        assert_eq!(parse_user_maps("people @admins postgres").unwrap_err().sqlstate.0, "0A000");
+    }
+
+    #[test]
+    fn stored_rules_reject_quoted_names_and_patterns() {
+        let text = r#"host all "/^app_[0-9]{1,2}$" all reject
+                      host all "a""b" all reject # C:\
+                      host all all all trust"#;
+        let mut roles = Roles::default();
+        roles.login_rules = Some(text.to_owned());
+        for (user, is_admitted) in [("app_1", false), ("a\"b", false), ("app_123", true), ("ab", true)] {
+            let address = [127, 0, 0, 1].into();
+            let applicant = LoginRequest { user, database: "postgres", address, tls: false, certificate: None };
+            assert_eq!(required_credential(&roles, false, &applicant, 0).is_ok(), is_admitted, "{user}");
+        }
     }
 
     #[test]

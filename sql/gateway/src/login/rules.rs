@@ -5,7 +5,11 @@ use core::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::provider::{BIND_PASSWORD_OPTION, Ldap, OAuth, Options, Provider};
+pub use super::words::Word;
+use super::{
+    provider::{BIND_PASSWORD_OPTION, Ldap, OAuth, Options, Provider},
+    words::{check_line, split_fields},
+};
 
 /// PostgreSQL's methods that FlareDB does not have.
 const OTHER_METHODS: [&str; 8] = ["password", "gss", "sspi", "ident", "peer", "radius", "pam", "bsd"];
@@ -36,14 +40,6 @@ pub enum ClientCert {
     VerifyCa,
     /// A certificate of the cluster's CA whose common name is the user's name.
     VerifyFull,
-}
-
-/// A word of a login rule, such as a database or user name. A quoted word is always a name, never a keyword like `all`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Word {
-    /// The word without its quotes.
-    pub text: String,
-    quoted: bool,
 }
 
 /// One line of the login rules.
@@ -117,36 +113,24 @@ pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
     Ok(rules)
 }
 
-/// Cuts a line at blanks into fields, and fields at commas into words.
-pub(super) fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
-    let mut fields = Vec::new();
-    let mut list = Vec::new();
-    let mut word = None::<Word>;
-    let mut in_quotes = false;
-    for letter in line.chars() {
-        match letter {
-            '"' => {
-                in_quotes = !in_quotes;
-                word.get_or_insert_default().quoted = true;
-            }
-            '#' if !in_quotes => break,
-            ',' if !in_quotes => list.extend(word.take()),
-            _ if in_quotes || !letter.is_whitespace() => word.get_or_insert_default().text.push(letter),
-            // Whitespace after a comma does not end the list.
-            _ if word.is_none() => {}
-            _ => fields.push(list.drain(..).chain(word.take()).collect()),
-        }
+/// Fails for a line of new rules that [`parse`] would not read as PostgreSQL does, or as it was meant. Stored rules are
+/// not held to this, because a failure there would refuse every login.
+pub(super) fn check_new_line(line: &str) -> Result<(), BadRule> {
+    let fields = check_line(line)?;
+    let [_, databases, users, address, ..] = &fields[..] else { return Ok(()) };
+    if databases.iter().chain(users).any(|word| word.pattern().is_some()) {
+        return Err(BadRule::Unsupported("a regular expression in a login rule".into()));
     }
 
-    if in_quotes {
-        return Err(invalid_rule("a quoted name does not end"));
+    let [address] = &address[..] else { return Ok(()) };
+    if address.text == "all" && address.keyword().is_empty() {
+        return Err(BadRule::Unsupported("the host name \"all\" in a login rule".into()));
     }
-
-    list.extend(word);
-    if !list.is_empty() {
-        fields.push(list);
+    // PostgreSQL reads a number with a leading zero as octal.
+    if address.text.split_once('/').is_some_and(|(ip, _)| ip.parse::<IpAddr>().is_err()) {
+        return Err(invalid_rule(format!("invalid address in \"{}\"", address.text)));
     }
-    Ok(fields)
+    Ok(())
 }
 
 fn single_word(field: &[Word]) -> Result<&str, BadRule> {
@@ -171,13 +155,6 @@ fn show_options(options: &Options<'_>) -> Vec<String> {
     options.iter().map(show).collect()
 }
 
-impl Word {
-    /// Returns the word if it can be a keyword, and else the empty string.
-    pub(super) fn keyword(&self) -> &str {
-        if self.quoted { "" } else { &self.text }
-    }
-}
-
 impl Rule {
     fn parse(line: usize, fields: &[Vec<Word>]) -> Result<Rule, BadRule> {
         let mut fields = fields.iter();
@@ -196,9 +173,6 @@ impl Rule {
 
         let databases = next("database specification")?.clone();
         let users = next("role specification")?.clone();
-        if databases.iter().chain(&users).any(|word| word.keyword().starts_with(['@', '/'])) {
-            return Err(BadRule::Unsupported("a file or a regular expression in a login rule".into()));
-        }
 
         let address = single_word(next("IP address specification")?)?;
         let invalid_address = || invalid_rule(format!("invalid address or mask in \"{address}\""));
@@ -261,11 +235,11 @@ impl Rule {
             "sameuser" => database == user,
             "samerole" | "samegroup" => is_member(database),
             "replication" => false,
-            _ => word.text == database,
+            _ => word.names(database),
         };
         let fits_user = |word: &Word| match word.keyword().strip_prefix('+') {
             Some(role) => is_member(role),
-            None => word.keyword() == "all" || word.text == user,
+            None => word.keyword() == "all" || word.names(user),
         };
 
         self.tls.is_none_or(|required| required == tls)
@@ -292,6 +266,10 @@ mod tests {
             ("host \"all\" all all trust", false),
             ("host sameuser all all trust", false),
             ("host all +pg_monitor all trust", false),
+            ("host all +\"postgres\" all trust", true),
+            ("host all \"+postgres\" all trust", false),
+            ("host \"/^my \" \"/^post[a-z]{1,4}$\" all reject", true),
+            ("host all \"/^app_\" all reject", false),
         ] {
             assert_eq!(parse(rule).unwrap()[0].matches(&applicant, |role| role == "postgres"), matches, "{rule}");
         }

@@ -3,7 +3,10 @@
 
 use regex::Regex;
 
-use super::rules::{BadRule, Word, split_fields};
+use super::{
+    rules::BadRule,
+    words::{Word, check_line, split_fields},
+};
 
 /// The name under which ALTER SYSTEM stores the user maps.
 pub const USER_MAPS_SETTING: &str = "ident";
@@ -52,8 +55,42 @@ pub fn parse(text: &str) -> Result<Vec<Mapping>, (usize, BadRule)> {
     Ok(mappings)
 }
 
+/// Fails for a line of new maps that [`parse`] would not read as PostgreSQL does, or as it was meant.
+pub(super) fn check_new_line(line: &str) -> Result<(), BadRule> {
+    let fields = check_line(line)?;
+    match fields.iter().skip(1).flatten().filter_map(Word::pattern).find_map(foreign_syntax) {
+        Some(syntax) => Err(BadRule::Unsupported(format!("{syntax} in a regular expression of a user map"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the first part of `pattern` that the crate `regex` and PostgreSQL may read differently.
+fn foreign_syntax(pattern: &str) -> Option<String> {
+    let mut rest = pattern.strip_prefix("(?i)").unwrap_or(pattern);
+    let mut in_brackets = false;
+    while let Some(first) = rest.chars().next() {
+        let pair = String::from_iter(rest.chars().take(2));
+        let length = match pair.as_bytes() {
+            [b'\\', b'd' | b'D' | b's' | b'S' | b'w' | b'W' | b'n' | b'r' | b't'] => 2,
+            [b'\\', sign] if !sign.is_ascii_alphanumeric() && !b"<>".contains(sign) => 2,
+            [b'\\', ..] => return Some(pair),
+            b"[:" if in_brackets && rest[2..].starts_with(char::is_alphabetic) => {
+                rest.find(":]").map_or(2, |at| at + 2)
+            }
+            b"&&" | b"--" | b"~~" | [b'[', ..] if in_brackets => return Some(pair),
+            b"(?" if !in_brackets && !rest.starts_with("(?:") => return Some(pair),
+            _ => {
+                in_brackets = first == '[' || (in_brackets && first != ']');
+                first.len_utf8()
+            }
+        };
+        rest = &rest[length..];
+    }
+    None
+}
+
 fn compile(word: &Word) -> Result<Option<Regex>, String> {
-    let Some(regex) = word.text.strip_prefix('/') else { return Ok(None) };
+    let Some(regex) = word.pattern() else { return Ok(None) };
     Regex::new(regex).map(Some).map_err(|_| format!("invalid regular expression \"{regex}\""))
 }
 
@@ -80,7 +117,7 @@ impl Mapping {
         let regex = self.identity.strip_prefix('/').map(str::to_owned);
         let fits_user = if let Some(group) = self.role.keyword().strip_prefix('+') {
             is_member(group)
-        } else if let Some(role_regex) = self.role.text.strip_prefix('/') {
+        } else if let Some(role_regex) = self.role.pattern() {
             is_match(role_regex, user)
         } else if self.role.text.contains(FIRST_GROUP) {
             let template = self.role.text.clone();
@@ -144,6 +181,16 @@ mod tests {
         ] {
             let allowed = AllowedIdentities::mapped(&mappings, "people", user, |role| (role, user) == ("staff", "ann"));
             assert_eq!(allowed.contains(identity), is_allowed, "{identity} as {user}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_with_another_meaning_in_postgresql_is_refused() {
+        for pattern in [r"^(.*)@example\.com$", r"(?i)^(?:é|\w+)[[:digit:]_-]{1,2}\[$"] {
+            assert_eq!(foreign_syntax(pattern), None, "{pattern}");
+        }
+        for pattern in [r"\bann", r"\<ann", r"\pL", "[[:<:]]ann", "[a-z&&b]", "[a[b]]", "(?P<a>b)", r"(a)\1"] {
+            assert!(foreign_syntax(pattern).is_some(), "{pattern}");
         }
     }
 
