@@ -97,19 +97,31 @@ fn run_command(command: &str, timeout: Duration) -> anyhow::Result<Zeroizing<Vec
     text.context("the output of the key command cannot be read")
 }
 
-fn parse_keys(text: &[u8]) -> Option<MasterKeys> {
-    if text.len() > MAX_TEXT_BYTES {
-        return None;
+fn parse_keys(bytes: &[u8]) -> anyhow::Result<MasterKeys> {
+    ensure!(bytes.len() <= MAX_TEXT_BYTES, "it has more than {MAX_TEXT_BYTES} bytes");
+    let text = crate::text::decode(bytes);
+    ensure!(!text.contains(char::REPLACEMENT_CHARACTER), "it is binary, or text in another encoding than UTF-8");
+
+    let mut keys = Vec::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        // Files that were joined keep their byte order marks.
+        for digits in line.trim_start_matches('\u{feff}').split_whitespace() {
+            keys.push(parse_key(digits).with_context(|| format!("line {number}"))?);
+        }
     }
 
-    let parse_key = |digits: &[u8]| {
-        let mut bytes = Zeroizing::new([0; Key::BYTES]);
-        hex::decode_to_slice(digits, &mut bytes[..]).ok()?;
-        Some(Key::new(&bytes))
-    };
-    let mut lines = text.split(u8::is_ascii_whitespace).filter(|line| !line.is_empty());
-    let current = parse_key(lines.next()?)?;
-    Some(MasterKeys { current, previous: lines.map(parse_key).collect::<Option<_>>()? })
+    let mut keys = keys.into_iter();
+    Ok(MasterKeys { current: keys.next().context("it is empty")?, previous: keys.collect() })
+}
+
+fn parse_key(digits: &str) -> anyhow::Result<Key> {
+    if let Some(at) = digits.chars().position(|digit| !digit.is_ascii_hexdigit()) {
+        bail!("character {} is no hexadecimal digit; comments, quotes and base64 are not read", at + 1);
+    }
+
+    let mut bytes = Zeroizing::new([0; Key::BYTES]);
+    ensure!(hex::decode_to_slice(digits, &mut bytes[..]).is_ok(), "there are {} digits", digits.len());
+    Ok(Key::new(&bytes))
 }
 
 #[cfg(test)]
@@ -121,6 +133,28 @@ mod tests {
         let keys = KeySource::Command(format!("echo {}; echo {}", "01".repeat(32), "Ab".repeat(32))).read().unwrap();
         assert_eq!(keys.current.as_bytes(), &[1; 32]);
         assert_eq!(Vec::from_iter(keys.previous.iter().map(Key::as_bytes)), [&[0xab; 32]]);
+    }
+
+    #[test]
+    fn a_saved_file_gives_its_keys_or_names_the_cause() {
+        let [current, previous] = ["01", "ab"].map(|byte| byte.repeat(32));
+        let marked = format!("\u{feff}{current}\r\n\u{feff}{previous}\u{a0}\r\n\r\n");
+        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        for bytes in [marked.as_bytes(), &utf16] {
+            let keys = parse_keys(bytes).unwrap();
+            assert_eq!(keys.current.as_bytes(), &[1; 32]);
+            assert_eq!(Vec::from_iter(keys.previous.iter().map(Key::as_bytes)), [&[0xab; 32]]);
+        }
+
+        for (bytes, cause) in [
+            (format!("{current}\n{}", &previous[1..]).into_bytes(), "line 2: there are 63 digits"),
+            (format!("0x{current}").into_bytes(), "line 1: character 2 is no hexadecimal digit"),
+            (vec![0xab; 32], "binary"),
+            (b"\n".to_vec(), "empty"),
+        ] {
+            let error = format!("{:#}", parse_keys(&bytes).err().unwrap());
+            assert!(error.contains(cause), "{error}");
+        }
     }
 
     #[test]

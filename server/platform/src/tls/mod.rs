@@ -5,6 +5,7 @@
 
 pub mod authority;
 pub mod certificate;
+pub mod pem;
 
 use std::{
     fs, io,
@@ -20,12 +21,14 @@ use tokio_rustls::{
     TlsAcceptor, TlsConnector, client,
     rustls::{
         self, ClientConfig, RootCertStore, ServerConfig,
-        crypto::ring,
-        pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+        crypto::{CryptoProvider, ring},
+        pki_types::{CertificateDer, PrivateKeyDer, ServerName},
         server::WebPkiClientVerifier,
+        sign::{CertifiedKey, SingleCertAndKey},
     },
     server,
 };
+use x509_parser::x509::X509Version;
 
 use self::certificate::Subject;
 
@@ -103,9 +106,12 @@ pub enum TlsError {
     /// A file cannot be read.
     #[error("{0}: {1}")]
     File(PathBuf, io::Error),
-    /// A file contains no certificate, or no key.
-    #[error("{0}: there is no {1} in it that can be read (PEM is expected)")]
-    Pem(PathBuf, &'static str),
+    /// A file contains no certificate, or no key. The last field says why.
+    #[error("{0}: there is no {1} in it that can be read: {2}")]
+    Pem(PathBuf, &'static str, String),
+    /// A private key is protected by a passphrase.
+    #[error("{0}: the private key is encrypted with a passphrase; `openssl pkey -in FILE` prints it without one")]
+    EncryptedKey(PathBuf),
     /// The certificate and its private key do not match, or use an unsupported algorithm.
     #[error("certificate {0} and key {1}: {2}")]
     Pair(PathBuf, PathBuf, rustls::Error),
@@ -187,6 +193,9 @@ impl LoadedConfig {
         use tokio_rustls::rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
         let LoadedConfig { chain, roots, .. } = self;
         certificate::check_is_node(chain)?;
+        if x509_parser::parse_x509_certificate(&chain[0]).is_ok_and(|(_, own)| own.version() != X509Version::V3) {
+            return Err(io::Error::other("it is of X.509 version 1, and a node needs version 3 with a subjectAltName"));
+        }
 
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
         let verifier = verifier.build().map_err(io::Error::other)?;
@@ -204,49 +213,69 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.to_owned()).map_err(io::Error::other)
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|error| TlsError::File(path.to_owned(), error))
+/// Returns the settings of a client that trusts the system's root certificates, or those of `SSL_CERT_FILE` and
+/// `SSL_CERT_DIR`. It reads their files, and leaves out those that it cannot use.
+pub fn client_with_system_roots() -> Result<Arc<ClientConfig>, rustls::Error> {
+    let found = rustls_native_certs::load_native_certs();
+    for error in &found.errors {
+        tracing::info!(%error, "a file of root certificates is left out");
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.certs);
+
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    Ok(Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Parses the certificates of a PEM file, which must have at least one.
-fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| TlsError::Pem(path.to_owned(), "certificate"))
+/// Pairs a chain with its private key. rustls would do that only for X.509 version 3, and OpenSSL 3.0 writes version 1
+/// unless it is asked for an extension.
+pub fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    provider: &CryptoProvider,
+) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
+    let key = provider.key_provider.load_private_key(key)?;
+    let own = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    let (_, own) = own.ok_or(rustls::CertificateError::BadEncoding)?;
+    if key.public_key().is_some_and(|public| public.as_ref() != own.public_key().raw) {
+        return Err(rustls::Error::General("the key is not that of the file's first certificate".to_owned()));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
 fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, TlsError> {
-    let pem = read(certificate)?;
-    let chain = certificates(certificate, &pem)?;
-    let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| TlsError::Pem(key.clone(), "private key"))?;
+    let chain = pem::certificates(certificate)?;
+    let secret = pem::private_key(key)?;
     let provider = Arc::new(ring::default_provider());
 
     let mut roots = RootCertStore::empty();
     let mut verifier = WebPkiClientVerifier::no_client_auth();
     if let Some(ca) = ca {
-        roots.add_parsable_certificates(certificates(ca, &read(ca)?)?);
+        let (_, damaged) = roots.add_parsable_certificates(pem::certificates(ca)?);
+        if damaged > 0 {
+            tracing::warn!(file = %ca.display(), damaged, "certificates that are damaged are left out");
+        }
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
-        verifier = builder.allow_unauthenticated().build().map_err(|_| TlsError::Pem(ca.clone(), "certificate"))?;
+        let unusable = |_| TlsError::Pem(ca.clone(), "certificate", "each of them is damaged".to_owned());
+        verifier = builder.allow_unauthenticated().build().map_err(unusable)?;
     }
     let roots = Arc::new(roots);
 
     let unfit = |error| TlsError::Pair(certificate.clone(), key.clone(), error);
+    let identity = certified_key(chain.clone(), secret, &provider).map_err(unfit)?;
     let server =
         ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(unfit)?;
-    let mut server = server
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(chain.clone(), secret.clone_key())
-        .map_err(unfit)?;
+    let mut server = server.with_client_cert_verifier(verifier).with_cert_resolver(identity.clone());
     // Disable TLS session resumption, because a session could be resumed after its client certificate has expired.
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
 
     let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(unfit)?;
-    let mut client =
-        client.with_root_certificates(roots.clone()).with_client_auth_cert(chain.clone(), secret).map_err(unfit)?;
+    let mut client = client.with_root_certificates(roots.clone()).with_client_cert_resolver(identity);
     client.alpn_protocols = vec![GRPC.to_vec()];
 
     let mut binding = ScramServerAuth::new();
-    if let Err(error) = binding.configure_certificate(&pem) {
+    if let Err(error) = binding.configure_certificate(pem::read(certificate)?.as_bytes()) {
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
     Ok(LoadedConfig { server, client: Arc::new(client), channel_binding: binding, chain, roots })

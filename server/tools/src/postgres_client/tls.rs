@@ -3,6 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Context, bail, ensure};
+use platform::tls::{certified_key, pem};
 use tokio_rustls::rustls::{
     self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::{
@@ -10,7 +11,7 @@ use tokio_rustls::rustls::{
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
 
@@ -94,13 +95,6 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn certificates(path: PathBuf) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    let all = CertificateDer::pem_file_iter(&path).and_then(|items| items.collect::<Result<Vec<_>, _>>());
-    let all = all.with_context(|| format!("could not read the certificate file {}", path.display()))?;
-    ensure!(!all.is_empty(), "the file {} has no certificate", path.display());
-    Ok(all)
-}
-
 impl ConnectionString {
     pub(super) fn ssl_mode(&self) -> anyhow::Result<SslMode> {
         Ok(match self.get("sslmode") {
@@ -128,7 +122,7 @@ impl ConnectionString {
         }
         let file = self.file_option("sslrootcert", "root.crt").filter(|_| mode >= SslMode::Require);
         ensure!(file.is_some() || mode < SslMode::VerifyCa, "sslmode=verify-ca and verify-full need sslrootcert");
-        file.map(certificates).transpose()
+        Ok(file.as_deref().map(pem::certificates).transpose()?)
     }
 
     /// Returns the TLS configuration. Reads the files of `sslrootcert`, `sslcert` and `sslkey`.
@@ -143,7 +137,7 @@ impl ConnectionString {
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { roots, checks_host: mode == SslMode::VerifyFull, algorithms };
 
-        let builder = ClientConfig::builder_with_provider(provider);
+        let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = match self.get("ssl_min_protocol_version") {
             Some("TLSv1.3") => builder.with_protocol_versions(&[&rustls::version::TLS13])?,
             _ => builder.with_safe_default_protocol_versions()?,
@@ -154,9 +148,8 @@ impl ConnectionString {
             None => builder.with_no_client_auth(),
             Some(certificate) => {
                 let path = self.file_option("sslkey", "postgresql.key").context("sslcert needs sslkey")?;
-                let key = PrivateKeyDer::from_pem_file(&path).ok();
-                let key = key.with_context(|| format!("could not read a private key from {}", path.display()))?;
-                builder.with_client_auth_cert(certificates(certificate)?, key)?
+                let identity = certified_key(pem::certificates(&certificate)?, pem::private_key(&path)?, &provider)?;
+                builder.with_client_cert_resolver(identity)
             }
         };
 

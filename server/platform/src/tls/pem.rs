@@ -1,0 +1,112 @@
+//! Reads certificates and private keys from PEM files (RFC 7468), as editors, shells and `cat` leave them.
+
+use std::{fs, path::Path};
+
+use tokio_rustls::rustls::pki_types::{
+    CertificateDer, PrivateKeyDer,
+    pem::{Error, PemObject},
+};
+use zeroize::Zeroizing;
+
+use super::TlsError;
+
+/// Returns the text of a PEM file, with each boundary at the start of a line. A parser skips any other in silence.
+pub fn read(path: &Path) -> Result<Zeroizing<String>, TlsError> {
+    let bytes = Zeroizing::new(fs::read(path).map_err(|error| TlsError::File(path.to_owned(), error))?);
+    let text = crate::text::decode(&bytes);
+
+    let mut lines = Zeroizing::new(String::with_capacity(2 * text.len()));
+    // Files that were joined keep their byte order marks, and may have lacked their last line break.
+    for line in text.split(['\n', '\r', '\u{feff}']).map(str::trim).filter(|line| !line.is_empty()) {
+        let joint = line.find("-----BEGIN ").filter(|_| line.starts_with("-----END "));
+        let (end, begin) = line.split_at(joint.unwrap_or(line.len()));
+        lines.extend([end, if begin.is_empty() { "" } else { "\n" }, begin, "\n"]);
+    }
+    Ok(lines)
+}
+
+/// Returns the certificates of a file, which must have at least one.
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let text = read(path)?;
+    let refusal = |error| unreadable(path, "certificate", &text, &error);
+    let all = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(refusal)?;
+    if all.is_empty() {
+        return Err(refusal(Error::NoItemsFound));
+    }
+    Ok(all)
+}
+
+/// Returns the first private key of a file. Errors never show what was read.
+pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let text = read(path)?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| {
+        // PKCS #8 has a label of its own for it, and OpenSSL's older format a header.
+        if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
+            return TlsError::EncryptedKey(path.to_owned());
+        }
+        unreadable(path, "private key", &text, &error)
+    })
+}
+
+fn unreadable(path: &Path, wanted: &'static str, text: &str, error: &Error) -> TlsError {
+    let label = text.lines().find_map(|line| Some(line.strip_prefix("-----BEGIN ")?.split_once('-')?.0));
+    let cause = match (error, label) {
+        (Error::NoItemsFound, Some(label)) => format!("it begins with {label:?}"),
+        (Error::NoItemsFound, None) if text.contains(char::REPLACEMENT_CHARACTER) => {
+            "it is binary, and PEM is expected; openssl converts DER and PKCS #12".to_owned()
+        }
+        (Error::NoItemsFound, None) => "PEM is expected, and no line begins with -----BEGIN".to_owned(),
+        (Error::MissingSectionEnd { .. }, _) => "a line -----END is missing; is the file cut short?".to_owned(),
+        (Error::IllegalSectionStart { .. }, _) => "a line -----BEGIN does not end with five dashes".to_owned(),
+        _ => "the text between -----BEGIN and -----END is not base64".to_owned(),
+    };
+    TlsError::Pem(path.to_owned(), wanted, cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), bytes).unwrap();
+        file
+    }
+
+    #[test]
+    fn no_certificate_of_a_saved_file_is_skipped() {
+        let made = [(); 2].map(|()| rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap().cert);
+        let [first, second] = made.each_ref().map(|certificate| certificate.pem());
+        let both = format!("{first}{second}");
+        let utf16 = Vec::from_iter(format!("\u{feff}{both}").encode_utf16().flat_map(u16::to_le_bytes));
+
+        for bytes in [
+            format!("\u{feff}{first}\u{feff}{second}").into_bytes(),
+            format!("{}{second}", first.trim_end()).into_bytes(),
+            format!("subject=a\n{first}\n# {}\n{second}", second.replace('\n', "\n# ")).into_bytes(),
+            both.replace('\n', "\r\n").into_bytes(),
+            both.replace('\n', " \n\t").into_bytes(),
+            utf16,
+        ] {
+            let read = certificates(file(&bytes).path()).unwrap();
+            assert_eq!(read, made.each_ref().map(|made| made.der().clone()), "{}", bytes.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        let made = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
+        let key = made.signing_key.serialize_pem();
+        for (bytes, cause) in [
+            (key.replace("PRIVATE", "ENCRYPTED PRIVATE").into_bytes(), "passphrase"),
+            (key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1).into_bytes(), "passphrase"),
+            (key.as_bytes()[..80].to_vec(), "cut short"),
+            (key.replacen('\n', "\n?", 1).into_bytes(), "base64"),
+            (made.signing_key.serialize_der(), "DER"),
+            (made.cert.pem().into_bytes(), "CERTIFICATE"),
+        ] {
+            let error = private_key(file(bytes).path()).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}
