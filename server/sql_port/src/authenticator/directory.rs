@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gateway::login::provider::{Ldap as LdapOptions, LdapLookup, LdapScope};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, dn_escape, ldap_escape};
+use platform::{clock::on_thread, tls::client_with_system_roots};
 use tokio::time::timeout;
 
 use super::verdict::Failure;
@@ -40,7 +41,13 @@ pub(super) async fn authenticate(options: &LdapOptions, user: &str, password: &s
 async fn connect(options: &LdapOptions) -> Result<(LdapConnAsync, Ldap), Failure> {
     let mut errors = Vec::new();
     for url in &options.urls {
-        let settings = LdapConnSettings::new().set_conn_timeout(CONNECT_TIMEOUT).set_starttls(options.start_tls);
+        let mut settings = LdapConnSettings::new().set_conn_timeout(CONNECT_TIMEOUT).set_starttls(options.start_tls);
+        if options.start_tls || url.starts_with("ldaps:") {
+            // The crate would read the roots once for the process, and trust none if one of their files is bad.
+            let tls = on_thread(client_with_system_roots).await;
+            settings = settings.set_config(tls.map_err(|error| Failure::Unavailable(error.to_string()))?);
+        }
+
         match LdapConnAsync::with_settings(settings, url).await {
             Ok(connected) => return Ok(connected),
             Err(error) => errors.push(format!("{url}: {error}")),

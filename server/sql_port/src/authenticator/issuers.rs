@@ -1,12 +1,15 @@
 //! Fetches and caches the public keys of token issuers.
 //!
-//! Each issuer has at most one fetch at a time, in a task of its own. A token with an unknown key id starts one, at a
-//! limited rate. A failed fetch keeps the known keys, so their tokens work while the issuer is down.
+//! Each issuer has at most one fetch at a time, in a task of its own. A timer starts one, so that a withdrawn key stops
+//! working and no login waits for that. A token with an unknown key id starts one too, at a limited rate. A failed fetch
+//! keeps the known keys, so their tokens work while the issuer is down.
+//!
+//! The timer ends when nobody has used the issuer for a day. The next login then waits for a fetch.
 
 use std::{collections::HashMap, error::Error, time::Duration};
 
 use gateway::login::provider::{DISCOVERY_PATH, is_protected_url};
-use kv::{Instant, MonotonicClock};
+use kv::{Clock, Instant, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::{SystemClock, Tasks, on_thread};
 use serde_json::Value;
@@ -14,10 +17,12 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{token::PublicKey, verdict::Failure};
 
-/// The age at which known keys are fetched again, so that a withdrawn key stops working.
-const REFRESH_AFTER: Duration = Duration::from_secs(300);
-/// How long a token with a known key waits for that refresh.
-const REFRESH_WAIT: Duration = Duration::from_millis(500);
+/// A login waits for a fetch if the last one ended this long ago, less the time that it may have taken.
+const MAX_AGE: Duration = Duration::from_secs(300).saturating_sub(FETCH_TIMEOUT);
+/// The pause of the timer. The next fetch ends before [`MAX_AGE`].
+const REFRESH_AFTER: Duration = Duration::from_secs(240);
+/// The time without a login after which the timer ends, because the rules may no longer name the issuer.
+const IDLE_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 /// The least time between two fetches for unknown key ids.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// The time limit for the discovery document and the keys together.
@@ -40,6 +45,8 @@ struct KeySet {
     is_fetching: bool,
     /// When the last fetch ended.
     fetched_at: Option<Instant>,
+    /// When a login last asked for the keys.
+    used_at: Instant,
     /// Why the last fetch failed, if it did.
     error: Option<String>,
 }
@@ -49,21 +56,27 @@ impl KeySet {
         self.keys.iter().any(|key| key.has_id(key_id))
     }
 
+    /// Returns whether a token with `key_id` can be judged without a fetch.
+    fn suffices(&self, key_id: Option<&str>, now: Instant) -> bool {
+        self.has_key(key_id) && self.fetched_at.is_some_and(|at| now.since(at) < MAX_AGE)
+    }
+
     /// Marks a fetch as running if a token with `key_id` calls for one. Returns whether the caller must start it.
     fn claim_fetch(&mut self, key_id: Option<&str>, now: Instant) -> bool {
-        let pause = if self.has_key(key_id) { REFRESH_AFTER } else { RETRY_AFTER };
+        self.used_at = now;
+        !self.suffices(key_id, now) && self.claim_after(RETRY_AFTER, now)
+    }
+
+    /// Like `claim_fetch`, for the timer of the fetch that ended at `ended_at`. A later fetch has a timer of its own.
+    fn claim_refresh(&mut self, ended_at: Instant, now: Instant) -> bool {
+        let is_in_use = now.since(self.used_at) < IDLE_AFTER;
+        is_in_use && self.fetched_at == Some(ended_at) && self.claim_after(Duration::ZERO, now)
+    }
+
+    fn claim_after(&mut self, pause: Duration, now: Instant) -> bool {
         let is_due = !self.is_fetching && self.fetched_at.is_none_or(|at| now.since(at) >= pause);
         self.is_fetching |= is_due;
         is_due
-    }
-
-    /// Returns how long a token with `key_id` waits for a running fetch.
-    fn longest_wait(&self, key_id: Option<&str>) -> Duration {
-        match (self.has_key(key_id), &self.error) {
-            (false, _) => FETCH_TIMEOUT + REFRESH_WAIT,
-            (true, None) => REFRESH_WAIT,
-            (true, Some(_)) => Duration::ZERO,
-        }
     }
 
     fn end_fetch(&mut self, fetched: Result<Vec<PublicKey>, String>, now: Instant) {
@@ -92,10 +105,9 @@ impl Issuers {
             self.tasks.run("fetch of an issuer's keys", refresh(issuer.to_owned(), key_set.clone()));
         }
 
-        let longest_wait = key_set.borrow().longest_wait(key_id);
-        let mut changes = key_set.subscribe();
-        if !longest_wait.is_zero() {
-            let _ = timeout(longest_wait, async { changes.wait_for(|set| !set.is_fetching).await.is_ok() }).await;
+        if !key_set.borrow().suffices(key_id, SystemClock.now()) {
+            // The fetch has a time limit, and this function holds a sender.
+            let _ = key_set.subscribe().wait_for(|set| !set.is_fetching).await;
         }
         key_set.borrow().keys_with_id(key_id)
     }
@@ -106,15 +118,24 @@ impl Issuers {
     }
 }
 
+/// Runs the fetch that the caller has claimed, and then those of its timer.
 async fn refresh(issuer: String, key_set: watch::Sender<KeySet>) {
-    let fetched = match timeout(FETCH_TIMEOUT, fetch_keys(&issuer)).await {
-        Ok(fetched) => fetched.map_err(|error| format!("cannot fetch the keys of {issuer}: {error:?}")),
-        Err(_) => Err(format!("{issuer} did not answer in time")),
-    };
-    if let Err(reason) = &fetched {
-        tracing::warn!(reason = reason.as_str(), "an issuer's keys were not refreshed");
+    loop {
+        let fetched = match timeout(FETCH_TIMEOUT, fetch_keys(&issuer)).await {
+            Ok(fetched) => fetched.map_err(|error| format!("cannot fetch the keys of {issuer}: {error:?}")),
+            Err(_) => Err(format!("{issuer} did not answer in time")),
+        };
+        if let Err(reason) = &fetched {
+            tracing::warn!(reason = reason.as_str(), "an issuer's keys were not refreshed");
+        }
+        let ended_at = SystemClock.now();
+        key_set.send_modify(|set| set.end_fetch(fetched, ended_at));
+
+        SystemClock.sleep(REFRESH_AFTER).await;
+        if !key_set.send_if_modified(|set| set.claim_refresh(ended_at, SystemClock.now())) {
+            return;
+        }
     }
-    key_set.send_modify(|set| set.end_fetch(fetched, SystemClock.now()));
 }
 
 async fn fetch_keys(issuer: &str) -> Result<Vec<PublicKey>, FetchError> {
@@ -168,9 +189,22 @@ mod tests {
 
         set.end_fetch(Err("down".to_owned()), start);
         assert!(set.keys_with_id(known).is_ok_and(|keys| keys.len() == 1) && set.keys_with_id(unknown).is_err());
-        assert!(set.claim_fetch(known, start + REFRESH_AFTER) && set.longest_wait(known).is_zero());
+        assert!(set.claim_refresh(start, start + REFRESH_AFTER) && set.suffices(known, start + REFRESH_AFTER));
 
         set.end_fetch(Ok(Vec::new()), start);
         assert!(!set.has_key(known), "a withdrawn key is forgotten");
+    }
+
+    #[test]
+    fn no_login_passes_on_keys_that_are_five_minutes_old() {
+        let key = PublicKey::from_jwk(&json!({ "kty": "RSA", "kid": "a", "n": "AQAB", "e": "AQAB" })).unwrap();
+        let start = Instant::default();
+        let mut set = KeySet::default();
+        set.end_fetch(Ok(vec![key]), start + RETRY_AFTER);
+        assert!(!set.claim_refresh(start, start + REFRESH_AFTER), "only the last fetch has a timer");
+        assert!(!set.claim_refresh(start + RETRY_AFTER, start + IDLE_AFTER), "an unused issuer is left alone");
+
+        let later = start + RETRY_AFTER + Duration::from_secs(300);
+        assert!(!set.suffices(Some("a"), later) && set.claim_fetch(Some("a"), later));
     }
 }

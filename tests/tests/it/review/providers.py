@@ -4,6 +4,7 @@ import base64
 import http.server
 import json
 import socketserver
+import ssl
 import subprocess
 import threading
 import time
@@ -78,8 +79,13 @@ class Directory(socketserver.ThreadingTCPServer):
 
     daemon_threads = True
 
-    def __init__(self):
+    def __init__(self, certs=None):
+        """With `certs`, the folder of a node's certificate, it speaks LDAP over TLS."""
         super().__init__(("127.0.0.1", 0), BindRequest)
+        if certs:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(certs / "node.crt", certs / "node.key")
+            self.socket = context.wrap_socket(self.socket, server_side=True)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 

@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import json
 import pathlib
+import shutil
 import socket
 import ssl
 import struct
@@ -194,11 +195,34 @@ def check_token_needs_tls(checks, folder, issuer):
         checks.holds("without TLS, no token is asked for as a password", "only over TLS" in error)
 
 
+class NodeWithRoots(AuditedNode):
+    """A node whose root certificates are those in the folder `roots`."""
+
+    def __init__(self, folder):
+        self.roots = folder / "roots"
+        self.roots.mkdir()
+        super().__init__(folder)
+
+    def environment(self, n):
+        return {**super().environment(n), "SSL_CERT_DIR": str(self.roots)}
+
+
+def check_directory_roots(checks, node):
+    url = f"ldaps://127.0.0.1:{Directory(node.certs).server_address[1]}"
+    rules = f"hostssl all postgres all scram-sha-256\nhostssl all all all ldap ldapurl={url} ldapprefix=uid="
+    node.query(f"ALTER SYSTEM SET hba = '{rules}'")
+    (node.roots / "cut.pem").write_text("-----BEGIN CERTIFICATE-----\n")
+    checks.holds("a directory of an unknown CA is refused", not by_password(node, "listed", "pencil"))
+
+    shutil.copy(node.certs / "ca.crt", node.roots)
+    checks.holds("a new root counts at once, beside a bad file", by_password(node, "listed", "pencil"))
+
+
 def main():
     checks = Checks()
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        node = stack.enter_context(AuditedNode(folder))
+        node = stack.enter_context(NodeWithRoots(folder))
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(len(PASSWORD_PORTS)))
         issuer = Issuer(Key(folder / "first"))
         other_key = Key(folder / "second")
@@ -210,6 +234,7 @@ def main():
         check_rotation(checks, node, issuer, other_key)
         check_token_needs_tls(checks, folder, issuer)
         checks.holds("the logins that have waited are refused", not any(login.result() for login in waiting))
+        check_directory_roots(checks, node)
     checks.end()
 
 
