@@ -61,14 +61,19 @@ function waitTree(sessions) {
   return rows;
 }
 
+function describeLock(lock) {
+  if (lock?.key === "table lock") return `table ${lock.table_name ?? ""}`;
+  if (lock?.key === "<insufficient privilege>") return `a row of ${lock.table_name ?? "a table"}`;
+  return [lock?.table_name, lock?.key].join(" ");
+}
+
 function waitList(sessions, waits) {
   const rows = waitTree(sessions);
   if (rows.length === 0) return empty("No session waits for a lock.");
   return rows.map((session) => {
     const { pid, usename, blocked_by, depth, query } = session;
     const lock = waits.find((wait) => wait.pid === pid);
-    const wanted =
-      lock?.key === "table lock" ? `table ${lock.table_name ?? ""}` : [lock?.table_name, lock?.key].join(" ");
+    const wanted = describeLock(lock);
     const why = blocked_by.length
       ? `wants ${wanted.trim() || "a lock"}, blocked by ${blocked_by.join(", ")} for ${age(session.statement_seconds)}`
       : `holds the lock${session.transaction_seconds ? `, in a transaction for ${age(session.transaction_seconds)}` : ""}`;

@@ -108,7 +108,7 @@ fn request_secrets<'a>(head: &RequestHead<'a>) -> Option<Secrets<'a>> {
     Some(Secrets { cookie: head.session_cookie()?, token: head.token? })
 }
 
-fn role_oid(gateway: &Gateway, user: &str) -> Option<u32> {
+pub(super) fn role_oid(gateway: &Gateway, user: &str) -> Option<u32> {
     gateway.known_catalog().roles().named(user).map(|role| role.oid)
 }
 

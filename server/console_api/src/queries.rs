@@ -7,7 +7,7 @@ use serde::Deserialize;
 use web_console::attention::{Activity, LOCK_WAIT_SECONDS, TRANSACTION_MINUTES};
 
 use super::{
-    login::LoggedInUser,
+    login::{LoggedInUser, role_oid},
     reply::{ApiError, Reply, json, json_text, parameter, read_json},
     sql::{self, ConsoleTask, SessionIdentity},
 };
@@ -193,6 +193,8 @@ struct Statement {
 pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
     let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
     let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
+    check_may_see_plans(&viewer, role_oid)?;
+
     let lookup = format!(
         "SELECT json_build_object('role', rolname, 'database', datname, 'query', query, 'search_path', search_path) \
          FROM flaredb.statements JOIN pg_roles r ON r.oid = role_oid JOIN pg_database d ON d.oid = database_oid \
@@ -202,9 +204,6 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
         serde_json::from_str(&query_value(&console, &viewer, lookup).await?)
             .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
 
-    if role != viewer.identity.user && !viewer.is_admin() {
-        return Err(ApiError::forbidden("only superusers and the statement's own role see its plan"));
-    }
     check_plannable(&query).map_err(ApiError::bad_request)?;
 
     let author = SessionIdentity { user: role, database, ..viewer.identity.clone() };
@@ -215,11 +214,12 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }
 
-/// `POST /api/recent-plans`: returns the plans by which a statement has run, the latest first. The view shows them only to
-/// those who may see the statement's text.
+/// `POST /api/recent-plans`: returns the plans by which a statement has run, the latest first.
 pub(super) async fn get_recent_plans(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
     let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
     let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
+    check_may_see_plans(&viewer, role_oid)?;
+
     let query = format!(
         "SELECT plan, advice, calls, mean_ms, max_ms, extract(epoch FROM now() - last_call) AS idle_seconds \
          FROM flaredb.statement_plans \
@@ -227,6 +227,13 @@ pub(super) async fn get_recent_plans(State(console): State<Arc<Console>>, viewer
          ORDER BY last_call DESC"
     );
     query_lists(&console, &viewer, &[("plans", query.as_str())]).await
+}
+
+fn check_may_see_plans(viewer: &LoggedInUser, author: u32) -> Result<(), ApiError> {
+    if role_oid(viewer.sql_node.gateway(), &viewer.identity.user) != Some(author) && !viewer.is_admin() {
+        return Err(ApiError::forbidden("only superusers and the statement's own role see its plans"));
+    }
+    Ok(())
 }
 
 fn check_plannable(statement: &str) -> Result<(), &'static str> {

@@ -36,9 +36,9 @@ pub(super) fn add_statement_row(rows: &mut SystemTable, catalog: &CatalogSnapsho
     ]);
 }
 
-/// Adds the row of a statement's plan, unless the user may not see the statement's text.
+/// Adds the row of a statement's plan, if the user is the statement's role or a superuser.
 pub(super) fn add_plan_row(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
-    if !may_see_statement(catalog, status) {
+    if catalog.user() != status.role_oid && !catalog.is_superuser() {
         return;
     }
 

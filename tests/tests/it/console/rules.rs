@@ -179,6 +179,9 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     assert!(plan("SELECT a").contains("'app'"), "the function runs as its caller: {}", plan("SELECT a"));
     assert_eq!(rows(&sql, "SELECT count(*), (SELECT nextval('s')) FROM t").await, "2|3");
     assert_eq!(watcher.post("/api/plan", recorded("SELECT a")).status, 403);
+    assert_eq!(watcher.post("/api/recent-plans", recorded("SELECT a")).status, 403);
+    let of_app = "SET ROLE watcher; SELECT count(*) FROM flaredb.statement_plans WHERE role_oid = 'app'::regrole";
+    assert_eq!(rows(&sql, of_app).await, "0");
 
     let recent_plans = admin.post("/api/recent-plans", recorded("SELECT a")).body["plans"].take();
     assert_eq!(recent_plans[0]["calls"], 1, "{recent_plans}");
@@ -216,6 +219,8 @@ async fn keys_are_shown_only_to_roles_that_may_read_them() {
         ] {
             assert_eq!(rows(&sql, query).await.contains(secret), is_shown, "{change}: {query}");
         }
+        let texts = rows(&sql, "SELECT query FROM pg_stat_activity WHERE pid <> pg_backend_pid()").await;
+        assert!(texts.contains("n = 7 FOR UPDATE"), "as in PostgreSQL, pg_monitor sees every text: {texts}");
         rows(&sql, "RESET ROLE").await;
 
         let page = wait::until("the console knows the region", READY_LIMIT, || async {
