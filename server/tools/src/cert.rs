@@ -94,10 +94,14 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
     }
 
     let read = |path: &Path| {
-        fs::read_to_string(path)
-            .with_context(|| format!("{} cannot be read (flaredb cert create-ca writes it)", path.display()))
+        let text = platform::tls::pem::read(path).map(|text| text.to_string());
+        text.with_context(|| format!("{} cannot be read (flaredb cert create-ca writes it)", path.display()))
     };
     let authority = CertificateAndKey { certificate: read(&ca.certificate)?, key: read(&ca.key)? };
+
+    // These two name what is wrong with a file.
+    platform::tls::pem::certificates(&ca.certificate)?;
+    platform::tls::pem::private_key(&ca.key)?;
 
     let files = TlsFiles::in_dir(&options.certs_dir, &stem);
     ensure!(
