@@ -1,6 +1,7 @@
 //! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), and the web console ([`console_api`]).
 //!
 //! The probes answer every client. With `--certs-dir`, `/metrics` needs HTTPS and a certificate: an admin's, a node's, or that of a role with `pg_monitor`.
+//! With a secret, it needs that or the token for the metrics. The console has the logins of SQL.
 
 use std::{io, sync::Arc};
 
@@ -34,7 +35,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{metrics, process::Server};
+use crate::{metrics, process::Server, rpc::protection::Protection};
 
 /// The maximum number of open HTTP connections. At the limit, a new connection evicts an existing one, even one whose
 /// user has logged in.
@@ -101,15 +102,25 @@ async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
-    let may_monitor = |name: &str| server.sql_listener.gateway().is_some_and(|gateway| gateway.may_monitor(name));
-    if server.tls.is_none()
-        || subject.is_some_and(|subject| subject.role >= CertificateRole::Admin || may_monitor(&subject.name))
-    {
-        return next.run(request).await;
+    match &server.protection {
+        Protection::None => {}
+        Protection::Certificate(_) => {
+            let may_monitor =
+                |name: &str| server.sql_listener.gateway().is_some_and(|gateway| gateway.may_monitor(name));
+            if !subject.is_some_and(|subject| subject.role >= CertificateRole::Admin || may_monitor(&subject.name)) {
+                let refusal = "permission denied (42501): use HTTPS with an admin certificate, or with the certificate of a role that has pg_monitor\n";
+                return (StatusCode::FORBIDDEN, refusal).into_response();
+            }
+        }
+        Protection::Secret(secret, _) => {
+            let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+            if !authorization.is_some_and(|value| secret.opens_metrics(value)) {
+                let refusal = "permission denied (42501): send the header \"Authorization: Bearer …\" with the text of the file METRICS_TOKEN in the node's data directory\n";
+                return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], refusal).into_response();
+            }
+        }
     }
-
-    let refusal = "permission denied (42501): use HTTPS with an admin certificate, or with the certificate of a role that has pg_monitor\n";
-    (StatusCode::FORBIDDEN, refusal).into_response()
+    next.run(request).await
 }
 
 async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {

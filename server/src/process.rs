@@ -47,7 +47,12 @@ use crate::{
     config::NodeSettings,
     http,
     rpc::{
-        client::GrpcRpc, links::FrameLinks, server, services::Services, session_hosts::SessionHosts,
+        client::GrpcRpc,
+        links::FrameLinks,
+        protection::{self, Protection},
+        server,
+        services::Services,
+        session_hosts::SessionHosts,
         streams::RaftStreams,
     },
     storage::{self, Storage},
@@ -82,6 +87,8 @@ pub struct Server {
     stopping: watch::Sender<bool>,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
+    /// What the gRPC and HTTP ports demand.
+    pub protection: Protection,
     /// The node's settings, with the real ports in the place of port 0.
     pub settings: NodeSettings,
     /// The columnar query engine, and the `SpillSpace` that gives queries their working memory and temporary files.
@@ -137,7 +144,7 @@ impl Server {
         let ports = Listeners::bind(&mut settings).await?;
 
         let tasks = Tasks::default();
-        let routes = Arc::<Routes>::default();
+        let routes = Arc::new(Routes::to(protection::callees(&settings)));
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let storage = Storage::open(data_dir.clone(), &settings).context(storage::io_errors::OpenFailure)?;
         if settings.is_single_node() {
@@ -145,6 +152,7 @@ impl Server {
         }
 
         let version = node_version(&settings, &data_dir)?;
+        let protection = Protection::new(&settings, tls.clone(), version.clone())?;
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
         let engine = storage.engine.clone();
         let log = storage.log.clone();
@@ -193,6 +201,7 @@ impl Server {
             sql_listener,
             console: Arc::new(Console::new(console_host, channels)),
             tls,
+            protection,
             streams,
             tasks,
             threads,
@@ -216,10 +225,11 @@ impl Server {
             server: Arc::downgrade(&self),
         };
         let stopping = self.stopping.subscribe();
-        let tls = self.tls.clone();
+        let protection = self.protection.clone();
+        let callees = protection::callees(&self.settings);
         let engine = self.query_engines.0.clone();
         self.tasks.run("gRPC port", async move {
-            if let Err(error) = server::serve(services, engine, grpc, tls, stopping).await {
+            if let Err(error) = server::serve(services, engine, grpc, protection, callees, stopping).await {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });

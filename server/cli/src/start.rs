@@ -17,6 +17,10 @@ use crate::{
     logging::{self, LogOptions},
 };
 
+/// Says what a node's secret does not close yet.
+const UNFINALIZED_UPGRADE: &str = "Each node that still runs release 0.2 opens all data to every user of this machine. \
+    Until `flaredb ctl cluster finalize-upgrade`, this node asks the programs of its own user for no secret.";
+
 /// Flags of `flaredb start`.
 #[derive(Args, Debug)]
 pub struct StartCommand {
@@ -108,6 +112,10 @@ fn print_banner(server: &Server) {
 
     if server.sql_listener.gateway().is_some_and(|gateway| gateway.awaits_first_password()) {
         paragraphs.push(first_password_advice(settings));
+    }
+
+    if server.protection.awaits_upgrade() {
+        paragraphs.push(UNFINALIZED_UPGRADE.to_owned());
     }
 
     paragraphs.push(format!("Connect with:\n\n    {}\n", banner::psql_command(settings.sql_listen)));

@@ -20,8 +20,9 @@ use tonic::{
 
 use crate::{
     peer_check::{self, ExpectedPeers},
+    port_secret::Callees,
     relay::{self, RoutedSocket, Routes},
-    socket::{CONNECT_TIMEOUT, FRAMES_MARKER, SESSION_MARKER, Socket, connect_tcp, exchange_preface, tls_handshake},
+    socket::{CONNECT_TIMEOUT, FRAMES_MARKER, SESSION_MARKER, Socket, exchange_preface, tls_handshake},
     tls::Tls,
 };
 
@@ -51,8 +52,10 @@ pub struct Channels {
 
 impl Channels {
     /// Creates an empty connection cache. With `tls`, each connection uses mutual TLS with the latest certificate.
+    /// Without, it proves the secret of a node that has one.
     pub fn new(tls: Option<Arc<Tls>>) -> Channels {
-        Channels::with_routes(tls, Arc::default())
+        let callees = if tls.is_some() { Callees::Unasked } else { Callees::Anybody };
+        Channels::with_routes(tls, Arc::new(Routes::to(callees)))
     }
 
     /// Like [`Channels::new`], but the connections follow `routes`.
@@ -108,7 +111,7 @@ impl Channels {
             return Err(io::Error::other("the direct link to the node is down or slow"));
         }
 
-        let stream = connect_tcp(address).await?;
+        let stream = self.routes.callees.connect(address).await?;
         let descriptor = stream.as_fd().try_clone_to_owned()?;
         let expected = &self.routes.expected_peers;
         let socket = handshake(Box::new(stream), address, Some(SESSION_MARKER), expected, self.tls.as_deref()).await?;
@@ -157,8 +160,8 @@ async fn connect(
     let tls = tls.as_deref();
     let connecting = async {
         let socket: Box<dyn Socket> = match &route.relay {
-            Some(relay) => relay::connect(relay, &address, tls).await?,
-            None => Box::new(connect_tcp(&address).await?),
+            Some(relay) => relay::connect(relay, &address, tls, routes.callees).await?,
+            None => Box::new(routes.callees.connect(&address).await?),
         };
         handshake(socket, &address, marker, &expected, tls).await
     };
@@ -214,16 +217,21 @@ pub fn reason(status: &Status) -> String {
 
 /// Returns whether the call failed because nothing listens at its address.
 pub fn is_connection_refused(status: &Status) -> bool {
-    error_chain(status)
-        .filter_map(|error| error.downcast_ref::<io::Error>())
-        .any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    has_io_error(status, io::ErrorKind::ConnectionRefused)
 }
 
 /// Returns whether the call failed because of a certificate, or because only one side uses TLS.
 pub fn is_tls_fault(status: &Status) -> bool {
-    error_chain(status)
-        .filter_map(|error| error.downcast_ref::<io::Error>())
-        .any(|error| error.kind() == io::ErrorKind::InvalidData)
+    has_io_error(status, io::ErrorKind::InvalidData)
+}
+
+/// Returns whether the call failed because the node's secret could not be proven.
+pub fn is_secret_fault(status: &Status) -> bool {
+    status.code() == tonic::Code::Unauthenticated || has_io_error(status, io::ErrorKind::PermissionDenied)
+}
+
+fn has_io_error(status: &Status, kind: io::ErrorKind) -> bool {
+    error_chain(status).filter_map(|error| error.downcast_ref::<io::Error>()).any(|error| error.kind() == kind)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //!                                    socket, relay       a socket to a node: direct, or through a third node
 //!                                    peer_check          whether a socket has reached the store that was meant
+//!                                    port_secret         what a node without certificates demands of its callers
 //!                                    preauth_limit       the limit on connections that have not logged in
 //!                                    cores               the CPU cores that the process may use
 //!                                    memory, telemetry   the resident memory; the export of traces
@@ -24,11 +25,13 @@ pub mod data_dir;
 pub mod key_source;
 pub mod memory;
 pub mod peer_check;
+pub mod port_secret;
 pub mod preauth_limit;
 pub mod relay;
 pub mod socket;
 pub mod tcp;
 pub mod telemetry;
+mod text;
 pub mod tls;
 
 /// The generated gRPC clients and servers. They use the message types of `proto::wire`.

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The relay demands a node's certificate, and connects only to stores of its cluster. With TLS, it can neither read
-//! nor change what it copies.
+//! nor change what it copies. Without TLS, the caller proves the relay's secret, and the relay that of the target.
 
 use std::{
     collections::HashMap,
@@ -27,7 +27,8 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::{
     peer_check::{ExpectedPeers, Peer},
-    socket::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
+    port_secret::Callees,
+    socket::{CONNECT_TIMEOUT, Socket, tls_handshake},
     tls::Tls,
 };
 
@@ -53,9 +54,15 @@ pub(crate) struct Route {
 pub struct Routes {
     by_address: Mutex<HashMap<String, Route>>,
     pub(crate) expected_peers: Arc<ExpectedPeers>,
+    pub(crate) callees: Callees,
 }
 
 impl Routes {
+    /// Creates direct routes, whose connections fail unless they reach one of `callees`.
+    pub fn to(callees: Callees) -> Routes {
+        Routes { callees, ..Routes::default() }
+    }
+
     /// Makes each new connection fail unless it reaches one of the stores that `lookup` returns for its address.
     /// Anybody may answer at an address without stores. Only the first call counts.
     pub fn expect_peers(&self, lookup: impl Fn(&str) -> Vec<Peer> + Send + Sync + 'static) {
@@ -64,7 +71,7 @@ impl Routes {
 
     /// Returns routes that expect the same stores as these, but do not follow their relays.
     pub fn direct(&self) -> Routes {
-        Routes { by_address: Mutex::default(), expected_peers: self.expected_peers.clone() }
+        Routes { expected_peers: self.expected_peers.clone(), ..Routes::to(self.callees) }
     }
 
     /// Breaks the open connections to `address`. New ones take the same route.
@@ -152,8 +159,8 @@ impl AsyncWrite for RoutedSocket {
 
 /// Opens a connection to the gRPC port at `target` through the node at `relay`. `tls` secures the way to the relay; the
 /// caller adds its handshake with the target. Fails if the relay refuses or cannot reach the target.
-pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
-    let mut stream = connect_tcp(relay).await?;
+pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>, callees: Callees) -> io::Result<Box<dyn Socket>> {
+    let mut stream = callees.connect(relay).await?;
     stream.write_u8(MARKER).await?;
     let mut socket = tls_handshake(Box::new(stream), relay, tls).await?;
 
@@ -169,13 +176,13 @@ pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>) -> io::Result
 
 /// Serves a connection from [`connect`], after its [`MARKER`] and TLS handshake, until either side closes it. Fails if
 /// `is_store` refuses the target's address.
-pub async fn serve(mut caller: Box<dyn Socket>, is_store: impl Fn(&str) -> bool) -> io::Result<()> {
+pub async fn serve(mut caller: Box<dyn Socket>, callees: Callees, is_store: impl Fn(&str) -> bool) -> io::Result<()> {
     let connecting = async {
         let mut target = vec![0; usize::from(caller.read_u16().await?)];
         caller.read_exact(&mut target).await?;
         let target = String::from_utf8(target).ok().filter(|target| is_store(target));
 
-        let stream = connect_tcp(&target.ok_or_else(|| io::Error::other("the target is no store"))?).await?;
+        let stream = callees.connect(&target.ok_or_else(|| io::Error::other("the target is no store"))?).await?;
         caller.write_u8(MARKER).await?;
         caller.flush().await?;
         Ok::<_, io::Error>(stream)

@@ -1,4 +1,5 @@
-//! Admits gRPC connections: limits unauthenticated ones, performs the TLS handshake, and reads the certificate's role.
+//! Admits gRPC connections: limits unauthenticated ones, and reads the role of a certificate or demands the node's
+//! secret ([`platform::port_secret`]).
 //! A node's connection may instead carry plain frames, ask to be relayed to another node ([`platform::relay`]),
 //! or bring a client's SQL session ([`sql_port::relay`]).
 
@@ -16,13 +17,13 @@ use node::Node;
 use platform::{
     clock::Tasks,
     peer_check,
+    port_secret::{Callees, handshake as secret_handshake, socket_owner},
     preauth_limit::{
         PreauthListener, PreauthPermit, {self},
     },
     relay,
     socket::{FRAMES_MARKER, SESSION_MARKER, Socket},
     tls::{
-        Tls,
         certificate::{CertificateRole, Subject},
         {self},
     },
@@ -36,7 +37,7 @@ use tokio::{
 };
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
-use super::{frames, services::handle_frame};
+use super::{frames, protection::Protection, services::handle_frame};
 
 /// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
 /// that clients cannot crowd out nodes, which need several connections to each other.
@@ -50,6 +51,15 @@ pub struct Caller {
     pub subject: Subject,
     /// The address from which it has connected.
     pub address: SocketAddr,
+    /// Whether the connection has not proven the node's secret. Each of its calls must then carry it.
+    pub(super) owes_secret: bool,
+}
+
+impl Caller {
+    /// Returns the role that the connection has without a call.
+    fn proven_role(&self) -> CertificateRole {
+        if self.owes_secret { CertificateRole::Client } else { self.subject.role }
+    }
 }
 
 /// The extension of a request that must not be served, because its audit line could not be stored.
@@ -93,12 +103,13 @@ impl Interceptor for RequireRole {
     }
 }
 
-/// Accepts connections on the gRPC port, and yields those that pass authentication. Without TLS, every caller gets the
+/// Accepts connections on the gRPC port, and yields those that pass authentication. Without TLS, the secret gives the
 /// rights of a node. Connections that carry frames for `node`, or are to be relayed to another store of its cluster,
 /// are served in `tasks` instead. Relayed SQL sessions go to `sql_listener`.
 pub fn admitted(
     listener: TcpListener,
-    tls: Option<Arc<Tls>>,
+    protection: Protection,
+    callees: Callees,
     node: Arc<Node>,
     sql_listener: Arc<SqlListener>,
     tasks: Tasks,
@@ -109,7 +120,7 @@ pub fn admitted(
     });
 
     let handshakes = accepted.map(move |(stream, permit)| {
-        let tls = tls.clone();
+        let protection = protection.clone();
         let slots = slots.clone();
         let node = node.clone();
         let sql_listener = sql_listener.clone();
@@ -117,21 +128,20 @@ pub fn admitted(
         async move {
             let identified = permit
                 .unless_evicted(async {
-                    timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls, &node)).await?
+                    timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, &protection, &node)).await?
                 })
                 .await;
             let (socket, caller, protocol) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
 
-            let slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
+            let slot = slots[caller.proven_role() as usize].clone().try_acquire_owned().ok()?;
             match protocol {
                 Protocol::Grpc => {
-                    let caller = Arc::new(Caller { subject: caller, address: permit.address });
-                    return Some(Ok(AuthenticatedConnection { socket, caller, _slot: slot }));
+                    return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot }));
                 }
-                _ if caller.role != CertificateRole::Node => {}
-                Protocol::Relay => tasks.run("relay", serve_relay(socket, node, slot)),
+                _ if caller.proven_role() != CertificateRole::Node => {}
+                Protocol::Relay => tasks.run("relay", serve_relay(socket, callees, node, slot)),
                 Protocol::Frames => tasks.run("frames of a node", serve_frames(socket, node, slot)),
                 // Sessions keep no slot, or they could crowd out Raft. `--max-connections` limits them.
                 Protocol::Session(descriptor) => sql_listener.admit_entry_node(socket, descriptor),
@@ -150,8 +160,8 @@ async fn serve_frames(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSema
     tracing::debug!(%error, "a node's connection ended");
 }
 
-async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemaphorePermit) {
-    if let Err(error) = relay::serve(socket, move |address| node.is_store_address(address)).await {
+async fn serve_relay(socket: Box<dyn Socket>, callees: Callees, node: Arc<Node>, _slot: OwnedSemaphorePermit) {
+    if let Err(error) = relay::serve(socket, callees, move |address| node.is_store_address(address)).await {
         tracing::debug!(%error, "a relayed connection ended");
     }
 }
@@ -161,9 +171,11 @@ async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemap
 async fn authenticate(
     mut stream: TcpStream,
     permit: &PreauthPermit,
-    tls: Option<Arc<Tls>>,
+    protection: &Protection,
     node: &Node,
-) -> io::Result<(Box<dyn Socket>, Subject, Protocol)> {
+) -> io::Result<(Box<dyn Socket>, Caller, Protocol)> {
+    let owes_secret = !admit_connection(&mut stream, permit, protection).await?;
+
     let first_byte = permit.first_byte(&stream).await?;
     let marker = match first_byte {
         relay::MARKER | FRAMES_MARKER | SESSION_MARKER => Some(stream.read_u8().await?),
@@ -181,20 +193,33 @@ async fn authenticate(
         Some(_) => Protocol::Frames,
     };
 
-    let (mut socket, caller) = match protocol {
+    let (mut socket, subject) = match protocol {
         // A session's own thread blocks on this socket, as it does on that of a client.
-        Protocol::Session(_) => handshake(sql_port::socket::Socket::new(stream), tls).await?,
-        _ => handshake(stream, tls).await?,
+        Protocol::Session(_) => handshake(sql_port::socket::Socket::new(stream), protection).await?,
+        _ => handshake(stream, protection).await?,
     };
-    if first_byte == peer_check::MARKER && caller.role == CertificateRole::Node {
+    let caller = Caller { subject, address: permit.address, owes_secret };
+    if first_byte == peer_check::MARKER && caller.proven_role() == CertificateRole::Node {
         peer_check::introduce(&mut socket, node.running_store()).await?;
     }
     Ok((socket, caller, protocol))
 }
 
-/// Performs the TLS handshake, if there is `tls`, and returns the connection and the caller.
-async fn handshake(stream: impl Socket + 'static, tls: Option<Arc<Tls>>) -> io::Result<(Box<dyn Socket>, Subject)> {
-    let Some(tls) = tls else {
+/// Returns whether the connection needs no secret from now on. Fails if the caller gives a wrong proof.
+async fn admit_connection(stream: &mut TcpStream, permit: &PreauthPermit, protection: &Protection) -> io::Result<bool> {
+    let Protection::Secret(secret, _) = protection else { return Ok(true) };
+    if permit.first_byte(stream).await? == secret_handshake::MARKER {
+        secret_handshake::demand(stream, secret).await?;
+        return Ok(true);
+    }
+
+    // The nodes of the previous release prove no secret.
+    Ok(protection.awaits_upgrade() && socket_owner::is_own(stream.peer_addr()?, stream.local_addr()?)?)
+}
+
+/// Performs the TLS handshake, if there are certificates, and returns the connection and its subject.
+async fn handshake(stream: impl Socket + 'static, protection: &Protection) -> io::Result<(Box<dyn Socket>, Subject)> {
+    let Protection::Certificate(tls) = protection else {
         let anybody = Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX };
         return Ok((Box::new(stream), anybody));
     };

@@ -25,6 +25,7 @@ mod frames;
 mod incoming;
 mod key_text;
 pub mod links;
+pub mod protection;
 mod public_kv;
 mod query_tasks;
 mod restore_database;

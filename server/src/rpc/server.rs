@@ -1,26 +1,32 @@
-//! The gRPC port: all services, health, reflection. Each service demands a certificate role.
+//! The gRPC port: all services, health, reflection. Each service demands a certificate role. A node's
+//! secret is demanded in front of them all, so no service can be added without it.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::FutureExt;
 use platform::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
+    port_secret::Callees,
     stubs::{
         admin_server::AdminServer, backup_server::BackupServer, encryption_server::EncryptionServer,
         founding_server::FoundingServer, integrity_server::IntegrityServer, kv_server::KvServer, pd_server::PdServer,
         public_kv_server::PublicKvServer, raft_server::RaftServer,
     },
-    tls::{Tls, certificate::CertificateRole},
+    tls::certificate::CertificateRole,
 };
 use tokio::{net::TcpListener, sync::watch};
-use tonic::{service::interceptor::InterceptedService, transport::Server};
+use tonic::{
+    service::{InterceptorLayer, interceptor::InterceptedService},
+    transport::Server,
+};
 use tower::util::MapRequestLayer;
 use web_console::wire::samples_server::SamplesServer;
 
 use super::{
     audit,
     incoming::{RequireRole, admitted},
+    protection::Protection,
     query_tasks::QueryTasks,
     services::Services,
 };
@@ -47,7 +53,8 @@ pub async fn serve(
     services: Services,
     engine: columnar::Engine,
     listener: TcpListener,
-    tls: Option<Arc<Tls>>,
+    protection: Protection,
+    callees: Callees,
     mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let (health, health_service) = tonic_health::server::health_reporter();
@@ -78,9 +85,10 @@ pub async fn serve(
         engine,
         sql_listener: services.sql_listener.clone(),
     };
-    let connections =
-        admitted(listener, tls, services.node.clone(), services.sql_listener.clone(), services.tasks.clone());
     let sql_listener = services.sql_listener.clone();
+    let tasks = services.tasks.clone();
+    let connections =
+        admitted(listener, protection.clone(), callees, services.node.clone(), sql_listener.clone(), tasks);
     let audit_layer = MapRequestLayer::new(move |mut request: axum::http::Request<tonic::body::Body>| {
         audit::log_call(&mut request, sql_listener.gateway());
         request
@@ -88,6 +96,7 @@ pub async fn serve(
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
 
     Server::builder()
+        .layer(InterceptorLayer::new(protection))
         .layer(audit_layer)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

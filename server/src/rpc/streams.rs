@@ -121,7 +121,7 @@ impl PeerStream {
     /// Keeps the stream open for as long as the runtime runs.
     async fn run(self: Arc<Self>) {
         // `logged` avoids repeated warnings. It is `None` while the peer is reachable. During an outage it says whether
-        // a TLS failure has been logged.
+        // a failure of TLS or of the secret has been logged.
         let address = &*self.address;
         let mut logged = None;
         loop {
@@ -136,14 +136,17 @@ impl PeerStream {
                 }
             };
 
-            let is_tls = end.kind() == io::ErrorKind::InvalidData;
+            let is_refused = matches!(end.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied);
             let reason = end.to_string();
-            match (logged, is_tls) {
+            match (logged, is_refused) {
+                (None | Some(false), true) if end.kind() == io::ErrorKind::PermissionDenied => {
+                    tracing::warn!(address, reason, "the program at a peer's address is refused");
+                }
                 (None | Some(false), true) => tracing::warn!(address, reason, "TLS with a peer fails"),
                 (None, false) => tracing::info!(address, reason, "a peer is away"),
                 _ => {}
             }
-            logged = logged.max(Some(is_tls));
+            logged = logged.max(Some(is_refused));
 
             SystemClock.sleep(RECONNECT_AFTER).await;
         }

@@ -37,6 +37,7 @@ use platform::{
         quarantine,
         unreadable::{self, Extent, UnreadableFile},
     },
+    relay::Routes,
     stubs::admin_client::AdminClient,
     tls::Tls,
 };
@@ -50,7 +51,7 @@ use raftstore::{
 use tokio::net::TcpListener;
 
 use super::Restart;
-use crate::{config::NodeSettings, http, process::node_tls};
+use crate::{config::NodeSettings, http, process::node_tls, rpc::protection};
 
 /// The environment variable in which a process tells its restarted self of an I/O error: the number of earlier failed
 /// attempts, a space, and the reason.
@@ -167,7 +168,7 @@ pub async fn wait_for_disk(settings: &NodeSettings) -> anyhow::Result<Option<Res
         tracing::error!(reason = %file, "a file stays unreadable, and is written again");
         return Ok(None);
     }
-    if !works_without_store(&settings.data_dir, tls).await {
+    if !works_without_store(settings, tls).await {
         tracing::error!(reason = %file, "a file stays unreadable, but the cluster cannot do without this store");
         return Ok(None);
     }
@@ -213,10 +214,11 @@ fn probe_router(reason: &str) -> Router {
 }
 
 /// Returns whether another node reports that every region has a leader, although this store does not run.
-async fn works_without_store(data_dir: &Path, tls: Option<Arc<Tls>>) -> bool {
-    let Some(identity) = quarantine::read_identity(data_dir).filter(replacement::can_be_replaced) else { return false };
+async fn works_without_store(settings: &NodeSettings, tls: Option<Arc<Tls>>) -> bool {
+    let identity = quarantine::read_identity(&settings.data_dir);
+    let Some(identity) = identity.filter(replacement::can_be_replaced) else { return false };
 
-    let channels = Channels::new(tls);
+    let channels = Channels::with_routes(tls, Arc::new(Routes::to(protection::callees(settings))));
     for store in identity.stores.iter().filter(|store| store.id != identity.store_id) {
         let Ok(channel) = channels.open(&store.address, Some(STATUS_TIMEOUT)) else { continue };
         let Ok(status) = AdminClient::new(channel).cluster_status(ClusterStatusRequest {}).await else { continue };

@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use platform::{
     DEFAULT_LISTEN,
-    channels::{Channels, reason, was_never_sent},
+    channels::{Channels, is_secret_fault, reason, was_never_sent},
     tls::{Tls, TlsFiles},
 };
 use tokio::{
@@ -46,6 +46,7 @@ struct NoResponseError(String);
 /// Converts a gRPC status into a one-line error for the user.
 pub fn describe_status(status: Status) -> anyhow::Error {
     match std::error::Error::source(&status) {
+        _ if is_secret_fault(&status) => anyhow::anyhow!("{}", reason(&status)),
         _ if was_never_sent(&status) => NoResponseError(format!("no node answers there ({})", reason(&status))).into(),
         Some(_) => NoResponseError(reason(&status)).into(),
         None => anyhow::anyhow!("{}", status.message()),
@@ -53,9 +54,10 @@ pub fn describe_status(status: Status) -> anyhow::Error {
 }
 
 impl EndpointOptions {
-    /// Returns the channel factory, with the command's certificate if `--certs-dir` is given.
+    /// Returns the channel factory, with the command's certificate if `--certs-dir` is given. Otherwise each
+    /// connection finds the secret of its node.
     pub fn channels(&self) -> anyhow::Result<Channels> {
-        let Some(dir) = &self.certs_dir else { return Ok(Channels::default()) };
+        let Some(dir) = &self.certs_dir else { return Ok(Channels::new(None)) };
         let client = TlsFiles::in_dir(dir, &format!("client.{}", self.cert_name.as_deref().unwrap_or("admin")));
         let node = TlsFiles::in_dir(dir, "node");
         let is_node = self.cert_name.is_none() && !client.certificate.exists() && node.certificate.exists();

@@ -200,7 +200,7 @@ async fn a_relay_connects_only_nodes_and_only_to_stores() {
         assert_eq!(status.is_ok(), is_relayed, "{name:?}: {status:?}");
     }
     let no_store = cluster.nodes()[0].http_address();
-    assert!(platform::relay::connect(&store, &no_store, Some(&*tls("node"))).await.is_err());
+    assert!(platform::relay::connect(&store, &no_store, Some(&*tls("node")), Default::default()).await.is_err());
 }
 
 #[test]

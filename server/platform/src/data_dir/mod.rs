@@ -6,6 +6,7 @@
 //! DIR/IDENTITY  a copy of the store's identity, with which a successor can join the cluster
 //! DIR/SYNCED    how much of the engines' files was synced (`raftstore::engine::ledger`)
 //! DIR/KEYS      the data keys of an encrypted directory, sealed with the master key; KEYS.copy is the same
+//! DIR/SECRET    what callers must know if there are no certificates; METRICS_TOKEN opens only the metrics
 //! DIR/log/      raft-engine
 //! DIR/state/    RocksDB
 //! DIR/spill/    sorts and aggregates larger than their memory

@@ -5,7 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use kv::Clock;
-use platform::{channels::is_tls_fault, clock::SystemClock};
+use platform::{
+    channels::{is_secret_fault, is_tls_fault},
+    clock::SystemClock,
+};
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
@@ -196,7 +199,11 @@ async fn wait_ready(
             Ok(cluster) if cluster.ready => "this node does not serve SQL yet".to_owned(),
             Ok(cluster) if cluster.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
             Ok(cluster) => format!("{} of {} regions have no leader", cluster.regions_without_leader, cluster.regions),
-            Err(status) if status.code() == tonic::Code::PermissionDenied || is_tls_fault(&status) => {
+            Err(status)
+                if status.code() == tonic::Code::PermissionDenied
+                    || is_tls_fault(&status)
+                    || is_secret_fault(&status) =>
+            {
                 return Err(describe_status(status));
             }
             Err(status) => match describe_status(status) {
