@@ -1,8 +1,15 @@
 //! Hashes a password for SCRAM-SHA-256 as PostgreSQL and libpq do.
 //!
+//! ```text
+//!   password ── prepare ── PBKDF2 with the salt ─┬─ StoredKey ─┬─ verifier
+//!                                                └─ ServerKey ─┘
+//! ```
+//!
 //! SASLprep (RFC 4013) normalises a password, and then checks it. PostgreSQL checks first, and takes a password that
 //! fails as it is. The two disagree on characters such as `ᵃ`, which is newer than the RFC's tables, and normalises to
 //! `a`. A verifier must be the one that libpq computes, so no library's SASLprep may see such a password.
+//!
+//! `CREATE ROLE`, `flaredb ctl` and the logins that get a password as it is share this crate. It knows no SQL.
 
 use std::{borrow::Cow, num::NonZeroU32};
 
