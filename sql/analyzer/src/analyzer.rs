@@ -53,6 +53,8 @@ pub(crate) struct Source<'a> {
     pub transition_tables: Vec<(String, u32)>,
     /// The query that the next INSERT reads in place of its own.
     pub insert_query: Option<pg::tree::Query>,
+    /// The tables with AS OF SYSTEM TIME.
+    pub past_tables: &'a [Arc<pg::tree::PastTable>],
 }
 
 /// The parameters `$1`, `$2` and so on.

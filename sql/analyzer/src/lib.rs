@@ -45,5 +45,5 @@ pub use self::{
     copy_from::CopyFrom,
     rewrite::RuleBody,
     statement::{Analysis, analyze},
-    write::stored_rows::{StoredColumn, StoredForm, StoredRows},
+    write::stored_rows::{PastInput, StoredColumn, StoredForm, StoredRows},
 };

@@ -1,8 +1,9 @@
 //! The traits through which the executor calls back into its session: to wait, check for cancellation and take locks.
 
-use std::{future::Future, pin::Pin, time::Duration};
+use std::{any::Any, future::Future, pin::Pin, time::Duration};
 
 use catalog::{Table, error::SqlResult, table_locks::Mode, types::FormatSettings};
+use pg::Value;
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
@@ -36,6 +37,19 @@ pub trait Backend: WriteBackend {
         scan: &planner::plan::SystemScan,
         txn: &kv::Txn,
     ) -> SqlResult<Box<dyn catalog::system_table::SystemSource>>;
+    /// Returns the number of the next rows of `scan`, and their values, row by row. There are none at its end.
+    fn fetch_past(&self, _scan: &planner::plan::PastScan, _cursor: &mut PastCursor) -> SqlResult<(usize, Vec<Value>)> {
+        Err(catalog::error::SqlError::internal("a table of the past is read without a session"))
+    }
+}
+
+/// How far a scan of a table of the past has come.
+#[derive(Default)]
+pub struct PastCursor {
+    /// If the scan is to start over: the values of its keys, in order.
+    pub restart: Option<Vec<Value>>,
+    /// What the session keeps between its batches.
+    pub state: Option<Box<dyn Any + Send>>,
 }
 
 /// The session's services for statements that write or lock rows.

@@ -110,6 +110,7 @@ fn resolve_node_columns(state: &PlannerState, node: &mut Node, needed: &Columns)
     match &mut *node.kind {
         NodeKind::Scan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
         NodeKind::SystemScan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
+        NodeKind::PastScan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
         NodeKind::Append(append) => prune_append_columns(append, needed),
         NodeKind::CteScan(scan) => {
             usage.read.extend(&state.ctes[scan.cte].outer_columns);

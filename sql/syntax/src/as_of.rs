@@ -8,8 +8,8 @@
 //!   … AS OF SYSTEM TIME 1767225600000.7                      a cluster timestamp: ms since 1970, logical counter
 //! ```
 //!
-//! PostgreSQL's grammar lacks the clause, so a statement that it refuses is parsed again without the clause. The time is
-//! resolved to a timestamp only when the statement runs, by PD's clock.
+//! The time is resolved to a timestamp only when the statement runs, by PD's clock. [`crate::as_of_scope`] decides for
+//! which tables it holds.
 
 use std::time::Duration;
 
@@ -17,13 +17,17 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
-use pg::{Token, token};
+use pg::{
+    ParsedStatement, Token,
+    parse::past_clause::{KEYWORDS, PastClause, with_blanks},
+    token,
+};
 use proto::{
     Timestamp,
     clock_history::{AmbiguousTime, ClockHistory},
 };
 
-use crate::tokens::{blank_out, find_clause, is_character, is_identifier, tokenize};
+use crate::tokens::{find_clause, is_character, is_identifier, tokenize};
 
 /// The time of an AS OF SYSTEM TIME clause, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,24 +42,34 @@ pub enum AsOfTime {
     Nearby,
 }
 
-/// The keywords that begin the clause.
-const KEYWORDS: [u16; 4] = [token::AS, token::OF, token::SYSTEM_P, token::TIME];
+/// What [`take_clauses`] finds.
+pub(crate) struct TakenClause {
+    /// The time of the first clause.
+    pub time: AsOfTime,
+    /// The statement with blanks in place of all clauses.
+    pub text: String,
+    /// The byte offset of the clause, if it is the only one and stands outside of parentheses.
+    pub only_place: Option<usize>,
+}
 
-/// Returns the time of a statement's clause, and the text with blanks in place of the clause. Returns `None` if there is
-/// no clause. Fails with 42601 in parentheses and without a time, and with 0A000 for a parameter.
-pub(crate) fn take_clause(sql: &str) -> SqlResult<Option<(AsOfTime, String)>> {
+/// Takes the clauses out of a statement. Returns `None` if there is none. Fails with 42601 for one without a time, and
+/// with 0A000 for a parameter.
+pub(crate) fn take_clauses(sql: &str) -> SqlResult<Option<TakenClause>> {
     let tokens = tokenize(sql);
     let begins_clause = |rest: &[Token<'_>]| rest.iter().take(KEYWORDS.len()).map(|token| token.kind).eq(KEYWORDS);
-    let Some(at) = find_clause(&tokens, begins_clause) else {
-        if (0..tokens.len()).any(|at| begins_clause(&tokens[at..])) {
-            return Err(SqlError::syntax("syntax error: AS OF SYSTEM TIME cannot stand in parentheses")
-                .with_hint("Say it for the whole statement, or with BEGIN for the whole transaction."));
-        }
-        return Ok(None);
-    };
 
-    let (time, end) = parse_time(sql, &tokens[at + KEYWORDS.len()..])?;
-    Ok(Some((time, blank_out(sql, tokens[at].start..end))))
+    let mut times = Vec::new();
+    let mut spans = Vec::new();
+    for at in (0..tokens.len()).filter(|at| begins_clause(&tokens[*at..])) {
+        let (time, end) = parse_time(sql, &tokens[at + KEYWORDS.len()..])?;
+        times.push(time);
+        spans.push(tokens[at].start..end);
+    }
+    let Some(time) = times.into_iter().next() else { return Ok(None) };
+
+    let only_place = find_clause(&tokens, begins_clause).filter(|_| spans.len() == 1).map(|at| tokens[at].start);
+    let text = with_blanks(sql, spans.into_iter());
+    Ok(Some(TakenClause { time, text, only_place }))
 }
 
 /// Parses the time with which `tokens` begin. Also returns the byte offset of its end in `sql`.
@@ -102,6 +116,12 @@ pub enum PastTime {
 }
 
 impl AsOfTime {
+    /// Returns the time of a clause at a table of `statement`. Fails with 42601 if it has not the form of one.
+    pub fn of(clause: &PastClause, statement: &ParsedStatement) -> SqlResult<Self> {
+        let text = &statement.source().0[clause.time.clone()];
+        Ok(parse_time(text, &tokenize(text))?.0)
+    }
+
     /// Reads the clause's text. Fails with 22023 or 22007 if it is no time, or an interval into the future.
     pub fn parse(&self, settings: &FormatSettings) -> SqlResult<PastTime> {
         let ago = |text: &str| -> Option<PastTime> {
@@ -226,6 +246,7 @@ mod tests {
     fn as_of_time(sql: &str) -> AsOfTime {
         match parse_one(sql) {
             Ok(Command::AsOf(as_of_time, ..)) => (*as_of_time).clone(),
+            Ok(Command::Rows(Some(parsed))) => AsOfTime::of(&parsed.past_clauses()[0], &parsed).unwrap(),
             other => panic!("{sql}: {other:?}"),
         }
     }
@@ -269,7 +290,8 @@ mod tests {
             "SELECT 1 AS OF SYSTEM TIME",
             "SELECT 1 AS OF SYSTEM TIME now()",
             "SELECT 1 AS OF SYSTEM TIME '-1s' AS OF SYSTEM TIME '-1s'",
-            "SELECT * FROM (SELECT 1 FROM t AS OF SYSTEM TIME '-1s') s",
+            "SELECT * FROM t AS OF SYSTEM TIME yesterday()",
+            "SELECT * FROM (SELECT 1 FROM t WHERE a AS OF SYSTEM TIME '-1s') s",
             "INSERT INTO t VALUES (1) AS OF SYSTEM TIME '-1s'",
             "DELETE FROM t AS OF SYSTEM TIME '-1s'",
         ] {

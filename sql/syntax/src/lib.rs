@@ -8,12 +8,13 @@
 //! | `split`, `parse` | the statements of a message, and the command of each |
 //! | `candidate`, `row_lock`, `identifier` | which statements may become key plans, and how sqlparser reads them |
 //! | `normalise` | a statement's text without its constants, for the plan cache and the statistics |
-//! | `as_of`, `split_points`, `namespace_grant` | FlareDB's own syntax, which `tokens` finds |
+//! | `as_of`, `as_of_scope`, `split_points`, `namespace_grant` | FlareDB's own syntax, which `tokens` finds |
 //! | `cursor`, `inner` | statements that hold or name another statement |
 //!
 //! Not here: names and types (`analyzer`), the limits on nesting ([`pg::stack`]), plans (`session`, `planner`).
 
 pub mod as_of;
+pub mod as_of_scope;
 pub mod candidate;
 pub mod cursor;
 pub mod identifier;
@@ -70,10 +71,10 @@ pub enum Command {
     Control(Arc<pg::control::ControlStatement>),
     /// An EXECUTE of a prepared statement.
     Execute(Arc<ExecuteStatement>),
-    /// A statement with AS OF SYSTEM TIME: the time, the statement, and its text without the clause.
+    /// A statement that reads all at one time of the past: the time, the statement, and its text without the clause.
     AsOf(Arc<AsOfTime>, Arc<Command>, Arc<str>),
-    /// A query or an INSERT whose rows have been read from the past already.
-    OverStoredRows(Arc<pg::ParsedStatement>, Arc<analyzer::StoredRows>),
+    /// A query or a write, with what it gets from the past.
+    OverPast(Arc<pg::ParsedStatement>, analyzer::PastInput),
     /// An EXPLAIN of another statement.
     Explain(Arc<ExplainStatement>),
     /// A PREPARE statement, which creates a named prepared statement.

@@ -3,17 +3,17 @@
 //! ```text
 //!   PostgreSQL's grammar ──► by the subject of its node ──► a small, simple query or write: also sqlparser
 //!            │ syntax error
-//!            └──► once more, without AS OF SYSTEM TIME
+//!            └──► once more, without an AS OF SYSTEM TIME that stands at no table
 //! ```
 //!
 //! The tree of PostgreSQL's grammar says what a statement is. sqlparser only adds a tree for a key plan, or declines.
 
 use std::sync::{Arc, LazyLock};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult};
 use pg::{
     ParsedStatement, Subject,
-    ast::{Node, ObjectType},
+    ast::Node,
     control::{ControlStatement, TransactionControl},
     settings::{ModeScope, TransactionModes},
     token,
@@ -21,7 +21,7 @@ use pg::{
 use sqlparser::{ast::Statement, dialect::PostgreSqlDialect, parser::Parser, tokenizer::Tokenizer};
 
 use super::{
-    Command, as_of, candidate, cursor, inner, row_lock,
+    Command, as_of, as_of_scope, candidate, cursor, inner, row_lock,
     split::skip_blank,
     tokens::{is_character, tokenize},
 };
@@ -32,9 +32,12 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
         return Ok(command);
     }
 
-    match parse_with_grammar(sql) {
-        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR => parse_as_of(sql)?.ok_or(error),
-        other => other,
+    match pg::parse(sql) {
+        Ok(statements) => command_of_only(statements, sql),
+        Err(error) if error.state() == pg::SqlState::SYNTAX_ERROR => {
+            parse_as_of(sql)?.ok_or_else(|| SqlError::located(error, sql))
+        }
+        Err(error) => Err(SqlError::located(error, sql)),
     }
 }
 
@@ -50,14 +53,27 @@ fn plain_transaction_command(sql: &str) -> Option<Command> {
 }
 
 fn parse_with_grammar(sql: &str) -> SqlResult<Command> {
-    let located = |error| SqlError::located(error, sql);
-    let mut statements = pg::parse(sql).map_err(located)?;
+    command_of_only(pg::parse(sql).map_err(|error| SqlError::located(error, sql))?, sql)
+}
+
+fn command_of_only(mut statements: Vec<ParsedStatement>, sql: &str) -> SqlResult<Command> {
     let Some(parsed) = statements.pop() else { return Ok(Command::Empty) };
     if !statements.is_empty() {
         return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
     }
 
+    command_of(parsed, sql)
+}
+
+/// Returns the command of the statement `sql`.
+pub(crate) fn command_of(parsed: ParsedStatement, sql: &str) -> SqlResult<Command> {
+    let located = |error| SqlError::located(error, sql);
+    if !parsed.past_clauses().is_empty() {
+        as_of_scope::check_table_clauses(&parsed)?;
+    }
+
     Ok(match parsed.subject() {
+        Subject::Rows if !parsed.past_clauses().is_empty() => Command::Rows(Some(Arc::new(parsed))),
         Subject::Rows => match parse_candidate(&parsed, sql) {
             Some(statement) => Command::Sql(Arc::new(statement), Arc::new(parsed)),
             None => Command::Rows(Some(Arc::new(parsed))),
@@ -98,9 +114,9 @@ fn parse_candidate(parsed: &ParsedStatement, sql: &str) -> Option<Statement> {
     Some(statement)
 }
 
-/// Parses a statement with AS OF SYSTEM TIME. Returns `None` if it has no such clause.
+/// Parses a statement with an AS OF SYSTEM TIME that stands at no table. Returns `None` if it has no such clause.
 fn parse_as_of(sql: &str) -> SqlResult<Option<Command>> {
-    let Some((time, text)) = as_of::take_clause(sql)? else { return Ok(None) };
+    let Some(as_of::TakenClause { time, text, only_place }) = as_of::take_clauses(sql)? else { return Ok(None) };
 
     // The grammar demands at least one mode after SET TRANSACTION.
     let command = if is_set_transaction_without_modes(&text) {
@@ -111,11 +127,7 @@ fn parse_as_of(sql: &str) -> SqlResult<Option<Command>> {
         parse_with_grammar(&text)?
     };
 
-    if !takes_as_of(&command) {
-        return Err(SqlError::syntax("syntax error: this statement takes no AS OF SYSTEM TIME").with_hint(
-            "The clause is for SELECT, INSERT … SELECT, CREATE TABLE AS, CREATE DATABASE, BEGIN and SET TRANSACTION.",
-        ));
-    }
+    as_of_scope::check_statement_clause(&command, only_place)?;
     Ok(Some(Command::AsOf(Arc::new(time), Arc::new(command), text.into())))
 }
 
@@ -128,30 +140,11 @@ fn is_set_transaction_without_modes(sql: &str) -> bool {
     )
 }
 
-/// Returns whether the command is a query, takes its rows from one, copies a database, or begins a transaction.
-fn takes_as_of(command: &Command) -> bool {
-    match command {
-        Command::Sql(_, parsed) | Command::Rows(Some(parsed)) | Command::Utility(parsed) => match parsed.node() {
-            Node::SelectStmt(_) | Node::CreatedbStmt(_) => true,
-            Node::InsertStmt(insert) => {
-                matches!(&insert.selectStmt, Some(Node::SelectStmt(select)) if select.valuesLists.is_empty())
-            }
-            Node::CreateTableAsStmt(create) => {
-                create.objtype == ObjectType::OBJECT_TABLE && matches!(create.query, Some(Node::SelectStmt(_)))
-            }
-            _ => false,
-        },
-        Command::Control(statement) => match &**statement {
-            ControlStatement::Transaction(TransactionControl::Modes(modes)) => modes.scope != ModeScope::Session,
-            _ => false,
-        },
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+
+    use catalog::error::SqlState;
 
     use super::*;
 
@@ -188,7 +181,8 @@ mod tests {
 
         assert_eq!(parse_counts(&format!("insert into t values (1){}", ", (1)".repeat(20_000))), (0, 1));
         assert_eq!(parse_counts(&format!("select * from t where a{}", " and b".repeat(100))), (0, 1));
-        assert_eq!(parse_counts("begin as of system time '-1s'"), (0, 2));
+        assert_eq!(parse_counts("begin as of system time '-1s'"), (0, 3));
+        assert_eq!(parse_counts("select * from t as of system time '-1s' where k = 1"), (0, 2));
 
         // The statement within another is read once more, so that its locations refer to its own text.
         for sql in ["explain select 1", "prepare p as select 1", "declare c cursor for select 1"] {

@@ -68,6 +68,12 @@ async fn mistakes_are_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_past_is_compared_with_the_present() {
+    let cluster = Cluster::start_ready(1).await;
+    run_blocks("docs/develop/compare-past.md", &sql_ports(&cluster));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_request_gets_a_branch() {
     let cluster = Cluster::start_ready(1).await;
     run_blocks("docs/develop/branches.md", &sql_ports(&cluster));

@@ -58,6 +58,10 @@ impl Analyzer<'_> {
     }
 
     fn named_item(&mut self, name: &RangeVar) -> Result<Item> {
+        if pg::parse::past_clause::is_past(name) {
+            return self.past_item(name);
+        }
+
         let alias = name.alias.as_deref();
         if let (None, Some(bare)) = (&name.schemaname, name.relname.as_deref()) {
             if let Some((relation, unexpanded)) = self.with_reference(bare, position(name.location))? {

@@ -242,7 +242,7 @@ impl Analyzer<'_> {
 
     /// If a WITH query of this name is in scope, returns a range table entry that reads it, and how many of its last
     /// columns `*` leaves out. Those are the columns of SEARCH and CYCLE, except in the query that has the clause.
-    pub(super) fn with_reference(&self, name: &str, at: Option<usize>) -> Result<Option<(Relation, usize)>> {
+    pub(crate) fn with_reference(&self, name: &str, at: Option<usize>) -> Result<Option<(Relation, usize)>> {
         for (levels_up, level) in self.levels() {
             let mut reference = CteRef { name: name.to_owned(), levels_up, ..CteRef::default() };
             let (columns, added) =

@@ -9,7 +9,7 @@ use pg::{
     Result,
     authority::{Authority, RelationUse},
     oids::is_system,
-    tree::{self, Assignment, Expr, ExprKind, MergeCommand, Modify, Permissions, Query, Var, WriteKind},
+    tree::{self, Assignment, Expr, ExprKind, MergeCommand, Modify, Permissions, Query, Relation, Var, WriteKind},
 };
 
 use super::{columns::each_query_var, defaults::former_value, layout::scanned_relations};
@@ -38,7 +38,8 @@ fn assigned_containers(query: &mut Query) -> impl Iterator<Item = &mut Expr> {
 }
 
 fn note_level(query: &mut Query, check_as: Option<u32>) {
-    if query.relations.iter().all(|relation| relation.oid == 0) {
+    let is_protected = |relation: &Relation| relation.oid != 0 || relation.past().is_some();
+    if !query.relations.iter().any(is_protected) {
         return;
     }
 
@@ -71,7 +72,7 @@ fn note_level(query: &mut Query, check_as: Option<u32>) {
         *place = container;
     }
 
-    for (relation, needed) in query.relations.iter_mut().zip(needed).filter(|(relation, _)| relation.oid != 0) {
+    for (relation, needed) in query.relations.iter_mut().zip(needed).filter(|(relation, _)| is_protected(relation)) {
         relation.permissions = needed;
     }
 }

@@ -1,4 +1,7 @@
-//! An INSERT whose query has another catalog than its target, because it reads the past.
+//! Rows that have another catalog than their statement, because they are read in the past.
+//!
+//! A table with AS OF SYSTEM TIME is a [`PastTable`], which the caller has described. If the whole query of an INSERT
+//! reads the past, its rows are stored:
 //!
 //! ```text
 //!   source_query, in the past ─► the caller stores its rows ─► over_stored_rows, in the present
@@ -6,14 +9,29 @@
 //!
 //! The second analysis reads the rows as a transition table, like COPY FROM.
 
+use std::sync::Arc;
+
 use pg::{
     CallScope, Error, Result, SqlState, TransitionRows,
-    ast::{InsertStmt, Node, SelectStmt},
+    ast::{InsertStmt, Node, RangeVar, SelectStmt},
     oid,
-    tree::{self, CastForm, Column, CteRef, Expr, ExprKind, FromItem, Query, Relation, Target, Var},
+    tree::{self, CastForm, Column, CteRef, Expr, ExprKind, FromItem, PastTable, Query, Relation, Target, Var},
 };
 
-use crate::{Analyzer, Coercion, syntax::nodes};
+use crate::{
+    Analyzer, Coercion,
+    scope::{Item, aliased},
+    syntax::{error_at, nodes, position},
+};
+
+/// What a statement gets from the past.
+#[derive(Clone, Debug)]
+pub enum PastInput {
+    /// The result of its query.
+    Rows(Arc<StoredRows>),
+    /// Its tables with AS OF SYSTEM TIME.
+    Tables(Arc<[Arc<PastTable>]>),
+}
 
 /// The result of a query, for a later statement to read in its place.
 #[derive(Clone, Debug)]
@@ -66,7 +84,42 @@ fn query_of(insert: &InsertStmt) -> Result<SelectStmt> {
     Ok(select)
 }
 
-impl Analyzer<'_> {
+impl<'a> Analyzer<'a> {
+    /// Analyses a statement with `input` for what it reads in the past.
+    pub fn over_past(&mut self, statement: &Node, input: &'a PastInput) -> Result<Query> {
+        match input {
+            PastInput::Rows(rows) => self.over_stored_rows(statement, &rows.columns),
+            PastInput::Tables(tables) => {
+                self.source.past_tables = tables;
+                self.statement(statement)
+            }
+        }
+    }
+
+    /// Adds a table with AS OF SYSTEM TIME to the current query. Fails with 0A000 if the caller has not supplied it.
+    pub(crate) fn past_item(&mut self, name: &RangeVar) -> Result<Item> {
+        let at = position(name.location);
+        let bare_name = name.relname.as_deref().filter(|_| name.schemaname.is_none());
+        if let Some(bare_name) = bare_name
+            && self.with_reference(bare_name, at)?.is_some()
+        {
+            let message = "AS OF SYSTEM TIME at a WITH query is not supported";
+            return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at)
+                .with_hint("Put the clause at the tables within that query."));
+        }
+
+        let Some(table) = self.source.past_tables.iter().find(|table| table.location == name.location) else {
+            let message = "AS OF SYSTEM TIME in a query of a function is not supported";
+            return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at)
+                .with_hint("Call the function after BEGIN AS OF SYSTEM TIME."));
+        };
+
+        let columns = table.columns.iter().map(|past| past.column.clone()).collect();
+        let cte = Some(CteRef { transition: true, past: Some(Arc::clone(table)), ..CteRef::default() });
+        let relation = Relation { columns, cte, name: table.name.clone(), ..Relation::default() };
+        Ok(self.add_relation(aliased(relation, name.alias.as_deref())?))
+    }
+
     /// Analyses a query, or only the query of an INSERT. Also returns its columns.
     pub fn source_query(&mut self, statement: &Node) -> Result<(Query, Vec<StoredColumn>)> {
         let mut query = match statement {
@@ -86,7 +139,7 @@ impl Analyzer<'_> {
     }
 
     /// Analyses a statement of [`Self::source_query`] with stored rows in place of its query.
-    pub fn over_stored_rows(&mut self, statement: &Node, columns: &[StoredColumn]) -> Result<Query> {
+    fn over_stored_rows(&mut self, statement: &Node, columns: &[StoredColumn]) -> Result<Query> {
         let query = self.scan_of_stored_rows(columns)?;
         let Node::InsertStmt(insert) = statement else { return Ok(query) };
 

@@ -14,6 +14,7 @@ mod materialize;
 mod memoize;
 pub(crate) mod modify_table;
 mod nested_loop;
+mod past_scan;
 mod project;
 mod project_set;
 mod recursive_union;
@@ -78,6 +79,7 @@ operators! {
     Memoize => memoize::MemoizeState,
     ModifyTable => modify_table::ModifyTableState,
     NestedLoop => nested_loop::NestedLoopState,
+    PastScan => past_scan::PastScanState,
     Project => project::ProjectState,
     ProjectSet => project_set::ProjectSetState,
     RecursiveUnion => recursive_union::RecursiveUnionState,

@@ -87,8 +87,9 @@ impl CachedPlan {
         let mut reads_by_unique_keys = true;
         let mut scanned_enums = BTreeSet::new();
         for node in plan.nodes() {
-            // Function scans and system scans may return many rows, so they do not count as unique key lookups.
-            reads_by_unique_keys &= !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_));
+            // These scans may return many rows, so they do not count as unique key lookups.
+            reads_by_unique_keys &=
+                !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_) | NodeKind::PastScan(_));
             if let NodeKind::Scan(scan) = &*node.kind {
                 scanned.insert(scan.table.id, Arc::clone(&scan.table));
                 scanned_enums.extend(scan.enums_by_label().into_iter().filter_map(|oid| query.catalog.owner_of(oid)));

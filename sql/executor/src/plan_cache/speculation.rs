@@ -53,7 +53,7 @@ impl CachedPlan {
             !self.scanned.is_empty() || !self.plan.ctes.is_empty() || query.statement().calls_users();
         for node in self.plan.nodes() {
             match &*node.kind {
-                NodeKind::SystemScan(_) | NodeKind::Columnar(_) => return None,
+                NodeKind::SystemScan(_) | NodeKind::PastScan(_) | NodeKind::Columnar(_) => return None,
                 NodeKind::Scan(scan) if matches!(scan.access, Access::Nearest(_)) => return None,
                 NodeKind::ModifyTable(write) if !may_speculate_write(write, catalog) => return None,
                 NodeKind::ModifyTable(write) => {

@@ -1,6 +1,6 @@
 //! The range table of a query, and the joins of FROM.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{any::Any, collections::BTreeSet, sync::Arc};
 
 use super::{Expr, ExprKind, JsonTable, Query, Var};
 
@@ -42,6 +42,11 @@ pub struct Relation {
 }
 
 impl Relation {
+    /// Returns the table of the past that has the rows, if there is one.
+    pub fn past(&self) -> Option<&Arc<PastTable>> {
+        self.cte.as_ref()?.past.as_ref()
+    }
+
     /// Returns the name of the column at a position from 0, after aliases.
     pub fn column_name(&self, at: usize) -> Option<&str> {
         let alias = self.alias.as_ref().and_then(|names| names.get(at));
@@ -140,7 +145,7 @@ impl Permissions {
     pub const DELETE: u32 = 8;
 }
 
-/// A reference to a WITH query, or to a transition table of a trigger.
+/// A reference to a WITH query, or to rows that the session supplies: a transition table, or a table of the past.
 ///
 /// Analysis gives the relation no `subquery`. Finishing the statement gives it a copy of the WITH query's body, unless
 /// that is [large](super::Cte::is_large), or the reference has `work`, `write` or `transition`.
@@ -156,8 +161,54 @@ pub struct CteRef {
     pub write: Option<usize>,
     /// With `write` or `transition`, the [`super::Target::origin`] of each column.
     pub origins: Vec<Option<(u32, i16)>>,
-    /// True for a transition table.
+    /// True if the session supplies the rows.
     pub transition: bool,
+    /// With `transition`, the table of the past that has the rows.
+    pub past: Option<Arc<PastTable>>,
+}
+
+/// A table or view with AS OF SYSTEM TIME, as a statement of the present sees it.
+///
+/// It has no oid, because that would name today's table to the planner, the locks and the columnar engine.
+#[derive(Debug)]
+pub struct PastTable {
+    /// The position of its name in the statement's text.
+    pub location: i32,
+    /// The name of its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The time, as it is written.
+    pub time: String,
+    /// Its columns.
+    pub columns: Vec<PastColumn>,
+    /// The estimated number of its rows.
+    pub rows: f64,
+    /// What the session needs to read it.
+    pub source: Arc<dyn Any + Send + Sync>,
+}
+
+impl PartialEq for PastTable {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.source, &other.source)
+    }
+}
+
+impl Eq for PastTable {}
+
+/// A column of a [`PastTable`].
+#[derive(Debug)]
+pub struct PastColumn {
+    /// Its name at that time, and today's type for its values.
+    pub column: Column,
+    /// Whether the session supplies the text forms of the values, because their type has changed.
+    pub is_text: bool,
+    /// Whether a built-in comparison with it means the same in the past.
+    pub is_comparable: bool,
+    /// Whether an index began with it.
+    pub is_indexed: bool,
+    /// The estimated number of its distinct values, if it was a part of the primary key.
+    pub distinct: Option<f64>,
 }
 
 /// A function in FROM, or several in ROWS FROM.

@@ -13,6 +13,7 @@ pub(crate) mod memory;
 pub mod nesting;
 pub mod parsed;
 pub(crate) mod passwords;
+pub mod past_clause;
 pub(crate) mod regex_locale;
 pub(crate) mod regex_pieces;
 pub(crate) mod regex_translation;

@@ -9,7 +9,11 @@ use rupg_sql::{
     token,
 };
 
-use super::{memory::check_room_to_parse, nesting::check_depth};
+use super::{
+    memory::check_room_to_parse,
+    nesting::check_depth,
+    past_clause::{Clauses, PastClause},
+};
 
 pub use crate::node::WriteKind;
 
@@ -22,6 +26,7 @@ pub struct ParsedStatement {
     pub(crate) node: Node,
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
+    pub(crate) past_clauses: Vec<PastClause>,
 }
 
 /// The category of a statement.
@@ -67,6 +72,30 @@ const LATER_HINT: &str = "Try the COPY (SELECT ... WHERE ...) TO variant.";
 /// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes, and
 /// with 54001 if the text is nested too deeply.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
+    read_with_grammar(text).or_else(|error| read_with_past_clauses(text, error))
+}
+
+/// Parses a text that the grammar has refused with `error`, if its tables have AS OF SYSTEM TIME.
+#[cold]
+fn read_with_past_clauses(text: &str, error: Error) -> Result<Vec<ParsedStatement>> {
+    if error.state() != SqlState::SYNTAX_ERROR {
+        return Err(error);
+    }
+    let Some(clauses) = Clauses::find(text) else { return Err(error) };
+
+    let mut statements = read_with_grammar(&clauses.blank_out(text))?;
+    if !clauses.attach(&mut statements) {
+        return Err(error);
+    }
+
+    let text: Arc<str> = text.into();
+    for statement in &mut statements {
+        statement.text = Arc::clone(&text);
+    }
+    Ok(statements)
+}
+
+fn read_with_grammar(text: &str) -> Result<Vec<ParsedStatement>> {
     PARSES.set(PARSES.get() + 1);
     check_depth(text)?;
 
@@ -86,7 +115,8 @@ pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
             Ok(length) => (start + length).min(text.len()),
         };
         if let Some(node) = raw.stmt {
-            statements.push(ParsedStatement { node, text: Arc::clone(&text), range: start..end });
+            let text = Arc::clone(&text);
+            statements.push(ParsedStatement { node, text, range: start..end, past_clauses: Vec::new() });
         }
     }
     Ok(statements)

@@ -18,6 +18,7 @@ mod hierarchy;
 mod index;
 mod key_set;
 mod nearest;
+pub(crate) mod past;
 mod relation;
 mod scan;
 mod skip;

@@ -4,17 +4,17 @@
 //! The analysed statement has a copy of the WITH query at each reference, which counts its levels from there. So a
 //! materialized query is planned from its first copy. Only a large one has no copies, and is planned from the WITH list.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
-use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};
+use pg::tree::{self, CteRef, Expr, ExprKind, PastTable, Query, Relation};
 
 use super::{Binder, relation::NonTableSource};
 use crate::{
-    cost, finalize,
+    access, cost, finalize,
     join::{DerivedRelation, DerivedSource, JoinTree},
     logical::planned_relation,
-    plan::{Branch, CtePlan, CteScan, Estimate, Node, NodeKind, TransitionScan, WorkTableScan},
+    plan::{Branch, CtePlan, CteScan, Estimate, Node, NodeKind, PastScan, TransitionScan, WorkTableScan},
 };
 
 /// The assumed row count of a recursive query's work table or a trigger's transition table. It is small because most
@@ -76,6 +76,9 @@ impl Binder<'_, '_> {
     }
 
     pub(super) fn bind_cte_reference(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<NonTableSource> {
+        if let Some(table) = &reference.past {
+            return Ok(self.bind_past_table(relation, table));
+        }
         if reference.transition || reference.work.is_some() {
             return self.bind_tuplestore_scan(relation, reference);
         }
@@ -116,6 +119,27 @@ impl Binder<'_, '_> {
             unique_keys: Vec::new(),
         };
         Ok(NonTableSource::Leaf(JoinTree::Derived(relation), columns))
+    }
+
+    fn bind_past_table(&mut self, relation: &Relation, table: &Arc<PastTable>) -> NonTableSource {
+        let columns = self.new_columns(relation);
+        let scan = PastScan {
+            table: Arc::clone(table),
+            alias: relation.name.clone(),
+            columns: columns.iter().copied().zip(0..).collect(),
+            keys: Vec::new(),
+        };
+        access::past::register_estimates(&scan, &self.state.estimator);
+
+        let relation = DerivedRelation {
+            source: DerivedSource::Past(scan),
+            target: None,
+            columns: columns.clone(),
+            outer_columns: Vec::new(),
+            is_volatile: false,
+            unique_keys: Vec::new(),
+        };
+        NonTableSource::Leaf(JoinTree::Derived(relation), columns)
     }
 
     /// Binds a reference to a recursive query's work table or to a trigger's transition table.

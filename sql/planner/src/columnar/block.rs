@@ -48,6 +48,8 @@ pub(super) fn prepare(
             refusal = Some("the block has too many relations");
         } else if (0..query.relations.len()).any(|at| state.reads_virtual_column(query, at)) {
             refusal = Some("the block reads a virtual column");
+        } else if query.relations.iter().any(|relation| relation.past().is_some()) {
+            refusal = Some("the block reads a table of the past");
         } else if !query.row_marks.is_empty() {
             refusal = Some("the block locks rows");
         } else if query.exprs().into_iter().any(tree::is_volatile) {

@@ -18,6 +18,7 @@ impl TreeBuilder<'_> {
         match &*node.kind {
             NodeKind::Scan(scan) => self.scan(scan),
             NodeKind::SystemScan(scan) => self.system_scan(scan),
+            NodeKind::PastScan(scan) => self.past_scan(scan),
             NodeKind::Values(values) => match values.rows.len() {
                 0 => new("Result").with_property("One-Time Filter", "false".into()),
                 1 => new("Result"),

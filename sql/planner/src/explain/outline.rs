@@ -47,6 +47,7 @@ fn title(node: &Node) -> Option<String> {
         NodeKind::HashJoin(join) => return Some(join_title("Hash Join", join.join_type)),
         NodeKind::ModifyTable(modify) => return Some(format!("{:?} on {}", modify.kind, modify.relation.name)),
         NodeKind::SystemScan(scan) => return Some(format!("System Scan on {}", scan.alias)),
+        NodeKind::PastScan(scan) => return Some(format!("Past Scan on {}", scan.alias)),
         NodeKind::CteScan(scan) => return Some(format!("CTE Scan on {}", scan.alias)),
         NodeKind::FunctionScan(scan) => return Some(format!("Function Scan on {}", scan.alias)),
         NodeKind::Columnar(_) => return Some(format!("Columnar on {}", scanned_tables(node).join(", "))),

@@ -6,8 +6,8 @@ use pg::{eval::RowEnvironment, quoted, tree::ExprKind};
 use super::expression::function_name;
 use super::{ExplainNode, Property, tree::TreeBuilder};
 use crate::plan::{
-    Access, ColumnarOperator, ColumnarScan, IndexBounds, IndexScan, Instrumentation, KeySet, Node, Scalar, Scan,
-    SystemRelation, SystemScan,
+    Access, ColumnarOperator, ColumnarScan, IndexBounds, IndexScan, Instrumentation, KeySet, Node, PastScan, Scalar,
+    Scan, SystemRelation, SystemScan,
 };
 
 /// Appends the table or function that a node reads or writes to its title, as in `Seq Scan on orders o`. `key` is the
@@ -140,6 +140,14 @@ impl TreeBuilder<'_> {
         self.on_relation(ExplainNode::new("System Scan"), schema, name, &scan.alias)
             .with_property("Lookup Column", keys.as_str().into())
             .with_property("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
+    }
+
+    pub(super) fn past_scan(&self, scan: &PastScan) -> ExplainNode {
+        let table = &scan.table;
+        let conditions = scan.keys.iter().map(|key| &key.condition);
+        self.on_relation(ExplainNode::new("Past Scan"), &table.schema, &table.name, &scan.alias)
+            .with_property("As Of", table.time.as_str().into())
+            .with_property("Scan Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }
 
     /// Explains a columnar node. Its fallback row plan is shown too if it ran, or if the engine has no operators to

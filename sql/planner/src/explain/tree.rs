@@ -118,6 +118,7 @@ impl TreeBuilder<'_> {
             NodeKind::Values(values) if filter.is_one_time && values.columns.is_empty() => None,
             _ if filter.is_one_time => return None,
             NodeKind::FunctionScan(scan) => Some(scan.alias.as_str()),
+            NodeKind::PastScan(scan) => Some(scan.alias.as_str()),
             NodeKind::CteScan(scan) => Some(scan.alias.as_str()),
             NodeKind::WorkTableScan(scan) => Some(scan.alias.as_str()),
             NodeKind::Values(_) | NodeKind::TransitionScan(_) | NodeKind::Aggregate(_) => None,

@@ -9,7 +9,7 @@ use crate::{
     access::{AccessCatalog, Path, PathGoal, TableRelation},
     advice::Target,
     columns::Columns,
-    plan::{ColumnId, JoinType, SystemScan},
+    plan::{ColumnId, JoinType, PastScan, SystemScan},
 };
 
 /// FROM and WHERE of a query block, with the columns and the order that the block needs from them.
@@ -80,6 +80,8 @@ pub struct DerivedRelation {
 /// Where the plan of a [`DerivedRelation`] comes from.
 #[derive(Clone, Debug)]
 pub enum DerivedSource {
+    /// A table of the past. The scan has all columns, and no keys yet.
+    Past(PastScan),
     /// A relation that is already planned. No conditions can be pushed into it, so they are tested above it.
     Node(crate::plan::Node),
     /// A subquery that is not planned yet. [`JoinHost::plan_subquery`] may plan it several times, with different

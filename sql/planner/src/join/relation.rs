@@ -299,7 +299,7 @@ impl Relation {
     fn can_evaluate(&self, condition: &Condition) -> bool {
         match &self.source {
             RelationSource::Table(_) | RelationSource::System(_) | RelationSource::List(_) => true,
-            RelationSource::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
+            RelationSource::Derived(derived) => !matches!(derived.source, DerivedSource::Node(_)),
             RelationSource::Full(..) => false,
             RelationSource::Project(_, columns) => columns.iter().all(|(id, _)| !condition.columns.contains(id)),
         }
@@ -347,6 +347,7 @@ impl Relation {
             RelationSource::System(scan) => access::system::plan(scan, request, host.estimator()),
             RelationSource::Derived(derived) => match &derived.source {
                 DerivedSource::Node(node) => Path { node: node.clone(), presorted: 0 },
+                DerivedSource::Past(scan) => access::past::plan(scan, request, host.estimator()),
                 DerivedSource::Subquery { id, .. } => host.plan_subquery(
                     *id,
                     inside.iter().map(|condition| condition.expr().clone()).collect(),

@@ -6,7 +6,7 @@ use pg::{
     window::{WindowCall, WindowFrame},
 };
 
-use super::{ColumnarScan, LockRows, ModifyTable, Pruning, Scan, SystemScan};
+use super::{ColumnarScan, LockRows, ModifyTable, PastScan, Pruning, Scan, SystemScan};
 use crate::advice::Target;
 
 /// One node of a plan.
@@ -86,6 +86,7 @@ impl Node {
 pub enum NodeKind {
     Scan(Scan),
     SystemScan(SystemScan),
+    PastScan(PastScan),
     Columnar(ColumnarScan),
     Values(Values),
     FunctionScan(FunctionScan),

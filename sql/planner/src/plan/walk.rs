@@ -10,6 +10,7 @@ macro_rules! inputs {
         match &$($mutable)? *$node.kind {
             NodeKind::Scan(_)
             | NodeKind::SystemScan(_)
+            | NodeKind::PastScan(_)
             | NodeKind::Values(_)
             | NodeKind::FunctionScan(_)
             | NodeKind::CteScan(_)
@@ -99,6 +100,7 @@ impl Node {
             }
             NodeKind::Scan(scan) => scan.scalars(),
             NodeKind::SystemScan(scan) => scan.scalars(),
+            NodeKind::PastScan(scan) => scan.keys.iter().flat_map(|key| &key.values).collect(),
             NodeKind::Columnar(scan) => scan.arguments.iter().collect(),
             NodeKind::Values(values) => values.rows.iter().flatten().collect(),
             NodeKind::Filter(filter) => filter.conditions.iter().collect(),
@@ -140,6 +142,7 @@ impl Node {
             }
             NodeKind::Scan(scan) => targets(&scan.columns),
             NodeKind::SystemScan(scan) => targets(&scan.columns),
+            NodeKind::PastScan(scan) => targets(&scan.columns),
             NodeKind::Columnar(super::ColumnarScan { columns, .. })
             | NodeKind::Values(super::Values { columns, .. })
             | NodeKind::CteScan(super::CteScan { columns, .. })

@@ -23,7 +23,7 @@ use pg::{
 };
 use scalar::StatementInputs;
 use sqlparser::ast::Statement;
-use syntax::{Command, parse_one};
+use syntax::{AsOfTime, Command, as_of_scope, parse_one};
 
 use super::{PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache};
 use crate::{
@@ -83,7 +83,7 @@ impl StatementPlanner {
                 let command = parse_one(&create.query).map_err(shift_position)?;
                 let query = self.plan(&create.query, &command, catalog, options).map_err(shift_position)?;
                 let plan = StatementPlan::from_kind(PlanKind::CreateAs(Arc::clone(create)));
-                Ok(StatementPlan { param_types: query.param_types, ..plan })
+                Ok(StatementPlan { param_types: query.param_types, as_of: query.as_of, ..plan })
             }
             Command::Fetch(fetch) => Ok(StatementPlan::from_kind(PlanKind::Fetch(Arc::clone(fetch)))),
             Command::Declare(declare) => {
@@ -94,14 +94,16 @@ impl StatementPlanner {
 
                 // DECLARE has the parameters of its query.
                 let plan = StatementPlan::from_kind(PlanKind::Declare(Arc::clone(declare)));
-                Ok(StatementPlan { param_types: query.param_types, ..plan })
+                Ok(StatementPlan { param_types: query.param_types, as_of: query.as_of, ..plan })
             }
             Command::Explain(explain) => {
                 let mut plan = StatementPlan::from_kind(PlanKind::Explain(Arc::clone(explain)));
                 let inner = &explain.inner;
                 if !explain.is_generic && pg::first_parameter(&inner.sql).is_some() {
                     let query = self.plan(&inner.sql, &inner.command, catalog, options);
-                    plan.param_types = query.map_err(|error| error.shifted(inner.at))?.param_types;
+                    let query = query.map_err(|error| error.shifted(inner.at))?;
+                    plan.param_types = query.param_types;
+                    plan.as_of = query.as_of;
                 }
 
                 let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
@@ -122,8 +124,13 @@ impl StatementPlanner {
                 };
                 Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..StatementPlan::from_kind(kind) })
             }
-            Command::OverStoredRows(parsed, rows) => {
-                plan_for_executor(QueryStatement::over_stored_rows(parsed, rows, catalog, options)?, catalog)
+            Command::OverPast(parsed, input) => {
+                // `flaredb.read_from` must not move the present behind the past that it is compared with.
+                let plan = plan_for_executor(QueryStatement::over_past(parsed, input, catalog, options)?, catalog)?;
+                Ok(StatementPlan { volatile: true, ..plan })
+            }
+            Command::Rows(Some(parsed)) if let Some(clause) = parsed.past_clauses().first() => {
+                Ok(plan_before_past_tables(parsed, AsOfTime::of(clause, parsed)?))
             }
             Command::Rows(Some(parsed)) => self.analyze_parsed(sql, parsed, catalog, options),
             Command::Rows(None) => self.analyze(sql, catalog, options),
@@ -188,6 +195,16 @@ impl StatementPlanner {
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
         plan_for_executor(QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot)?, catalog)
+    }
+}
+
+/// Returns the plan of a statement whose tables of the past are not loaded yet. It has no query, and no result column.
+fn plan_before_past_tables(statement: &pg::ParsedStatement, first_time: AsOfTime) -> StatementPlan {
+    StatementPlan {
+        as_of: Some(Arc::new(first_time)),
+        writes: as_of_scope::changes_or_locks_rows(statement),
+        fields: as_of_scope::returns_rows(statement).then(Arc::default),
+        ..StatementPlan::from_kind(PlanKind::Query(Arc::default()))
     }
 }
 
@@ -274,6 +291,9 @@ fn has_triggers_or_rules(plan: &StatementPlan, catalog: &CatalogSnapshot) -> boo
 fn check_cursor_query(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<()> {
     let unsupported = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
 
+    if query.as_of.is_some() && query.writes {
+        return Err(SqlError::unsupported("AS OF SYSTEM TIME in a cursor that changes or locks rows"));
+    }
     if query.changes_rows() {
         return Err(unsupported("DECLARE CURSOR must not contain data-modifying statements in WITH"));
     }

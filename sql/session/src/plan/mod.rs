@@ -81,7 +81,7 @@ pub struct StatementPlan {
     pub writes: bool,
     /// Whether the statement calls functions that are volatile or have side effects.
     pub volatile: bool,
-    /// The time of AS OF SYSTEM TIME, if the statement reads the past.
+    /// The first time of AS OF SYSTEM TIME, if the statement has to load the past before it can run.
     pub as_of: Option<Arc<AsOfTime>>,
     /// The foreign key and deferrable-constraint checks needed if the statement runs as direct key accesses.
     pub constraint_checks: ConstraintChecks,
@@ -233,7 +233,7 @@ impl StatementPlan {
         })
     }
 
-    /// Returns whether the statement is a query with its own AS OF SYSTEM TIME.
+    /// Returns whether the statement is a query or a write that has to load the past before it can run.
     pub fn is_query_as_of(&self) -> bool {
         self.as_of.is_some() && matches!(self.kind, PlanKind::Key(_) | PlanKind::Query(_))
     }
@@ -291,6 +291,8 @@ impl StatementPlan {
     pub fn changes_rows(&self) -> bool {
         match &self.kind {
             PlanKind::Key(plan) => plan.writes(),
+            // A statement that reads the past is analysed only when it runs.
+            PlanKind::Query(statement) if statement.queries.is_empty() => self.writes,
             _ => self.queries().iter().any(|query| query.writes),
         }
     }

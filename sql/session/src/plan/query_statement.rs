@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use analyzer::{Analyzer, Lookups, Parameters, StoredRows};
+use analyzer::{Analyzer, Lookups, Parameters, PastInput, StoredRows};
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
@@ -96,10 +96,10 @@ impl QueryStatement {
         Self::of_analysis(analysis.map_err(located)?, parsed, sql, catalog)
     }
 
-    /// Analyses a query or an INSERT that reads `rows` in place of its query.
-    pub(super) fn over_stored_rows(
+    /// Analyses a query or a write that gets `input` from the past.
+    pub(super) fn over_past(
         parsed: &pg::ParsedStatement,
-        rows: &Arc<StoredRows>,
+        input: &PastInput,
         catalog: &Arc<CatalogSnapshot>,
         PlanOptions { declared, session_snapshot }: PlanOptions<'_>,
     ) -> SqlResult<Self> {
@@ -107,10 +107,11 @@ impl QueryStatement {
         let names = catalog.shared();
         let mut analyzer = Analyzer::new(&names, session_snapshot).with_parameters(declared_parameters(declared));
 
-        let query = analyzer.over_stored_rows(parsed.node(), &rows.columns);
+        let query = analyzer.over_past(parsed.node(), input);
         let analysis =
             query.and_then(|query| analyzer.compile(query)).map_err(|error| SqlError::located(error, sql))?;
-        Ok(QueryStatement { stored_rows: Some(Arc::clone(rows)), ..Self::of_analysis(analysis, parsed, sql, catalog)? })
+        let stored_rows = if let PastInput::Rows(rows) = input { Some(Arc::clone(rows)) } else { None };
+        Ok(QueryStatement { stored_rows, ..Self::of_analysis(analysis, parsed, sql, catalog)? })
     }
 
     fn of_analysis(

@@ -19,6 +19,8 @@ def check_statements(checks, node, folder):
         "by_key": ["SELECT * FROM by_key WHERE k = 1"],
         "prepared": ["PREPARE p AS TABLE prepared", "EXECUTE p"],
         "past": ["SELECT * FROM past AS OF SYSTEM TIME '-1ms'"],
+        "beside": ["SELECT * FROM beside AS OF SYSTEM TIME '-1ms' EXCEPT TABLE parent"],
+        "copied_past": ["COPY (SELECT * FROM copied_past AS OF SYSTEM TIME '-1ms') TO STDOUT"],
         "exported": [f"COPY exported TO 'file://{folder}/export' (FORMAT parquet)"],
         "imported": [f"COPY imported FROM 'file://{folder}/export' (FORMAT parquet)"],
         "cascaded": ["DELETE FROM parent"],

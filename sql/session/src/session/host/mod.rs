@@ -16,10 +16,13 @@ use catalog::{
     error::SqlResult,
     system_table::{FixedSource, SystemSource},
 };
-use executor::{backend::Backend, plan_cache::CachedQuery};
+use executor::{
+    backend::{Backend, PastCursor},
+    plan_cache::CachedQuery,
+};
 use gateway::cancel::StatementGuard;
-use pg::{CallScope, Catalog, Runtime};
-use planner::plan::{SystemRelation, SystemScan};
+use pg::{CallScope, Catalog, Runtime, Value};
+use planner::plan::{PastScan, SystemRelation, SystemScan};
 use system::{cluster::subscriptions, reader::SharedDependencies};
 use table::reader::Reader;
 
@@ -188,6 +191,10 @@ impl Backend for SessionHost<'_> {
         let sequences = &session.backend.sequences;
         let rows = system::reader::of_scan(scan, shows_flaredb_schema, &snapshot, &session_snapshot, sequences, txn);
         self.statement_guard.block_on(Box::pin(rows))?
+    }
+
+    fn fetch_past(&self, scan: &PastScan, cursor: &mut PastCursor) -> SqlResult<(usize, Vec<Value>)> {
+        self.session.borrow_mut().fetch_past(scan, cursor)
     }
 
     fn distribution(&self) -> planner::plan::ColumnarMode {

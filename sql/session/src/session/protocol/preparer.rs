@@ -115,7 +115,10 @@ impl StatementPreparer<'_> {
         // Names must resolve in the newest committed catalog, with the transaction's own DDL on top.
         self.access.rebase_schema_changes();
         let utility = match classified {
-            ClassifiedStatement::Command(command) => return self.analyze_and_plan_command(sql, command, declared),
+            ClassifiedStatement::Command(command) => {
+                let command = self.widen_as_of(command)?;
+                return self.analyze_and_plan_command(sql, command, declared);
+            }
             ClassifiedStatement::Utility(utility) => utility,
         };
 

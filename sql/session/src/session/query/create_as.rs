@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use analyzer::{
-    StoredRows,
+    PastInput,
     ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName},
 };
 use catalog::{
@@ -56,9 +56,7 @@ impl Session {
             } else {
                 let (create, types, mut arguments) =
                     self.inline_prepared_query(create, &plan.param_types, params).await?;
-                if plan.as_of.is_some() {
-                    arguments.stored_rows = Some(self.read_past_for_table(&create, &plan, params).await?);
-                }
+                arguments.past = self.open_past_for_table(&create, Some(&plan), &types, params).await?;
                 let is_view = false;
                 self.create_and_fill_table(&create, &types, arguments, is_view).await?
             };
@@ -84,7 +82,7 @@ impl Session {
         arguments: Arguments,
         is_view: bool,
     ) -> SqlResult<CreateAsOutcome> {
-        let Some(name) = self.create_result_table(create, types, arguments.stored_rows.as_ref(), is_view).await? else {
+        let Some(name) = self.create_result_table(create, types, arguments.past.as_ref(), is_view).await? else {
             return Ok(CreateAsOutcome::Nothing);
         };
 
@@ -92,7 +90,7 @@ impl Session {
         let outcome = if create.with_data {
             self.audit_fill(&name);
             let (text, insert) = build_fill_insert(create, &name)?;
-            let insert = over_stored_rows(insert, arguments.stored_rows.as_ref());
+            let insert = over_past(insert, arguments.past.as_ref());
             CreateAsOutcome::Filled(self.fill_table(text, insert, types, arguments).await?)
         } else {
             CreateAsOutcome::Empty
@@ -152,10 +150,10 @@ impl Session {
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
-        stored_rows: Option<&Arc<StoredRows>>,
+        past: Option<&PastInput>,
         is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
-        let query = Box::pin(self.analyze_and_lock_query(create, types, stored_rows)).await?;
+        let query = Box::pin(self.analyze_and_lock_query(create, types, past)).await?;
         let mut table = CreateTable { columns: result_column_definitions(create, &query)?, ..create.table.clone() };
         let (mut name, exists) = self.view().resolve_new_relation_name(&table)?;
         let final_name = &create.table.name.name;
@@ -186,11 +184,11 @@ impl Session {
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
-        stored_rows: Option<&Arc<StoredRows>>,
+        past: Option<&PastInput>,
     ) -> SqlResult<PreparedStatement> {
         let offset = create.query_at as u32;
         let command = parse_one(&create.query).map_err(|error| error.shifted(offset))?;
-        let command = over_stored_rows(force_executor_plan(&command), stored_rows);
+        let command = over_past(force_executor_plan(&command), past);
         loop {
             let catalog = self.snapshot();
             let sql = create.query.clone();
@@ -248,10 +246,10 @@ impl Session {
     }
 }
 
-/// Makes a query or an INSERT read `stored_rows`, if given, in place of its query.
-fn over_stored_rows(command: Command, stored_rows: Option<&Arc<StoredRows>>) -> Command {
-    match (command, stored_rows) {
-        (Command::Rows(Some(parsed)), Some(rows)) => Command::OverStoredRows(parsed, Arc::clone(rows)),
+/// Gives a query or an INSERT what it gets from the `past`.
+pub(super) fn over_past(command: Command, past: Option<&PastInput>) -> Command {
+    match (command, past) {
+        (Command::Rows(Some(parsed)), Some(input)) => Command::OverPast(parsed, input.clone()),
         (command, _) => command,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use analyzer::{Analyzer, Coercion, ExpressionScope, Place, StoredRows};
+use analyzer::{Analyzer, Coercion, ExpressionScope, PastInput, Place};
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
@@ -17,7 +17,7 @@ use pg::{
 };
 use syntax::ExecuteStatement;
 
-use super::QueryOptions;
+use super::{QueryOptions, past_source::for_execute};
 use crate::{
     plan::PlanKind,
     session::{
@@ -33,8 +33,8 @@ pub(crate) struct Arguments {
     /// If computing the values may have written rows: the transaction as it was before. The statement must not see
     /// them.
     pub view: Option<kv::Txn>,
-    /// The rows of the statement's query, if that has read them AS OF SYSTEM TIME.
-    pub stored_rows: Option<Arc<StoredRows>>,
+    /// What the statement's query gets from the past, if it reads AS OF SYSTEM TIME.
+    pub past: Option<PastInput>,
 }
 
 impl Arguments {
@@ -144,7 +144,7 @@ impl Session {
             // There is only one row, so ask for no more.
             Ok(false)
         })?;
-        Ok(Arguments { values: datums, view, stored_rows: None })
+        Ok(Arguments { values: datums, view, past: None })
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
@@ -153,7 +153,7 @@ impl Session {
         execute: &ExecuteStatement,
     ) -> SqlResult<(Arc<PreparedStatement>, Arguments)> {
         let ExecuteStatement { name, arguments, .. } = execute;
-        let prepared = self.preparer().lookup_and_revalidate(name)?;
+        let prepared = for_execute(self.preparer().lookup_and_revalidate(name)?)?;
         let types = &prepared.plan.param_types;
 
         // As in PostgreSQL, a statement without parameters ignores any arguments.

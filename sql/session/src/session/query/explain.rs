@@ -24,7 +24,9 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 
 use super::{
     QueryOptions,
-    create_as::{build_fill_insert, grant_owner_write_privileges, is_create_as_execute, set_table_access_control},
+    create_as::{
+        build_fill_insert, grant_owner_write_privileges, is_create_as_execute, over_past, set_table_access_control,
+    },
     execute_arguments::Arguments,
     query_portal::BoundPlan,
 };
@@ -190,19 +192,23 @@ impl Session {
         let (create, types, arguments) = self.inline_prepared_query(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
+        let past = self.open_past_for_table(&create, None, &types, params).await?;
+        if past.is_some() {
+            inner.command = over_past(parse_one(&create.query)?, past.as_ref());
+        }
 
         let (_, exists) = self.view().resolve_new_relation_name(&create.table)?;
         if !explain.options.analyze && !exists {
             return self.explain_inner_statement(&inner, &types, arguments, explain.options).await;
         }
 
-        let name = self.create_result_table(&create, &types, None, is_view).await;
+        let name = self.create_result_table(&create, &types, past.as_ref(), is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
             self.audit_fill(&name);
             let (sql, command) = build_fill_insert(&create, &name)?;
             inner.sql = sql;
-            inner.command = command;
+            inner.command = over_past(command, past.as_ref());
         }
         let options = Options { analyze: create.with_data, ..explain.options };
 

@@ -1,255 +1,235 @@
-//! INSERT and CREATE TABLE AS whose query reads AS OF SYSTEM TIME: the way back from a mistake.
+//! Statements that read AS OF SYSTEM TIME, without a whole transaction of the past.
 //!
-//! ```text
-//!   enter_past ─► analyse and run the query ─► leave_past ─► the statement, over the stored rows
-//! ```
+//! | the statement | runs as |
+//! |---|---|
+//! | a client's query that reads one time only, outside of a block | a transaction of that time |
+//! | a client's INSERT or CREATE TABLE AS whose query reads one time only | that query, then a write of its rows (`stored`) |
+//! | any other with the clause at its tables | a statement of the present, with a source of rows for each of them (`tables`) |
 //!
-//! So each part has one catalog and one snapshot, and the write is an ordinary one of the session's transaction. The
-//! rows spill to disk. A value whose type was changed or created anew since is passed on as its text.
+//! Until it runs, such a statement has a plan without queries, whose `as_of` keeps it out of the plan caches. Each run
+//! resolves the times, and analyses the statement against the catalogs that it has then loaded.
+
+mod moment;
+mod stored;
+mod tables;
+mod types;
 
 use std::sync::Arc;
 
-use analyzer::{Analyzer, StoredColumn, StoredForm, StoredRows, ddl::CreateTableAs};
+use analyzer::{PastInput, ddl::CreateTableAs};
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     types::{Datum, PgType},
 };
-use executor::plan_cache::CachedQuery;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use pg::{Catalog, ParsedStatement, Value, catalog::Type, oids::is_user_defined};
-use syntax::{AsOfTime, Command};
-use table::spill::RowStore;
+use pg::{
+    Catalog, ParsedStatement, TableName,
+    authority::Authority,
+    catalog::{Function, Volatility},
+    oids,
+};
+use syntax::{AsOfTime, Command, as_of_scope::as_whole_query};
 
-use super::QueryOptions;
 use crate::{
-    plan::{PlanKind, QueryStatement, StatementPlan, declared_parameters},
+    plan::{PlanKind, StatementPlan},
     session::{
-        Session,
+        Session, StatementPreparer,
         protocol::{
-            portal::{Portal, PreparedStatement, RunningStatement},
+            portal::{Portal, PreparedStatement},
             revalidate::without_as_of,
         },
     },
 };
 
-/// Returns whether the values of a type mean the same in both catalogs.
-fn is_same_type(oid: u32, past: &CatalogSnapshot, present: &CatalogSnapshot) -> bool {
-    let columns = |catalog: &CatalogSnapshot, id| catalog.by_id(id).map(|table| table.columns.clone());
-    let is_same = |id: u32| past.object(id) == present.object(id) && columns(past, id) == columns(present, id);
-    past.parts_of_type(oid).into_iter().all(is_same)
+/// Parses a statement, if its tables have AS OF SYSTEM TIME.
+fn with_past_tables(sql: &str) -> Option<ParsedStatement> {
+    pg::parse(sql).ok()?.pop().filter(|parsed| !parsed.past_clauses().is_empty())
 }
 
-/// Returns today's type for the values of a past one: that type, or else the one with its name. Fails with 42704 if
-/// there is none, and with 42804 if it is a row type with other fields.
-fn successor_of_type(oid: u32, past: &CatalogSnapshot, present: &CatalogSnapshot) -> SqlResult<Arc<Type>> {
-    const HINT: &str = "Create the type as it was, or cast the value to another type.";
-    let old = past.type_of(oid).ok_or_else(|| SqlError::internal("a column of the past has no type"))?;
-
-    let namesake = || {
-        let schema = present.schema_named(&Catalog::schema(past, old.namespace)?.name)?;
-        present.type_named(schema.oid, &old.name)
-    };
-    let Some(new) = present.type_of(oid).or_else(namesake) else {
-        let message = format!("type \"{}\" does not exist any more", old.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message).with_hint(HINT));
+/// Returns whether a function or an operator of this name might read a table.
+fn may_run_queries((schema, name): &TableName, catalog: &CatalogSnapshot) -> bool {
+    let names: &dyn Catalog = catalog;
+    let schemas = schema.clone().map_or_else(|| Authority::schemas(catalog), |schema| vec![schema]);
+    let may_read = |function: Arc<Function>| {
+        if oids::is_user_defined(function.oid) {
+            return ![oids::INTERNAL, oids::C].contains(&function.language);
+        }
+        function.volatility == Volatility::Volatile && pg::tree::function(function.oid).is_none_or(|row| row.asks)
     };
 
-    let field_names = |catalog: &CatalogSnapshot, of: &Type| {
-        let row_type = if of.is_array() { of.element } else { of.oid };
-        Some(Vec::from_iter(catalog.fields(row_type)?.columns.iter().map(|field| field.name.clone())))
-    };
-    if field_names(past, &old) != field_names(present, &new) {
-        let message = format!("type \"{}\" had other attributes at that time", old.name);
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_hint(HINT));
-    }
-    Ok(new)
+    let path = names.search_path(&schemas);
+    let functions = path.iter().flat_map(|schema| names.functions_named(*schema, name));
+
+    // One symbol has the operators of many types, so those that only compute must not count.
+    let user_schemas = path.iter().filter(|schema| **schema != oids::PG_CATALOG);
+    let operators = user_schemas.flat_map(|schema| names.operators_named(*schema, name));
+    let of_operators = operators.filter_map(|operator| names.function(operator.function));
+    functions.chain(of_operators.filter(|function| function.volatility != Volatility::Immutable)).any(may_read)
 }
 
-/// Describes a column of a query in the past with today's type and collation.
-fn in_present(mut stored: StoredColumn, past: &CatalogSnapshot, present: &CatalogSnapshot) -> SqlResult<StoredColumn> {
-    let column = &mut stored.column;
-    if !is_same_type(column.ty, past, present) {
-        column.ty = successor_of_type(column.ty, past, present)?.oid;
-        stored.form = StoredForm::Texts;
+/// Returns the form of a prepared statement that EXECUTE runs. One of a Parse message may be a transaction of the past,
+/// which would outlast the EXECUTE. Fails with 0A000 if its clause stands at no table.
+pub(super) fn for_execute(prepared: Arc<PreparedStatement>) -> SqlResult<Arc<PreparedStatement>> {
+    if !matches!(prepared.command, Command::AsOf(..)) {
+        return Ok(prepared);
     }
-    if is_user_defined(column.collation) && present.collation(column.collation).is_none() {
-        column.collation = present.type_of(column.ty).map_or(0, |of_column| of_column.collation);
+
+    let parsed = with_past_tables(&prepared.sql)
+        .ok_or_else(|| SqlError::unsupported("EXECUTE of a statement with an AS OF SYSTEM TIME at no table"))?;
+    let command = Command::Rows(Some(Arc::new(parsed)));
+    Ok(Arc::new(PreparedStatement { command, ..Arc::unwrap_or_clone(prepared) }))
+}
+
+impl StatementPreparer<'_> {
+    /// Returns a client's own command as a [`Command::AsOf`] if its query reads nothing but tables of one past time.
+    pub(crate) fn widen_as_of(&mut self, command: Command) -> SqlResult<Command> {
+        let may_run_queries = |name: &TableName| may_run_queries(name, &self.access.snapshot());
+        let whole = match &command {
+            Command::Rows(Some(parsed)) => as_whole_query(parsed, &may_run_queries)?,
+            Command::CreateAs(create) if let Some(query) = with_past_tables(&create.query) => {
+                match as_whole_query(&query, &may_run_queries)? {
+                    Some(Command::AsOf(time, _, text)) => {
+                        let create = CreateTableAs { query: text.to_string(), ..CreateTableAs::clone(create) };
+                        Some(Command::AsOf(time, Arc::new(Command::CreateAs(Arc::new(create))), text))
+                    }
+                    _ => None,
+                }
+            }
+            _ => None,
+        };
+        Ok(whole.unwrap_or(command))
     }
-    Ok(stored)
 }
 
 impl Session {
+    /// Returns the tree of a query or write that has to run with a source for each table of the past. Returns `None` if
+    /// it is to be a transaction of the past.
+    fn needs_past_tables(&mut self, prepared: &PreparedStatement) -> Option<ParsedStatement> {
+        let has_begun = self.transaction.as_open_mut().is_some_and(|open| open.txn.is_some() || open.pending.is_some());
+        if matches!(prepared.command, Command::AsOf(..)) && !has_begun && !self.transaction.in_block() {
+            return None;
+        }
+        with_past_tables(&prepared.sql)
+    }
+
+    /// Gives a portal that reads AS OF SYSTEM TIME its snapshots of the past. It keeps those of its tables for retries.
+    pub(super) fn open_past<'a>(&'a mut self, portal: &'a mut Portal) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            let Some(parsed) = self.needs_past_tables(&portal.prepared) else {
+                let time = portal.plan.as_of.as_ref().ok_or_else(|| SqlError::internal("the past has no time"))?;
+                return self.transaction().begin_as_of_query(time).await;
+            };
+
+            let prepared = Arc::clone(&portal.prepared);
+            let opened = self.open_past_tables(parsed, &prepared.declared).await;
+            let (opened, _) = opened.map_err(|error| error.shifted(prepared.sql_offset))?;
+            self.preparer().queue_analysis_notices(&opened, prepared.message_offset);
+
+            let is_described = portal.plan.fields.as_ref().is_some_and(|fields| !fields.is_empty());
+            if is_described && !prepared.simple && !opened.plan.same_result(&portal.plan) {
+                return Err(SqlError::result_type_changed());
+            }
+
+            let PreparedStatement { plan, command, declared, analysis, .. } = opened;
+            portal.plan = Arc::clone(&plan);
+            portal.prepared = Arc::new(PreparedStatement {
+                plan,
+                command,
+                declared,
+                analysis,
+                ..PreparedStatement::clone(&prepared)
+            });
+            Ok(())
+        })
+    }
+
+    /// Returns what the query of a CREATE TABLE AS gets from the past, if anything. `plan` is that of the statement.
+    pub(super) async fn open_past_for_table(
+        &mut self,
+        create: &CreateTableAs,
+        plan: Option<&StatementPlan>,
+        types: &[PgType],
+        params: &[Datum],
+    ) -> SqlResult<Option<PastInput>> {
+        let query = pg::parse(&create.query)?.pop().ok_or_else(|| SqlError::internal("a table has no query"))?;
+        let input = if !query.past_clauses().is_empty() {
+            Box::pin(self.open_past_tables(query, types)).await.map(|(_, tables)| tables)
+        } else if let Some(plan) = plan.filter(|plan| plan.as_of.is_some()) {
+            self.read_past(&query, plan, params).await.map(PastInput::Rows)
+        } else {
+            return Ok(None);
+        };
+        input.map(Some).map_err(|error| error.shifted(create.query_at as u32))
+    }
+
+    /// After PREPARE, finds the parameters and result columns of the statement `name` if it reads the past. If that
+    /// fails, the statement is removed.
+    pub(super) async fn describe_prepared_as_of(&mut self, name: &str) -> SqlResult<()> {
+        let Some(old) = self.prepared_statements.get(name).filter(|old| old.plan.as_of.is_some()).cloned() else {
+            return Ok(());
+        };
+
+        match self.describe_as_of(PreparedStatement::clone(&old)).await {
+            Ok(described) => self.prepared_statements.replace(&old, &Arc::new(described)),
+            Err(error) => {
+                self.prepared_statements.remove(name);
+                return Err(error.shifted(old.sql_offset));
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the parameters and the result columns of a statement with AS OF SYSTEM TIME, for Parse.
     pub(crate) fn describe_as_of(
         &mut self,
         prepared: PreparedStatement,
     ) -> BoxFuture<'_, SqlResult<PreparedStatement>> {
         Box::pin(async move {
-            let as_of = prepared.plan.as_of.clone();
-            let described = match (&prepared.plan.kind, &as_of) {
-                (PlanKind::Control(_), _) | (_, None) => return Ok(prepared),
-                (PlanKind::InsertAsOf(insert), Some(time)) => {
-                    self.describe_insert(insert, &prepared.declared, time).await?
-                }
-                (_, Some(time)) => {
-                    let (text, command) = without_as_of(&prepared);
-                    let suspended = self.enter_past(time).await?;
-                    let described = self.preparer().analyze_and_plan_command(
-                        text.to_owned(),
-                        command.clone(),
-                        prepared.declared.clone(),
-                    );
-                    self.leave_past(suspended);
-                    described?
-                }
+            let Some(time) = prepared.plan.as_of.clone() else { return Ok(prepared) };
+            let (parsed, offset) = match &prepared.plan.kind {
+                PlanKind::Query(_) => (self.needs_past_tables(&prepared), 0),
+                PlanKind::CreateAs(create) => (with_past_tables(&create.query), create.query_at as u32),
+                PlanKind::Declare(declare) => (with_past_tables(&declare.cursor.query), declare.cursor.query_at as u32),
+                PlanKind::Explain(explain) => (with_past_tables(&explain.inner.sql), explain.inner.at),
+                PlanKind::InsertAsOf(_) => (None, 0),
+                _ => return Ok(prepared),
             };
+            let Some(parsed) = parsed else { return self.describe_whole_query(prepared, &time).await };
 
-            let kind = if prepared.plan.is_query_as_of() { &described.plan.kind } else { &prepared.plan.kind };
-            let plan = Arc::new(StatementPlan { kind: kind.clone(), as_of, ..StatementPlan::clone(&described.plan) });
-            Ok(PreparedStatement { plan, declared: described.declared, analysis: described.analysis, ..prepared })
+            // The plan of the analysis is not kept, because it holds the snapshots.
+            let is_planned = false;
+            let described = self.analyze_with_past_tables(parsed, &prepared.declared, is_planned).await;
+            let (described, _) = described.map_err(|error| error.shifted(offset))?;
+            let mut plan = StatementPlan::clone(&prepared.plan);
+            plan.param_types.clone_from(&described.plan.param_types);
+            if plan.is_query_as_of() {
+                plan.fields.clone_from(&described.plan.fields);
+            }
+            Ok(PreparedStatement { plan: Arc::new(plan), declared: described.declared, ..prepared })
         })
     }
 
-    /// Analyses an INSERT without running its query.
-    async fn describe_insert(
+    /// Like [`Self::describe_as_of`], for a statement whose whole query reads at `time`.
+    async fn describe_whole_query(
         &mut self,
-        insert: &Arc<ParsedStatement>,
-        declared: &[PgType],
+        prepared: PreparedStatement,
         time: &AsOfTime,
     ) -> SqlResult<PreparedStatement> {
-        let text = insert.source().0;
-        let present = self.snapshot();
-
-        let suspended = self.enter_past(time).await?;
-        let past = self.snapshot();
-        let (source, parameters) = {
-            let names = past.shared();
-            let session_snapshot = self.view().session_snapshot();
-            let mut analyzer = Analyzer::new(&names, &session_snapshot).with_parameters(declared_parameters(declared));
-            (analyzer.source_query(insert.node()), analyzer.parameters().types.clone())
-        };
-        self.leave_past(suspended);
-
-        let (_, columns) = source.map_err(|error| SqlError::located(error, text))?;
-        let columns =
-            columns.into_iter().map(|column| in_present(column, &past, &present)).collect::<SqlResult<_>>()?;
-        let declared = parameters.into_iter().map(|oid| PgType::from_oid(oid).unwrap_or(PgType::Unknown)).collect();
-
-        let command = Command::OverStoredRows(Arc::clone(insert), Arc::new(StoredRows { columns, rows: Arc::new(()) }));
-        self.preparer().analyze_and_plan_command(text.to_owned(), command, declared)
-    }
-
-    /// Runs an INSERT whose query reads the past. `single` means that it is a transaction of its own.
-    pub(super) async fn run_insert_as_of(
-        &mut self,
-        insert: Arc<ParsedStatement>,
-        outer: &mut Portal,
-        single: bool,
-    ) -> SqlResult<RunningStatement> {
-        let plan = Arc::clone(&outer.plan);
-        let rows = self.read_past(&insert, &plan, &outer.params).await?;
-
-        let text = insert.source().0.to_owned();
-        let command = Command::OverStoredRows(insert, rows);
-        let prepared = self.preparer().analyze_and_plan_command(text, command, plan.param_types.clone())?;
-        if !(outer.prepared.simple || prepared.plan.same_result(&plan)) {
-            return Err(SqlError::result_type_changed());
-        }
-        outer.plan = Arc::new(StatementPlan { fields: prepared.plan.fields.clone(), ..StatementPlan::clone(&plan) });
-
-        // The write runs in a portal of its own, which delivers its result as `outer` would.
-        let formats = outer.formats.clone();
-        let is_paged = outer.is_paged;
-        let mut portal = Portal { formats, is_paged, ..Portal::new(Arc::new(prepared), outer.params.clone()) };
-        self.start_portal(&mut portal, single).await
-    }
-
-    /// Returns the rows of the query of a CREATE TABLE AS with AS OF SYSTEM TIME.
-    pub(super) async fn read_past_for_table(
-        &mut self,
-        create: &CreateTableAs,
-        plan: &StatementPlan,
-        params: &[Datum],
-    ) -> SqlResult<Arc<StoredRows>> {
-        let query = pg::parse(&create.query)?.pop().ok_or_else(|| SqlError::internal("a table has no query"))?;
-        self.read_past(&query, plan, params).await.map_err(|error| error.shifted(create.query_at as u32))
-    }
-
-    /// Runs a query, or that of an INSERT, at the time of `plan`. Must run on the session's thread.
-    async fn read_past(
-        &mut self,
-        statement: &ParsedStatement,
-        plan: &StatementPlan,
-        params: &[Datum],
-    ) -> SqlResult<Arc<StoredRows>> {
-        let time = plan.as_of.as_ref().ok_or_else(|| SqlError::internal("a read of the past has no time"))?;
-        let has_rows = !matches!(&plan.kind, PlanKind::CreateAs(create) if !create.with_data);
-        let present = self.snapshot();
-
-        let suspended = self.enter_past(time).await?;
-        let rows = self.analyze_source(statement, &plan.param_types).and_then(|(query, columns)| {
-            let columns = columns.into_iter().map(|column| in_present(column, query.catalog(), &present));
-            let columns = columns.collect::<SqlResult<Vec<_>>>()?;
-
-            let mut rows = RowStore::new(&self.transaction.cumulative.spill);
-            if has_rows {
-                let parameters = QueryStatement::values_of(params, &plan.param_types)?;
-                self.store_rows(&query, parameters, &columns, &mut rows)?;
-            }
-            Ok(Arc::new(StoredRows { columns, rows: Arc::new(Mutex::new(rows)) }))
-        });
-        self.leave_past(suspended);
-        rows
-    }
-
-    /// Analyses the query of `statement` in the open transaction, and checks its privileges.
-    fn analyze_source(
-        &mut self,
-        statement: &ParsedStatement,
-        declared: &[PgType],
-    ) -> SqlResult<(Arc<CachedQuery>, Vec<StoredColumn>)> {
-        let text = statement.source().0;
-        let located = |error| SqlError::located(error, text);
-        loop {
-            let catalog = self.snapshot();
-            let names = catalog.shared();
-            let session_snapshot = self.view().session_snapshot();
-            let mut analyzer = Analyzer::new(&names, &session_snapshot).with_parameters(declared_parameters(declared));
-            let (query, columns) = analyzer.source_query(statement.node()).map_err(located)?;
-
-            let query = analyzer.compile(query).map_err(located)?.into_single()?;
-            let query = CachedQuery::new(query, text.into(), &catalog)?;
-            if self.transaction().lock_query_tables(&query)? {
-                return Ok((query, columns));
-            }
-        }
-    }
-
-    fn store_rows(
-        &mut self,
-        query: &Arc<CachedQuery>,
-        parameters: Vec<Value>,
-        columns: &[StoredColumn],
-        rows: &mut RowStore,
-    ) -> SqlResult<()> {
-        let names = query.catalog().shared();
-        let mut session_snapshot = self.view().session_snapshot();
-        session_snapshot.extra_float_digits = 1;
-        let stored_value = |((value, stored), oid): ((&Value, &StoredColumn), &u32)| match stored.form {
-            StoredForm::Texts => {
-                let text = pg::io::output_in(&names, *oid, value, &session_snapshot)?;
-                Ok(text.map_or(Value::Null, Value::Text))
-            }
-            StoredForm::Values | StoredForm::Untyped(_) => Ok(value.clone()),
+        let described = if let PlanKind::InsertAsOf(insert) = &prepared.plan.kind {
+            self.describe_insert(insert, &prepared.declared, time).await?
+        } else {
+            let (text, command) = without_as_of(&prepared);
+            let suspended = self.enter_past(time).await?;
+            let described =
+                self.preparer().analyze_and_plan_command(text.to_owned(), command.clone(), prepared.declared.clone());
+            self.leave_past(suspended);
+            described?
         };
 
-        let mut running = self.start_query(query, parameters, QueryOptions::default())?;
-        running.fetch_rows(self, |executor, _| {
-            let row = executor.row().zip(columns).zip(query.column_types.iter()).map(stored_value);
-            rows.push(&row.collect::<SqlResult<Vec<_>>>()?).map(|()| true)
-        })?;
-        running.finish(self).map(drop)
+        let kind = if prepared.plan.is_query_as_of() { &described.plan.kind } else { &prepared.plan.kind };
+        let as_of = prepared.plan.as_of.clone();
+        let plan = Arc::new(StatementPlan { kind: kind.clone(), as_of, ..StatementPlan::clone(&described.plan) });
+        Ok(PreparedStatement { plan, declared: described.declared, analysis: described.analysis, ..prepared })
     }
 }

@@ -249,6 +249,7 @@ impl Session {
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
                     let running = self.preparer().run_prepare(&prepare, &portal.prepared)?;
+                    Box::pin(self.describe_prepared_as_of(&prepare.name)).await?;
                     Box::pin(self.lock_tables_after_prepare(&prepare.name)).await.map(|()| running)
                 }
                 PlanKind::Fetch(fetch) => {
@@ -534,8 +535,8 @@ impl Session {
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
     /// partitions are locked.
     pub(crate) async fn lock_tables_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
-        if let Some(as_of_time) = portal.plan.as_of.as_ref().filter(|_| portal.plan.is_query_as_of()) {
-            self.transaction().begin_as_of_query(as_of_time).await?;
+        if portal.plan.is_query_as_of() {
+            self.open_past(portal).await?;
         }
 
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table

@@ -1,5 +1,6 @@
 //! Tests of AS OF SYSTEM TIME (reads at a past timestamp), over a local kv layer.
 
+mod beside;
 mod branches;
 mod privileges;
 mod undo;
@@ -43,7 +44,7 @@ async fn state(session: &mut LocalSession, sql: &str) -> SqlState {
 }
 
 /// Plays a script. A line is a Query message, optionally with ` => ` and its rows, joined by `,`, or its SQLSTATE after
-/// `!`. The line `mark` notes the time for `AS OF THEN`.
+/// `!`. `()` is no row. The line `mark` notes the time for `AS OF THEN`.
 async fn play(local: &kv::local::LocalKv, session: &mut LocalSession, script: &str) {
     let mut clause = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -55,6 +56,7 @@ async fn play(local: &kv::local::LocalKv, session: &mut LocalSession, script: &s
         let (sql, expected) = line.split_once(" => ").map_or((line, None), |(sql, rows)| (sql, Some(rows)));
         match (rows(session, &sql.replace("AS OF THEN", &clause)).await, expected) {
             (Ok(_), None) => {}
+            (Ok(rows), Some("()")) => assert!(rows.is_empty(), "{sql}: {rows:?}"),
             (Ok(rows), Some(expected)) => assert_eq!(rows.join(","), expected, "{sql}"),
             (Err(error), _) => assert_eq!(Some(&*format!("!{}", error.sqlstate.0)), expected, "{sql}: {error:?}"),
         }
@@ -151,7 +153,8 @@ async fn what_cannot_be_is_refused() {
     let now = local.client.timestamp().await.unwrap();
     assert_eq!(state(&mut s, &format!("{} for update", at(now))).await, SqlState::READ_ONLY_SQL_TRANSACTION);
     run(&mut s, &["begin"]).await;
-    assert_eq!(state(&mut s, &at(now)).await, SqlState::FEATURE_NOT_SUPPORTED);
+    let whole = format!("select * from t where true as of system time {now}");
+    assert_eq!(state(&mut s, &whole).await, SqlState::FEATURE_NOT_SUPPORTED);
     run(&mut s, &["rollback", "begin", "select * from t"]).await;
     let late = format!("set transaction as of system time {now}");
     assert_eq!(state(&mut s, &late).await, SqlState::ACTIVE_SQL_TRANSACTION);
