@@ -108,6 +108,9 @@ impl CatalogChanges {
         if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
             features.push(Feature::UpgradeTest);
         }
+        if crate::access::past::names_past_privilege(self) {
+            features.push(Feature::PastPrivilege);
+        }
         features
     }
 

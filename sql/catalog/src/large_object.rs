@@ -2,7 +2,7 @@
 //! database keeps them in a key range of its own, which transactions, backups and region splits treat like a table's.
 //!
 //! ```text
-//!   index 2   oid u32             → owner, ACL and length
+//!   index 2   oid u32             → owner, ACL, length and time of creation
 //!   index 3   oid u32 ‖ page u32  → up to 2,048 bytes; missing bytes read as zeros
 //!   index 4   oid u32             → comment
 //! ```
@@ -13,13 +13,13 @@ use bytes::Bytes;
 use kv::{ScanOptions, Txn};
 use prost::Message;
 use proto::{
-    KeyRange,
+    KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_prefix},
 };
 
 use crate::{
     CatalogSnapshot,
-    access::{Class, default_acl},
+    access::{Class, default_acl, past::Fate},
     envelope::{record_of, versioned},
     error::{SqlError, SqlResult, SqlState},
     role::acl::{Acl, Privileges},
@@ -55,6 +55,10 @@ pub struct Metadata {
     /// The length in bytes.
     #[prost(uint64, tag = "3")]
     pub length: u64,
+    /// A timestamp from the object's creation, which tells it from others with its oid. It is 0 if a node of cluster
+    /// version 8 has written the object.
+    #[prost(uint64, tag = "4")]
+    pub created_ts: u64,
 }
 
 impl Metadata {
@@ -63,23 +67,15 @@ impl Metadata {
         self.acl.clone().unwrap_or_else(|| default_acl(Class::LargeObject, self.owner))
     }
 
-    /// Returns this past version of an object with the privileges of `today`. A deleted object is left to its owner.
-    /// One with another owner is left to superusers, because it may be a new object with the same oid.
-    #[must_use]
-    pub fn with_privileges_of(self, today: Option<Metadata>) -> Self {
-        let acl = match today {
-            None => None,
-            Some(today) if today.owner == self.owner => today.acl,
-            Some(_) => Some(Acl::default()),
-        };
-        Metadata { acl, ..self }
+    /// Returns whether `other` is a version of this object, and not of another one that has had its oid.
+    pub fn is_same_object(&self, other: &Metadata) -> bool {
+        self.created_ts == other.created_ts
     }
 
-    /// Returns whether the current user has all of these privileges on the object.
-    pub fn allows(&self, catalog: &CatalogSnapshot, privileges: Privileges) -> bool {
-        let held_privileges =
-            || self.effective_acl().held(&catalog.roles_of(catalog.user(), true), self.owner).privileges;
-        catalog.is_superuser() || held_privileges() & privileges == privileges
+    /// Returns whether `role` has all of these privileges on the object.
+    pub fn grants(&self, catalog: &CatalogSnapshot, role: u32, privileges: Privileges) -> bool {
+        let held_privileges = || self.effective_acl().held(&catalog.roles_of(role, true), self.owner).privileges;
+        catalog.roles().is_superuser(role) || held_privileges() & privileges == privileges
     }
 
     /// Returns whether the role owns the object, or has or has granted a privilege on it.
@@ -92,6 +88,40 @@ impl Metadata {
         let old = std::mem::replace(&mut self.owner, to);
         self.acl.iter_mut().for_each(|acl| acl.transfer(old, to));
     }
+}
+
+/// Finds out what has become of the large object with this metadata `key`, which was `then` at `then_ts`. `present` is a
+/// new transaction. The caller must keep `then_ts` readable.
+pub async fn fate(
+    present: &Txn,
+    client: &kv::Client,
+    key: &[u8],
+    then: &Metadata,
+    then_ts: Timestamp,
+) -> SqlResult<Fate> {
+    let version_in = |stored: Option<Bytes>| -> SqlResult<Option<Metadata>> {
+        let found = stored.map(|stored| record_of::<Metadata>(&stored)).transpose()?;
+        Ok(found.filter(|found| found.is_same_object(then)))
+    };
+    if let Some(today) = version_in(present.get(key).await?)? {
+        return Ok(Fate::Kept(today));
+    }
+
+    // A deletion leaves no note, so the last version is searched by bisection.
+    let mut last = then.clone();
+    let mut seen_ts = then_ts.0;
+    let mut gone_ts = present.read_ts().await?.0;
+    while seen_ts + 1 < gone_ts {
+        let middle = seen_ts.midpoint(gone_ts);
+        match version_in(client.begin_at(Timestamp(middle)).get(key).await?)? {
+            Some(version) => {
+                last = version;
+                seen_ts = middle;
+            }
+            None => gone_ts = middle,
+        }
+    }
+    Ok(Fate::Deleted(last))
 }
 
 /// The large objects of one database, as a KV transaction sees them.

@@ -27,6 +27,8 @@ pub enum DatabaseStatement {
         is_template: bool,
         /// The CONNECTION LIMIT, if given. −1 means no limit.
         connection_limit: Option<i32>,
+        /// FlareDB's REWIND: the database is a branch that is to take its template's place.
+        is_rewind: bool,
     },
     /// A DROP DATABASE statement.
     Drop {
@@ -135,7 +137,7 @@ impl DatabaseStatement {
                 "locale_provider" => locale.provider = value,
                 "owner" => owner = value,
                 "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections"
-                | "is_template" => {}
+                | "is_template" | "rewind" => {}
                 other => {
                     let message = format!("option \"{other}\" not recognized");
                     return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(def_elem.at));
@@ -151,6 +153,7 @@ impl DatabaseStatement {
             locale: Box::new(locale),
             is_template: boolean_option(options, "is_template")?.unwrap_or(false),
             connection_limit: connection_limit(options)?,
+            is_rewind: boolean_option(options, "rewind")?.unwrap_or(false),
         })
     }
 }

@@ -92,6 +92,7 @@ fn database_statements_are_read() {
         encoding,
         locale,
         is_template: false,
+        is_rewind: false,
     };
     assert_eq!(read(create), Some(expected));
 

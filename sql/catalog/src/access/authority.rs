@@ -34,12 +34,22 @@ impl CatalogSnapshot {
     /// Checks that `role` has EXECUTE on a function that is a catalog object of its own. This exempts DO blocks, and
     /// the constructor functions that are part of a range type.
     fn check_execute_as(&self, role: u32, function: u32) -> pg::Result<()> {
-        match self.securable(function).filter(|securable| super::all_privileges(securable.class) == acl::EXECUTE) {
-            Some(function) if self.held(role, &function).privileges & acl::EXECUTE == 0 => {
-                Err(outside(function.refusal()))
-            }
-            _ => Ok(()),
+        let is_callable = |securable: &Securable| super::all_privileges(securable.class) == acl::EXECUTE;
+        let Some(function) = self.securable(function).filter(is_callable) else { return Ok(()) };
+
+        if let Some(past) = self.past_reader() {
+            return past.check_call(role, &function).map_err(outside);
         }
+        if self.held(role, &function).privileges & acl::EXECUTE == 0 {
+            return Err(outside(function.refusal()));
+        }
+        Ok(())
+    }
+
+    /// Returns true if `role` has the privileges that a statement needs on a relation, or on the columns that it uses.
+    pub(super) fn has_privileges_for(&self, role: u32, relation: &Securable, used: &RelationUse<'_>) -> bool {
+        let lacking = used.required & !self.held(role, relation).privileges;
+        lacking == 0 || self.has_column_privileges(role, relation, used, lacking)
     }
 
     /// Returns true if column-level grants give `role` the `lacking` privileges on every column that the statement
@@ -51,7 +61,7 @@ impl CatalogSnapshot {
         used: &RelationUse<'_>,
         lacking: Privileges,
     ) -> bool {
-        if lacking & !acl::OF_COLUMNS != 0 || self.protection(relation).columns.is_empty() {
+        if lacking & !acl::OF_COLUMNS != 0 {
             return false;
         }
 
@@ -68,9 +78,8 @@ impl CatalogSnapshot {
                 || ((!required_columns.is_empty() || columns.iter().any(has)) && required_columns.iter().all(has_place))
         };
 
-        [(acl::SELECT, used.selected), (acl::INSERT, used.inserted), (acl::UPDATE, used.updated)]
-            .into_iter()
-            .all(covers)
+        let uses = [(acl::SELECT, used.selected), (acl::INSERT, used.inserted), (acl::UPDATE, used.updated)];
+        !columns.is_empty() && uses.into_iter().all(covers)
     }
 }
 
@@ -101,6 +110,12 @@ impl Authority for CatalogSnapshot {
 
     fn check_relation(&self, used: &RelationUse<'_>) -> pg::Result<()> {
         let role = self.reader(used.through);
+        if let Some(past) = self.past_reader()
+            && let Some(relation) = self.securable(used.relation)
+        {
+            return past.check_relation(role, &relation, used).map_err(outside);
+        }
+
         // Superusers may read any relation. The views of the schema `flaredb` require
         // `pg_read_all_stats`, because they show keys and statements of all databases.
         let is_own_view = crate::cluster::is_own_view(used.relation);
@@ -117,11 +132,7 @@ impl Authority for CatalogSnapshot {
             return Err(outside(if is_own_view { error.with_hint(hint) } else { error }));
         };
 
-        match used.required & !self.held(role, &relation).privileges {
-            0 => Ok(()),
-            lacking if self.has_column_privileges(role, &relation, used, lacking) => Ok(()),
-            _ => Err(outside(relation.refusal())),
-        }
+        if self.has_privileges_for(role, &relation, used) { Ok(()) } else { Err(outside(relation.refusal())) }
     }
 
     fn check_schema_of(&self, oid: u32) -> pg::Result<()> {
@@ -140,7 +151,11 @@ impl Authority for CatalogSnapshot {
     }
 
     fn check_execute(&self, function: u32) -> pg::Result<()> {
-        if self.is_superuser() { Ok(()) } else { self.check_execute_as(self.user(), function) }
+        // In the past, a superuser may be running a SECURITY DEFINER function for somebody else.
+        if self.is_superuser() && self.past_reader().is_none() {
+            return Ok(());
+        }
+        self.check_execute_as(self.user(), function)
     }
 
     fn check_support_function(&self, aggregate: u32, function: u32) -> pg::Result<()> {
@@ -149,7 +164,9 @@ impl Authority for CatalogSnapshot {
     }
 
     fn policies(&self, table: u32, through: Option<u32>) -> pg::Result<Option<Vec<Policy>>> {
-        let Some(table) = self.by_id(table).filter(|table| table.family.row_security) else {
+        // In the past, today's row security applies too.
+        let Some(table) = self.by_id(table).filter(|table| table.family.row_security || self.past_reader().is_some())
+        else {
             return Ok(None);
         };
 

@@ -90,6 +90,14 @@ impl CatalogSnapshot {
 
     /// Returns the privileges and grant options that a role, or PUBLIC, has on a whole object.
     pub fn held(&self, role: u32, object: &Securable) -> HeldPrivileges {
+        match self.past_reader() {
+            Some(past) => HeldPrivileges { privileges: past.held(role, object), options: 0 },
+            None => self.granted(role, object),
+        }
+    }
+
+    /// Like [`Self::held`], by this catalog's own ACLs alone, also if it is that of the past.
+    pub(super) fn granted(&self, role: u32, object: &Securable) -> HeldPrivileges {
         let all = all_privileges(object.class);
         if self.roles().is_superuser(role) {
             return HeldPrivileges { privileges: all, options: all };
@@ -121,7 +129,15 @@ impl CatalogSnapshot {
 
     /// Returns a role's privileges on the column with this `attnum`, from the column's ACL and the relation's ACL.
     pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> HeldPrivileges {
-        let whole = self.held(role, relation);
+        match self.past_reader() {
+            Some(past) => HeldPrivileges { privileges: past.held_on_column(role, relation, column), options: 0 },
+            None => self.granted_on_column(role, relation, column),
+        }
+    }
+
+    /// Like [`Self::held_on_column`], by this catalog's own ACLs alone.
+    pub(super) fn granted_on_column(&self, role: u32, relation: &Securable, column: u32) -> HeldPrivileges {
+        let whole = self.granted(role, relation);
         let protection = self.protection(relation);
         let column_privileges =
             protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
@@ -154,7 +170,11 @@ impl CatalogSnapshot {
     /// Checks that the current user owns the object, or has the privileges of its owner.
     pub fn check_owner(&self, object: &Securable) -> SqlResult<()> {
         self.check_schema_usage(object)?;
-        if self.acts_as(self.user(), self.protection(object).owner) {
+        let is_owner = match self.past_reader() {
+            Some(past) => past.owns(object),
+            None => self.acts_as(self.user(), self.protection(object).owner),
+        };
+        if is_owner {
             return Ok(());
         }
 
@@ -193,6 +213,14 @@ impl CatalogSnapshot {
 
     /// Returns true if the table's row security policies apply to `role`.
     pub fn has_row_security(&self, table: &TableDescriptor, role: u32) -> bool {
+        match self.past_reader() {
+            Some(past) => past.has_row_security(table, role),
+            None => self.is_bound_by_policies(table, role),
+        }
+    }
+
+    /// Like [`Self::has_row_security`], by this catalog alone, also if it is that of the past.
+    pub(super) fn is_bound_by_policies(&self, table: &TableDescriptor, role: u32) -> bool {
         if !table.family.row_security || self.roles().by_oid(role).is_some_and(|role| role.superuser || role.bypass_rls)
         {
             return false;
@@ -204,21 +232,30 @@ impl CatalogSnapshot {
     /// Returns the table's policies for `role`, or `None` if row security does not apply to the role. Fails with 42501
     /// if it applies and `row_security = off`.
     pub fn policies_for(&self, table: &TableDescriptor, role: u32) -> SqlResult<Option<Vec<Policy>>> {
-        if !self.has_row_security(table, role) {
-            return Ok(None);
-        }
+        let policies = match self.past_reader() {
+            Some(past) => past.policies_for(table, role)?,
+            None => self.binding_policies(table, role),
+        };
 
-        let roles = self.roles_of(role, true);
-        let protection = self.protection(&Securable::table(table));
-        if !self.searched().actor.row_security {
+        if policies.is_some() && !self.searched().actor.row_security {
             let error =
                 denied(format!("query would be affected by row-level security policy for table \"{}\"", table.name));
             let hint = "To disable the policy for the table's owner, use ALTER TABLE NO FORCE ROW LEVEL SECURITY.";
-            return Err(if roles.contains(&protection.owner) { error.with_hint(hint) } else { error });
+            let is_owner = self.acts_as(role, self.protection(&Securable::table(table)).owner);
+            return Err(if is_owner { error.with_hint(hint) } else { error });
+        }
+        Ok(policies)
+    }
+
+    /// Returns this catalog's policies of the table for `role`, or `None` if row security does not apply to the role.
+    pub(super) fn binding_policies(&self, table: &TableDescriptor, role: u32) -> Option<Vec<Policy>> {
+        if !self.is_bound_by_policies(table, role) {
+            return None;
         }
 
+        let roles = self.roles_of(role, true);
         let binds = |policy: &&Policy| policy.roles.iter().any(|bound| *bound == PUBLIC || roles.contains(bound));
-        Ok(Some(protection.policies.iter().filter(binds).cloned().collect()))
+        Some(self.protection(&Securable::table(table)).policies.iter().filter(binds).cloned().collect())
     }
 
     /// Returns true if the current user has all of `privileges` on every row and every column of the table.

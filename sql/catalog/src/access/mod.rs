@@ -10,7 +10,7 @@
 //!
 //! A snapshot includes its user, and a plan belongs to one snapshot. So privileges are checked once per plan, not per
 //! execution. GRANT, REVOKE and policy changes raise the catalog version, which every node adopts before the statement
-//! returns.
+//! returns. A snapshot that reads the past answers each check by the rule of [`past`].
 //!
 //! The third-party SQL analyser library (rupg) has privilege checks too. They are not used, because they lack database
 //! owners, USAGE on schemas and row security.

@@ -165,6 +165,11 @@ impl Securable {
         self.oid < pg::oids::FIRST_USER
     }
 
+    /// Returns true for a system relation that PUBLIC may not read, because it shows secrets or the values of tables.
+    pub(super) fn is_private_catalog(&self) -> bool {
+        self.is_builtin() && PRIVATE_RELATIONS.contains(&self.name.as_str())
+    }
+
     /// Returns the owner and ACL that apply while the object has no stored `Protection` record.
     pub fn initial_protection(&self) -> Protection {
         let owner = if self.oid == oids::PUBLIC_NAMESPACE { DATABASE_OWNER } else { POSTGRES_OID };

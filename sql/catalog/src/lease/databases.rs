@@ -91,6 +91,8 @@ struct ChangeTimes {
     /// The gateway has seen all journal entries since this timestamp.
     known_from: Timestamp,
     by_database: BTreeMap<u32, Timestamp>,
+    /// When roles or the privileges on databases have last changed.
+    of_roles: Timestamp,
 }
 
 /// The cluster part and the loaded databases.
@@ -122,7 +124,7 @@ impl LoadedCatalogs {
 
         let slots = self.slots.load();
         if update.versions.is_none() {
-            *change_times = ChangeTimes { known_from: at, by_database: BTreeMap::new() };
+            *change_times = ChangeTimes { known_from: at, by_database: BTreeMap::new(), of_roles: at };
             for slot in slots.values() {
                 slot.enqueue(QueuedChange { version: update.version, at, delta: Delta::Reload });
             }
@@ -137,6 +139,12 @@ impl LoadedCatalogs {
                     None => change_times.by_database.remove(&change.database),
                 };
             }
+        }
+
+        let affects_roles =
+            |record: &Record| matches!(record, Record::Roles(_) | Record::Role(..) | Record::Protection(..));
+        if update.cluster.is_some() || records().any(affects_roles) {
+            change_times.of_roles = at;
         }
 
         let affects_plans = |record: &Record| !matches!(record, Record::Summary(..) | Record::MentionCount { .. });
@@ -197,12 +205,13 @@ impl LoadedCatalogs {
         Some(snapshot)
     }
 
-    /// Returns true if `snapshot` is the newest of its database, and its last change was received by `ts`.
+    /// Returns true if `snapshot` is the newest of its database, and its last change, also of the roles, was received
+    /// by `ts`.
     pub(super) fn is_unchanged_since(&self, snapshot: &CatalogSnapshot, ts: Timestamp) -> bool {
         let change_times = self.change_times.lock();
         let database = snapshot.database_id();
         let changed_at = change_times.by_database.get(&database).copied().unwrap_or(change_times.known_from);
-        changed_at <= ts && self.version_of(database) == snapshot.version
+        changed_at.max(change_times.of_roles) <= ts && self.version_of(database) == snapshot.version
     }
 
     /// Applies the queued changes of all databases that are not behind.

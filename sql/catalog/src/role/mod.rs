@@ -45,11 +45,14 @@ pub const MONITOR: u32 = 3373;
 pub const MAINTAIN_ALL: u32 = 6337;
 /// The oid of the predefined role `pg_create_subscription`.
 pub const CREATE_SUBSCRIPTION: u32 = 6304;
+/// The oid of FlareDB's predefined role `pg_read_past`; see [`crate::access::past`]. PostgreSQL's releases use no oid
+/// from 8000 to 9999.
+pub const READ_PAST: u32 = 9901;
 const READ_ALL_SETTINGS: u32 = 3374;
 const STAT_SCAN_TABLES: u32 = 3377;
 
-/// PostgreSQL's predefined roles (manual, 22.5). They are not stored with the other roles.
-static PREDEFINED: LazyLock<[Role; 16]> = LazyLock::new(|| {
+/// PostgreSQL's predefined roles (manual, 22.5), and FlareDB's own. They are not stored with the other roles.
+static PREDEFINED: LazyLock<[Role; 17]> = LazyLock::new(|| {
     let names = [
         (DATABASE_OWNER, "pg_database_owner"),
         (READ_ALL_DATA, "pg_read_all_data"),
@@ -67,6 +70,7 @@ static PREDEFINED: LazyLock<[Role; 16]> = LazyLock::new(|| {
         (4550, "pg_use_reserved_connections"),
         (CREATE_SUBSCRIPTION, "pg_create_subscription"),
         (6392, "pg_signal_autovacuum_worker"),
+        (READ_PAST, "pg_read_past"),
     ];
     names.map(|(oid, name)| Role { oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() })
 });

@@ -131,6 +131,8 @@ pub struct SessionRoles {
     pub replica: bool,
     /// True if `restrict_nonsystem_relation_kind` lists views.
     pub restricts_views: bool,
+    /// While the past is read: the oid of the session's role, outside of any SECURITY DEFINER function.
+    pub past_reader: Option<u32>,
 }
 
 impl Default for SessionRoles {
@@ -141,6 +143,7 @@ impl Default for SessionRoles {
             row_security: true,
             replica: false,
             restricts_views: false,
+            past_reader: None,
         }
     }
 }
@@ -461,6 +464,10 @@ impl CatalogSnapshot {
     /// Returns the stored owner, ACL and policy records of the database's objects, and of all databases.
     pub fn protections(&self) -> &Protections {
         &self.protections
+    }
+    /// Returns the records for changing them, which leaves the directory as it is.
+    pub(crate) fn protections_mut(&mut self) -> &mut Protections {
+        &mut self.protections
     }
     /// Adds, replaces or removes the record of an object's owner, ACLs and policies.
     pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {

@@ -31,7 +31,9 @@ pub async fn run(
     statement: &DatabaseStatement,
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
-        DatabaseStatement::Create { name, owner, template, encoding, locale, is_template, connection_limit } => {
+        DatabaseStatement::Create {
+            name, owner, template, encoding, locale, is_template, connection_limit, ..
+        } => {
             let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_can_set_role(owner)?;
             check_name_unused(&pending.catalog, name)?;

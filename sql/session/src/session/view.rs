@@ -1,7 +1,7 @@
 //! What a session's statements see: the catalog with the session's user, search path and temporary tables, and the
 //! settings and time of the transaction.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use analyzer::ddl::CreateTable;
 use catalog::{
@@ -34,6 +34,9 @@ pub(crate) struct NameResolution {
     pub temporary_layer: TemporaryLayer,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     pub schema_changes: u64,
+    /// The last view of the catalog that a read-only transaction has examined, and whether its role may read older rows
+    /// of all that it can reach.
+    pub older_rows_verdict: Option<(Weak<CatalogSnapshot>, bool)>,
 }
 
 impl NameResolution {
@@ -64,10 +67,23 @@ impl SessionView<'_> {
         self.gateway.temporary_schema(self.backend.pid)
     }
 
+    /// Returns the oid of the session's role, outside of any SECURITY DEFINER function.
+    pub(crate) fn outer_role(&self) -> u32 {
+        let identity = self.settings.identity();
+        identity.role.unwrap_or(identity.session_user)
+    }
+
+    /// Returns the roles that the session acts as.
+    #[inline]
+    fn actor(&self) -> SessionRoles {
+        let past_reader = self.transaction.is_as_of().then(|| self.outer_role());
+        SessionRoles { past_reader, ..self.settings.session_roles() }
+    }
+
     /// Returns the session's effective search path and user. The temporary schema is included once the session has
     /// temporary objects, or if `creating` is set because the statement may create one.
     pub(crate) fn search_path_and_role(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
-        let actor = self.settings.session_roles();
+        let actor = self.actor();
         let user = catalog.roles().name_of(actor.user);
 
         // Keep the schemas that exist and that the user may use. `pg_temp` and `pg_catalog` are not listed; only their
@@ -181,7 +197,7 @@ impl SessionView<'_> {
     fn catalog_as_seen_by_session(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older_version = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
         let path = self.settings.search_path();
-        let session_key = (self.settings.session_roles(), self.name_resolution.has_temporary, older_version);
+        let session_key = (self.actor(), self.name_resolution.has_temporary, older_version);
 
         // Drop the views of other catalog versions. A hit moves to the front, so the least recently used view is
         // evicted.

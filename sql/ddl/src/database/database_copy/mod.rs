@@ -406,9 +406,9 @@ impl DatabaseCopy<'_> {
     /// Returns the stored metadata of a large object with the roles of this cluster.
     async fn copy_metadata(&mut self, key: &[u8], stored: &[u8]) -> SqlResult<Bytes> {
         let mut metadata: Metadata = record::record_of(stored)?;
-        if matches!(self.source.kind, SourceKind::Branch(_)) && !self.pending.catalog.is_superuser() {
-            let today = self.txn.get(key).await?.map(|stored| record::record_of(&stored)).transpose()?;
-            metadata = metadata.with_privileges_of(today);
+        if let SourceKind::Branch(ts) = self.source.kind {
+            let fate = large_object::fate(self.txn, self.gateway.client(), key, &metadata, ts).await?;
+            metadata = self.source.catalog.large_object_in_branch(metadata, fate);
         }
 
         let missing = self.roles.missing(|role| metadata.mentions(role));

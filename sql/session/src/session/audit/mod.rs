@@ -20,6 +20,7 @@ mod commands;
 mod definitions;
 mod entry;
 mod foreign_keys;
+mod past;
 mod queries;
 mod redaction;
 mod relations;
@@ -36,6 +37,7 @@ use gateway::{
     backend::Backend,
 };
 
+pub(super) use self::past::AuditedBranch;
 use self::{
     definitions::CatalogChange,
     entry::Entry,
@@ -44,7 +46,10 @@ use self::{
 };
 use super::{
     Session,
-    settings::{Settings, audit_settings::AuditClass},
+    settings::{
+        Settings,
+        audit_settings::{AuditClass, AuditSettings},
+    },
 };
 
 /// The lines of one message that are remembered for its retries. Further ones are written again.
@@ -261,7 +266,15 @@ pub(super) fn log_setting_change(backend: &Backend, settings: &Settings, setting
 impl Session {
     /// Returns whether the session's statements may have to be logged. The other methods expect that.
     pub(super) fn is_audited(&self) -> bool {
-        self.settings.parsed.log.audit.is_on
+        self.settings.parsed.log.audit.is_on || (self.transaction.is_as_of() && self.audit_settings().is_on)
+    }
+
+    /// Returns the session's audit settings, with those of the past that it reads.
+    fn audit_settings(&self) -> AuditSettings {
+        match self.transaction.as_of_catalog() {
+            Some(catalog) => past::audit_settings_for(catalog.visible(), &self.settings),
+            None => self.settings.parsed.log.audit,
+        }
     }
 
     /// Logs `error` if it reports a missing privilege, or ends a message of the client that has lines.
@@ -301,7 +314,7 @@ impl Session {
 
     /// Writes the lines of one statement, as far as the settings select them.
     fn write_entries(&mut self, mut entries: Vec<Entry>, sql: &str, parameters: &Parameters) -> SqlResult<()> {
-        let audit = self.settings.parsed.log.audit;
+        let audit = self.audit_settings();
         entries.retain(|entry| entry.is_by_object || audit.logs(entry.class));
         // As in pgaudit, of an extension's script only the command that has started it is logged.
         if entries.is_empty() || self.transaction.is_in_extension_script() {

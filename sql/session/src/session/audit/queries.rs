@@ -15,7 +15,10 @@ use crate::{
     session::{
         Session,
         protocol::portal::Portal,
-        settings::{Settings, audit_settings::AuditClass},
+        settings::{
+            Settings,
+            audit_settings::{AuditClass, AuditSettings},
+        },
     },
 };
 
@@ -24,9 +27,8 @@ const APPLIED_CHANGES: &str = "<applied by a subscription>";
 const LONG_PARAMETER: &str = "<long param suppressed>";
 
 /// Returns the values of a portal's parameters, if they are logged.
-fn parameters_of(portal: &Portal, settings: &Settings) -> Parameters {
+fn parameters_of(portal: &Portal, audit: AuditSettings, settings: &Settings) -> Parameters {
     // The parameters of a simple-protocol statement are only its own literals.
-    let audit = settings.parsed.log.audit;
     if !audit.logs_parameters || portal.prepared.simple {
         return Parameters::Values(Vec::new());
     }
@@ -55,7 +57,7 @@ impl Session {
     /// Logs the query or write of a portal whose plan is current. Like the following methods, fails with 58030 if a
     /// line cannot be stored.
     pub(in crate::session) fn audit_portal(&mut self, portal: &Portal) -> SqlResult<()> {
-        let parameters = parameters_of(portal, &self.settings);
+        let parameters = parameters_of(portal, self.audit_settings(), &self.settings);
         let (mut copy_entry, copy_text) = self.audit.take_copy().unzip();
         let sql = copy_text.as_deref().unwrap_or(portal.prepared.sql.as_str());
 
@@ -97,7 +99,7 @@ impl Session {
     /// Logs the relations that only the plan of a query shows: partitions, and those of inlined functions.
     pub(in crate::session) fn audit_plan(&mut self, query: &CachedQuery, plan: &CachedPlan) -> SqlResult<()> {
         let catalog = self.snapshot();
-        let audit = self.settings.parsed.log.audit;
+        let audit = self.audit_settings();
         let mut entries = Vec::new();
         if audit.logs_relations && audit.logs(AuditClass::Misc) {
             entries = descendant_entries(query.statement(), &plan.scanned, &catalog);
@@ -143,7 +145,7 @@ impl Session {
     /// Logs the call of a function, unless the client's statement has a line for it already. That finds the calls which
     /// no query names, such as those of constraints and of PL/pgSQL's expressions.
     pub(in crate::session) fn audit_call(&mut self, function: u32) -> SqlResult<()> {
-        if !self.settings.parsed.log.audit.logs(AuditClass::Function) || !self.audit.note_function(function) {
+        if !self.audit_settings().logs(AuditClass::Function) || !self.audit.note_function(function) {
             return Ok(());
         }
         let entries = Vec::from_iter(function_entry(function, &self.snapshot()));
@@ -159,7 +161,7 @@ impl Session {
         parameters: &Parameters,
     ) -> SqlResult<()> {
         let catalog = self.snapshot();
-        let audit = self.settings.parsed.log.audit;
+        let audit = self.audit_settings();
         let statement = query.statement();
         let mut accesses = Vec::from_iter(statement.mentions.iter().cloned().map(RelationAccess));
 

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
-    role::acl::{self, Acl},
+    role::{
+        acl::{self, Acl},
+        protection::Protection,
+    },
 };
 use pg::{
     Statement,
@@ -13,13 +16,13 @@ use pg::{
     tree::{Permissions, RelationMention},
 };
 
-use super::entry::{Entry, UNKNOWN_COMMAND, name_of};
+use super::{
+    entry::{Entry, UNKNOWN_COMMAND, name_of},
+    past::{audit_roles, audit_settings_for, has_dropped_part},
+};
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
-    session::settings::{
-        Settings,
-        audit_settings::{AUDIT_ROLE_SETTING, AuditClass},
-    },
+    session::settings::{Settings, audit_settings::AuditClass},
 };
 
 /// The number that stands for all columns of a row.
@@ -121,14 +124,13 @@ impl RelationAccess {
         &self,
         roles: &[u32],
         relation: &Securable,
-        holder: &Securable,
+        (holder, protection): (&Securable, &Protection),
         catalog: &CatalogSnapshot,
     ) -> bool {
         let Permissions { required, selected, inserted, updated, .. } = &self.0.permissions;
         let grants = |list: &Acl, privileges: u32| {
             list.items.iter().any(|item| roles.contains(&item.grantee) && item.privileges & privileges & *required != 0)
         };
-        let protection = catalog.protection(holder);
         if protection.acl.as_ref().is_some_and(|list| grants(list, *required)) {
             return true;
         }
@@ -156,7 +158,13 @@ impl RelationAccess {
     /// table are also reached through its partitions, and through its parent.
     fn object_entries(&self, roles: &[u32], relation: &Securable, catalog: &CatalogSnapshot) -> Vec<Entry> {
         let entry_about = |object: &Securable| Entry { is_by_object: true, ..self.entry_about(object) };
-        let is_granted = |holder: &Securable| self.is_granted_to(roles, relation, holder, catalog);
+        let is_granted = |holder: &Securable| {
+            // In the past, the grants of that time and today's both count.
+            let today = catalog.then_and_today().map(|[_, today]| today).filter(|today| today.has(holder.oid));
+            let mut records = [catalog].into_iter().chain(today).map(|granting| granting.protection(holder));
+            records.any(|protection| self.is_granted_to(roles, relation, (holder, &protection), catalog))
+                || (!roles.is_empty() && has_dropped_part(holder, catalog))
+        };
         let mut ancestors = catalog.upwards(self.oid()).skip(1).map(|table| Securable::table(table));
         if is_granted(relation) || ancestors.any(|ancestor| is_granted(&ancestor)) {
             return vec![entry_about(relation)];
@@ -174,13 +182,6 @@ impl RelationAccess {
     }
 }
 
-/// Returns `pgaudit.role` and the roles whose privileges it inherits.
-fn audit_roles(catalog: &CatalogSnapshot, settings: &Settings) -> Vec<u32> {
-    let role = settings.show(AUDIT_ROLE_SETTING).ok().and_then(|name| catalog.roles().named(name));
-    let is_inheriting = true;
-    role.map_or_else(Vec::new, |role| catalog.roles_of(role.oid, is_inheriting))
-}
-
 /// Returns the entries of a statement that uses these relations. `own` is the statement's entry without an object.
 pub(super) fn relation_entries(
     own: Entry,
@@ -191,7 +192,7 @@ pub(super) fn relation_entries(
     if accesses.is_empty() {
         return vec![own];
     }
-    let audit = settings.parsed.log.audit;
+    let audit = audit_settings_for(catalog, settings);
     let accesses = Vec::from_iter(accesses.iter().filter(|access| audit.logs_catalog || !is_system(access.oid())));
 
     // Without `pgaudit.log_relation` a statement has one entry by its class. A query does not hide a write in its WITH.

@@ -221,13 +221,22 @@ async fn metadata_if_permitted(
     oid: u32,
     privileges: Privileges,
 ) -> SqlResult<Metadata> {
-    let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-    if access.transaction.is_as_of() {
-        let present = LargeObjects::new(access.gateway.client().begin().await?, access.backend.database.large_objects);
-        metadata = metadata.with_privileges_of(present.metadata(oid).await?);
+    let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+    if access.settings.is_on("lo_compat_privileges") {
+        return Ok(metadata);
     }
 
-    let is_allowed = access.settings.is_on("lo_compat_privileges") || metadata.allows(&access.snapshot(), privileges);
+    let catalog = access.snapshot();
+    let is_allowed = match catalog.past_reader() {
+        Some(past) => {
+            let read_ts = access.txn().await?.read_ts().await?;
+            let key = large_object::metadata_key(access.backend.database.large_objects, oid);
+            let client = access.gateway.client();
+            let fate = large_object::fate(&client.begin().await?, client, &key, &metadata, read_ts).boxed().await?;
+            past.allows_large_object(&metadata, &fate, privileges)
+        }
+        None => metadata.grants(&catalog, catalog.user(), privileges),
+    };
     if !is_allowed {
         return Err(denied(format!("permission denied for large object {oid}")));
     }
@@ -275,8 +284,9 @@ async fn create_large_object(
         if objects.metadata(oid).await?.is_none() {
             let catalog = access.snapshot();
             let owner = access.snapshot().user();
-            let metadata =
-                Metadata { owner, acl: grant::first_acl(&catalog, Class::LargeObject, None, owner), length: 0 };
+            let acl = grant::first_acl(&catalog, Class::LargeObject, None, owner);
+            let created_ts = access.txn().await?.start_ts().0;
+            let metadata = Metadata { owner, acl, length: 0, created_ts };
             write_large_object(&objects, oid, metadata, 0, data).await?;
             return Ok(Datum::Oid(oid));
         }

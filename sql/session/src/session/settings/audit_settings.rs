@@ -117,6 +117,23 @@ impl AuditSettings {
         }
     }
 
+    /// Returns these settings, changed so that they also select the lines that `other` selects.
+    pub fn with_lines_of(self, other: AuditSettings) -> Self {
+        if !other.is_on {
+            return self;
+        }
+        AuditSettings {
+            is_on: true,
+            classes: self.classes | other.classes,
+            has_role: self.has_role || other.has_role,
+            logs_catalog: self.logs_catalog || other.logs_catalog,
+            logs_relations: self.logs_relations || other.logs_relations,
+            logs_parameters: self.logs_parameters || other.logs_parameters,
+            logs_statement: self.logs_statement || other.logs_statement,
+            ..self
+        }
+    }
+
     /// Returns whether `pgaudit.log` has this class.
     pub fn logs(&self, class: AuditClass) -> bool {
         self.classes & class.bit() != 0
@@ -141,6 +158,19 @@ fn parse_classes(list: &str) -> u8 {
         classes = if word.starts_with('-') { classes & !bits } else { classes | bits };
     }
     classes
+}
+
+/// Returns the value of `pgaudit.log` that has the classes of all of these values.
+pub(crate) fn union_of_classes<'a>(lists: impl IntoIterator<Item = &'a str>) -> String {
+    let classes = lists.into_iter().map(parse_classes).fold(0, |all, classes| all | classes);
+    let is_listed =
+        |word: &&str| !matches!(*word, "none" | "all") && !word.starts_with('-') && parse_classes(word) & !classes == 0;
+    let mut words = Vec::from_iter(CLASS_WORDS.iter().copied().filter(is_listed));
+    // The word `misc` includes `misc_set`, so the class without it takes two words.
+    if classes & AuditClass::Misc.bit() != 0 && classes & AuditClass::MiscSet.bit() == 0 {
+        words.extend(["misc", "-misc_set"]);
+    }
+    words.join(", ")
 }
 
 /// Returns whether `name` is that of an audit setting, in any case.

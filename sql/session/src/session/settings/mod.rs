@@ -647,6 +647,7 @@ impl Settings {
             row_security: self.parsed.query_rewrite.row_security,
             replica: self.parsed.query_rewrite.is_replica_role,
             restricts_views: self.parsed.query_rewrite.restricts_views,
+            past_reader: None,
         }
     }
 

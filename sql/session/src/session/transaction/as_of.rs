@@ -5,6 +5,7 @@
 //!
 //! With `flaredb.read_from = 'nearest'`, a read-only statement or transaction uses a snapshot a few seconds old, which
 //! followers can serve. If a table's definition may have changed since then, it reads current data from the leaders.
+//! So it does where the [rule of the past](catalog::access::past) might close those seconds to its role.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -130,6 +131,9 @@ impl TransactionAccess<'_> {
             if !self.snapshot().same_since(&plan.tables_with_descendants(), read_ts) {
                 return Ok(());
             }
+            if !self.may_read_older_rows(single.then_some(plan), read_ts) {
+                return Ok(());
+            }
 
             let open = self.get_or_begin_transaction()?;
             open.txn = Some(client.begin_near(read_ts));
@@ -138,6 +142,30 @@ impl TransactionAccess<'_> {
             open.isolation = Isolation::RepeatableRead;
             Ok(())
         })
+    }
+
+    /// Returns whether today's catalog shows the session's role no more at `read_ts` than AS OF SYSTEM TIME would.
+    /// Without the plan of its `only` statement, the transaction may go on to read anything.
+    fn may_read_older_rows(&mut self, only: Option<&StatementPlan>, read_ts: Timestamp) -> bool {
+        let catalog = self.snapshot();
+        let reader = self.view().outer_role();
+        if catalog.has_past_privilege(reader) {
+            return true;
+        }
+        if self.catalog.unchanged_since(catalog.database_id(), read_ts).is_none() {
+            return false;
+        }
+
+        let past = catalog.reader_of_older_rows(reader);
+        if let Some(plan) = only {
+            // A key plan has no queries, and reads one table without policies.
+            let mut mentions = plan.queries().iter().flat_map(|query| &query.statement().mentions);
+            return mentions.all(|mention| past.may_read(mention));
+        }
+
+        let verdict = &mut self.name_resolution.older_rows_verdict;
+        verdict.take_if(|(examined, _)| examined.as_ptr() != Arc::as_ptr(&catalog));
+        verdict.get_or_insert_with(|| (Arc::downgrade(&catalog), !past.has_access_by_other_rows())).1
     }
 
     /// Begins the read-only transaction of a query with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a

@@ -1,29 +1,40 @@
 //! Exported snapshots (PostgreSQL manual, 9.27.5): sessions on any nodes read at the same timestamp.
 //!
-//! A snapshot's identifier consists of the exporting session's process id and the timestamp. The exporter's open
-//! transaction keeps garbage collection from removing the row versions at that timestamp.
+//! A snapshot's identifier consists of the exporting session's process id, the timestamp and a
+//! [seal](snapshot_seal). The exporter's open transaction keeps garbage collection from removing the row versions at
+//! that timestamp.
 
 use catalog::{
+    access::past::snapshot_seal,
     error::{SqlError, SqlResult, SqlState},
     store,
 };
 use gateway::{Gateway, backend::Backend};
-use proto::Timestamp;
+use proto::{Timestamp, version::Feature};
 use table::write::Isolation;
 
 use crate::session::TransactionAccess;
 use crate::session::transaction::FirstSnapshot;
 
-fn format_snapshot_id(pid: u32, ts: Timestamp) -> String {
-    format!("{pid:08X}-{:016X}-1", ts.0)
+/// What stands in the place of the seal for a slot's snapshot, which its exporter announces exactly. The nodes of cluster
+/// version 8 know nothing else.
+const NO_SEAL: u64 = 1;
+
+fn format_snapshot_id(pid: u32, ts: Timestamp, seal: u64) -> String {
+    format!("{pid:08X}-{:016X}-{seal}", ts.0)
 }
 
-fn parse_snapshot_id(identifier: &str) -> Option<(u32, Timestamp)> {
-    let (pid, ts) = identifier.strip_suffix("-1")?.split_once('-')?;
-    Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?)))
+fn parse_snapshot_id(identifier: &str) -> Option<(u32, Timestamp, u64)> {
+    let (rest, seal) = identifier.rsplit_once('-')?;
+    let (pid, ts) = rest.split_once('-')?;
+    Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?), seal.parse().ok()?))
 }
 
 impl TransactionAccess<'_> {
+    fn seals_snapshots(&self) -> bool {
+        self.gateway.config().pd.known_cluster_version().allows(Feature::PastPrivilege)
+    }
+
     /// Implements `pg_export_snapshot()`. Fails with 25001 after a savepoint.
     pub(crate) async fn export_snapshot(&mut self) -> SqlResult<String> {
         let open = self.get_or_begin_transaction()?;
@@ -42,7 +53,10 @@ impl TransactionAccess<'_> {
 
         // Remember the export, because such a transaction cannot be prepared.
         self.transaction.routines.snapshot_exporter = Some(txn.start_ts());
-        Ok(format_snapshot_id(self.backend.pid, txn.read_ts().await?))
+        let ts = txn.read_ts().await?;
+        let pid = self.backend.pid;
+        let seal = if self.seals_snapshots() { snapshot_seal(self.snapshot().roles(), pid, ts) } else { NO_SEAL };
+        Ok(format_snapshot_id(pid, ts, seal))
     }
 
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
@@ -65,7 +79,11 @@ impl TransactionAccess<'_> {
 
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
-        let (pid, ts) = parse_snapshot_id(identifier).ok_or_else(invalid)?;
+        let (pid, ts, seal) = parse_snapshot_id(identifier).ok_or_else(invalid)?;
+        let catalog = self.snapshot();
+        let is_genuine = seal == snapshot_seal(catalog.roles(), pid, ts)
+            || catalog.has_past_privilege(catalog.user())
+            || !self.seals_snapshots();
 
         let client = self.gateway.client().clone();
         // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
@@ -76,7 +94,7 @@ impl TransactionAccess<'_> {
         // later than it. `transaction` is that start timestamp, or 0.
         let exporter = sessions.find(|session| {
             let is_slot_snapshot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
-            session.pid == pid && (is_slot_snapshot || (1..=ts.0).contains(&session.transaction))
+            session.pid == pid && (is_slot_snapshot || (is_genuine && (1..=ts.0).contains(&session.transaction)))
         });
         let exporter = exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?;
 
@@ -108,5 +126,5 @@ impl TransactionAccess<'_> {
 /// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
 pub(crate) fn export_past_snapshot(gateway: &Gateway, backend: &Backend, ts: Timestamp) -> String {
     backend.set_exported_snapshot(Some(gateway.client().begin_at(ts)));
-    format_snapshot_id(backend.pid, ts)
+    format_snapshot_id(backend.pid, ts, NO_SEAL)
 }

@@ -1,15 +1,14 @@
 //! `CREATE DATABASE … TEMPLATE … AS OF SYSTEM TIME`, which creates a branch.
 //!
 //! The template is the database that had the name at that time. It is read at that snapshot, so it may be busy, renamed
-//! or dropped. A superuser gets an exact copy. Anybody else gets today's privileges on the objects of other owners, as
-//! in a query of the past.
+//! or dropped. [`Session::protect_branch`] decides who may read what in the branch.
 
 use std::sync::Arc;
 
 use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot, Database,
-    access::{Securable, past::with_privileges_of},
+    access::Securable,
     error::{SqlError, SqlResult, SqlState},
     garbage::Garbage,
     role::POSTGRES,
@@ -70,9 +69,10 @@ impl UtilityStatement for CreateBranch {
             let gateway = Arc::clone(&session.gateway);
             let present = session.snapshot();
             let reading = read_template(&gateway, &present, &records, template.as_deref());
-            let (catalog, database) = session.guard().run(reading.boxed()).await?;
+            let (catalog, last_catalog, database) = session.guard().run(reading.boxed()).await?;
 
             session.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
+            let catalog = session.protect_branch(&create, &self.time, catalog, last_catalog).boxed().await?;
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
             session.copy_database(&name, original, &mut records).boxed().await?;
             Ok(RunningStatement::new_completed(TAG))
@@ -80,14 +80,14 @@ impl UtilityStatement for CreateBranch {
     }
 }
 
-/// Returns the catalog and the record of the template `name` at the snapshot of `past`, as the user of `present` may
-/// copy them. Fails with 3D000 if there was no such database, and with 55000 if it is a branch that lacks rows.
+/// Returns the catalog of the template `name` at the snapshot of `past`, its last catalog, and its record at that
+/// snapshot. Fails with 3D000 if there was no such database, and with 55000 if it is a branch that lacks rows.
 async fn read_template(
     gateway: &Gateway,
     present: &CatalogSnapshot,
     past: &Txn,
     name: Option<&str>,
-) -> SqlResult<(CatalogSnapshot, Database)> {
+) -> SqlResult<(CatalogSnapshot, CatalogSnapshot, Database)> {
     let cluster = store::load_past(past, &present.empty_database(catalog::database::NONE)).await?;
     if cluster.version == 0 {
         let message = "the time of AS OF SYSTEM TIME lies before the creation of this cluster";
@@ -107,15 +107,7 @@ async fn read_template(
         let explain = |error: SqlError| if is_dropped { error.with_hint(hint) } else { error };
         last_record.check_filled("branch from").map_err(explain)?;
     }
-    if present.is_superuser() {
-        return Ok((catalog, template));
-    }
-
-    let last_owners = dropped::last_owners(&gateway.client().begin().await?, template.id).await?;
-    let is_own = |owner| present.acts_as(present.user(), owner);
-    let mut restricted = with_privileges_of(&catalog, &last_catalog, &last_owners, &is_own);
-    restricted.set_roles(Arc::clone(catalog.roles()));
-    Ok((restricted, template))
+    Ok((catalog, last_catalog, template))
 }
 
 /// Returns the newest catalog of a database, or the one just before it was dropped.

@@ -50,6 +50,9 @@ impl UtilityStatement for DatabaseStatement {
             // Check the privileges before FORCE terminates any session.
             authorize::database(&session.snapshot(), self)?;
             match self {
+                DatabaseStatement::Create { is_rewind: true, .. } => {
+                    return Err(SqlError::syntax("REWIND needs AS OF SYSTEM TIME"));
+                }
                 DatabaseStatement::Create { name, template, .. } => {
                     session.create_database(self, name, template.as_deref()).await?;
                     return Ok(RunningStatement::new_completed(tag));

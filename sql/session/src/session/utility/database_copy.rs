@@ -86,6 +86,7 @@ impl Session {
             locale: Default::default(),
             is_template: false,
             connection_limit: None,
+            is_rewind: false,
         };
         self.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
 

@@ -3,6 +3,7 @@
 
 mod access;
 mod branch;
+mod branch_rights;
 pub(super) mod command;
 pub(super) mod control;
 mod cron;

@@ -1,0 +1,277 @@
+//! What a view, a policy's condition or a function reads, with all that it calls.
+//!
+//! The answer must never be too small. So a name in a function's body stands for every object that it could mean, and
+//! code that cannot be followed, such as PL/pgSQL, may read anything. So may an aggregate or a window function, by
+//! which one row decides about another, and whatever reads the clock. A declared volatility is only believed for
+//! functions that are compiled into the server.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pg::{
+    Catalog, ObjectKind, aliases,
+    ast::{Node, SQLValueFunctionOp},
+    catalog::{Function, FunctionKind, Volatility, builtin},
+    oids,
+    parse::walk::each_node,
+    parsed::name_of,
+};
+
+use super::PastReader;
+use crate::{CatalogSnapshot, Object};
+
+/// The built-in functions that read no stored rows, although they are volatile or ask the session.
+const ROWLESS_FUNCTIONS: [&str; 5] = ["current_setting", "format_type", "gen_random_uuid", "random", "uuidv4"];
+
+/// The stable built-in functions that read the clock.
+const CLOCK_FUNCTIONS: [&str; 4] = ["age", "now", "statement_timestamp", "transaction_timestamp"];
+
+/// The keywords for values that do not come from the clock.
+const TIMELESS_KEYWORDS: [SQLValueFunctionOp; 6] = [
+    SQLValueFunctionOp::SVFOP_CURRENT_CATALOG,
+    SQLValueFunctionOp::SVFOP_CURRENT_ROLE,
+    SQLValueFunctionOp::SVFOP_CURRENT_SCHEMA,
+    SQLValueFunctionOp::SVFOP_CURRENT_USER,
+    SQLValueFunctionOp::SVFOP_SESSION_USER,
+    SQLValueFunctionOp::SVFOP_USER,
+];
+
+/// How deeply calls are followed. It bounds the stack.
+const MAX_CALL_DEPTH: usize = 32;
+
+/// What a definition reads.
+#[derive(Clone, Debug)]
+pub(super) struct Footprint {
+    /// How many times it reads a relation. A view that runs as its owner counts once, and answers for itself.
+    read_count: u32,
+    /// The ids of the tables, sequences and views that it may read.
+    pub relations: BTreeSet<u32>,
+    /// Whether it is sure to be the same today, with all that it calls, and to find the same objects.
+    pub is_unchanged: bool,
+}
+
+impl Footprint {
+    const EMPTY: Footprint = Footprint { read_count: 0, relations: BTreeSet::new(), is_unchanged: true };
+    const UNKNOWN: Footprint = Footprint { read_count: u32::MAX, relations: BTreeSet::new(), is_unchanged: false };
+
+    /// Returns whether anything but a row itself and the session may decide whether the row is shown.
+    pub fn decides_by_other_rows(&self) -> bool {
+        self.read_count > 1
+    }
+
+    fn add(&mut self, other: Footprint) {
+        self.read_count = self.read_count.saturating_add(other.read_count);
+        self.relations.extend(other.relations);
+        self.is_unchanged &= other.is_unchanged;
+    }
+}
+
+/// A name with its optional schema.
+type Name = (Option<String>, String);
+
+/// The names in some SQL.
+#[derive(Default)]
+struct Names {
+    /// One entry for each mention.
+    relations: Vec<Name>,
+    common_tables: Vec<String>,
+    /// The functions and operators.
+    callees: BTreeSet<Name>,
+    has_unknown_part: bool,
+}
+
+impl Names {
+    fn add_statement(&mut self, statement: &Node) {
+        match statement {
+            Node::List(statements) => statements.iter().flatten().for_each(|inner| self.add_statement(inner)),
+            Node::SelectStmt(_) | Node::ReturnStmt(_) => each_node(&mut statement.clone(), &mut |node| self.add(node)),
+            _ => self.has_unknown_part = true,
+        }
+    }
+
+    fn add(&mut self, node: &Node) {
+        let text = |name: &Option<pg::ast::Str>| name.as_ref().map(ToString::to_string);
+        match node {
+            Node::RangeVar(table) => {
+                self.relations.push((text(&table.schemaname), text(&table.relname).unwrap_or_default()));
+            }
+            Node::CommonTableExpr(query) => self.common_tables.extend(text(&query.ctename)),
+            Node::FuncCall(call) => self.callees.extend([name_of(&call.funcname)]),
+            Node::A_Expr(operation) => self.callees.extend([name_of(&operation.name)]),
+            // `t.f` may be the call `f(t)` of a user's function. No built-in function is in the empty schema.
+            Node::ColumnRef(column) if column.fields.len() > 1 => {
+                self.callees.insert((Some(String::new()), name_of(&column.fields).1));
+            }
+            Node::SQLValueFunction(keyword) => self.has_unknown_part |= !TIMELESS_KEYWORDS.contains(&keyword.op),
+            Node::JsonArrayAgg(_) | Node::JsonObjectAgg(_) => self.has_unknown_part = true,
+            // The traversal does not enter these.
+            Node::RangeTableFunc(_) | Node::RangeTableSample(_) | Node::XmlSerialize(_) => self.has_unknown_part = true,
+            _ => {}
+        }
+    }
+}
+
+/// Returns whether the built-in functions with this name may read the clock, or other rows than the current one.
+fn is_reading_builtin(name: &str) -> bool {
+    let is_rowless = |function: &Function| match function.volatility {
+        _ if function.kind != FunctionKind::Function || CLOCK_FUNCTIONS.contains(&name) => false,
+        Volatility::Immutable => true,
+        Volatility::Stable => !pg::overrides::is_sessions(name) && !name.contains("_to_xml"),
+        Volatility::Volatile => false,
+    };
+    let functions = builtin::functions_named(oids::PG_CATALOG, name);
+    !ROWLESS_FUNCTIONS.contains(&name) && !functions.iter().all(|function| is_rowless(function))
+}
+
+/// Returns the ids and schemas of the objects that a name may mean: functions and operators, or else relations.
+fn objects_named(catalog: &CatalogSnapshot, (schema, name): &Name, is_callee: bool) -> BTreeSet<(u32, String)> {
+    let is_of_kind = |object: &&Object| match object.kind {
+        ObjectKind::Function | ObjectKind::Operator => is_callee,
+        ObjectKind::View => !is_callee,
+        _ => false,
+    };
+    let qualified_name = |id: u32| {
+        let table = catalog.by_id(id).map(|table| (&table.schema, &table.name));
+        let sequence = catalog.sequence(id).map(|sequence| (&sequence.schema, &sequence.name));
+        let object = catalog.object(id).filter(is_of_kind).map(|object| (&object.schema, &object.name));
+        object.or(table.or(sequence).filter(|_| !is_callee))
+    };
+    let is_in_schema = |id: u32, actual: &str| match schema.as_deref() {
+        None | Some("" | "pg_temp") => true,
+        Some(schema) => schema == actual || aliases::id_of_schema(schema) == Some(id),
+    };
+
+    let mut found = BTreeSet::new();
+    for id in catalog.candidates(name) {
+        let meant = qualified_name(id).filter(|(schema, actual)| *actual == name && is_in_schema(id, schema));
+        found.extend(meant.map(|(schema, _)| (id, schema.clone())));
+    }
+    found
+}
+
+/// Follows the calls of one definition.
+struct Walk<'a> {
+    past: PastReader<'a>,
+    /// The objects that were entered. One that is not finished yet calls itself, and is unknown.
+    entered: BTreeMap<u32, Footprint>,
+    depth: usize,
+}
+
+impl Walk<'_> {
+    fn of_object(&mut self, id: u32) -> Footprint {
+        if let Some(known) = self.entered.get(&id) {
+            return known.clone();
+        }
+        let catalog = self.past.catalog;
+        let Some(object) = catalog.object(id) else { return Footprint::EMPTY };
+        if self.depth == MAX_CALL_DEPTH {
+            return Footprint::UNKNOWN;
+        }
+
+        self.entered.insert(id, Footprint::UNKNOWN);
+        self.depth += 1;
+        let mut footprint = self.of_definition(object);
+        footprint.is_unchanged &= self.past.has_same_definition(id);
+        self.depth -= 1;
+
+        self.entered.insert(id, footprint.clone());
+        footprint
+    }
+
+    fn of_definition(&mut self, object: &Object) -> Footprint {
+        let catalog = self.past.catalog;
+        let Some(mut names) = self.names_in(object) else { return Footprint::UNKNOWN };
+        let mut footprint = Footprint::EMPTY;
+
+        // The recorded dependencies add what has no name in the text, such as a cast or an aggregate's functions.
+        let is_callee = |id: &u32| {
+            let kind = catalog.object(*id).map(|object| object.kind);
+            matches!(kind, Some(ObjectKind::Function | ObjectKind::Operator | ObjectKind::Cast))
+        };
+        let mut callees = BTreeSet::from_iter(object.objects.iter().copied().filter(is_callee));
+        for name in &names.callees {
+            let may_be_builtin = name.0.as_deref().is_none_or(|schema| schema == crate::name::PG_CATALOG);
+            if may_be_builtin && is_reading_builtin(&name.1) {
+                return Footprint::UNKNOWN;
+            }
+            callees.extend(self.resolve(name, true, &mut footprint));
+        }
+        for id in callees {
+            footprint.add(self.of_object(id));
+        }
+
+        for name in &names.relations {
+            let relations = self.resolve(name, false, &mut footprint);
+            // The first mention of a WITH query reads nothing beyond that query.
+            let common_table = names.common_tables.iter().position(|common| name.0.is_none() && *common == name.1);
+            match common_table.filter(|_| relations.is_empty()) {
+                Some(at) => drop(names.common_tables.swap_remove(at)),
+                None => footprint.add(self.of_relations(relations)),
+            }
+        }
+        footprint
+    }
+
+    /// Returns the footprint of one mention of a relation, which is one of `candidates` or a system relation.
+    fn of_relations(&mut self, candidates: Vec<u32>) -> Footprint {
+        let mut footprint = Footprint::EMPTY;
+        for id in candidates {
+            // Such a view reads with the privileges of whoever uses it.
+            let view = self.past.catalog.object(id).and_then(|_| Catalog::relation(self.past.catalog, id));
+            if view.is_some_and(|view| view.has_option("security_invoker")) {
+                footprint.add(self.of_object(id));
+            }
+            footprint.relations.insert(id);
+        }
+        footprint.read_count = footprint.read_count.max(1);
+        footprint
+    }
+
+    /// Returns the ids of the objects that a name may mean, and notes in `footprint` if they are others today.
+    fn resolve(&self, name: &Name, is_callee: bool, footprint: &mut Footprint) -> Vec<u32> {
+        let found = objects_named(self.past.catalog, name, is_callee);
+        footprint.is_unchanged &= found == objects_named(self.past.today, name, is_callee);
+        found.into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Returns the names in an object's SQL; `None` if it has code that cannot be followed.
+    fn names_in(&self, object: &Object) -> Option<Names> {
+        let mut names = Names::default();
+        match object.kind {
+            ObjectKind::View | ObjectKind::Condition => {
+                let relation = Catalog::relation(self.past.catalog, object.id)?;
+                names.add_statement(relation.view.as_ref()?.query.node().ok()?);
+            }
+            ObjectKind::Function => {
+                let function = Catalog::function(self.past.catalog, object.id)?;
+                match (function.language, &function.sql_body) {
+                    _ if function.kind != FunctionKind::Function => return None,
+                    (oids::SQL, Some(body)) => names.add_statement(body.node().ok()?),
+                    (oids::SQL, None) => {
+                        pg::parse(&function.source).ok()?.iter().for_each(|parsed| names.add_statement(parsed.node()));
+                    }
+                    (oids::C | oids::INTERNAL, _) if function.volatility == Volatility::Immutable => {}
+                    _ => return None,
+                }
+            }
+            _ => {}
+        }
+        (!names.has_unknown_part).then_some(names)
+    }
+}
+
+impl PastReader<'_> {
+    /// Returns what the past's view, condition or function with this id reads.
+    pub(super) fn footprint(&self, id: u32) -> Footprint {
+        // A session's temporary objects may change what a name means.
+        let cache = self.changes.filter(|_| !self.catalog.is_layered()).map(|past| &past.footprints);
+        if let Some(known) = cache.and_then(|cache| cache.lock().get(&id).cloned()) {
+            return known;
+        }
+
+        let footprint = Walk { past: *self, entered: BTreeMap::new(), depth: 0 }.of_object(id);
+        if let Some(cache) = cache {
+            cache.lock().insert(id, footprint.clone());
+        }
+        footprint
+    }
+}

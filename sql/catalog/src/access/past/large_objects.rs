@@ -1,0 +1,30 @@
+//! Who may read the past of a large object, whose owner and privileges are data rather than catalog.
+
+use super::PastReader;
+use crate::{CatalogSnapshot, large_object::Metadata, role::acl::Privileges};
+
+/// What has become of a large object. Another object that has got its oid does not count.
+#[derive(Clone, Debug)]
+pub enum Fate {
+    /// It still exists, like this.
+    Kept(Metadata),
+    /// It was deleted, and this was its last state.
+    Deleted(Metadata),
+}
+
+impl PastReader<'_> {
+    /// Returns whether the current user has all of these privileges on the past version `then` of a large object.
+    pub fn allows_large_object(&self, then: &Metadata, fate: &Fate, privileges: Privileges) -> bool {
+        let user = self.catalog.user();
+        let allows = |metadata: &Metadata, catalog: &CatalogSnapshot| metadata.grants(catalog, user, privileges);
+        let (Fate::Kept(last) | Fate::Deleted(last)) = fate;
+
+        if self.today.acts_as(self.reader, last.owner) {
+            return user == self.reader || allows(last, self.today);
+        }
+        if self.is_privileged() {
+            return allows(last, self.today);
+        }
+        matches!(fate, Fate::Kept(_)) && allows(last, self.today) && allows(then, self.then) && self.was_admitted()
+    }
+}

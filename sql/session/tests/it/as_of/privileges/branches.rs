@@ -1,0 +1,118 @@
+//! A branch is never more open than its original.
+
+use super::{World, log_in};
+
+#[tokio::test]
+async fn a_superusers_branch_reopens_nothing() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create role late login; create role staff; grant staff to bob
+            create table kept as select 1 as k; create table revoked as select 2 as k; create table dropped as select 3 as k
+            create table narrowed as select 4 as k, 'secret' as gone; create table granted as select 5 as k
+            create table members as select 'bob'::name as usr; create table docs as select 6 as k
+            alter table docs enable row level security
+            create policy of_members on docs using (current_user in (select usr from members))
+            create view whole as select to_json(n) from narrowed n; create view simple as table granted
+            grant select on kept, revoked, dropped, narrowed, members, docs, whole, simple to staff
+            mark
+            revoke select on revoked from staff; drop table dropped; alter table narrowed drop gone; delete from members
+            grant select on granted to staff; grant staff to late
+            create database b template shop AS OF THEN
+            bob@b: table kept => 1
+            table simple => 5
+            select k from narrowed => 4
+            table narrowed => !42501
+            table whole => !42501
+            table revoked => !42501
+            table dropped => !42501
+            table granted => !42501
+            table docs => !42501
+            late@b: table kept => !42501
+            postgres@b: table dropped => 3",
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_branch_of_the_present_is_an_exact_copy() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table members as select 'bob'::name as usr; create table docs as select 6 as k
+            alter table docs enable row level security; grant select on members, docs to bob
+            create policy of_members on docs using (current_user in (select usr from members))
+            create database b template shop as of system time '-0s'
+            bob@b: table docs => 6",
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn connect_is_needed_then_and_today() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create role early login createdb; create role late login createdb; create role reader login createdb
+            revoke all on database shop from public; grant connect on database shop to early, bob, reader
+            mark
+            revoke connect on database shop from early; grant connect on database shop to late
+            grant pg_read_all_data to reader
+            create database b template shop AS OF THEN
+            create database c template shop as of system time '-0s'
+            early: create database d template shop AS OF THEN => !42501
+            create database d template shop as of system time '-0s' => !42501
+            late: create database d template shop AS OF THEN => !42501
+            reader: create database d template shop AS OF THEN => !42501",
+        )
+        .await;
+
+    let connects = |user, database| log_in(&world.node, user, database).is_ok();
+    let users = ["bob", "early", "late", "reader", "eve"];
+    assert_eq!(users.map(|user| connects(user, "b")), [true, false, false, false, false]);
+    assert_eq!(users.map(|user| connects(user, "c")), [true, false, true, true, false]);
+}
+
+#[tokio::test]
+async fn the_owner_of_a_branch_gets_no_table_of_the_originals_owner() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table t as select 1 as k; grant select on t to pg_database_owner
+            bob: create database b template shop as of system time '-0s'
+            bob@b: table t => !42501
+            create table mine ()",
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_rewind_has_the_last_privileges() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table members as select 'bob'::name as usr; create table docs as select 6 as k
+            create table revoked as select 2 as k; create table misfit as select 3 as k
+            alter table docs enable row level security; grant select on members, docs, revoked, misfit to bob
+            create policy of_members on docs using (current_user in (select usr from members))
+            select lo_from_bytea(7, 'x'); grant select on large object 7 to bob
+            create schema other; grant usage on schema other to public; set search_path = other
+            create table kept as select 4 as k; create view pay as select k from kept; set search_path = public, other
+            mark
+            revoke select on revoked from bob; grant select on members to eve; select lo_unlink(7)
+            create or replace view other.pay as select 0 as k; grant select on pay, kept to eve
+            alter table misfit add tenant int, enable row level security; create policy own on misfit using (tenant = 1)
+            drop schema public cascade
+            create database b template shop rewind true => !42601
+            create database b template shop rewind true AS OF THEN
+            bob: create database c template shop rewind true AS OF THEN => !42501
+            bob@b: table docs => 6
+            select lo_get(7) => \\x78
+            table revoked => !42501
+            table misfit => !42501
+            eve@b: table other.kept => 4
+            table other.pay => !42501
+            table members => !42501",
+        )
+        .await;
+}
