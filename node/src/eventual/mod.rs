@@ -8,6 +8,9 @@
 //!              a transaction that overwrites older values (`kv::space::Namespaces::merge`)
 //! ```
 //!
+//! A write stays in the queue after that transaction, until this store's replica has it. The replica may lag, or still
+//! hold it as a lock, and a read would then lose a value that it had found before.
+//!
 //! A write needs no quorum, leader or PD. Neither does a read, if this store has a replica of the key. A queued write
 //! survives a restart of this node, but not the loss of its disk. Of two writes of a key, the one with the later
 //! timestamp wins on all nodes. Timestamps are the node's estimate of PD's physical time, so a wrong wall clock gains
@@ -15,13 +18,16 @@
 
 pub mod queue;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use kv::{
     Clock, Error, Namespaces, SpaceError,
-    mvcc::Reader,
-    space::{self, Change, Namespace, keys, lww::StampedWrite},
+    mvcc::{MvccError, Reader},
+    space::{
+        self, Change, Namespace, keys,
+        lww::{Stamp, StampedWrite},
+    },
 };
 use parking_lot::Mutex;
 use proto::{Cf, Timestamp};
@@ -32,10 +38,13 @@ use raftstore::{
 use tokio::sync::watch;
 
 use crate::pd::ClusterClock;
-use queue::{Queue, QueueFull};
+use queue::{Queue, QueueFull, WriteId};
 
 /// The pause before retrying to flush queued writes to regions that were unreachable.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+/// The time that this store's replicas get to apply flushed writes, before they are looked for there.
+const REPLICA_DELAY: Duration = Duration::from_millis(100);
 
 /// This node's durable queue of writes to eventually consistent namespaces, and the reads and writes that use it.
 pub struct EventualWriter {
@@ -47,6 +56,8 @@ pub struct EventualWriter {
     queue: Mutex<Queue>,
     /// Counts accepted writes. A change wakes the background task (`carry`) that flushes the queue to the regions.
     accepted_writes: watch::Sender<u64>,
+    /// Counts flushed batches. A change wakes the part of that task which removes their writes from the queue.
+    flushed_batches: watch::Sender<u64>,
 }
 
 fn corruption_error(e: EngineError) -> SpaceError {
@@ -86,6 +97,7 @@ impl EventualWriter {
             time,
             queue: Mutex::new(queue),
             accepted_writes: watch::Sender::new(0),
+            flushed_batches: watch::Sender::new(0),
         })
     }
 
@@ -169,6 +181,10 @@ impl EventualWriter {
 
     /// Flushes this node's queue of eventually consistent writes to the replicated regions. Runs until the node stops.
     pub async fn carry(self: Arc<Self>) {
+        futures::join!(self.flush_writes(), self.remove_arrived_writes());
+    }
+
+    async fn flush_writes(&self) {
         let mut accepted = self.accepted_writes.subscribe();
         let mut failing = false;
         loop {
@@ -179,14 +195,11 @@ impl EventualWriter {
                 continue;
             };
 
-            // The writes leave the queue only after their regions have them, so a crash in between loses none.
             match self.spaces.merge(batch.namespace_id, &batch.writes).await {
                 Ok(()) => {
                     failing = false;
-                    if let Err(error) = self.remove_flushed(batch) {
-                        tracing::error!(%error, "carried writes stay in the queue of eventual writes");
-                        self.clock.sleep(AGAIN_AFTER).await;
-                    }
+                    self.queue.lock().mark_flushed(batch);
+                    self.flushed_batches.send_modify(|n| *n += 1);
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut failing, true) {
@@ -198,8 +211,67 @@ impl EventualWriter {
         }
     }
 
-    fn remove_flushed(&self, batch: queue::FlushBatch) -> Result<(), EngineError> {
-        let (deleted_keys, stamp) = self.queue.lock().remove_batch(batch);
+    /// Removes writes from the queue once this node's reads find them without it. A crash before that loses none.
+    async fn remove_arrived_writes(&self) {
+        let mut flushed_batches = self.flushed_batches.subscribe();
+        loop {
+            flushed_batches.borrow_and_update();
+            let flushed = self.queue.lock().next_flushed();
+            if flushed.is_empty() {
+                // This cannot fail, because `self` owns the sender.
+                let _ = flushed_batches.changed().await;
+                continue;
+            }
+
+            self.clock.sleep(REPLICA_DELAY).await;
+            if let Err(error) = self.remove(self.arrived(flushed)) {
+                tracing::error!(%error, "carried writes stay in the queue of eventual writes");
+                self.clock.sleep(AGAIN_AFTER).await;
+            }
+        }
+    }
+
+    /// Returns those of the flushed writes that this store's replicas have, or of whose keys it has no replica.
+    fn arrived(&self, flushed: Vec<WriteId>) -> Vec<WriteId> {
+        let mut regions = Vec::from_iter(self.store.statuses().into_iter().map(|status| status.view.region.clone()));
+        regions.retain(|region| !self.store.is_quarantined(&region.range));
+        regions.sort_by(|a, b| a.range.start.cmp(&b.range.start));
+        let snapshot = self.engine.snapshot();
+
+        let mut arrived = Vec::new();
+        let mut lagging_regions = BTreeSet::new();
+        for ((namespace_id, key), stamp) in flushed {
+            let stored_key = keys::encode(namespace_id, &key);
+            let write = ((namespace_id, key), stamp);
+            let earlier_regions = &regions[..regions.partition_point(|region| region.range.start <= stored_key)];
+            let Some(region) = earlier_regions.iter().rfind(|region| region.range.contains(&stored_key)) else {
+                arrived.push(write);
+                continue;
+            };
+            if lagging_regions.contains(&region.id) {
+                continue;
+            }
+
+            match arrival(&*snapshot, region.id, &stored_key, stamp) {
+                // A read of a damaged key fails too, whatever the queue has.
+                Ok(Arrival::Readable) | Err(_) => arrived.push(write),
+                Ok(Arrival::Locked) => {
+                    // The commit may have left this lock behind. The read of another flush resolves it.
+                    self.queue.lock().flush_again(write);
+                    self.accepted_writes.send_modify(|n| *n += 1);
+                }
+                Ok(Arrival::Missing) => _ = lagging_regions.insert(region.id),
+            }
+        }
+        arrived
+    }
+
+    fn remove(&self, arrived: Vec<WriteId>) -> Result<(), EngineError> {
+        if arrived.is_empty() {
+            return Ok(());
+        }
+
+        let (deleted_keys, stamp) = self.queue.lock().remove(arrived);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
         ops.extend(deleted_keys.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
         // No sync is needed. If a crash brings these queued writes back, they are flushed to the regions again, which
@@ -207,10 +279,33 @@ impl EventualWriter {
         self.engine.write(WriteBatch { ops })
     }
 
-    /// Returns whether all accepted writes have been flushed from this node's queue to the regions.
+    /// Returns whether all accepted writes have left this node's queue.
     pub fn is_idle(&self) -> bool {
         self.queue.lock().is_empty()
     }
+}
+
+/// How far a flushed write has come in a replica.
+enum Arrival {
+    Readable,
+    Locked,
+    Missing,
+}
+
+/// Looks for the write with `stamp`, or a later one, in this store's replica of `region`.
+fn arrival(snapshot: &dyn Snapshot, region: proto::RegionId, key: &[u8], stamp: Stamp) -> Result<Arrival, SpaceError> {
+    // A replica that is installing a Raft snapshot may be behind afterwards.
+    if !can_read_locally(snapshot, region, key).map_err(corruption_error)? {
+        return Ok(Arrival::Missing);
+    }
+
+    let reader = Reader::new(snapshot);
+    let corrupt = |fault: MvccError| SpaceError::Kv(Error::Corrupt(fault.to_string()));
+    let stored = reader.get(key, Timestamp::MAX).map_err(corrupt)?.map(decode).transpose()?;
+    if stored.is_some_and(|stored| stored.stamp >= stamp) {
+        return Ok(Arrival::Readable);
+    }
+    Ok(if reader.lock(key).map_err(corrupt)?.is_some() { Arrival::Locked } else { Arrival::Missing })
 }
 
 fn decode(record: Bytes) -> Result<StampedWrite, SpaceError> {

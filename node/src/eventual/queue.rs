@@ -6,7 +6,7 @@
 //! 'N' 't'                the last write timestamp, encoded as a deletion, so that timestamps grow across restarts
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv::space::lww::{Stamp, StampedWrite};
@@ -24,9 +24,13 @@ const ENTRY_BYTES: usize = 128;
 const CARRIED_KEYS: usize = 256;
 /// Maximum bytes of queued writes that are written to the regions in one transaction.
 const CARRIED_BYTES: usize = 4 << 20;
+/// Maximum number of flushed keys that are looked for in the replicas at a time. Reads wait while they are copied.
+const CHECKED_KEYS: usize = 16 << 10;
 
 /// A namespace's id, and a key in it.
 pub type NamespacedKey = (u64, Bytes);
+/// One write of a key.
+pub type WriteId = (NamespacedKey, Stamp);
 
 /// Returns the engine key under which the queued write with this serial number is persisted.
 pub fn record_key(number: u64) -> Bytes {
@@ -82,6 +86,12 @@ struct QueuedWrite {
 #[derive(Debug, Default)]
 pub struct Queue {
     waiting: BTreeMap<NamespacedKey, QueuedWrite>,
+    /// The keys in `waiting` whose writes the regions do not have yet.
+    unflushed: BTreeSet<NamespacedKey>,
+    /// The other keys in `waiting`. Their writes stay until this node's replicas have them too.
+    flushed: BTreeSet<NamespacedKey>,
+    /// The key at which [`Queue::next_flushed`] goes on.
+    last_checked: Option<NamespacedKey>,
     /// The serial numbers of queued writes that a later write of the same key has replaced. Their on-disk records still
     /// have to be deleted.
     replaced: Vec<u64>,
@@ -97,7 +107,6 @@ pub struct FlushBatch {
     pub namespace_id: u64,
     /// The batch's keys, each with its queued write.
     pub writes: Vec<(Bytes, StampedWrite)>,
-    numbers: Vec<u64>,
 }
 
 /// The error for a write that is refused because the queue has reached `QUEUE_BYTES_MAX`.
@@ -135,6 +144,8 @@ impl Queue {
         }
 
         self.bytes += entry_size(&place, &waiting.write);
+        self.flushed.remove(&place);
+        self.unflushed.insert(place.clone());
         if let Some(old) = self.waiting.insert(place.clone(), waiting) {
             self.bytes -= entry_size(&place, &old.write);
             self.replaced.push(old.number);
@@ -192,40 +203,70 @@ impl Queue {
         self.waiting.is_empty()
     }
 
-    /// Returns the next batch of queued writes, all of one namespace.
+    /// Returns the next batch of writes that the regions lack, all of one namespace.
     pub fn next_batch(&self) -> Option<FlushBatch> {
-        let namespace_id = self.waiting.keys().next()?.0;
+        let namespace_id = self.unflushed.first()?.0;
         let mut batch = FlushBatch { namespace_id, ..FlushBatch::default() };
 
         let mut bytes = 0;
-        let namespace_writes = self.waiting.iter().take_while(|(place, _)| place.0 == namespace_id).take(CARRIED_KEYS);
-        for (place, waiting) in namespace_writes {
+        for place in self.unflushed.iter().take_while(|place| place.0 == namespace_id).take(CARRIED_KEYS) {
+            let waiting = &self.waiting[place];
             bytes += entry_size(place, &waiting.write);
             if bytes > CARRIED_BYTES && !batch.writes.is_empty() {
                 break;
             }
             batch.writes.push((place.1.clone(), waiting.write.clone()));
-            batch.numbers.push(waiting.number);
         }
         Some(batch)
     }
 
-    /// Removes a batch of writes from the queue, once they have reached their regions.
+    /// Returns false if a later write has replaced the one with this stamp.
+    fn has_write(&self, place: &NamespacedKey, stamp: Stamp) -> bool {
+        self.get(place).is_some_and(|write| write.stamp == stamp)
+    }
+
+    /// Notes that the regions have a batch. Its writes stay readable here.
+    pub fn mark_flushed(&mut self, batch: FlushBatch) {
+        for (key, write) in batch.writes {
+            let place = (batch.namespace_id, key);
+            if self.has_write(&place, write.stamp) {
+                self.unflushed.remove(&place);
+                self.flushed.insert(place);
+            }
+        }
+    }
+
+    /// Returns some of the writes that the regions have. Successive calls go round all of them.
+    pub fn next_flushed(&mut self) -> Vec<WriteId> {
+        let start = self.last_checked.take().unwrap_or_default();
+        let places = self.flushed.range(start.clone()..).chain(self.flushed.range(..start)).take(CHECKED_KEYS);
+        let writes = Vec::from_iter(places.map(|place| (place.clone(), self.waiting[place].write.stamp)));
+        self.last_checked = writes.last().map(|(place, _)| place.clone());
+        writes
+    }
+
+    /// Has a flushed write be part of a batch again.
+    pub fn flush_again(&mut self, (place, stamp): WriteId) {
+        if self.has_write(&place, stamp) && self.flushed.remove(&place) {
+            self.unflushed.insert(place);
+        }
+    }
+
+    /// Removes flushed writes from the queue, once this node's reads find them in the regions.
     ///
     /// Returns the engine keys of their on-disk records, and the encoded timestamp of the newest write. The caller must
     /// persist that timestamp and then delete the records.
-    pub fn remove_batch(&mut self, batch: FlushBatch) -> (Vec<Bytes>, Bytes) {
-        for (key, write) in batch.writes {
-            let place = (batch.namespace_id, key);
-            // Retain a newer write that has replaced this one meanwhile.
-            if self.waiting.get(&place).is_some_and(|w| w.write.stamp == write.stamp) {
-                self.waiting.remove(&place);
-                self.bytes -= entry_size(&place, &write);
+    pub fn remove(&mut self, writes: Vec<WriteId>) -> (Vec<Bytes>, Bytes) {
+        for (place, stamp) in writes {
+            if self.has_write(&place, stamp)
+                && self.flushed.remove(&place)
+                && let Some(removed) = self.waiting.remove(&place)
+            {
+                self.bytes -= entry_size(&place, &removed.write);
+                self.replaced.push(removed.number);
             }
         }
-
-        let deleted_keys = batch.numbers.into_iter().map(record_key).chain(self.replaced());
-        (deleted_keys.collect(), StampedWrite { stamp: self.last_stamp, value: None }.encode())
+        (self.replaced(), StampedWrite { stamp: self.last_stamp, value: None }.encode())
     }
 }
 
@@ -259,6 +300,29 @@ mod tests {
         queue.get(&(100, b(key))).and_then(|w| w.value.clone())
     }
 
+    fn deliver(queue: &mut Queue, batch: FlushBatch) -> (Vec<Bytes>, Bytes) {
+        queue.mark_flushed(batch);
+        let flushed = queue.next_flushed();
+        queue.remove(flushed)
+    }
+
+    #[test]
+    fn a_flushed_write_is_readable_until_it_is_removed() {
+        let mut queue = Queue::default();
+        write(&mut queue, "a", "1", 10);
+        write(&mut queue, "b", "1", 10);
+        queue.mark_flushed(queue.next_batch().unwrap());
+        assert!(queue.next_batch().is_none());
+        assert_eq!(value(&queue, "a"), Some(b("1")));
+
+        let flushed = queue.next_flushed();
+        queue.flush_again(flushed[1].clone());
+        write(&mut queue, "a", "2", 11);
+        queue.remove(flushed);
+        assert_eq!((value(&queue, "a"), value(&queue, "b")), (Some(b("2")), Some(b("1"))));
+        assert_eq!(queue.next_batch().unwrap().writes.len(), 2);
+    }
+
     #[test]
     fn the_last_write_of_a_key_is_carried_once() {
         let mut queue = Queue::default();
@@ -275,12 +339,12 @@ mod tests {
         );
 
         write(&mut queue, "a", "3", 11);
-        let (deleted_keys, _) = queue.remove_batch(batch);
-        assert_eq!(deleted_keys.len(), 4, "both that arrived, and two that were replaced");
+        let (deleted_keys, _) = deliver(&mut queue, batch);
+        assert_eq!(deleted_keys.len(), 3, "the one that arrived, and two that were replaced");
         assert_eq!((value(&queue, "a"), value(&queue, "b")), (Some(b("3")), None));
 
         let rest = queue.next_batch().unwrap();
-        queue.remove_batch(rest);
+        deliver(&mut queue, rest);
         assert!(queue.is_empty() && queue.next_batch().is_none() && queue.bytes == 0);
     }
 
@@ -302,7 +366,7 @@ mod tests {
         );
 
         let batch = again.next_batch().unwrap();
-        let (_, stamp) = again.remove_batch(batch);
+        let (_, stamp) = deliver(&mut again, batch);
         let mut third = Queue::default();
         third.restore_stamp(stamp).unwrap();
         assert_eq!(third.last_stamp, queue.last_stamp);
@@ -322,7 +386,7 @@ mod tests {
 
         let batch = queue.next_batch().unwrap();
         assert!(batch.writes.len() <= CARRIED_BYTES >> 20);
-        queue.remove_batch(batch);
+        deliver(&mut queue, batch);
         assert!(queue.stamp(100, &[(b("probe"), None)], 1, STORE).is_ok());
     }
 }

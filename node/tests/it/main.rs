@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)] // This is a driver: it reads clocks, sleeps and spawns.
 
 mod cluster;
+mod eventual;
 mod founding;
 mod harness;
 mod placement;
