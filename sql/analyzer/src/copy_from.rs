@@ -8,8 +8,8 @@ use pg::{
     catalog::Relation as Table,
     oid,
     tree::{
-        self, Assignment, Case, Column, CteRef, Expr, ExprKind, FromItem, Modify, Overriding, Permissions, Query,
-        Relation, Var, WriteKind,
+        self, Assignment, Case, Column, CteRef, Expr, ExprKind, FromItem, FuncForm, Modify, Overriding, Permissions,
+        Query, Relation, Var, WriteKind,
     },
 };
 
@@ -110,6 +110,12 @@ impl Analyzer<'_> {
             let (ty, typmod) = self.base_type_and_typmod(column.ty, column.typmod);
             let value =
                 add_column(&mut rows, Column { collation: column.collation, ..tree::column(&column.name, ty, typmod) });
+            // The input functions have checked the domains within it, but without the session.
+            let mut value = pg::domains::with_part_checks(value);
+            if let ExprKind::Func(check) = &mut value.kind {
+                // A plain call would get the other arguments of the function whose oid the check borrows.
+                check.form = FuncForm::ImplicitCast;
+            }
             let value = self.coerce(value, column.ty, column.typmod, Coercion::Assignment, None)?;
             assignments.extend(value.map(|value| Assignment { column: *number, value }));
         }

@@ -49,6 +49,15 @@ pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     call.session.input_checks(call.ret, value)?.map_or_else(|| Ok(value.clone()), Err)
 }
 
+/// Wraps a value that was read outside of its statement in a check of the domains within it, if it has any.
+pub fn with_part_checks(value: Expr) -> Expr {
+    if !has_constrained_part(value.ty) {
+        return value;
+    }
+    let kind = Expr::call(CHECK_FUNCTION, vec![value.clone()], value.ty).kind;
+    Expr { kind, ..value }
+}
+
 /// Adds a check to each literal and each cast from text whose type contains a domain, and with `checks_parameters`
 /// also to each such parameter.
 pub(crate) fn add_checks(expr: &mut Expr, checks_parameters: bool) {

@@ -114,3 +114,21 @@ async fn a_small_load_leaves_no_lock_after_a_rollback_to_a_savepoint() {
     run(other, "SET lock_timeout = '5s'; INSERT INTO p VALUES (10), (4000), (5000), (9000)").await;
     assert_eq!(run(session, "COMMIT; SELECT count(*)::text FROM p").await, "14");
 }
+
+#[tokio::test]
+async fn a_nested_domain_is_checked_in_the_session() {
+    let local = local();
+    let session = &mut connect(&node(&local).await);
+    run(session, "CREATE DOMAIN d AS int CHECK (VALUE = 1 OR pg_backend_pid() = 0); CREATE TYPE r AS (a d)").await;
+    run(session, "CREATE DOMAIN ds AS d[]; CREATE TYPE span AS RANGE (subtype = d)").await;
+    run(session, "CREATE TABLE t (list d[], pair r, pairs r[], named ds, span span)").await;
+    run(session, "CREATE ROLE ann; GRANT ALL ON t TO ann; SET ROLE ann").await;
+
+    for (column, value) in [("list", "{N}"), ("pair", "(N)"), ("pairs", "{(N)}"), ("named", "{N}"), ("span", "[N,)")] {
+        let sql = format!("COPY t ({column}) FROM STDIN");
+        copy(session, &sql, value.replace('N', "1")).await.unwrap();
+        let error = copy(session, &sql, value.replace('N', "9")).await.unwrap_err();
+        assert_eq!(error.sqlstate, SqlState::CHECK_VIOLATION, "{column}");
+    }
+    assert_eq!(run(session, "SELECT count(*)::text FROM t").await, "5");
+}
