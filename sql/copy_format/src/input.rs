@@ -221,7 +221,17 @@ impl Input {
 
         fields.clear();
         self.fields = fields;
+
+        // Input functions check the encoding of a good row. In any other, it is the likely cause, as in UTF-16.
+        if !matches!(row, Ok(None | Some(InputLine::Row(_)))) {
+            self.check_encoding()?;
+        }
         row
+    }
+
+    /// Fails with 22021 unless the last line is valid text.
+    fn check_encoding(&self) -> SqlResult<()> {
+        text::checked_text(&self.line_text).map(drop).map_err(|error| self.placed(error))
     }
 
     /// Adds the line number of the last row to the context of `error`.
@@ -272,6 +282,7 @@ impl Input {
             let header = std::mem::replace(&mut self.header, Header::No);
             let most = if header == Header::Match { usize::MAX } else { width + 1 };
             if header == Header::Yes {
+                self.check_encoding()?;
                 continue;
             }
 

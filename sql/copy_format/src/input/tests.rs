@@ -71,6 +71,19 @@ fn refusal(sql: &str, data: &[u8]) -> (&'static str, String, String) {
 }
 
 #[test]
+fn utf16_is_an_encoding_error_in_the_first_line() {
+    for (mark, bytes) in [("\u{feff}", "0xff"), ("", "0x00")] {
+        let text = format!("{mark}a,b,c,d\r\n1,x,y\r\n");
+        let data = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        for options in ["FORMAT csv, HEADER", "FORMAT csv, HEADER match", "FORMAT csv", "HEADER"] {
+            let message = format!("invalid byte sequence for encoding \"UTF8\": {bytes}");
+            let expected = ("22021", message, "COPY t, line 1".to_owned());
+            assert_eq!(refusal(&format!("COPY t FROM STDIN ({options})"), &data), expected, "{options}");
+        }
+    }
+}
+
+#[test]
 fn lines_become_rows() {
     let rows = read(three(), "COPY t FROM STDIN", &[b"1\tx\\ty\t", b"abc\n2\t\\N\t\n\\.\n"]).unwrap();
     assert_eq!(rows[0], [Datum::Int4(1), Datum::text("x\ty"), Datum::text("abc")]);
