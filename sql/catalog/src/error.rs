@@ -554,6 +554,11 @@ impl SqlError {
         self.0.place.get_or_insert_with(|| place.into());
         self
     }
+    /// Adds a line to the context, for what was running around the places that it names already.
+    pub fn with_outer_place(mut self, place: impl fmt::Display) -> Self {
+        self.0.place = Some(self.0.place.take().map_or_else(|| place.to_string(), |inner| format!("{inner}\n{place}")));
+        self
+    }
     /// Sets the names of the schema and the table that the error concerns.
     pub fn with_table(mut self, schema: &str, table: &str) -> Self {
         self.0.object.schema = Some(schema.to_owned());

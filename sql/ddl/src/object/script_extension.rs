@@ -13,7 +13,7 @@ use catalog::{
     access::denied,
     error::{SqlError, SqlResult, SqlState},
     object::properties::{DumpedRelation, Properties, ReferenceSystem, ScriptExtension},
-    snapshot::extension_files::{CONTROL_SUFFIX, ControlFile, SCRIPT_SUFFIX, SEPARATOR},
+    snapshot::extension_files::{CONTROL_SUFFIX, ControlFile, SCRIPT_SUFFIX, SEPARATOR, normalized},
 };
 use gateway::Gateway;
 use pg::{ObjectKind, extensions::available};
@@ -129,6 +129,8 @@ fn put_file(pending: &mut PendingDdl, name: &str, contents: Option<&str>) -> Sql
         return Err(denied("permission denied to install an extension file").with_hint("Only superusers may do that."));
     }
     check_file_name(name)?;
+    let contents = contents.map(normalized);
+    let contents = contents.as_deref();
     if let Some(text) = contents.filter(|_| name.ends_with(CONTROL_SUFFIX)) {
         ControlFile::parse(name, text)?;
     }

@@ -369,3 +369,40 @@ async fn the_files_may_be_larger_than_one_record() {
     assert_eq!(error_of(session, &store_large(4, 24)).await, "54000");
     run(session, "CREATE EXTENSION a VERSION '3'; TABLE t3").await;
 }
+
+#[tokio::test]
+async fn files_may_have_a_byte_order_mark_and_any_line_ends() {
+    let local = local();
+    let session = &mut connect(&node(&local).await);
+    let control = "\u{feff}# note\ndefault_version = '1'\ncomment = 'a\\nb'\n";
+    let script = "\u{feff}\\echo Use CREATE EXTENSION. \\quit\n-- note\nCREATE VIEW v AS SELECT 'c\nd'::text;\n";
+
+    for line_end in ["\n", "\r\n", "\r"] {
+        store(session, "a.control", &control.replace('\n', line_end)).await;
+        store(session, "a--1.sql", &script.replace('\n', line_end)).await;
+        run(session, "CREATE EXTENSION a").await;
+        let texts = "SELECT comment, v.* FROM pg_available_extensions, v WHERE name = 'a'";
+        assert_eq!(run(session, texts).await, ["a\nb", "c\nd"]);
+        run(session, "DROP EXTENSION a").await;
+    }
+}
+
+#[tokio::test]
+async fn an_error_in_a_script_names_its_file_and_line() {
+    let local = local();
+    let session = &mut connect(&node(&local).await);
+    store(session, "a.control", "default_version = '2'").await;
+    store(session, "a--1.sql", "").await;
+
+    for (statement, line, inner, context) in [
+        ("-- é\nSELECT\n1 / 0", 5, None, "SQL statement \"SELECT\n1 / 0\"\n"),
+        ("COMMIT", 4, None, "SQL statement \"COMMIT\"\n"),
+        ("SELECT nothing", 4, Some(("SELECT nothing", 8)), ""),
+        ("SELECT 'é' FROM\nFROM", 4, Some(("SELECT 'é' FROM\nFROM;", 17)), ""),
+    ] {
+        store(session, "a--1--2.sql", &format!("\\echo no\nSELECT 1;\n\n{statement};\nSELECT 2;\n")).await;
+        let error = rows(session, "CREATE EXTENSION a").await.unwrap_err();
+        assert_eq!(error.place, Some(format!("{context}extension script file \"a--1--2.sql\", near line {line}")));
+        assert_eq!(error.inner, inner.map(|(text, position)| (text.to_owned(), Some(position))));
+    }
+}

@@ -14,7 +14,9 @@ use pg::{
     extensions::{Statement, postgis, with_schema},
 };
 
-use super::{UtilityStatement, command::SchemaStatement, extension_script::CREATE_TAG};
+use super::{
+    UtilityStatement, command::SchemaStatement, extension_script::CREATE_TAG, extension_script::error_place::ScriptText,
+};
 use crate::session::{Session, protocol::portal::RunningStatement};
 
 /// The text of a CREATE EXTENSION statement for `postgis`.
@@ -67,7 +69,8 @@ impl Session {
         let control = &ControlFile::default();
         let begin = Change::BeginScript { name: postgis::NAME, from: None, to: postgis::VERSION, control };
         self.change_extension(begin).await?;
-        self.run_script_statements(&with_schema(postgis::SYSTEMS_SCRIPT, schema)?).await?;
+        let sql = &with_schema(postgis::SYSTEMS_SCRIPT, schema)?;
+        self.run_script_statements(ScriptText { file: "postgis.sql", sql }).await?;
 
         let table = self.snapshot().relations_named(schema, postgis::SYSTEMS_TABLE).next();
         let table = table.ok_or_else(|| SqlError::internal("the script of postgis has made no table"))?;

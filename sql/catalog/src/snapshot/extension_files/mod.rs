@@ -3,8 +3,11 @@
 //!
 //! Each file is a record of the catalog's cluster part, so each node has it in memory, and each backup has it.
 
+mod control_syntax;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::control_syntax::BareValues;
 use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
@@ -40,28 +43,11 @@ pub struct ControlFile {
     pub schema: Option<String>,
 }
 
-/// Splits a line of a control file into a parameter and its value. Returns `None` if it is malformed.
-fn parse_line(line: &str) -> Option<(&str, String)> {
-    let (name, rest) = line.split_at(line.find(|sign: char| sign == '=' || sign.is_whitespace())?);
-    let rest = rest.trim_start();
-    let rest = rest.strip_prefix('=').unwrap_or(rest).trim_start();
-    let Some(quoted) = rest.strip_prefix('\'') else {
-        let word = rest.split('#').next()?.trim_end();
-        return (!word.is_empty() && !word.contains(char::is_whitespace)).then(|| (name, word.to_owned()));
-    };
-
-    let mut value = String::new();
-    let mut signs = quoted.chars();
-    loop {
-        match signs.next()? {
-            '\'' if signs.as_str().starts_with('\'') => value.push(signs.next()?),
-            '\'' => break,
-            '\\' => value.push(signs.next().filter(|sign| matches!(sign, '\'' | '"' | '\\'))?),
-            sign => value.push(sign),
-        }
-    }
-    let rest = signs.as_str().trim_start();
-    (rest.is_empty() || rest.starts_with('#')).then_some((name, value))
+/// Returns a file as it is stored: without a byte order mark, and with LF as the end of its lines.
+pub fn normalized(text: &str) -> String {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    // Among lines that end with LF, a single CR may be a part of a literal.
+    text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n")
 }
 
 /// Splits a list of names at its commas. Names without quotes are folded to lower case.
@@ -74,18 +60,20 @@ fn parse_names(list: &str) -> Vec<String> {
 }
 
 impl ControlFile {
-    /// Parses the control file with the name `file`. Fails with 42601, or with 22023 for a bad Boolean value.
+    /// Parses a new control file with the name `file`. Fails with 42601, or with 22023 for a bad Boolean value.
     pub fn parse(file: &str, text: &str) -> SqlResult<Self> {
-        ControlFile { superuser: true, ..ControlFile::default() }.overridden_by(file, text)
+        ControlFile::without_parameters().overridden_by(file, text, BareValues::Tokens)
+    }
+
+    fn without_parameters() -> Self {
+        ControlFile { superuser: true, ..ControlFile::default() }
     }
 
     /// Returns these parameters, with those of a file in their place.
-    fn overridden_by(&self, file: &str, text: &str) -> SqlResult<Self> {
+    fn overridden_by(&self, file: &str, text: &str, bare: BareValues) -> SqlResult<Self> {
         let is_secondary = file.contains(SEPARATOR);
         let mut control = self.clone();
-        for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let malformed = || SqlError::syntax(format!("syntax error in file \"{file}\"")).with_detail(line);
-            let (name, value) = parse_line(line).ok_or_else(malformed)?;
+        for (name, value) in control_syntax::parameters(file, text, bare)? {
             let flag = pg::settings::parse_bool(&value).ok_or_else(|| {
                 let message = format!("parameter \"{name}\" requires a Boolean value");
                 SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -129,6 +117,14 @@ pub struct Script<'a> {
     pub text: &'a [u8],
 }
 
+impl Script<'_> {
+    /// Returns the name of the script's file.
+    pub fn file_name(&self, extension: &str) -> String {
+        let parts = Vec::from_iter([Some(extension), self.from, Some(self.to)].into_iter().flatten());
+        parts.join(SEPARATOR) + SCRIPT_SUFFIX
+    }
+}
+
 /// The files of one extension.
 #[derive(Clone, Debug)]
 pub struct Package<'a> {
@@ -148,7 +144,7 @@ impl<'a> Package<'a> {
     pub fn control_of(&self, version: &str) -> SqlResult<ControlFile> {
         let Some(contents) = self.secondary_controls.get(version) else { return Ok(self.control.clone()) };
         let file = format!("{}{SEPARATOR}{version}{CONTROL_SUFFIX}", self.name);
-        self.control.overridden_by(&file, &String::from_utf8_lossy(contents))
+        self.control.overridden_by(&file, &String::from_utf8_lossy(contents), BareValues::Words)
     }
 
     /// Returns the fewest scripts that lead from the version `from` to `to`, or `None` if none do. Without `from`, the
@@ -206,7 +202,8 @@ impl CatalogSnapshot {
         let Some((file, contents)) = files.find(|(file, _)| extension_of_control(file) == Some(name)) else {
             return Ok(None);
         };
-        let control = ControlFile::parse(file, &String::from_utf8_lossy(contents))?;
+        let text = String::from_utf8_lossy(contents);
+        let control = ControlFile::without_parameters().overridden_by(file, &text, BareValues::Words)?;
 
         let mut secondary_controls = BTreeMap::new();
         let mut scripts = Vec::new();
@@ -247,6 +244,46 @@ mod tests {
         for text in ["comment = 'open", "comment", "colour = red", "trusted = maybe", "relocatable = on\nschema = s"] {
             assert!(ControlFile::parse("a.control", text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn values_have_the_escapes_of_postgresql() {
+        for (written, value) in [
+            (r"'a\nb\tc\rd\be\ff'", "a\nb\tc\rd\u{8}e\u{c}f"),
+            (r"'\'\\\q\1012\303\251'", "'\\qA2é"),
+            ("'a''b'", "a'b"),
+            ("''", ""),
+            ("1.0#note", "1.0"),
+            ("v1.2-a/é", "v1.2-a/é"),
+        ] {
+            let control = ControlFile::parse("a.control", &format!("comment={written}")).unwrap();
+            assert_eq!(control.comment.as_deref(), Some(value));
+        }
+    }
+
+    #[test]
+    fn a_syntax_error_names_its_line_and_token() {
+        for (line, place) in [
+            ("comment = # none", "end of line"),
+            ("comment = 'open", "token \"'\""),
+            ("comment = two words", "token \"words\""),
+            ("schema = \"s\"", "token \"\"\""),
+            ("schema = ‘s’", "token \"‘\""),
+            ("default_version = 1.0.0", "token \".0\""),
+            ("comment = 'a';", "token \";\""),
+            ("= 1", "token \"=\""),
+        ] {
+            let error = ControlFile::parse("a.control", &format!("# note\n\n{line}")).unwrap_err();
+            assert_eq!(error.message, format!("syntax error in file \"a.control\" line 3, near {place}"));
+        }
+    }
+
+    #[test]
+    fn a_stored_file_may_have_any_word_as_a_value() {
+        let text = "default_version = 1.0.0\r\nmodule_pathname = $libdir/a # note\r";
+        let control = ControlFile::default().overridden_by("a.control", text, BareValues::Words).unwrap();
+        assert_eq!(control.default_version.as_deref(), Some("1.0.0"));
+        assert_eq!(control.module_pathname.as_deref(), Some("$libdir/a"));
     }
 
     #[test]

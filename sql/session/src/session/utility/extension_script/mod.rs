@@ -2,6 +2,10 @@
 //! runs its scripts as ordinary statements of one transaction, and [`ddl::object::script_extension`] records their
 //! steps.
 
+pub(super) mod error_place;
+
+use std::ops::Range;
+
 use catalog::{
     Address, CatalogSnapshot,
     access::{Securable, denied},
@@ -24,6 +28,7 @@ use pg::{
 use syntax::Command;
 use system::object_address::identify;
 
+use self::error_place::ScriptText;
 use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, query::QueryOptions};
 
@@ -322,7 +327,7 @@ impl Session {
         if role.is_some() {
             self.settings_editor().enter_function_frame(&[], role)?;
         }
-        let result = self.run_script_statements(&sql).await;
+        let result = self.run_script_statements(ScriptText { file: &script.file_name(name), sql: &sql }).await;
         self.settings.leave_function_frames(depth);
         result?;
 
@@ -335,11 +340,12 @@ impl Session {
     }
 
     /// Runs the statements of a script. Needs the session's thread.
-    pub(super) async fn run_script_statements(&mut self, sql: &str) -> SqlResult<()> {
-        for text in split_script(sql)? {
-            let is_query = matches!(syntax::parse_one(&text), Ok(Command::Rows(_) | Command::Sql(..)));
-            let result = if is_query { self.run_script_query(&text) } else { self.run_utility(&text).await.map(drop) };
-            result.map_err(|error| error.in_query(&text))?;
+    pub(super) async fn run_script_statements(&mut self, script: ScriptText<'_>) -> SqlResult<()> {
+        for statement in split_script(script)? {
+            let text = script.sql[statement.clone()].trim();
+            let is_query = matches!(syntax::parse_one(text), Ok(Command::Rows(_) | Command::Sql(..)));
+            let result = if is_query { self.run_script_query(text) } else { self.run_utility(text).await.map(drop) };
+            result.map_err(|error| script.in_statement(error, statement))?;
         }
         Ok(())
     }
@@ -408,13 +414,13 @@ fn members_in_order_of_moving(catalog: &CatalogSnapshot, name: &str) -> Vec<Addr
     members
 }
 
-/// Returns the text of each statement of a script. Fails before any of them runs: with 42601 for a syntax error, and
+/// Returns the byte range of each statement of a script. Fails before any of them runs: with 42601 for a syntax error, and
 /// with 0A000 for a statement that controls the transaction.
-fn split_script(sql: &str) -> SqlResult<Vec<String>> {
-    let statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql).in_query(sql))?;
-    if statements.iter().any(|parsed| matches!(parsed.node(), Node::TransactionStmt(_))) {
+fn split_script(script: ScriptText<'_>) -> SqlResult<Vec<Range<usize>>> {
+    let statements = pg::parse(script.sql).map_err(|error| script.syntax_error(error))?;
+    if let Some(control) = statements.iter().find(|parsed| matches!(parsed.node(), Node::TransactionStmt(_))) {
         let message = "transaction control statements are not allowed within an extension script";
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        return Err(script.in_statement(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message), control.source().1));
     }
-    Ok(statements.iter().map(|parsed| parsed.text().to_owned()).collect())
+    Ok(statements.iter().map(|parsed| parsed.source().1).collect())
 }
