@@ -73,6 +73,7 @@ impl FlightSession {
             }
         }
 
+        let settings = self.sql.format_settings().clone();
         let names = Vec::from_iter(schema.fields().iter().map(|field| quoted(field.name()))).join(", ");
         self.parse("", &format!("COPY {table} ({names}) FROM STDIN (ENCODING 'UTF8')")).await?;
         self.start("", Vec::new(), true).await?;
@@ -82,7 +83,7 @@ impl FlightSession {
             if rows.schema_ref() != &schema {
                 return Err(violation("the schema of an ingest has changed"));
             }
-            for lines in copy_lines(&rows, &targets) {
+            for lines in copy_lines(&rows, &targets, &settings)? {
                 self.sql.copy_data(lines?).await?;
             }
             batch = upload.next(self).await?;

@@ -10,7 +10,7 @@ use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightErr
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::PgType,
+    types::{FormatSettings, PgType},
 };
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use interchange::{
@@ -214,7 +214,7 @@ impl FlightSession {
         self.parameters.remove(&name);
         while let Some(batch) = upload.next(self).await? {
             for row in 0..batch.num_rows() {
-                if values.replace(row_of(&batch, row, &targets)?).is_some() {
+                if values.replace(row_of(&batch, row, &targets, self.sql.format_settings())?).is_some() {
                     return Err(SqlError::unsupported("a query with several rows of parameters"));
                 }
             }
@@ -237,7 +237,8 @@ impl FlightSession {
         let mut has_run = false;
         while let Some(batch) = upload.next(self).await? {
             for row in 0..batch.num_rows() {
-                count += self.count_rows(&name, row_of(&batch, row, &targets)?, false).await?;
+                let values = row_of(&batch, row, &targets, self.sql.format_settings())?;
+                count += self.count_rows(&name, values, false).await?;
                 has_run = true;
             }
         }
@@ -298,11 +299,16 @@ fn prepared_name(handle: &[u8]) -> String {
     format!("{NAME_PREFIX}{}", String::from_utf8_lossy(handle))
 }
 
-fn row_of(batch: &RecordBatch, row: usize, targets: &[Target]) -> SqlResult<Vec<Option<Bytes>>> {
+fn row_of(
+    batch: &RecordBatch,
+    row: usize,
+    targets: &[Target],
+    settings: &FormatSettings,
+) -> SqlResult<Vec<Option<Bytes>>> {
     if batch.num_columns() != targets.len() {
         let given = batch.num_columns();
         let needed = targets.len();
         return Err(violation(format!("it supplies {given} parameters, but the statement requires {needed}")));
     }
-    parameters(batch, row, targets)
+    parameters(batch, row, targets, settings)
 }

@@ -1,10 +1,10 @@
 //! Tests of the Flight SQL port with the client of `arrow-flight`. `./dev compat arrow` has those with other drivers.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use arrow::{
-    array::{ArrayRef, AsArray, Int64Array, RecordBatch},
-    datatypes::Int32Type,
+    array::{ArrayRef, AsArray, BinaryArray, Int64Array, RecordBatch, TimestampSecondArray},
+    datatypes::{Field, Int32Type, Schema},
 };
 use arrow_flight::{
     FlightInfo,
@@ -70,5 +70,43 @@ async fn writes_belong_to_the_transaction_of_the_session() {
         assert_eq!(client.execute_ingest(ingest.clone(), stream::iter([Ok(batch.clone())])).await.unwrap(), 2);
         client.end_transaction(id, end).await.unwrap();
         assert_eq!(sql.rows("TABLE t").await.len(), count);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ingest_casts_in_the_zone_of_its_session_and_keeps_the_reference_system() {
+    let port = Port::open().await;
+    let mut sql = port.session().await;
+    let mut client = connect(&port).await;
+    sql.run("CREATE EXTENSION postgis; CREATE DOMAIN day AS date; CREATE TABLE t (day day, place geometry)").await;
+    client.handshake("postgres", "").await.unwrap();
+    client.execute_update("SET TimeZone = 'Europe/Vienna'".into(), None).await.unwrap();
+
+    let append = TableDefinitionOptions { if_exists: TableExistsOption::Append.into(), ..Default::default() };
+    let ingest =
+        CommandStatementIngest { table: "t".into(), table_definition_options: Some(append), ..Default::default() };
+    let point = [&[1, 1, 0, 0, 0][..], &1_f64.to_le_bytes(), &2_f64.to_le_bytes()].concat();
+    let places: ArrayRef = Arc::new(BinaryArray::from_vec(vec![&point]));
+    let midnights: ArrayRef = Arc::new(TimestampSecondArray::from(vec![1_772_578_800]).with_timezone("UTC"));
+
+    for (system, expected) in [
+        ("null", Some("POINT(1 2)")),
+        (r#""OGC:CRS84""#, Some("SRID=4326;POINT(1 2)")),
+        (r#"{"id": {"authority": "EPSG", "code": 3857}}"#, Some("SRID=3857;POINT(1 2)")),
+        (r#"{"name": "my own"}"#, None),
+    ] {
+        let extension = [("name", "geoarrow.wkb".to_owned()), ("metadata", format!("{{\"crs\": {system}}}"))];
+        let extension = HashMap::from(extension.map(|(key, value)| (format!("ARROW:extension:{key}"), value)));
+        let day = Field::new("day", midnights.data_type().clone(), true);
+        let place = Field::new("place", places.data_type().clone(), true).with_metadata(extension);
+        let batch =
+            RecordBatch::try_new(Arc::new(Schema::new(vec![day, place])), vec![midnights.clone(), places.clone()]);
+
+        let outcome = client.execute_ingest(ingest.clone(), stream::iter([Ok(batch.unwrap())])).await;
+        let rows = sql.rows("DELETE FROM t RETURNING day, ST_AsEWKT(place)").await;
+        match expected {
+            Some(place) => assert_eq!(rows, [[Some("2026-03-04".to_owned()), Some(place.to_owned())]], "{outcome:?}"),
+            None => assert!(outcome.unwrap_err().to_string().contains("0A000") && rows.is_empty()),
+        }
     }
 }

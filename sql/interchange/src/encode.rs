@@ -41,6 +41,8 @@ use pg::{SessionSnapshot, Value, oid, types};
 
 /// The key of the field metadata that names an Arrow extension type.
 pub(crate) const EXTENSION_KEY: &str = "ARROW:extension:name";
+/// The key of the field metadata that has the parameters of its extension type.
+pub(crate) const EXTENSION_METADATA_KEY: &str = "ARROW:extension:metadata";
 /// `pg_type.oid` of `box` and `aclitem`. The elements of a `box[]` are not separated by commas, and an `aclitem[]` has
 /// no binary form.
 const TYPES_WITHOUT_LIST: [u32; 2] = [603, 1033];
@@ -71,8 +73,7 @@ fn field(name: &str, type_oid: u32, type_mod: i32) -> Field {
         oid::JSON | oid::JSONB => Some("arrow.json"),
         _ => None,
     };
-    let metadata =
-        extension.map(|name| [(EXTENSION_KEY, name), ("ARROW:extension:metadata", "")]).into_iter().flatten();
+    let metadata = extension.map(|name| [(EXTENSION_KEY, name), (EXTENSION_METADATA_KEY, "")]).into_iter().flatten();
     let metadata: HashMap<_, _> = metadata.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     Field::new(name, arrow_type, true).with_metadata(metadata)
 }

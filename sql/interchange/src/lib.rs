@@ -7,7 +7,7 @@
 //!
 //! No value is changed on its way out. A type that Arrow or Parquet cannot hold is written as text, and a single such
 //! value is refused. On the way in, a value becomes text for the input function of its column's type, so it is checked
-//! exactly like a field of CSV.
+//! exactly like a field of CSV. Types, files and folders that are not understood are refused.
 //!
 //! Not here: the columnar engine's own Arrow types (`catalog::types::arrow`), statements (`session`) and Flight SQL
 //! (`flight`).
@@ -15,6 +15,7 @@
 pub mod decode;
 mod encode;
 mod export;
+mod folder;
 mod import;
 mod location;
 mod parquet_file;
@@ -24,6 +25,7 @@ mod tests;
 pub use arrow::array::RecordBatch;
 pub use encode::Encoder;
 pub use export::{Export, ExportSpec, PartFile, PartWriter};
-pub use import::Import;
+pub use folder::Partition;
+pub use import::{Import, ImportedFile};
 pub use location::open_bucket;
 pub use parquet_file::{FileReader, FileWriter, ReceivedFile};

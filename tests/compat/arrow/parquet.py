@@ -84,6 +84,14 @@ class Folders(Case):
         self.assertIn("b.parquet", caught.exception.diag.context)
         self.assertEqual(self.value("SELECT count(*) FROM u"), 0)
 
+    def test_partitions_of_pyarrow_and_duckdb(self):
+        rows = [(1, "a/b c+%=é"), (2, None), (3, "")]
+        table = pa.table(list(zip(*rows)), names=["id", "v"])
+        pyarrow.parquet.write_to_dataset(table, self.folder / "pyarrow", partition_cols=["v"])
+        duckdb.from_arrow(table).write_parquet(str(self.folder / "duckdb"), partition_by=["v"])
+        self.sql.execute(f"COPY u FROM {self.url}")
+        self.assertEqual(self.rows("TABLE u ORDER BY id"), sorted(rows * 2, key=lambda row: row[0]))
+
     def test_bad_statements(self):
         for statement, sqlstate in [
             (f"COPY u FROM {self.url}", "58P01"),

@@ -339,6 +339,10 @@ class ForeignValues(Case):
             "jsonb",
             '{"a": [1, null], "c": "inf", "b\\"": "\\n"}',
         ),
+        (pa.array([bytes(16)]), "uuid", "00000000-0000-0000-0000-000000000000"),
+        (pa.array([1e20]), "text", "1e+20"),
+        (pa.array([5]), "interval", "42804"),
+        (pa.array([[1, 5]]), "int4range", "42804"),
         (pa.array([[(1, True)]], pa.map_(pa.int32(), pa.bool_())), "jsonb", '{"1": true}'),
     ]
 
@@ -347,7 +351,7 @@ class ForeignValues(Case):
         for n, (column, name, wanted) in enumerate(cases):
             with self.subTest(f"{column.type} into {name}"):
                 self.sql.execute(f"CREATE TABLE t{n} (x {name})")
-                if wanted and len(wanted) == 5 and wanted.startswith("22"):
+                if wanted and len(wanted) == 5 and wanted.startswith(("22", "42")):
                     with self.fails(wanted):
                         load(f"t{n}", pa.table({"x": column}))
                 else:
@@ -383,6 +387,22 @@ class ForeignValues(Case):
         times = [datetime.datetime(1, 1, 1), datetime.datetime(9999, 12, 31, 23, 59, 59, 999999)]
         self.copy_in("t", parquet_bytes(pa.table({"x": times}), use_deprecated_int96_timestamps=True))
         self.assertEqual(self.rows("SELECT x FROM t ORDER BY x"), [(time,) for time in times])
+
+    def test_an_instant_gives_the_date_of_the_session(self):
+        self.sql.execute("CREATE TABLE t (x date); SET TimeZone = 'Europe/Vienna'")
+        table = pa.table({"x": pa.array([1_772_578_800_000], pa.timestamp("ms", "Europe/Vienna"))})
+        self.copy_in("t", parquet_bytes(table))
+        self.copy_in("t", parquet_bytes(table, use_deprecated_int96_timestamps=True, store_schema=False))
+        self.assertEqual(self.rows("SELECT x::text FROM t"), [("2026-03-04",)] * 2)
+
+    def test_geometries_and_variants_of_duckdb(self):
+        self.sql.execute("CREATE EXTENSION postgis; CREATE TABLE t (g geometry, v jsonb)")
+        path = self.new_folder()
+        duckdb.sql(f"COPY (SELECT 'POINT(1 2)'::geometry g, {{'x': 1}}::variant v) TO '{path}' (FORMAT parquet)")
+        with self.fails("0A000"):
+            self.copy_in("t", path.read_bytes())
+        self.copy_in("t (g)", path.read_bytes())
+        self.assertEqual(self.rows("SELECT ST_AsEWKT(g) FROM t"), [("SRID=4326;POINT(1 2)",)])
 
     def test_files_of_duckdb_and_polars(self):
         self.sql.execute("CREATE TABLE t (d date, s timestamp, u uuid); CREATE TABLE i (x interval)")

@@ -3,12 +3,17 @@
 //! That crate verifies the checksums of pages, but writes none. So FlareDB's files have a CRC-32 of the whole file in
 //! their footer's key-value metadata. It is computed with its own digits set to zero. Other programs ignore it.
 
+mod column_types;
 mod delta;
 mod pages;
 mod reader;
 mod received;
 mod thrift;
 mod writer;
+
+use std::fmt::Display;
+
+use catalog::error::{SqlError, SqlState};
 
 pub use self::{reader::FileReader, received::ReceivedFile, writer::FileWriter};
 
@@ -17,6 +22,11 @@ pub use self::{reader::FileReader, received::ReceivedFile, writer::FileWriter};
 const CREATOR: &str = "flaredb";
 /// The key of the checksum in the footer's metadata.
 const CHECKSUM_KEY: &str = "flaredb.checksum";
+
+fn damage(reason: impl Display) -> SqlError {
+    SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "the file is damaged, or is not a Parquet file")
+        .with_detail(reason.to_string())
+}
 
 /// Returns the value that the footer has under [`CHECKSUM_KEY`].
 fn checksum_text(checksum: u32) -> String {

@@ -74,7 +74,9 @@ impl CheckedFile {
         let group = self.metadata.row_group(group);
         let chunk = group.column(column);
         let rows = usize::try_from(group.num_rows())?;
-        if chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset()) < 0 || chunk.compressed_size() < 0 {
+        // Some writers give the position 0 for a dictionary that does not exist.
+        let dictionary_offset = chunk.dictionary_page_offset().filter(|offset| *offset != 0);
+        if dictionary_offset.unwrap_or(chunk.data_page_offset()) < 0 || chunk.compressed_size() < 0 {
             return Err(ParquetError::General("a column has a negative position or size".to_owned()));
         }
 
@@ -87,7 +89,12 @@ impl CheckedFile {
         let own_codec =
             Some(chunk.compression()).filter(|codec| matches!(codec, Compression::GZIP(_) | Compression::ZSTD(_)));
         let codec = if own_codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
-        let chunk = chunk.clone().into_builder().set_compression(codec).build()?;
+        let chunk = chunk
+            .clone()
+            .into_builder()
+            .set_compression(codec)
+            .set_dictionary_page_offset(dictionary_offset)
+            .build()?;
 
         let pages = SerializedPageReader::new_with_properties(source, &chunk, rows, None, properties)?;
         let column = chunk.column_descr_ptr();
@@ -106,7 +113,7 @@ impl CheckedFile {
 
 impl RowGroups for CheckedFile {
     fn num_rows(&self) -> usize {
-        self.metadata.file_metadata().num_rows() as usize
+        self.row_groups().map(|group| group.num_rows() as usize).sum()
     }
 
     fn column_chunks(&self, column: usize) -> Result<Box<dyn PageIterator>, ParquetError> {

@@ -4,15 +4,14 @@
 //! those panics become errors.
 
 use std::{
-    fmt::Display,
-    io::Read,
+    io::{ErrorKind, Read},
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
 
 use arrow::{
-    array::RecordBatch,
-    datatypes::{DataType, Field, FieldRef, Schema, TimeUnit},
+    array::{ArrayRef, RecordBatch, RecordBatchOptions, StringArray},
+    datatypes::{DataType, Field, Schema},
 };
 use catalog::error::{SqlError, SqlResult, SqlState};
 use parquet::{
@@ -21,20 +20,22 @@ use parquet::{
         arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader},
         parquet_to_arrow_field_levels,
     },
-    basic::{Compression, ConvertedType, LogicalType, Type},
+    basic::Compression,
     file::{
-        metadata::FileMetaData,
+        metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader},
         reader::{ChunkReader, Length},
     },
 };
 
 use super::{
-    CHECKSUM_KEY, CREATOR, checksum_text, last_occurrence,
+    CHECKSUM_KEY, CREATOR, checksum_text,
+    column_types::choose_types,
+    damage, last_occurrence,
     pages::{BATCH_ROWS, CheckedFile, PageBudget},
     received::{FileCursor, ReceivedFile},
     thrift::check_footer,
 };
-use crate::decode::UTC_TIME_KEY;
+use crate::folder::Partition;
 
 /// The maximum size of a footer, in bytes.
 const MAX_FOOTER_BYTES: u64 = 64 << 20;
@@ -49,15 +50,20 @@ const BATCH_BYTES: i64 = 4 << 20;
 pub struct FileReader {
     batches: ParquetRecordBatchReader,
     budget: Arc<PageBudget>,
-    /// For each requested column, its position in the library's batches.
-    order: Vec<usize>,
+    /// Where each requested column comes from. A position is one in the library's batches.
+    sources: Vec<ColumnSource>,
     /// The number of rows that the footer promises, and that have not been returned yet.
     rows_left: i64,
+    /// Whether a column has the deprecated codec LZ4, whose writers disagree about its framing.
+    has_old_lz4: bool,
 }
 
-fn damage(reason: impl Display) -> SqlError {
-    SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "the file is damaged, or is not a Parquet file")
-        .with_detail(reason.to_string())
+/// Where the values of a column are.
+enum ColumnSource {
+    /// In the file's column at this position.
+    File(usize),
+    /// In the file's path.
+    Path(Partition),
 }
 
 fn catch_panic<T>(work: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
@@ -65,36 +71,101 @@ fn catch_panic<T>(work: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
 }
 
 impl FileReader {
-    /// Opens a file to read the columns `names`, in that order. Other columns are an error unless `may_skip_columns`.
+    /// Opens a file to read the columns `names`, in that order. `partitions` supply columns that the file lacks. Other
+    /// columns are an error unless `may_skip_columns`.
     ///
     /// Fails with 22P04 for a damaged file or columns that do not match, and with 0A000 for a type that cannot be read
     /// exactly.
-    pub fn open(file: ReceivedFile, names: &[&str], may_skip_columns: bool) -> SqlResult<Self> {
+    pub fn open(
+        file: ReceivedFile,
+        partitions: &[Partition],
+        names: &[&str],
+        may_skip_columns: bool,
+    ) -> SqlResult<Self> {
         catch_panic(|| {
             let file = FileCursor::new(file);
-            let metadata = read_metadata(&file)?;
-            let roots = match_columns(metadata.schema(), names, may_skip_columns)?;
-            let metadata = choose_types(&metadata, &roots)?;
+            let metadata = with_arrow_types(read_metadata(&file)?)?;
+            let mut sources = match_columns(metadata.schema(), partitions, names, may_skip_columns)?;
+            check_null_partitions(metadata.metadata().file_metadata(), &sources)?;
+            let roots = Vec::from_iter(sources.iter().filter_map(|source| match source {
+                ColumnSource::File(root) => Some(*root),
+                ColumnSource::Path(_) => None,
+            }));
+            let options = ArrowReaderOptions::new().with_schema(Arc::new(choose_types(&metadata, &roots)?));
+            let metadata = ArrowReaderMetadata::try_new(Arc::clone(metadata.metadata()), options).map_err(damage)?;
 
             let groups = metadata.metadata().row_groups();
             let row_bytes = groups.iter().map(|group| group.total_byte_size() / group.num_rows().max(1)).max();
-            let batch_rows = (BATCH_BYTES / row_bytes.unwrap_or(1).max(1)).clamp(1, BATCH_ROWS);
-            let rows_left = metadata.metadata().file_metadata().num_rows();
-            if groups.iter().try_fold(0_i64, |sum, group| sum.checked_add(group.num_rows())) != Some(rows_left) {
-                return Err(wrong_row_count());
-            }
+            let batch_rows = (BATCH_BYTES / row_bytes.unwrap_or(1).max(1)).clamp(1, BATCH_ROWS) as usize;
+            let rows_left = row_count(metadata.metadata())?;
+            let mut chunks = groups.iter().flat_map(|group| group.columns());
+            let has_old_lz4 = chunks.any(|chunk| chunk.compression() == Compression::LZ4);
 
             let mask = ProjectionMask::roots(metadata.parquet_schema(), roots.iter().copied());
             let levels =
                 parquet_to_arrow_field_levels(metadata.parquet_schema(), mask, Some(metadata.schema().fields()));
-            let file = CheckedFile { file, metadata: Arc::clone(metadata.metadata()), budget: Arc::default() };
             let levels = levels.map_err(damage)?;
-            let batch_rows = batch_rows as usize;
+            let file = CheckedFile { file, metadata: Arc::clone(metadata.metadata()), budget: Arc::default() };
             let batches = ParquetRecordBatchReader::try_new_with_row_groups(&levels, &file, batch_rows, None);
-            let order = roots.iter().map(|root| roots.iter().filter(|other| *other < root).count()).collect();
-            Ok(FileReader { batches: batches.map_err(damage)?, budget: file.budget, order, rows_left })
+
+            // The library's batches have only the requested columns, in the file's order.
+            for source in &mut sources {
+                if let ColumnSource::File(at) = source {
+                    *at = roots.iter().filter(|root| **root < *at).count();
+                }
+            }
+            Ok(FileReader { batches: batches.map_err(damage)?, budget: file.budget, sources, rows_left, has_old_lz4 })
         })
     }
+
+    /// Returns the requested columns for a batch of the library.
+    fn requested_columns(&self, batch: &RecordBatch) -> SqlResult<RecordBatch> {
+        let column = |source: &ColumnSource| match source {
+            ColumnSource::File(at) => (Arc::clone(&batch.schema_ref().fields()[*at]), Arc::clone(batch.column(*at))),
+            ColumnSource::Path(Partition { column, value, .. }) => {
+                let values = StringArray::from_iter(std::iter::repeat_n(value.as_deref(), batch.num_rows()));
+                (Arc::new(Field::new(column, DataType::Utf8, true)), Arc::new(values) as ArrayRef)
+            }
+        };
+        let (fields, columns): (Vec<_>, _) = self.sources.iter().map(column).unzip();
+
+        let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+        RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options).map_err(damage)
+    }
+
+    fn page_error(&self, reason: &str) -> SqlError {
+        if !self.has_old_lz4 {
+            return damage(reason);
+        }
+        SqlError::unsupported("Parquet's old codec LZ4 without Hadoop's framing")
+            .with_detail(format!("The file has that codec, and a page cannot be read: {reason}"))
+            .with_hint("Write the file with LZ4_RAW or zstd.")
+    }
+}
+
+/// Fails with 22P04 for a partition `column=NULL` of DuckDB, whose older versions write that for NULL too.
+fn check_null_partitions(file: &FileMetaData, sources: &[ColumnSource]) -> SqlResult<()> {
+    let is_of_duckdb = file.created_by().is_some_and(|creator| creator.starts_with("DuckDB"));
+    for source in sources {
+        if let ColumnSource::Path(Partition { column, value: Some(value), .. }) = source
+            && is_of_duckdb
+            && value == "NULL"
+        {
+            let message = format!("DuckDB's partition \"{column}=NULL\" may stand for NULL or for a text");
+            return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+                .with_hint("Write the files with WRITE_PARTITION_COLUMNS true."));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of rows in the row groups. Fails with 22P04 if the footer names another total.
+fn row_count(metadata: &ParquetMetaData) -> SqlResult<i64> {
+    let mut counts = metadata.row_groups().iter().map(|group| group.num_rows());
+    let sum = counts.try_fold(0_i64, |sum, count| sum.checked_add(count).filter(|_| count >= 0));
+    // Some writers leave the total at 0.
+    let total = metadata.file_metadata().num_rows();
+    sum.filter(|sum| total == 0 || total == *sum).ok_or_else(wrong_row_count)
 }
 
 fn wrong_row_count() -> SqlError {
@@ -107,41 +178,59 @@ impl Iterator for FileReader {
     fn next(&mut self) -> Option<Self::Item> {
         self.budget.begin_batch();
         let read = || {
-            let batch = self.batches.next().transpose().map_err(damage)?;
+            let batch = self.batches.next().transpose().map_err(|error| self.page_error(&error.to_string()))?;
             self.rows_left -= batch.as_ref().map_or(0, |batch| batch.num_rows() as i64);
             if self.rows_left < 0 || (batch.is_none() && self.rows_left > 0) {
                 return Err(wrong_row_count());
             }
-            batch.map(|batch| batch.project(&self.order).map_err(damage)).transpose()
+            batch.map(|batch| self.requested_columns(&batch)).transpose()
         };
         catch_panic(read).transpose()
     }
 }
 
 /// Parses the footer, and verifies the checksum of a file that FlareDB has written.
-fn read_metadata(file: &FileCursor) -> SqlResult<ArrowReaderMetadata> {
+fn read_metadata(file: &FileCursor) -> SqlResult<ParquetMetaData> {
     let no_footer = || damage("It does not end with a Parquet footer.");
     let end = file.len().checked_sub(8).ok_or_else(no_footer)?;
-    let [a, b, c, d, b'P', b'A', b'R', b'1'] = file.get_bytes(end, 8).map_err(damage)?[..] else {
-        return Err(no_footer());
+    let length = match file.get_bytes(end, 8).map_err(damage)?[..] {
+        [a, b, c, d, b'P', b'A', b'R', b'1'] => u64::from(u32::from_le_bytes([a, b, c, d])),
+        [.., b'P', b'A', b'R', b'E'] => return Err(SqlError::unsupported("an encrypted Parquet file")),
+        _ => return Err(no_footer()),
     };
 
-    let length = u64::from(u32::from_le_bytes([a, b, c, d]));
     let start = end.checked_sub(length).ok_or_else(no_footer)?;
     if length > MAX_FOOTER_BYTES {
         return Err(SqlError::unsupported(format!("a Parquet footer of more than {MAX_FOOTER_BYTES} bytes")));
     }
 
     let tail = file.get_bytes(start, length as usize + 8).map_err(damage)?;
-    check_schema(&check_footer(&tail[..length as usize]).map_err(damage)?)?;
-    let metadata = ArrowReaderMetadata::load(file, ArrowReaderOptions::new()).map_err(damage)?;
-    verify_checksum(metadata.metadata().file_metadata(), file, tail.into())?;
+    let child_counts = check_footer(&tail[..length as usize]).map_err(|error| match error.kind() {
+        ErrorKind::Unsupported => SqlError::unsupported("a Parquet footer with Dremio's private fields")
+            .with_hint("Read the file with another program, and write it again."),
+        _ => damage(error),
+    })?;
+    check_schema(&child_counts)?;
 
-    let mut chunks = metadata.metadata().row_groups().iter().flat_map(|group| group.columns());
+    let metadata = ParquetMetaDataReader::new().parse_and_finish(file).map_err(damage)?;
+    verify_checksum(metadata.file_metadata(), file, tail.into())?;
+
+    let mut chunks = metadata.row_groups().iter().flat_map(|group| group.columns());
     if chunks.any(|chunk| matches!(chunk.compression(), Compression::BROTLI(_) | Compression::LZO)) {
         return Err(SqlError::unsupported("a Parquet file that is compressed with Brotli or LZO"));
     }
     Ok(metadata)
+}
+
+/// Adds the library's Arrow types to a footer. Fails with 0A000 if it has none for a column, such as for the 128-bit
+/// integers of polars. On some of those it panics.
+fn with_arrow_types(metadata: ParquetMetaData) -> SqlResult<ArrowReaderMetadata> {
+    let unknown = SqlError::unsupported("the type of a column of this Parquet file");
+    let convert = || ArrowReaderMetadata::try_new(Arc::new(metadata), ArrowReaderOptions::new());
+    match catch_unwind(AssertUnwindSafe(convert)) {
+        Ok(converted) => converted.map_err(|error| unknown.with_detail(error.to_string())),
+        Err(panic) => Err(unknown.with_detail(panic.downcast_ref::<String>().map_or("It is unknown.", String::as_str))),
+    }
 }
 
 /// Checks the size and depth of a schema, whose elements have these numbers of children in depth-first order. The
@@ -198,95 +287,49 @@ fn verify_checksum(metadata: &FileMetaData, file: &FileCursor, mut tail: Vec<u8>
     Ok(())
 }
 
-/// Returns the position in the file of each column in `names`. Case is ignored if no name matches exactly.
-fn match_columns(schema: &Schema, names: &[&str], may_skip_columns: bool) -> SqlResult<Vec<usize>> {
+/// Returns where each column in `names` is. Case is ignored if no name matches exactly.
+fn match_columns(
+    schema: &Schema,
+    partitions: &[Partition],
+    names: &[&str],
+    may_skip_columns: bool,
+) -> SqlResult<Vec<ColumnSource>> {
+    // Some writers keep the column of a partition in the file too, where it has its exact type.
+    let mut available = Vec::from_iter(schema.fields().iter().map(|field| field.name().as_str()));
+    let file_width = available.len();
+    let is_in_file = |partition: &Partition| available.iter().any(|name| name.eq_ignore_ascii_case(&partition.column));
+    let partitions = Vec::from_iter(partitions.iter().filter(|partition| !is_in_file(partition)));
+    available.extend(partitions.iter().map(|partition| partition.column.as_str()));
+    let partition_at = |at: usize| at.checked_sub(file_width).map(|at| partitions[at]);
+
     let mismatch = |message: String| {
-        let in_file = Vec::from_iter(schema.fields().iter().map(|field| pg::quoted(field.name())));
+        let in_file = Vec::from_iter(available.iter().map(|name| pg::quoted(name)));
         SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
             .with_detail(format!("The file's columns are {}.", in_file.join(", ")))
             .with_hint("Columns are matched by name. List those to copy after the table's name.")
     };
-    let positions = |is_match: &dyn Fn(&str) -> bool| {
-        Vec::from_iter((0..schema.fields().len()).filter(|at| is_match(schema.field(*at).name())))
-    };
+    let positions =
+        |is_match: &dyn Fn(&str) -> bool| Vec::from_iter((0..available.len()).filter(|at| is_match(available[*at])));
 
-    let mut roots = Vec::new();
+    let mut chosen = Vec::new();
     for name in names {
         let mut candidates = positions(&|field_name| field_name == *name);
         if candidates.is_empty() {
             candidates = positions(&|field_name| field_name.eq_ignore_ascii_case(name) && !names.contains(&field_name));
         }
         match candidates[..] {
-            [at] if !roots.contains(&at) => roots.push(at),
+            [at] if !chosen.contains(&at) => chosen.push(at),
             [] => return Err(mismatch(format!("the Parquet file has no column \"{name}\""))),
             _ => return Err(mismatch(format!("column \"{name}\" is ambiguous in the Parquet file"))),
         }
     }
 
-    match (0..schema.fields().len()).find(|at| !may_skip_columns && !roots.contains(at)) {
-        Some(extra) => {
-            Err(mismatch(format!("the Parquet file has the extra column \"{}\"", schema.field(extra).name())))
-        }
-        None => Ok(roots),
-    }
-}
-
-/// Returns a field whose type takes no more memory than its pages are charged for.
-fn compact_field(field: &FieldRef) -> FieldRef {
-    FieldRef::new(Field::clone(field).with_data_type(compact_type(field.data_type())))
-}
-
-fn compact_type(data_type: &DataType) -> DataType {
-    match data_type {
-        // A view does not copy a long value that a dictionary repeats.
-        DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
-        DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
-        DataType::Dictionary(_, values) => compact_type(values),
-        // A list of a fixed size takes that size even if it is NULL.
-        DataType::List(element)
-        | DataType::LargeList(element)
-        | DataType::ListView(element)
-        | DataType::LargeListView(element)
-        | DataType::FixedSizeList(element, _) => DataType::List(compact_field(element)),
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(compact_field).collect()),
-        DataType::Map(entries, is_sorted) => DataType::Map(compact_field(entries), *is_sorted),
-        other => other.clone(),
-    }
-}
-
-/// Chooses the Arrow types for the columns at `roots`, where the library's choice would change values or need much memory.
-fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<ArrowReaderMetadata> {
-    let schema = metadata.parquet_schema();
-    let mut fields = metadata.schema().fields().to_vec();
-    for (leaf, column) in schema.columns().iter().enumerate() {
-        let root = schema.get_column_root_idx(leaf);
-        if !roots.contains(&root) {
-            continue;
-        }
-
-        let is_nested = fields[root].data_type().is_nested();
-        let refusal =
-            |name: &str| SqlError::unsupported(format!("Parquet's type {name}, in column {},", column.path()));
-        let data_type = match fields[root].data_type() {
-            // The library drops either the months or the rest.
-            _ if column.converted_type() == ConvertedType::INTERVAL => {
-                return Err(refusal("INTERVAL").with_hint("Write the column as text."));
-            }
-            // As nanoseconds, times outside of the years 1677 to 2262 would wrap around.
-            _ if column.physical_type() == Type::INT96 && is_nested => return Err(refusal("INT96")),
-            _ if column.physical_type() == Type::INT96 => {
-                DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
-            }
-            other => compact_type(other),
-        };
-
-        let mut field = Field::clone(&fields[root]).with_data_type(data_type);
-        if matches!(column.logical_type_ref(), Some(LogicalType::Time(time)) if time.is_adjusted_to_u_t_c) {
-            field.metadata_mut().insert(UTC_TIME_KEY.to_owned(), String::new());
-        }
-        fields[root] = FieldRef::new(field);
+    let is_optional = |at: usize| may_skip_columns || partition_at(at).is_some_and(|partition| partition.is_in_url);
+    if let Some(extra) = (0..available.len()).find(|at| !is_optional(*at) && !chosen.contains(at)) {
+        let place = if extra < file_width { "the Parquet file" } else { "the path of the Parquet file" };
+        return Err(mismatch(format!("{place} has the extra column \"{}\"", available[extra])));
     }
 
-    let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
-    ArrowReaderMetadata::try_new(Arc::clone(metadata.metadata()), options).map_err(damage)
+    let source = |at| partition_at(at).cloned().map_or(ColumnSource::File(at), ColumnSource::Path);
+    Ok(chosen.into_iter().map(source).collect())
 }

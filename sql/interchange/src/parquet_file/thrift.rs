@@ -5,7 +5,7 @@
 
 use std::io::{self, Read};
 
-use ThriftType::{Any, Binary, Bool, Byte, ChildCount, Double, Int, List, Name, PageSize, Struct};
+use ThriftType::{Any, Binary, BloomLength, Bool, Byte, ChildCount, Double, Int, List, Name, PageSize, Struct};
 
 /// The maximum size of a page, in bytes. DuckDB writes pages of up to 100 MiB.
 const MAX_PAGE_BYTES: u64 = 128 << 20;
@@ -37,6 +37,8 @@ enum ThriftType {
     ChildCount,
     /// The size of a page, in bytes.
     PageSize,
+    /// The size of a Bloom filter. Dremio has used the same field for a list of its own.
+    BloomLength,
 }
 
 const EMPTY: ThriftType = Struct(&[]);
@@ -53,7 +55,7 @@ const INTS: ThriftType = List(&Int);
 #[rustfmt::skip]
 const COLUMN_METADATA: ThriftType = Struct(&[
     Int, INTS, List(&Binary), Int, Int, Int, Int, KEY_VALUES, Int, Int, Int, STATISTICS,
-    List(&Struct(&[Int; 3])), Int, Int, Struct(&[Int, INTS, INTS]), Struct(&[Struct(&[Double; 8]), INTS]),
+    List(&Struct(&[Int; 3])), Int, BloomLength, Struct(&[Int, INTS, INTS]), Struct(&[Struct(&[Double; 8]), INTS]),
 ]);
 const COLUMN_CHUNK: ThriftType = Struct(&[Binary, Int, COLUMN_METADATA, Int, Int, Int, Int]);
 const ROW_GROUP: ThriftType =
@@ -67,7 +69,8 @@ const PAGE_HEADER: ThriftType =
 /// The protocol's code for the type of a struct.
 const STRUCT_CODE: u8 = 12;
 
-/// Checks a footer. Returns the number of children of each element of its schema, in depth-first order.
+/// Checks a footer. Returns the number of children of each element of its schema, in depth-first order. The error
+/// has the kind `Unsupported` for a private extension that the library would misread.
 pub(super) fn check_footer(footer: &[u8]) -> io::Result<Vec<u64>> {
     let mut validator = ThriftValidator { input: footer, elements: 0, child_counts: Vec::new(), page_size: None };
     validator.value(STRUCT_CODE, FOOTER, 0)?;
@@ -129,7 +132,7 @@ impl<R: Read> ThriftValidator<R> {
             _ if depth > MAX_NESTING => return Err(malformed()),
             (1 | 2, Bool | Any) => {}
             (3, Byte | Any) => self.skip(1)?,
-            (4..=6, Int | Any) => _ = read_varint(&mut self.input)?,
+            (4..=6, Int | BloomLength | Any) => _ = read_varint(&mut self.input)?,
             (5, PageSize) => {
                 let size = at_most(read_zigzag(&mut self.input)? as u64, MAX_PAGE_BYTES, "a page", "bytes")?;
                 self.page_size.get_or_insert(size);
@@ -149,6 +152,7 @@ impl<R: Read> ThriftValidator<R> {
                 self.child_counts.push(0);
             }
             (9, List(element)) => self.list(*element, depth + 1)?,
+            (9, BloomLength) => return Err(io::ErrorKind::Unsupported.into()),
             (9, Any) => self.list(Any, depth + 1)?,
             (STRUCT_CODE, Struct(fields)) => self.fields(fields, depth + 1)?,
             (STRUCT_CODE, Any) => self.fields(&[], depth + 1)?,

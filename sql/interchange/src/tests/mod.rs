@@ -1,5 +1,8 @@
 //! Tests of whole files and folders. The suite `./dev compat arrow` has all types, and other programs' files.
 
+mod casts;
+mod folders;
+
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use catalog::{
@@ -25,13 +28,20 @@ fn file_of(batch: &RecordBatch) -> Vec<u8> {
     [writer.write(batch).unwrap(), writer.finish().unwrap()].concat()
 }
 
+fn received(bytes: &[u8]) -> ReceivedFile {
+    let mut file = ReceivedFile::new(&SpillSpace::in_memory(1 << 20)).unwrap();
+    file.append(bytes).unwrap();
+    file
+}
+
 /// Returns the column `x` of a file as lines of COPY.
 fn lines_of(bytes: &[u8], of: ColumnType) -> SqlResult<String> {
-    let mut file = ReceivedFile::new(&SpillSpace::in_memory(1 << 20))?;
-    file.append(bytes)?;
     let mut lines = Vec::new();
-    for batch in FileReader::open(file, &["x"], false)? {
-        lines.extend(copy_lines(&batch?, &[Target::of(of.pg_type.oid())]).collect::<SqlResult<Vec<_>>>()?);
+    for batch in FileReader::open(received(bytes), &[], &["x"], false)? {
+        lines.extend(
+            copy_lines(&batch?, &[Target::of(of.pg_type.oid())], &FormatSettings::default())?
+                .collect::<SqlResult<Vec<_>>>()?,
+        );
     }
     Ok(String::from_utf8(lines.concat()).unwrap())
 }

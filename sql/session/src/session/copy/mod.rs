@@ -359,7 +359,7 @@ impl CopyIn {
     /// Stores the remaining rows after the end of the input, and runs the constraint checks.
     async fn finish(&mut self, session: &mut Session) -> SqlResult<()> {
         if let Some(file) = self.parquet_input.as_mut().and_then(|parquet| parquet.received.take()) {
-            self.load_parquet_file(file, session).await?;
+            self.load_parquet_file(file, &[], session).await?;
         }
 
         self.input.finish();

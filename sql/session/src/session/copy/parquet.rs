@@ -6,12 +6,12 @@
 
 use std::{pin::pin, time::Duration};
 
-use catalog::{CatalogSnapshot, access::denied, error::SqlResult};
+use catalog::{CatalogSnapshot, access::denied, error::SqlResult, types::FormatSettings};
 use copy_format::CopyStatement;
 use copy_format::columns_of;
 use futures::future::select;
 use interchange::{
-    Export, FileReader, Import, ReceivedFile,
+    Export, FileReader, Import, Partition, ReceivedFile,
     decode::{Target, copy_lines},
 };
 
@@ -58,7 +58,12 @@ pub(super) fn check_url_privilege(catalog: &CatalogSnapshot, from: bool) -> SqlR
 
 impl CopyIn {
     /// Parses and stores the rows of one file.
-    pub(super) async fn load_parquet_file(&mut self, file: ReceivedFile, session: &mut Session) -> SqlResult<()> {
+    pub(super) async fn load_parquet_file(
+        &mut self,
+        file: ReceivedFile,
+        partitions: &[Partition],
+        session: &mut Session,
+    ) -> SqlResult<()> {
         gateway::thread::enter().await?;
         let input = self.parquet_input.as_ref().ok_or_else(no_copy_in_progress_error)?;
         let table = &self.target.table;
@@ -67,9 +72,9 @@ impl CopyIn {
         let targets = Vec::from_iter(targets);
 
         // Convert each batch to lines of COPY's text format. Between chunks, notice a cancel request or a timeout.
-        let batches = FileReader::open(file, &names, input.has_column_list)?;
+        let batches = FileReader::open(file, partitions, &names, input.has_column_list)?;
         for batch in batches {
-            for lines in copy_lines(&batch?, &targets) {
+            for lines in copy_lines(&batch?, &targets, &self.format_settings)? {
                 session.guard().check(0)?;
                 self.process_chunk(lines?, session).await?;
             }
@@ -80,16 +85,24 @@ impl CopyIn {
     /// Downloads and stores each Parquet file that `url` names, and then completes the COPY.
     async fn load_files_from_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
         let mut import = session.guard().run(Import::open(url)).await?;
+        session.outbox.add_notices(import.notice());
+
         let space = session.spill_space();
-        while let Some((path, file)) = session.guard().run(import.next_file(&space)).await? {
-            let place = format!("COPY {}, file \"{path}\"", self.target.table.name);
-            self.load_parquet_file(file, session).await.map_err(|error| error.with_place(place))?;
+        while let Some(file) = session.guard().run(import.next_file(&space)).await? {
+            let place = format!("COPY {}, file \"{}\"", self.target.table.name, file.path);
+            let outcome = self.load_parquet_file(file.contents, &file.partitions, session).await;
+            outcome.map_err(|error| error.with_outer_place(place))?;
         }
         self.finish(session).await
     }
 }
 
 impl Session {
+    /// Returns the settings on which the conversion of Arrow values depends, such as the time zone.
+    pub fn format_settings(&self) -> &FormatSettings {
+        &self.settings.format
+    }
+
     /// Runs a COPY FROM a URL, and returns the number of rows.
     pub(super) async fn copy_from_url(&mut self, copy: &CopyStatement, url: &str, single: bool) -> SqlResult<u64> {
         self.begin_copy_from(copy, single).await?;
