@@ -629,7 +629,8 @@ struct RowLockOptions {
 /// Locks the rows under `keys` by calling `lock`. Returns the newest version of each row, if it passes the filter.
 ///
 /// With a filter, or under REPEATABLE READ or SERIALIZABLE, the rows are first read at the snapshot. Only those that
-/// match there are locked, so the others cause no lock wait.
+/// match there are locked, so the others cause no lock wait. As in PostgreSQL, a row that no longer matches after the
+/// wait stays locked.
 async fn lock_rows<L>(
     selector: RowSelector<'_>,
     state: &ExecutionState<'_>,
@@ -660,6 +661,7 @@ where
     let place = txn.lock_place();
     let mut rows = Vec::<DecodedRow>::with_capacity(keys.len());
     let mut keys_to_unlock = Vec::new();
+    let mut rejected_keys = Vec::new();
     for (requested_key, mut locked) in lock(keys).await? {
         let mut key = requested_key.clone();
         if let Some(locking) = state.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
@@ -687,14 +689,21 @@ where
         {
             rows.push(row)
         } else {
-            keys_to_unlock.push(row.key)
+            rejected_keys.push(row.key)
         }
     }
 
-    // A returned row may have moved to one of these keys, and must stay locked.
-    keys_to_unlock.retain(|key| rows.iter().all(|row| row.key != *key));
+    // One of the statement's rows may have moved to one of these keys, and must stay locked.
+    let is_returned = |key: &Bytes| rows.iter().any(|row| row.key == *key);
+    keys_to_unlock.retain(|key| !is_returned(key) && !rejected_keys.contains(key));
     if !keys_to_unlock.is_empty() {
         txn.unlock_rows(&keys_to_unlock, place);
+    }
+
+    // A row that is locked but not written does not keep another transaction's ON CONFLICT DO NOTHING waiting.
+    rejected_keys.retain(|key| !is_returned(key));
+    if !rejected_keys.is_empty() {
+        Box::pin(txn.downgrade_unwritten(&rejected_keys)).await;
     }
     Ok(rows)
 }
