@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
+    keyspace::PREFIX_LEN,
     wire::{EarlierWrite, Mutation, MutationKind, RowEnd},
 };
 
@@ -116,6 +117,8 @@ struct BufferedWrite {
     /// The key's overwritten writes that running statements still read, with their generations, oldest first.
     older_versions: Vec<(u64, Write)>,
     move_history: Option<Box<RowMoveHistory>>,
+    /// The generation in which the key last got a new row, by an insert or a move. Zero if the buffer has no such write.
+    inserted_in: u64,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
     /// [`Buffer::write_without_conflict_check`]. A key that no other transaction can write counts as covered too.
     relies_on_row_conflict_check: bool,
@@ -215,6 +218,8 @@ pub(crate) struct Buffer {
     /// the new key to the row's original key and the generation (sequence number) of the delete.
     pending_row_moves: BTreeMap<Bytes, (Bytes, u64)>,
     write_history_log: BufferedWriteHistory,
+    /// For each index, by its key prefix: the newest generation of an insert that has left the buffer or bypassed it.
+    spilled_inserts: BTreeMap<[u8; PREFIX_LEN], u64>,
     /// Set during [`Buffer::with_txn_private_writes`].
     is_writing_txn_private_keys: bool,
 }
@@ -322,15 +327,25 @@ impl Buffer {
     /// commit). This buffer is left empty, and continues the numbering of its writes.
     pub(crate) fn take_for_spill(&mut self) -> Buffer {
         self.discard_undo_log_if_unused();
-        let empty_buffer = Buffer {
+        let mut empty_buffer = Buffer {
             discarded_undo_record_count: self.discarded_undo_record_count + self.undo_log.len(),
             undo_marks: self.undo_marks.clone(),
             savepoint_marks: self.savepoint_marks.clone(),
             statement_marks: self.statement_marks.clone(),
             last_writing_statement: self.last_writing_statement,
+            spilled_inserts: std::mem::take(&mut self.spilled_inserts),
             ..Buffer::default()
         };
+        for (key, buffered) in self.writes.iter().filter(|(_, buffered)| buffered.inserted_in > 0) {
+            empty_buffer.record_spilled_insert(key, buffered.inserted_in);
+        }
         std::mem::replace(self, empty_buffer)
+    }
+
+    /// Records that an insert of `key` goes to the stores. Only the key's index is remembered.
+    pub(crate) fn record_spilled_insert(&mut self, key: &[u8], generation: u64) {
+        let newest = self.spilled_inserts.entry(key.first_chunk().copied().unwrap_or_default()).or_default();
+        *newest = generation.max(*newest);
     }
 
     /// Returns the buffered writes as mutations to spill to the stores, in key order. Each includes the key's earlier
@@ -461,10 +476,12 @@ impl Buffer {
         Ok(())
     }
 
-    /// Returns the generation (sequence number) of the write that has deleted or moved the row that `key` originally
-    /// held, if the row has moved or another one has taken its key.
-    pub(crate) fn row_removal_generation(&self, key: &[u8]) -> Option<u64> {
-        self.writes.get(key)?.removal_kind_and_generation().map(|(_, generation)| generation)
+    /// Returns the newest generation in which `key` may have got a new row, or zero. It is exact until writes are
+    /// spilled; a spilled insert then counts for all keys of its index.
+    pub(crate) fn newest_insert_generation(&self, key: &[u8]) -> u64 {
+        let buffered = self.writes.get(key).map_or(0, |buffered| buffered.inserted_in);
+        let spilled = self.spilled_inserts.get(&key.first_chunk::<PREFIX_LEN>().copied().unwrap_or_default());
+        buffered.max(spilled.copied().unwrap_or(0))
     }
 
     pub(crate) fn lock(&mut self, key: Bytes) -> Result<(), Error> {
@@ -524,11 +541,19 @@ impl Buffer {
             Some(old) => old.versions_visible_to_statements(&self.statement_marks.live_mark_generations()),
             None => Vec::new(),
         };
+        let generation = self.undo_marks.next_generation();
+        let inserted_in = match (&write, old) {
+            (Write::Insert(_), Some(old)) if matches!(old.write, Write::Insert(_)) => old.inserted_in,
+            (Write::Insert(_), _) => generation,
+            (Write::Put(_), Some(old)) if old.write == Write::Delete => generation,
+            (_, old) => old.map_or(0, |old| old.inserted_in),
+        };
         let new = BufferedWrite {
-            generation: self.undo_marks.next_generation(),
+            generation,
             write,
             older_versions,
             move_history,
+            inserted_in,
             relies_on_row_conflict_check: is_covered || self.is_writing_txn_private_keys,
         };
         self.bytes += key_bytes + new.size_bytes();

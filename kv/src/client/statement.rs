@@ -45,11 +45,12 @@ impl Txn {
         }
     }
 
-    /// Returns whether the transaction has, since the current statement began, moved the committed row of `key` to
-    /// another key or replaced it with another row. Writes that were already sent to the stores are not seen.
-    pub fn has_displaced(&self, key: &[u8]) -> bool {
-        let removal = self.inner.state.lock().buffer.row_removal_generation(key);
-        removal.is_some_and(|generation| self.classify_write_by_statement(generation) != OwnChange::None)
+    /// Returns whether the transaction may have put a new row under `key` since the current statement began, by an
+    /// insert or by moving a row there. Once such writes were sent to the stores, the answer is true for all keys of
+    /// their index.
+    pub fn may_have_inserted(&self, key: &[u8]) -> bool {
+        let generation = self.inner.state.lock().buffer.newest_insert_generation(key);
+        self.classify_write_by_statement(generation) != OwnChange::None
     }
 
     /// Returns whether a write was made before the current statement (`OwnChange::None`), by it, or by a later

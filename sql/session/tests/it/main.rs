@@ -3,6 +3,7 @@
 
 mod as_of;
 mod audit;
+mod current_of;
 mod databases;
 mod extended;
 mod extension_scripts;

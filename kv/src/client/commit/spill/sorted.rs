@@ -7,6 +7,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
+    keyspace::PREFIX_LEN,
     wire::{MutationKind, PrewriteRequest, SortedWrites},
 };
 
@@ -76,6 +77,7 @@ impl Txn {
         let mut generation = 0;
         self.write_to_buffer(|buffer| {
             generation = buffer.next_generation();
+            first_inserts(&rows).for_each(|key| buffer.record_spilled_insert(key, generation));
             Ok(())
         })?;
 
@@ -115,6 +117,19 @@ impl Txn {
             Ok(part.unwritten_rows.lock().clone())
         })
     }
+}
+
+/// Returns the first key of each index that the sorted writes `rows` insert.
+fn first_inserts(rows: &SortedRun) -> impl Iterator<Item = &[u8]> {
+    let mut last_prefix = None;
+    rows.rows().filter_map(move |(key, write)| {
+        let prefix = key.first_chunk::<PREFIX_LEN>();
+        if prefix == last_prefix || SortedWrite::decode(write)?.kind != MutationKind::Insert {
+            return None;
+        }
+        last_prefix = prefix;
+        Some(key)
+    })
 }
 
 /// Returns the bytes of the keys that the sorted writes `rows` set, with their values.

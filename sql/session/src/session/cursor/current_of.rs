@@ -8,7 +8,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::values,
 };
-use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Txn};
+use kv::{LockedRow, OnLocked, OwnChange, RowLockMode, RowStatus, Txn};
 use pg::{Statement, Value, WriteKind, current_of::CursorTable};
 use planner::plan::{NodeKind, Plan};
 use proto::{Timestamp, keyspace::PREFIX_LEN};
@@ -127,6 +127,30 @@ fn cursor_row_table_and_key<'c>(
     Ok((member, [&member.rows().start[..PREFIX_LEN], key.get(PREFIX_LEN..).unwrap_or_default()].concat()))
 }
 
+/// Returns whether the transaction may have taken a cursor's row away from `key`: the key is now free, or may hold a
+/// new row. `txn` is the view of the writing statement, and `cursor_txn` that of the cursor.
+async fn may_have_displaced(
+    txn: &Txn,
+    cursor_txn: &Txn,
+    key: &[u8],
+    locking: &RowLocking,
+    mode: RowLockMode,
+) -> SqlResult<bool> {
+    let own_change = match cursor_txn.own_change(key) {
+        Some(change) => change,
+        None if key.is_empty() => OwnChange::None,
+        // Only the store knows what a large transaction has written.
+        None => {
+            let request = locking.request(mode, OnLocked::Wait);
+            cursor_txn.lock_rows(&[Bytes::copy_from_slice(key)], &request).await?.pop().unwrap_or_default().own_change
+        }
+    };
+    if own_change == OwnChange::None {
+        return Ok(false);
+    }
+    Ok(cursor_txn.may_have_inserted(key) || txn.get(key).await?.is_none())
+}
+
 /// Locks the row that `key` held at the snapshot `since`, and returns the key that it has now. That is empty if another
 /// transaction has deleted the row. Fails with 40001 if the statement of `txn` cannot see the row under its new key.
 async fn lock_latest_version(
@@ -186,23 +210,26 @@ impl SessionHost<'_> {
 
         let cursor_txn = reader.txn(member.storage_id);
         let has_key = member.row_id().is_none();
+        let deletes = self.scope.query.is_some_and(|query| query.write_kind == Some(WriteKind::Delete));
+        let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
+
         // A transaction cannot follow a row that it has moved to another key, nor tell that from deleting the row.
-        if has_key && (txn.own(&key) == Some(None) || (cursor_txn.has_displaced(&key) && txn.own(&key).is_some())) {
+        if has_key
+            && self.statement_guard.block_on(Box::pin(may_have_displaced(txn, cursor_txn, &key, &locking, mode)))??
+        {
             if source.rows.is_deleted {
                 return Ok(Value::Bytea(Vec::new()));
             }
-            let feature = "WHERE CURRENT OF a row that the transaction has deleted or given another primary key";
-            return Err(SqlError::unsupported(feature));
+            let feature = "WHERE CURRENT OF a row that the transaction may have deleted or given another primary key";
+            return Err(SqlError::unsupported(feature).with_hint("Name the row by its primary key."));
         }
 
         // Under READ COMMITTED, another transaction may have changed an unlocked row's key since the cursor's snapshot.
-        let deletes = self.scope.query.is_some_and(|query| query.write_kind == Some(WriteKind::Delete));
         let is_protected = source.query.locks_rows
             || source.rows.current_key.is_some()
             || locking.isolation.keeps_snapshot()
             || reader.is_unpublished(member.storage_id);
         if let Some(since) = cursor_txn.read_ts_taken().filter(|_| has_key && !is_protected) {
-            let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
             key = self.statement_guard.block_on(Box::pin(lock_latest_version(
                 txn,
                 Bytes::from(key),
