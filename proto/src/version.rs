@@ -39,6 +39,8 @@ pub enum Feature {
     Rewind,
     /// Subscriptions that apply rows as each table's owner.
     SubscriptionOwners,
+    /// The extension `unaccent` with the rules of PostgreSQL 18.
+    UnaccentRules,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -52,6 +54,7 @@ impl Feature {
             | Feature::PastPrivilege
             | Feature::Rewind
             | Feature::SubscriptionOwners => 9,
+            Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
         }
     }
@@ -64,6 +67,7 @@ impl Feature {
             Feature::PastPrivilege => "the privilege to read the past",
             Feature::Rewind => "rewinding a database",
             Feature::SubscriptionOwners => "this option of a subscription",
+            Feature::UnaccentRules => "creating or updating the extension unaccent",
             Feature::UpgradeTest => "the table that tests upgrades",
         }
     }

@@ -137,16 +137,14 @@ impl Binder<'_> {
     /// Analyses a text, and writes it again with `deparser`.
     fn write(&self, clause: Clause<'_>, text: &str, deparser: &Deparser<'_>) -> pg::Result<String> {
         match clause.kind {
-            TextKind::PartitionKey => {
-                let session = self.session.clone().with_markers(text);
-                let mut analyzer = Analyzer::new(&self.catalog, &session);
+            TextKind::PartitionKey => self.with_analyzer(text, |analyzer| {
                 let key = analyzer.partition_key(
                     &self.table,
                     &*parse_partition_key(text)?,
                     clause.place == Place::PartitionKey,
                 )?;
                 analyzer.partition_key_text(&key, self.table.oid, deparser)
-            }
+            }),
             TextKind::Index => {
                 // The markers of operators count for the whole statement, but a key's text may lack them.
                 let binder = Binder {

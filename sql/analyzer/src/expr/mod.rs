@@ -30,7 +30,11 @@ use crate::{
 impl Analyzer<'_> {
     /// Analyses an expression that stands in `place`.
     pub(crate) fn expr(&mut self, node: &Node, place: Place) -> Result<Expr> {
-        self.in_place(place, |this| this.subexpr(node))
+        let mut expr = self.in_place(place, |this| this.subexpr(node))?;
+        if place.is_compiled_alone() && !self.source.is_bound {
+            self.apply_user_text_casts(&mut expr)?;
+        }
+        Ok(expr)
     }
 
     /// Runs `work` with `place` as the place of its expressions.

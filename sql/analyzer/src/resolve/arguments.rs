@@ -17,10 +17,6 @@ use crate::{
     place::Place,
 };
 
-/// The functions that cast an argument of any type to `text`, each with its counterpart for `text`: the two mixed forms
-/// of `||`, `quote_literal` and `quote_nullable`.
-const TEXT_COUNTERPARTS: [(u32, u32); 4] = [(2003, 1258), (2004, 1258), (1285, 1283), (1290, 1289)];
-
 /// Returns the type by which a default takes part in the resolution of polymorphic types.
 fn type_of_default(default: &Expr) -> u32 {
     if is_polymorphic(default.ty) { oid::UNKNOWN } else { default.ty }
@@ -139,26 +135,6 @@ impl Analyzer<'_> {
         let has_names = args.iter().any(|argument| matches!(argument.kind, ExprKind::NamedArg(_)));
         if has_names || args.len() < function.input_types.len() {
             *args = self.complete_arguments(&function, std::mem::take(args), false)?;
-        }
-        Ok(())
-    }
-
-    /// If `expr` is a call that casts an argument to `text`, and a function does that cast, spells the cast out.
-    pub(crate) fn apply_text_cast(&mut self, expr: &mut Expr) -> Result<()> {
-        let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
-        let Some(&(_, for_text)) = TEXT_COUNTERPARTS.iter().find(|(for_any, _)| *for_any == call.oid) else {
-            return Ok(());
-        };
-
-        // For a built-in type, `||` gets its cast from constant folding, which the keys of indexes pass through too.
-        let is_quoting = call.args.len() == 1;
-        let is_open = |argument: &&mut Expr| is_quoting || argument.ty >= pg::oids::FIRST_USER;
-        let Some(argument) = call.args.iter_mut().find(is_open) else { return Ok(()) };
-        let cast = self.coerce(argument.clone(), oid::TEXT, -1, Coercion::Explicit, None)?;
-        if let Some(cast) = cast.filter(|cast| cast.ty != argument.ty && matches!(cast.kind, ExprKind::Func(_))) {
-            *argument = cast.with_collation(expr.collation);
-            call.oid = for_text;
-            call.form = FuncForm::Call;
         }
         Ok(())
     }

@@ -71,7 +71,7 @@ fn relabel(expr: Expr, ty: u32, request: Request) -> Expr {
 }
 
 impl Analyzer<'_> {
-    fn find_cast(&self, source: u32, target: u32) -> Option<Cast> {
+    pub(super) fn find_cast(&self, source: u32, target: u32) -> Option<Cast> {
         builtin::cast(source, target).or_else(|| {
             let cast = self.catalog.cast(source, target);
             self.lookups.borrow_mut().record_oid(Lookup::Cast(source, target), cast.map(|cast| cast.oid));

@@ -10,6 +10,7 @@ mod operator;
 mod ordering;
 mod overload;
 mod polymorphism;
+pub(crate) mod text_cast;
 mod type_name;
 mod types;
 

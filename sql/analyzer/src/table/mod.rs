@@ -19,6 +19,7 @@ pub use self::{
     partition_bound::{bound_text, read_bound},
     partition_constraint::ConstraintBuilder,
 };
+pub use crate::resolve::text_cast::type_cast_to_text;
 use crate::{Analyzer, Coercion, ExpressionScope, Place, syntax::error_at};
 
 /// The names of the system columns, by their number from −1 downwards.

@@ -21,6 +21,7 @@ use pg::{
     extensions::{CreateExtension, Extension, Statement, available::LANGUAGE, pg_cron},
 };
 
+use super::unaccent;
 use crate::{
     PendingDdl,
     expressions::{Dependents, unwritable},
@@ -151,6 +152,9 @@ async fn create(
             .with_hint("A superuser installs the files of others with flaredb.install_extension_file."));
     };
     check_version(extension, create.version.as_deref())?;
+    if name == unaccent::NAME {
+        gateway.check_cluster_version(&[proto::version::Feature::UnaccentRules]).await?;
+    }
 
     // Check the user's CREATE privilege on the schema here. The usual check of new objects does not cover an
     // extension's, because they belong to `postgres`.
@@ -201,6 +205,13 @@ async fn update(
     check_version(extension, version)?;
 
     let mut missing = extension.statements_in(&object.schema)?;
+    if name == unaccent::NAME {
+        let members = Vec::from_iter(members_of(&pending.catalog, object.id).cloned());
+        if let Some(notice) = unaccent::update_rules(gateway, pending, &members, &missing).await? {
+            return Ok(vec![notice]);
+        }
+    }
+
     let members = members_of(&pending.catalog, object.id);
     let installed =
         BTreeSet::from_iter(members.filter_map(|member| Some(member_identity(member.statements.first()?).to_owned())));
@@ -441,6 +452,18 @@ fn check_names_unused(catalog: &dyn Catalog, definition: &Definition, target: Op
         return Err(SqlError::new(state, message));
     }
     Ok(())
+}
+
+/// Fails with 0A000 if `old` is a member of a built-in extension whose other functions would ignore its replacement.
+pub(super) fn check_replaceable(catalog: &CatalogSnapshot, old: &ObjectDescriptor) -> SqlResult<()> {
+    let extension = old.extension.and_then(|id| pg::extensions::named(&catalog.object(id)?.name));
+    let Some(extension) = extension.filter(|extension| extension.inlined.contains(&old.name.as_str())) else {
+        return Ok(());
+    };
+    Err(SqlError::unsupported(format!("replacing the function {} of the extension {}", old.name, extension.name))
+        .with_hint(
+            "The extension's other functions would not call it. Convert their results in a function of your own.",
+        ))
 }
 
 /// Completes the descriptor `new` of a member that a statement has changed. The statement of the script stays if it can,

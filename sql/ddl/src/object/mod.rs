@@ -18,6 +18,8 @@ pub mod script_extension;
 pub mod sequence;
 pub mod stored_type;
 pub(crate) mod support;
+mod text_cast;
+mod unaccent;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -148,7 +150,10 @@ pub(crate) async fn apply(
         draw_oids(gateway, &before, &mut stored.object.parts).await?;
         objects.push(match before.object(definition.id) {
             Some(object) => altered(&before, object, stored, parsed, session)?,
-            None => created(&before, definition.id, stored, session)?,
+            None => {
+                text_cast::check_unused(&before, definition)?;
+                created(&before, definition.id, stored, session)?
+            }
         });
     }
 
@@ -222,6 +227,7 @@ fn altered(
 ) -> SqlResult<Object> {
     let mut new = restated(object, stored);
     if parsed.replaces() {
+        extension::check_replaceable(catalog, object)?;
         new.path.clone_from(&session.schemas);
     } else if object.extension.is_some() {
         extension::alter_member(catalog, object, &mut new, parsed)?;

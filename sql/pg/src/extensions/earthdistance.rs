@@ -19,6 +19,7 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "calculate great-circle distances on the surface of the Earth",
     script: include_str!("earthdistance.sql"),
     requires: Some("cube"),
+    inlined: &["earth", "sec_to_gc", "gc_to_sec"],
     functions: &[
         ("earth_radius", |_, _| Ok(Value::Float8(RADIUS_METRES))),
         ("sec_to_gc", |_, given| Ok(Value::Float8(arc_of_chord(float_argument(given, 0))))),

@@ -68,6 +68,9 @@ pub struct Extension {
     pub comment: &'static str,
     /// The extension that must be installed first.
     pub requires: Option<&'static str>,
+    /// The functions that the extension's other functions call in PostgreSQL. Here those have their logic built in, so
+    /// they cannot be replaced.
+    pub inlined: &'static [&'static str],
     script: &'static str,
     functions: &'static [(&'static str, NativeFunction)],
     distances: &'static [(&'static str, Distance)],
@@ -123,6 +126,7 @@ impl Extension {
         version: "",
         comment: "",
         requires: None,
+        inlined: &[],
         script: "",
         functions: &[],
         distances: &[],
@@ -431,7 +435,8 @@ mod tests {
             for (symbol, _) in extension.functions {
                 let is_declared =
                     [format!("'{symbol}'"), format!("FUNCTION {symbol}(")].iter().any(|use_| script.contains(use_));
-                assert!(is_declared || extension.name == "pg_cron", "{} has no function {symbol}", extension.name);
+                let is_stored_only = extension.name == "pg_cron" || unaccent::Rules::of_symbol(symbol).is_outdated();
+                assert!(is_declared || is_stored_only, "{} has no function {symbol}", extension.name);
             }
         }
     }

@@ -1,10 +1,12 @@
 //! The extension `unaccent`, which removes accents from letters. Full-text search uses its dictionary through
 //! `functions::text_search`.
+//!
+//! Indexes store its results, so a database keeps its [`Rules`] until ALTER EXTENSION … UPDATE. The symbol of the
+//! extension's functions says which they are.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use rupg_common::Result;
-use rupg_func::Call;
 use rupg_types::Value;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
@@ -21,11 +23,41 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "text search dictionary that removes accents",
     script: include_str!("unaccent.sql"),
     functions: &[
-        ("unaccent", |_, arguments| Ok(Value::Text(unaccent(text_argument(arguments, 0))))),
-        ("unaccent_by", unaccent_with_dictionary),
+        ("unaccent_dict", |_, arguments| call(Rules::Postgres18, arguments)),
+        ("unaccent", |_, arguments| call(Rules::Postgres15, arguments)),
+        ("unaccent_by", |_, arguments| call(Rules::Postgres15, arguments)),
     ],
     ..Extension::EMPTY
 };
+
+/// An edition of the standard rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// Those of an extension that was created up to cluster version 8.
+    Postgres15,
+    /// They also replace raised and mathematical letters, and put a blank before a fraction.
+    Postgres18,
+}
+
+impl Rules {
+    /// Returns the rules of the extension's function with this symbol (`pg_proc.prosrc`).
+    pub fn of_symbol(symbol: &str) -> Rules {
+        if matches!(symbol, "unaccent" | "unaccent_by") { Rules::Postgres15 } else { Rules::Postgres18 }
+    }
+
+    /// Returns the rules of the dictionary with this oid, or `None` unless it has the template `unaccent`.
+    pub(crate) fn of_dictionary(dictionary: u32) -> Option<Rules> {
+        let catalog = catalog::current();
+        let dictionary = catalog.text_search_dictionary(dictionary).filter(|row| is_unaccent_dictionary(row))?;
+        let template = catalog.text_search_template(dictionary.template)?;
+        Some(Rules::of_symbol(&catalog.function(template.lexize)?.source))
+    }
+
+    /// Returns whether a new installation of the extension has other rules.
+    pub fn is_outdated(self) -> bool {
+        self != Rules::Postgres18
+    }
+}
 
 /// The options of a dictionary with the standard rules, as `pg_ts_dict.dictinitoption` shows them.
 pub const OPTIONS: &str = "rules = 'unaccent'";
@@ -49,13 +81,12 @@ pub fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
     }
 }
 
-fn unaccent_with_dictionary(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let dictionary =
-        arguments.first().and_then(Value::as_oid).and_then(|oid| catalog::current().text_search_dictionary(oid));
-    match dictionary.filter(|dictionary| is_unaccent_dictionary(dictionary)) {
-        Some(_) => Ok(Value::Text(unaccent(text_argument(arguments, 1)))),
-        None => Err(not_yet("unaccent with another dictionary")),
-    }
+/// Runs `unaccent(text)` with `rules`, or `unaccent(regdictionary, text)` with those of the dictionary.
+fn call(rules: Rules, arguments: &[Value]) -> Result<Value> {
+    let [dictionary, _] = arguments else { return Ok(Value::Text(unaccent(text_argument(arguments, 0), rules))) };
+    let rules = dictionary.as_oid().and_then(Rules::of_dictionary);
+    let rules = rules.ok_or_else(|| not_yet("unaccent with another dictionary"))?;
+    Ok(Value::Text(unaccent(text_argument(arguments, 1), rules)))
 }
 
 /// Rare letters and signs, each followed by its spelling, which may be empty or the sign itself.
@@ -84,19 +115,48 @@ fn rare_spelling(letter: char) -> Option<&'static str> {
 }
 
 /// Returns a text without accents.
-pub(crate) fn unaccent(text: &str) -> String {
+pub(crate) fn unaccent(text: &str, rules: Rules) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
+        // The blank keeps 1½ from becoming 11/2.
+        if rules == Rules::Postgres18 && matches!(letter, '¼'..='¾' | '⅐'..='⅟' | '↉') {
+            out.push(' ');
+        }
+
         match rare_spelling(letter).or_else(|| ascii_spelling(letter)) {
+            _ if rules == Rules::Postgres18 && is_variant_of_letter(letter) => out.extend(base_letters(letter)),
             Some(spelling) => out.push_str(spelling),
-            None if is_decomposed(letter) => {
-                let parts = std::iter::once(letter).nfkd().filter(|part| !is_combining_mark(*part));
-                out.extend(parts.map(|part| if part == '⁄' { '/' } else { part }));
-            }
+            None if is_decomposed(letter) => out.extend(base_letters(letter)),
             None => out.push(letter),
         }
     }
     out
+}
+
+/// Returns the Unicode decomposition of a character without its combining marks.
+fn base_letters(letter: char) -> impl Iterator<Item = char> {
+    let parts = std::iter::once(letter).nfkd().filter(|part| !is_combining_mark(*part));
+    parts.map(|part| if part == '⁄' { '/' } else { part })
+}
+
+/// Returns true if PostgreSQL 18 replaces this character with its [`base_letters`], where 15 may not.
+fn is_variant_of_letter(letter: char) -> bool {
+    matches!(
+        u32::from(letter),
+        // Raised and lowered letters.
+        0xaa | 0xba | 0x2b0 | 0x2b2..=0x2b3 | 0x2b7..=0x2b8 | 0x2e1..=0x2e3 | 0x1d2c | 0x1d2e..=0x1d31 | 0x1d33..=0x1d3c
+        | 0x1d3e..=0x1d43 | 0x1d47..=0x1d49 | 0x1d4d..=0x1d50 | 0x1d52 | 0x1d56..=0x1d58 | 0x1d5b | 0x1d5d..=0x1d6a
+        | 0x1d9c | 0x1da0 | 0x1dbb | 0x1dbf | 0x2071 | 0x207f | 0x2090..=0x2093 | 0x2095..=0x209c | 0x2c7c..=0x2c7d
+        | 0xa7f2..=0xa7f4 | 0x107a5
+        // Greek symbols and letters with an oxia, and the signs of units.
+        | 0xb5 | 0x3d0..=0x3d2 | 0x3d5..=0x3f9 | 0x1f71..=0x1f7d | 0x1fbb | 0x1fbe | 0x1fc9..=0x1fcb | 0x1fd3..=0x1fdb
+        | 0x1fe3..=0x1feb | 0x1ff9..=0x1ffb | 0x210c | 0x2126..=0x212b | 0x213c..=0x213f
+        // Mathematical letters.
+        | 0x1d400..=0x1d6a3 | 0x1d6a8..=0x1d6b8 | 0x1d6ba..=0x1d6c0 | 0x1d6c2..=0x1d6da | 0x1d6e2..=0x1d6f2
+        | 0x1d6f4..=0x1d6fa | 0x1d6fc..=0x1d714 | 0x1d71c..=0x1d72c | 0x1d72e..=0x1d734 | 0x1d736..=0x1d74e
+        | 0x1d756..=0x1d766 | 0x1d768..=0x1d76e | 0x1d770..=0x1d788 | 0x1d790..=0x1d7a0 | 0x1d7a2..=0x1d7a8
+        | 0x1d7aa..=0x1d7c2
+    )
 }
 
 /// Returns true if PostgreSQL's `unaccent` replaces this character with its Unicode decomposition minus the combining
@@ -156,4 +216,15 @@ fn is_transliterated(letter: char) -> bool {
         | 0x2b9..=0x2bc | 0x2c2..=0x2c4 | 0x2c6 | 0x2c8 | 0x2d0 | 0x2d6..=0x2d7 | 0x2dc | 0x2010..=0x2016
         | 0x2018..=0x201f | 0x2032 | 0x2039..=0x203a | 0x20b9..=0x20ba | 0x2117 | 0x2212 | 0x2215..=0x2216
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stored indexes have these results.
+    #[test]
+    fn the_older_rules_stay() {
+        assert_eq!(unaccent("é 1½ ª µ ℌ 𝐀 \u{1f71}", Rules::of_symbol("unaccent")), "e 11/2 ª µ x 𝐀 \u{1f71}");
+    }
 }

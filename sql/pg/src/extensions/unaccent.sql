@@ -1,2 +1,2 @@
-CREATE FUNCTION unaccent(text) RETURNS text LANGUAGE c STABLE STRICT PARALLEL SAFE AS '$libdir/unaccent';
-CREATE FUNCTION unaccent(regdictionary, text) RETURNS text LANGUAGE c STABLE STRICT PARALLEL SAFE AS '$libdir/unaccent', 'unaccent_by';
+CREATE FUNCTION unaccent(text) RETURNS text LANGUAGE c STABLE STRICT PARALLEL SAFE AS '$libdir/unaccent', 'unaccent_dict';
+CREATE FUNCTION unaccent(regdictionary, text) RETURNS text LANGUAGE c STABLE STRICT PARALLEL SAFE AS '$libdir/unaccent', 'unaccent_dict';

@@ -53,6 +53,7 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "vector data type and ivfflat and hnsw access methods",
     script: concat!(include_str!("vector.sql"), include_str!("vector/sparse.sql")),
     requires: None,
+    inlined: &[],
     types: &[vector_type!(Single), vector_type!(Half), sparse::TYPE],
     distances: &[
         ("l2_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b) * (a - b)).sqrt())),

@@ -4,7 +4,7 @@
 //! `./dev faults upgrade` does the same under load, and also with two real builds.
 
 use anyhow::{Context, ensure};
-use proto::version::{LATEST, NEXT_FOR_TESTS, UPGRADE_TEST_TABLE};
+use proto::version::{LATEST, NEXT_FOR_TESTS, OLDEST, UPGRADE_TEST_TABLE};
 use tests::{
     cluster::{Cluster, READY_LIMIT, modification_times, refusal, rows},
     wait,
@@ -97,4 +97,13 @@ async fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(!wait::until("an old build has been turned away", READY_LIMIT, ended).await.success());
     assert!(cluster.nodes()[newcomer].log().contains("this build is too old"));
     assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.stores").await, "3");
+}
+
+/// A node of the previous release would compute other keys for text search.
+#[tokio::test]
+async fn unaccent_waits_for_the_cluster_version_of_its_rules() {
+    let cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    assert_eq!(refusal(&client, "CREATE EXTENSION unaccent").await, "55000");
 }

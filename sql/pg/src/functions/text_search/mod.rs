@@ -23,7 +23,7 @@ use crate::{
         kernels::call_builtin,
         text_search::{self, TextSearchInput},
     },
-    extensions::unaccent,
+    extensions::unaccent::{self, Rules},
 };
 
 /// The `pg_proc.oid` of `get_current_ts_config`, `ts_parse(oid, text)`, `ts_lexize` and `tsvector @@ tsquery`.
@@ -42,17 +42,16 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     let is_headline = text_search::input_kind(function) == Some(TextSearchInput::Headline);
     let Some(row) = builtin::proc_by_oid(function) else { return text_search::call(function, call, arguments) };
 
-    let is_filter = |oid: u32| {
-        Some(oid)
-            .filter(|oid| crate::oids::is_user_defined(*oid))
-            .and_then(|oid| catalog.text_search_dictionary(oid))
-            .is_some_and(|row| unaccent::is_unaccent_dictionary(&row))
-    };
+    let filter_rules =
+        |oid: u32| Some(oid).filter(|oid| crate::oids::is_user_defined(*oid)).and_then(Rules::of_dictionary);
 
     let has_configuration = row.argtypes.first() == Some(&oid::REGCONFIG);
     let configuration = match arguments {
-        [Value::Oid(dictionary), Value::Text(word)] if function == LEXIZE && is_filter(*dictionary) => {
-            let changed = Some(unaccent::unaccent(word)).filter(|changed| changed != word);
+        [Value::Oid(dictionary), Value::Text(word)]
+            if function == LEXIZE
+                && let Some(rules) = filter_rules(*dictionary) =>
+        {
+            let changed = Some(unaccent::unaccent(word, rules)).filter(|changed| changed != word);
             return Ok(
                 changed.map_or(Value::Null, |word| Value::Array(Box::new(Array::one(vec![Some(Value::Text(word))]))))
             );
@@ -66,12 +65,14 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     // In JSON, an escape may stand for a character beyond ASCII.
     let is_ascii = |value: &Value| value.as_str().is_none_or(|text| text.is_ascii() && !text.contains("\\u"));
     let is_plain = LetterRules::of_session(call.session) != LetterRules::Turkic && arguments.iter().all(is_ascii);
-    if (!is_headline || is_plain) && !configuration.mappings.values().flatten().any(|oid| is_filter(*oid)) {
+    if (!is_headline || is_plain) && !configuration.mappings.values().flatten().any(|oid| filter_rules(*oid).is_some())
+    {
         return text_search::call(function, call, arguments);
     }
 
-    let without_filters = |all: &Vec<u32>| all.iter().map(|oid| Some(*oid).filter(|oid| !is_filter(*oid))).collect();
-    let dictionaries = configuration.mappings.iter().map(|(token, all)| (*token, without_filters(all))).collect();
+    let dictionary = |oid: &u32| filter_rules(*oid).map_or(Dictionary::Builtin(*oid), Dictionary::Unaccent);
+    let mappings = configuration.mappings.iter();
+    let dictionaries = mappings.map(|(token, all)| (*token, all.iter().map(dictionary).collect())).collect();
     let search = TextSearchCall { call, dictionaries };
     if is_headline {
         return search.headline(arguments.get(usize::from(has_configuration)..).unwrap_or_default(), row.rettype);
@@ -94,11 +95,18 @@ fn call_with_simple_config(name: &str, result: u32, call: &Call<'_>, arguments: 
     call_builtin(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
 }
 
+/// A dictionary of a configuration.
+enum Dictionary {
+    /// One with a built-in template, by its oid.
+    Builtin(u32),
+    Unaccent(Rules),
+}
+
 /// One call of a text search function, with its configuration.
 struct TextSearchCall<'a> {
     call: &'a Call<'a>,
-    /// The dictionaries of each token type, in order. `None` stands for `unaccent`.
-    dictionaries: BTreeMap<i32, Vec<Option<u32>>>,
+    /// The dictionaries of each token type, in order.
+    dictionaries: BTreeMap<i32, Vec<Dictionary>>,
 }
 
 impl TextSearchCall<'_> {
@@ -150,14 +158,16 @@ impl TextSearchCall<'_> {
     fn lexize(&self, kind: i32, token: &str) -> Option<Option<String>> {
         let mut word = token.to_owned();
         let mut lexemes = self.dictionaries.get(&kind)?.iter().find_map(|dictionary| match dictionary {
-            Some(dictionary) => match call_builtin(LEXIZE, self.call, &[Value::Oid(*dictionary), Value::text(&word)]) {
-                Ok(Value::Array(all)) => {
-                    Some(Vec::from_iter(all.values.iter().flatten().filter_map(Value::as_str).map(str::to_owned)))
+            Dictionary::Builtin(dictionary) => {
+                match call_builtin(LEXIZE, self.call, &[Value::Oid(*dictionary), Value::text(&word)]) {
+                    Ok(Value::Array(all)) => {
+                        Some(Vec::from_iter(all.values.iter().flatten().filter_map(Value::as_str).map(str::to_owned)))
+                    }
+                    _ => None,
                 }
-                _ => None,
-            },
-            None => {
-                word = unaccent::unaccent(&word);
+            }
+            Dictionary::Unaccent(rules) => {
+                word = unaccent::unaccent(&word, *rules);
                 None
             }
         })?;
