@@ -1,10 +1,11 @@
-//! The queries by which tools copy a table in parts. They take `ctid` for a row's position in a file, but in FlareDB it
-//! follows from the row's key, and may lie far beyond the table's size.
+//! The statements by which tools copy or change a table in parts. They take `ctid` for a row's position in a file, but
+//! in FlareDB it follows from the row's key, and lies far beyond the table's size.
 
 use pg::{
     Result, Value, oid, oids,
     parse::parsed::not_yet,
-    tree::{BoolOp, Expr, ExprKind, Query, SortGroup, Target},
+    row_locator,
+    tree::{self, BoolOp, Expr, ExprKind, Query, SortGroup, Target},
 };
 
 /// `pg_attribute.attnum` of `ctid`.
@@ -13,9 +14,13 @@ const CTID: i16 = -1;
 const TID_GE: u32 = 2792;
 /// The `pg_proc.oid` of `tidle`.
 const TID_LE: u32 = 2793;
+/// The `pg_proc.oid` of `tidgt`, `tidlt`, `tidge` and `tidle`.
+const TID_INEQUALITIES: [u32; 4] = [2790, 2791, TID_GE, TID_LE];
+/// The `pg_proc.oid` of `tideq`.
+const TID_EQ: u32 = 1292;
 /// An ascending sort key of the type `tid`, with the oids of `<`, `tidlt` and `tideq`.
 const TID_ORDER: SortGroup =
-    SortGroup { target: 0, operator: 2799, sort: 2791, equal: 1292, nulls_first: false, hashable: true };
+    SortGroup { target: 0, operator: 2799, sort: 2791, equal: TID_EQ, nulls_first: false, hashable: true };
 
 fn is_ctid(expr: &Expr) -> bool {
     expr.ty == oid::TID && matches!(&expr.kind, ExprKind::Var(var) if var.attnum == CTID)
@@ -49,6 +54,56 @@ pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
         return Err(not_yet("a closed range of pages by ctid").with_hint(hint));
     }
     Ok(())
+}
+
+/// If a statement writes or locks rows and reads `ctid`, makes it fail with 0A000 where it takes that for a position.
+/// A reader may leave its last range open and get all rows there, but a writer cannot be told from one that stops early.
+pub(super) fn guard_writes(statement: &mut Query) -> Result<()> {
+    let mut writes = false;
+    let mut reads_ctid = false;
+    let mut reads_page = false;
+    tree::visit_all(
+        statement,
+        &mut |query| writes |= query.write.is_some() || !query.row_marks.is_empty(),
+        &mut |expr| {
+            reads_ctid |= is_ctid(expr);
+            reads_page |= expr.ty == oid::POINT && cast_operand(expr).and_then(cast_operand).is_some_and(is_ctid);
+        },
+    );
+    if !(writes && reads_ctid) {
+        return Ok(());
+    }
+    if reads_page {
+        return Err(row_locator::page_error());
+    }
+
+    tree::try_visit_queries_mut(statement, &mut |query| {
+        query.exprs_mut().into_iter().for_each(guard_comparisons);
+        Ok(())
+    })
+}
+
+fn cast_operand(expr: &Expr) -> Option<&Expr> {
+    if let ExprKind::CoerceViaIo(operand, _) = &expr.kind { Some(operand) } else { None }
+}
+
+/// Guards the operands of each comparison of `tid`s outside subqueries.
+fn guard_comparisons(expr: &mut Expr) {
+    expr.children_mut().into_iter().for_each(guard_comparisons);
+    let (function, operands) = match &mut expr.kind {
+        ExprKind::Func(call) => (call.oid, &mut call.args),
+        ExprKind::ScalarArrayOp { func, args, .. } => (*func, args),
+        _ => return,
+    };
+
+    // An equality of columns stays as it is, so that the planner finds the rows by key.
+    let needs_guard = |operand: &&mut Expr| match operand.kind {
+        ExprKind::Var(_) | ExprKind::SubColumn(_) if function == TID_EQ => false,
+        _ => (function == TID_EQ || TID_INEQUALITIES.contains(&function)) && !is_ctid(operand),
+    };
+    for operand in operands.iter_mut().filter(needs_guard) {
+        *operand = row_locator::guarded(operand.take());
+    }
 }
 
 /// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,

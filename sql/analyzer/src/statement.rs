@@ -124,6 +124,7 @@ impl Analyzer<'_> {
             query.exprs_mut().into_iter().try_for_each(|expr| self.fill_all_arguments(expr, true))?;
             ctid_scans::check_page_ranges(query)
         })?;
+        ctid_scans::guard_writes(&mut query)?;
         ctid_scans::add_ctid_order(&mut query);
 
         let of_tables =

@@ -83,7 +83,7 @@ pub use functions::{
     collations::{ExprCollation, collator_of_type, split_routine_collation, uncollated_operand, written_arguments},
     column_definitions, domains, host,
     host::{Host, LISTENING_CHANNEL, NoHost},
-    interrupt, operators, overrides, partition_tree,
+    interrupt, operators, overrides, partition_tree, row_locator,
 };
 
 pub use functions::call_scope::{COPY_ROWS, TransitionRows};
@@ -105,7 +105,7 @@ pub use parse::{
     subject::Subject,
 };
 pub use partition::PartitionRouter;
-pub use query::current_of;
+pub use query::{current_of, xmin_flow};
 pub use redaction::{Redaction, error_object_name};
 pub use runtime::{Functions, Runtime, ValueStream, clear_function_cache, install_functions, may_contain_time};
 pub use rupg_common::{Category as ErrorCategory, Error, Level, Object as ErrorObject, Result, SqlState};

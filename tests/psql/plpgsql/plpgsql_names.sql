@@ -67,15 +67,15 @@ END $$;
 CREATE TABLE parts (id int, code int, PRIMARY KEY (id), UNIQUE (id, code)) PARTITION BY RANGE (id);
 CREATE TABLE parts_low PARTITION OF parts FOR VALUES FROM (0) TO (10);
 CREATE TABLE parts_high PARTITION OF parts FOR VALUES FROM (10) TO (20);
-CREATE TABLE seen (id int, at tid, version text);
+CREATE TABLE seen (id int, at tid, version xid);
 CREATE FUNCTION report() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   RAISE NOTICE '% %: % to %', tg_when, tg_op, old.tableoid::regclass, new.tableoid::regclass;
   IF tg_op <> 'INSERT' THEN
-    RAISE NOTICE 'OLD was seen: %', EXISTS (SELECT FROM seen WHERE (id, at, version) = (old.id, old.ctid, old.xmin::text));
+    RAISE NOTICE 'OLD was seen: %', EXISTS (SELECT FROM seen WHERE (id, at, version) = (old.id, old.ctid, old.xmin));
   END IF;
   IF tg_when = 'AFTER' AND tg_op <> 'DELETE' THEN
-    INSERT INTO seen VALUES (new.id, new.ctid, new.xmin::text);
+    INSERT INTO seen VALUES (new.id, new.ctid, new.xmin);
     RAISE NOTICE 'NEW is stored: %', (SELECT p.xmin = new.xmin AND p.ctid = new.ctid FROM parts p WHERE p.id = new.id);
   ELSIF tg_op <> 'DELETE' THEN
     RAISE NOTICE 'NEW has no place: %', new.ctid;

@@ -11,7 +11,7 @@ COMMIT;
 SELECT xmin = :'saved' FROM doc WHERE tag = 'a';
 EXECUTE save(2, :'first');
 -- An update that changes no value makes a new version, on every path of writing. A lock or a rollback does not.
-CREATE TABLE seen (version text);
+CREATE TABLE seen (version xid);
 CREATE PROCEDURE note() LANGUAGE sql AS 'INSERT INTO seen SELECT xmin FROM doc WHERE id = 1';
 CALL note();
 UPDATE doc SET n = n WHERE id = 1;
@@ -26,7 +26,7 @@ SELECT n FROM doc FOR UPDATE;
 BEGIN; UPDATE doc SET n = 9; ROLLBACK;
 ALTER TABLE doc ADD note text DEFAULT 'x';
 CALL note();
-SELECT count(*), count(DISTINCT version) FROM seen;
+SELECT count(*), count(DISTINCT md5(version::text)) FROM seen;
 -- Conditions of ON CONFLICT and MERGE, and DELETE's RETURNING, see the old version.
 SELECT xmin AS now FROM doc \gset
 INSERT INTO doc VALUES (1, 5) ON CONFLICT (id) DO UPDATE SET n = 5 WHERE doc.xmin = :'first';

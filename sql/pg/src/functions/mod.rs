@@ -22,6 +22,7 @@ pub mod partition_hash;
 pub mod partition_tree;
 pub(crate) mod record_functions;
 pub(crate) mod record_image;
+pub mod row_locator;
 pub(crate) mod sizes;
 pub mod statistics;
 pub(crate) mod text_search;

@@ -6,4 +6,4 @@ pub(crate) mod instance;
 mod row_versions;
 mod summary;
 mod write;
-mod xmin_flow;
+pub mod xmin_flow;

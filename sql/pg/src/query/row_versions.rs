@@ -25,11 +25,6 @@ fn has_column(expr: &Expr, test: impl Fn(&Var) -> bool) -> bool {
 }
 
 impl Statement {
-    /// Returns whether the statement reads `xmin` of a table other than a system table.
-    pub fn reads_xmin(&self) -> bool {
-        self.reads_system_column(XMIN)
-    }
-
     /// Fails with 0A000 if the statement is made to compare transaction ids with what is not one in FlareDB.
     pub fn check_transaction_id_uses(&self) -> Result<()> {
         self.check_xmax_uses()?;

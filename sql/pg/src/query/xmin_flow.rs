@@ -1,8 +1,11 @@
 //! Follows the values of `xmin` through a statement, to refuse the uses that take them for transaction ids.
 //!
-//! A value is *tainted* if it is a table's `xmin`, or is computed from one and is no truth value or count. The taint
-//! passes through subqueries, views, WITH queries, set operations, and the arguments and results of SQL functions. It
-//! ends where a value is stored in a table or in a variable of PL/pgSQL.
+//! A value is *tainted* if it is a table's `xmin`, or is computed from one and is no truth value, count or digest. The taint
+//! passes through subqueries, views, WITH queries, set operations, and the arguments and results of SQL functions.
+//!
+//! Beyond a statement, only the type carries it. So a tainted value may *leave* its statement, for a column, a setting
+//! or PL/pgSQL, only as an `xid`, and each `xid` that comes from there is tainted. A message or a JSON document may
+//! leave too, because it is no version number any more.
 
 use std::collections::BTreeMap;
 
@@ -14,46 +17,77 @@ use crate::{
     Runtime, StackGuard, Statement,
     catalog::{self, Catalog, TypeKind},
     oids,
+    overrides::original_oid,
     parse::parsed::not_yet,
-    tree::{self, Expr, ExprKind, Func, Query, Relation, SortGroup, SubLinkKind, Var, write_clauses},
+    tree::{self, Expr, ExprKind, Func, Query, Relation, SortGroup, SubLinkKind, Var, Write},
 };
 
 /// For each column of a result, or each argument of a call: whether it is tainted.
 type Taints = Vec<bool>;
 
+/// The functions whose result has their arguments as parts of a longer text.
+const EMBEDDING_FUNCTIONS: [&str; 6] = ["format", "concat", "concat_ws", "textcat", "anytextcat", "textanycat"];
+
+/// Who gets the result of a statement, and supplies its parameters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// A client, or a statement whose own check covers this one.
+    Client,
+    /// A function in PL/pgSQL.
+    Procedural,
+}
+
 impl Statement {
-    /// Fails with 0A000 if the statement orders values that come from a table's `xmin`, or reads them and asks for
-    /// transaction ids to compare them with. Fails with 54001 if its SQL functions nest too deeply to be called.
-    pub fn check_xmin_uses(&self, runtime: &Runtime<'_>) -> Result<()> {
+    /// Fails with 0A000 if the statement orders values that come from a table's `xmin`, lets one leave in another type,
+    /// or reads them and asks for transaction ids to compare them with. Fails with 54001 if its SQL functions nest too
+    /// deeply to be called.
+    pub fn check_xmin_uses(&self, runtime: &Runtime<'_>, caller: Caller) -> Result<()> {
         let is_in_sql = |oid: &u32| self.catalog.function(*oid).is_some_and(|function| function.language == oids::SQL);
-        if !self.functions.iter().filter(|oid| oids::is_user_defined(**oid)).any(is_in_sql) && !self.reads_xmin() {
+        let mut may_be_tainted = self.functions.iter().filter(|oid| oids::is_user_defined(**oid)).any(is_in_sql);
+        tree::visit_all(&self.query, &mut |_| {}, &mut |expr| may_be_tainted |= is_xid(expr.ty));
+        if !may_be_tainted {
             return Ok(());
         }
 
         runtime.activate();
+        let is_procedural = caller == Caller::Procedural;
+        let parameters = Vec::from_iter(self.parameters.iter().map(|ty| is_procedural && is_xid(*ty)));
         let mut flow = TaintAnalysis {
             runtime,
             catalog: &*self.catalog,
             call_results: Default::default(),
             scope: Default::default(),
-            unsupported_use: None,
+            // `OLD.xmin` of a trigger is a parameter.
+            has_read_xmin: parameters.contains(&true),
+            refusal: None,
             stack_error: None,
         };
-        flow.visit_statement(&self.query, Vec::new());
-        if let Some(error) = flow.stack_error {
-            return Err(error);
-        }
 
-        let hint = "xmin identifies a row version. Compare it only with an earlier value of xmin.";
-        flow.unsupported_use.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
+        let result = flow.visit_statement(&self.query, parameters);
+        let returning = self.query.write.as_ref().map_or(Some(&self.query), |write| write.returning.as_deref());
+        if is_procedural && let Some(query) = returning {
+            flow.reject_leaving(outputs(query), &result);
+        }
+        flow.stack_error.or(flow.refusal).map_or(Ok(()), Err)
     }
+}
+
+/// Returns the error 0A000 for a value of `xmin` that is stored or assigned in another type than `xid`.
+pub fn xmin_conversion_error() -> Error {
+    not_yet("keeping xmin in another type than xid").with_hint(
+        "xmin identifies a row version, and has no order. Keep it in a column or a variable of the type xid.",
+    )
+}
+
+fn comparison_error(feature: &str) -> Error {
+    not_yet(feature).with_hint("xmin identifies a row version. Compare it only with an earlier value of xmin.")
 }
 
 /// The tainted values that the expressions of one statement can read.
 #[derive(Default)]
 struct TaintScope {
     parameters: Taints,
-    /// For each enclosing query, innermost last: the columns of its relations, and whether each is a user's table.
+    /// For each enclosing query, innermost last: the columns of its relations, and whether each has stored rows.
     levels: Vec<Vec<(Taints, bool)>>,
     /// The results of the WITH queries that write, by their number.
     returned_rows: BTreeMap<usize, Taints>,
@@ -70,8 +104,10 @@ struct TaintAnalysis<'a> {
     /// The results of the functions visited so far, by oid and arguments.
     call_results: BTreeMap<(u32, Taints), Taints>,
     scope: TaintScope,
-    /// The name of the unsupported feature, once one is found.
-    unsupported_use: Option<String>,
+    /// Whether a tainted value may be `xmin` itself. A stored `xid` may just as well be a transaction id.
+    has_read_xmin: bool,
+    /// The error for the first unsupported use.
+    refusal: Option<Error>,
     /// The error of a call that was nested too deeply. No further function is visited after it.
     stack_error: Option<Error>,
 }
@@ -85,7 +121,30 @@ fn union(one: &[bool], other: &[bool]) -> Taints {
 }
 
 fn is_named(function: u32, names: &[&str]) -> bool {
-    catalog::function(function).is_some_and(|function| names.contains(&function.name.as_str()))
+    catalog::function(original_oid(function)).is_some_and(|function| names.contains(&function.name.as_str()))
+}
+
+fn is_xid(ty: u32) -> bool {
+    matches!(ty, oid::XID | oid::XID_ARRAY)
+}
+
+fn outputs(query: &Query) -> impl Iterator<Item = &Expr> {
+    query.outputs().map(|target| &target.expr)
+}
+
+/// Returns whether the tainted value of an expression may leave its statement.
+fn may_leave(expr: &Expr) -> bool {
+    match &expr.strip_implicit().kind {
+        _ if is_xid(expr.ty) || matches!(expr.ty, oid::JSON | oid::JSONB) => true,
+        ExprKind::Func(call) => expr.ty == oid::TEXT && is_named(call.oid, &EMBEDDING_FUNCTIONS),
+        _ => false,
+    }
+}
+
+/// Returns whether the analysis cannot see what a function does with its arguments, or where its result comes from.
+fn is_opaque(function: u32) -> bool {
+    let is_procedural = || catalog::function(function).is_some_and(|row| row.language == oids::PLPGSQL);
+    (oids::is_user_defined(function) && is_procedural()) || is_named(function, &["set_config"])
 }
 
 /// Returns whether an expression depends on the order of its operands' values.
@@ -95,6 +154,7 @@ fn orders_operands(expr: &Expr) -> bool {
         catalog::type_of(expr.ty).is_some_and(|row| matches!(row.kind, TypeKind::Range(_) | TypeKind::Multirange(_)))
     };
     match &expr.kind {
+        ExprKind::Func(call) if tree::function(call.oid).is_some_and(|function| function.body == "xid_age") => true,
         ExprKind::Func(call) => is_inequality(call.oid) || is_range(expr) || call.args.iter().any(is_range),
         ExprKind::ScalarArrayOp { func, .. } => is_inequality(*func),
         kind => matches!(kind, ExprKind::MinMax { .. }),
@@ -104,7 +164,14 @@ fn orders_operands(expr: &Expr) -> bool {
 impl TaintAnalysis<'_> {
     fn reject_tainted_order(&mut self, is_tainted: bool) {
         if is_tainted {
-            self.unsupported_use.get_or_insert_with(|| "the order of xmin".to_owned());
+            self.refusal.get_or_insert_with(|| comparison_error("the order of xmin"));
+        }
+    }
+
+    /// Notes a refusal if one of `values` is tainted and may not leave the statement.
+    fn reject_leaving<'e>(&mut self, values: impl Iterator<Item = &'e Expr>, taints: &[bool]) {
+        if values.zip(taints).any(|(value, is_tainted)| *is_tainted && !may_leave(value)) {
+            self.refusal.get_or_insert_with(xmin_conversion_error);
         }
     }
 
@@ -113,9 +180,10 @@ impl TaintAnalysis<'_> {
         let result = self.visit_query(query);
         let mut functions = tree::called_functions(query).into_iter().filter_map(tree::function);
         if std::mem::replace(&mut self.scope, outer).has_tainted_value
+            && self.has_read_xmin
             && let Some(function) = functions.find(|function| TRANSACTION_FUNCTIONS.contains(&function.body))
         {
-            self.unsupported_use = Some(format!("xmin of a table together with {}()", function.name));
+            self.refusal = Some(comparison_error(&format!("xmin of a table together with {}()", function.name)));
         }
         result
     }
@@ -134,11 +202,29 @@ impl TaintAnalysis<'_> {
         self.reject_tainted_order(keys.any(|key| is_tainted_at(&taints, key.target)));
         self.scope.levels.pop();
 
-        // RETURNING is the first clause.
-        let parts = Vec::from_iter(write_clauses(query).map(|clause| self.visit_query(clause)));
-        let own_taints =
-            || query.targets.iter().zip(taints).filter(|(target, _)| !target.junk).map(|(_, taint)| taint).collect();
-        parts.into_iter().next().unwrap_or_else(own_taints)
+        let own_taints = query.targets.iter().zip(taints).filter(|(target, _)| !target.junk).map(|(_, taint)| taint);
+        let own_taints = Vec::from_iter(own_taints);
+        match &query.write {
+            Some(write) => self.visit_write(query, write, &own_taints),
+            None => own_taints,
+        }
+    }
+
+    /// Visits the clauses of a write whose `query` yields columns with `taints`. Returns the columns of RETURNING.
+    fn visit_write(&mut self, query: &Query, write: &Write, taints: &[bool]) -> Taints {
+        // The columns are the new row, and the values that the clauses read. Both carry a taint only by their type.
+        self.reject_leaving(outputs(query), taints);
+
+        let mut returned = Vec::new();
+        for clause in write.clauses() {
+            let taints = self.visit_query(clause);
+            if write.returning.as_deref().is_some_and(|returning| std::ptr::eq(returning, clause)) {
+                returned = taints;
+            } else {
+                self.reject_leaving(outputs(clause), &taints);
+            }
+        }
+        returned
     }
 
     /// Brings the query's relations into scope. Each input of a set operation stands for the operation's result.
@@ -147,9 +233,13 @@ impl TaintAnalysis<'_> {
             let mut merged = Vec::new();
             for relation in &query.relations {
                 let columns = self.relation_taints(relation);
-                let is_table = relation.subquery.is_none() && relation.oid != 0 && !oids::is_system(relation.oid);
+                let is_computed = relation.subquery.is_some()
+                    || relation.cte.is_some()
+                    || relation.function.is_some()
+                    || relation.values.is_some();
+                let is_stored = !is_computed && !oids::is_system(relation.oid);
                 merged = union(&merged, &columns);
-                self.current_level().push((columns, is_table));
+                self.current_level().push((columns, is_stored));
             }
 
             let Some(op) = &query.set_op else { return };
@@ -188,7 +278,14 @@ impl TaintAnalysis<'_> {
         for (call, width) in relation.function.iter().flat_map(|function| &function.calls) {
             let fields = self.field_taints(call);
             let whole = std::iter::repeat_n(fields.contains(&true), *width);
+            let first = columns.len();
             columns.extend(if fields.len() == *width { fields } else { whole.collect() });
+
+            if matches!(&call.kind, ExprKind::Func(call) if is_opaque(call.oid)) {
+                for (taint, column) in columns.iter_mut().zip(&relation.columns).skip(first) {
+                    *taint |= is_xid(column.ty);
+                }
+            }
         }
         columns
     }
@@ -203,12 +300,14 @@ impl TaintAnalysis<'_> {
     /// Visits an expression. Returns one taint for each field of a row whose fields are known, or else a single one.
     fn field_taints(&mut self, expr: &Expr) -> Taints {
         match &expr.kind {
-            ExprKind::Var(var) => return self.column_taints(var),
+            ExprKind::Var(var) => return self.column_taints(var, expr.ty),
             ExprKind::Param(number) => return vec![is_tainted_at(&self.scope.parameters, number.wrapping_sub(1))],
             ExprKind::SubColumn(at) => return vec![is_tainted_at(&self.scope.tested_columns, *at)],
             ExprKind::FieldSelect(row, at) => {
                 let fields = self.field_taints(row);
-                return vec![is_tainted_at(&fields, if fields.len() == 1 { 0 } else { *at })];
+                let is_stored =
+                    is_xid(expr.ty) && (oids::is_user_defined(row.ty) || matches!(row.kind, ExprKind::Param(_)));
+                return vec![is_stored || is_tainted_at(&fields, if fields.len() == 1 { 0 } else { *at })];
             }
             ExprKind::SubLink(link) => {
                 let columns = self.visit_query(&link.query);
@@ -230,6 +329,11 @@ impl TaintAnalysis<'_> {
         self.reject_tainted_order(is_tainted && orders_operands(expr));
 
         match &expr.kind {
+            ExprKind::Func(call) if is_opaque(call.oid) => {
+                self.reject_leaving(call.args.iter(), &operands);
+                vec![is_xid(expr.ty)]
+            }
+            ExprKind::Func(call) if is_tainted && is_named(call.oid, &["md5", "sha256"]) => vec![false],
             ExprKind::Row(..) | ExprKind::JoinRow(_) => operands,
             ExprKind::Agg(call) => self.aggregate_taints(call.oid, &operands[call.direct.len()..], &call.order),
             ExprKind::Window(call) => self.aggregate_taints(call.oid, &operands, &[]),
@@ -239,12 +343,18 @@ impl TaintAnalysis<'_> {
         }
     }
 
-    fn column_taints(&self, var: &Var) -> Taints {
+    fn column_taints(&mut self, var: &Var, ty: u32) -> Taints {
         let level = self.scope.levels.iter().rev().nth(var.levels_up);
         match (level.and_then(|level| level.get(var.relation)), usize::try_from(var.attnum)) {
             (Some((columns, _)), Ok(0)) => columns.clone(),
-            (Some((columns, _)), Ok(number)) => vec![is_tainted_at(columns, number - 1)],
-            (Some((_, is_table)), Err(_)) => vec![*is_table && var.attnum == XMIN],
+            (Some((columns, is_stored)), Ok(number)) => {
+                vec![is_tainted_at(columns, number - 1) || (*is_stored && is_xid(ty))]
+            }
+            (Some((_, true)), Err(_)) if var.attnum == XMIN => {
+                self.has_read_xmin = true;
+                vec![true]
+            }
+            (Some(_), Err(_)) => vec![false],
             (None, _) => Vec::new(),
         }
     }

@@ -23,7 +23,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
 };
-use pg::Value;
+use pg::{Value, row_locator::FIRST_BLOCK};
 use sha2::{Digest, Sha256};
 
 use super::{TableCodec, toast};
@@ -38,8 +38,6 @@ const VERSION_BITS: [u32; 2] = [16, 8];
 /// uses offset 0, and clients use it as the boundary of `ctid` range scans. They end at 32,767, because clients such as
 /// DuckDB read them as signed numbers.
 const OFFSETS: u64 = i16::MAX as u64;
-/// The lowest block number of a `ctid`. It is the number of pages in a table of 2 TiB.
-const FIRST_BLOCK: u64 = 1 << 28;
 /// The block number above those of all rows, with which clients end their last range.
 const END_BLOCK: u64 = u32::MAX as u64;
 

@@ -121,6 +121,7 @@ impl AnalysedQuery {
         };
 
         let prepare = |statement: Statement| {
+            statement.check_xmin_uses(&frame.expression_runtime(), pg::xmin_flow::Caller::Procedural)?;
             PreparedStatement::prepare(statement, parsed.text(), is_dynamic, &frame.expression_runtime())
                 .map_err(|error| error.with_position(None))
         };

@@ -7,11 +7,13 @@ use std::sync::LazyLock;
 
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::oid::{
-    ANY, ANYARRAY, ANYCOMPATIBLE, ANYELEMENT, BOOL, BYTEA, INT4, OID, RECORD, REGCLASS, TEXT, TEXT_ARRAY, VOID,
+    ANY, ANYARRAY, ANYCOMPATIBLE, ANYELEMENT, BOOL, BYTEA, INT4, OID, RECORD, REGCLASS, TEXT, TEXT_ARRAY, TID,
+    TID_ARRAY, VOID,
 };
 
 use crate::{
     collation::KEY_FUNCTION,
+    functions::row_locator,
     oids::{FLAREDB, INFORMATION_SCHEMA, INTERNAL, OWN_FUNCTIONS},
 };
 
@@ -85,6 +87,8 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
         let mut rows = vec![
             internal(9989, "", &[TEXT, TEXT_ARRAY, OID, BOOL], BOOL),
             ProcRow { volatile: b's', ..internal(9957, "current_of", &[TEXT, OID, BOOL], BYTEA) },
+            ProcRow { strict: true, ..internal(row_locator::OF_VALUE, "row_locator", &[TID], TID) },
+            ProcRow { strict: true, ..internal(row_locator::OF_ARRAY, "row_locators", &[TID_ARRAY], TID_ARRAY) },
             ProcRow {
                 namespace: FLAREDB,
                 retset: true,
