@@ -14,7 +14,6 @@
 
 use std::{
     ffi::{CStr, c_void},
-    fs,
     ptr::null_mut,
     str::FromStr,
     sync::{
@@ -29,7 +28,6 @@ use parking_lot::Mutex;
 use platform::memory::resident_bytes;
 use raftstore::engine::rocks::RocksOptions;
 use rustix::process::{Resource, getrlimit};
-use serde::Deserialize;
 use table::memory::MemoryPressure;
 
 /// The smallest allowed `--memory`, in bytes. With less, a node's fixed overhead would leave nothing for caches and
@@ -56,8 +54,7 @@ const WATCH_PAUSE: Duration = Duration::from_millis(250);
 const CHECKS_PER_EVICTION: u32 = 60;
 
 /// The memory of one process, in bytes, and the number of nodes that share it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     bytes: usize,
     nodes: usize,
@@ -73,23 +70,18 @@ impl FromStr for Budget {
     }
 }
 
-impl TryFrom<String> for Budget {
-    type Error = anyhow::Error;
-
-    fn try_from(text: String) -> anyhow::Result<Budget> {
-        text.parse()
+impl Default for Budget {
+    /// Returns the default memory limit: a quarter of the memory of the machine or cgroup. If that is under 2 GiB,
+    /// the limit is 2 GiB or three quarters of the memory, whichever is less.
+    fn default() -> Budget {
+        let all = available_bytes();
+        Budget { bytes: (all / 4).max((all / 4 * 3).min(2 << 30)).max(LEAST_BYTES), nodes: 1 }
     }
 }
 
-impl Default for Budget {
-    /// Returns the default memory limit: a quarter of the memory of the machine or container. If that is under 2 GiB,
-    /// the limit is 2 GiB or three quarters of the memory, whichever is less.
-    fn default() -> Budget {
-        let container = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-        let limits = container.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-        let all = limits.fold(machine_bytes(), usize::min);
-        Budget { bytes: (all / 4).max((all / 4 * 3).min(2 << 30)).max(LEAST_BYTES), nodes: 1 }
-    }
+/// Returns how much memory the kernel lets the process have, in bytes.
+fn available_bytes() -> usize {
+    machine_bytes().min(platform::cgroup::Cgroups::of_this_process().memory_limit().unwrap_or(usize::MAX))
 }
 
 impl Budget {
@@ -137,14 +129,14 @@ impl Budget {
     }
 
     /// Starts enforcing the limit. Under memory pressure, large statements take turns to allocate. Near the limit they
-    /// fail with SQLSTATE 53200, after `node` has dropped its caches. Warns if the limit is above the machine's memory.
+    /// fail with SQLSTATE 53200, after `node` has dropped its caches. Warns if the limit is above what the process may use.
     pub fn enforce(self, node: &Arc<Node>) {
-        let machine_bytes = machine_bytes();
-        if self.bytes > machine_bytes {
+        let available_bytes = available_bytes();
+        if self.bytes > available_bytes {
             tracing::warn!(
                 limit_bytes = self.bytes,
-                machine_bytes,
-                "--memory is above the machine's memory, so the kernel may kill the process before the limit applies"
+                available_bytes,
+                "--memory is above the memory of the machine or cgroup, so the kernel may kill the process before the limit applies"
             );
         }
 

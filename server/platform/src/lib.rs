@@ -18,6 +18,7 @@
 //! crate `server` does that.
 
 pub mod background;
+pub mod cgroup;
 pub mod channels;
 pub mod clock;
 pub mod cores;
