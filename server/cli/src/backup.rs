@@ -26,7 +26,7 @@ use syntax::{AsOfTime, PastTime};
 use tools::{
     output::{Output, Table},
     remote::{EndpointOptions, describe_status},
-    units::{DURATION_MAX, parse_duration},
+    units::{DURATION_MAX, parse_duration, parse_lifetime},
 };
 
 const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
@@ -113,7 +113,7 @@ struct ScheduleOptions {
     #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = parse_interval)]
     every: Duration,
     /// How far back the cluster stays restorable. Older files are deleted.
-    #[arg(long, value_name = "DURATION", default_value = "7days", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "7days", value_parser = parse_keep)]
     keep: Duration,
     /// The interval at which the change log is written. The loss of the whole cluster loses about this much.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_interval)]
@@ -131,8 +131,8 @@ struct RestoreSourceOptions {
     /// The backup location, as given to `backup --to`.
     #[arg(long, value_name = "PLACE")]
     from: String,
-    /// The time, as for AS OF SYSTEM TIME: '2026-01-31 12:00:00+01', '-10min' or a timestamp of the cluster. The default
-    /// zone is UTC [default: that of the backup --id, or else the latest]
+    /// The time, as for AS OF SYSTEM TIME: '2026-01-31 12:00:00+01', '-10min' or a timestamp of the cluster. A time
+    /// of day needs its zone [default: that of the backup --id, or else the latest]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
     to_time: Option<PastTime>,
     /// The id of the backup [default: the last one before the time]
@@ -183,9 +183,23 @@ fn parse_interval(text: &str) -> anyhow::Result<Duration> {
     parse_duration(text, None, Duration::ZERO..=DURATION_MAX)
 }
 
+fn parse_keep(text: &str) -> anyhow::Result<Duration> {
+    parse_lifetime(text, None, Duration::ZERO..=DURATION_MAX)
+}
+
 fn parse_time(text: &str) -> Result<PastTime, &'static str> {
-    let time = AsOfTime::Text(text.to_owned()).parse(&FormatSettings::default());
-    time.map_err(|_| "say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")
+    let in_zone = |name: &str| {
+        let settings = FormatSettings { time_zone: pg::Zone::named(name)?, ..FormatSettings::default() };
+        AsOfTime::Text(text.to_owned()).parse(&settings).ok()
+    };
+    let time = in_zone("UTC")
+        .ok_or("say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")?;
+
+    // A command has no session whose zone would apply, so the time must be the same in any.
+    if in_zone("<-01>+01") != Some(time) {
+        return Err("the time has no zone: add it, as in '2026-01-31 12:00:00+01' or '2026-01-31 12:00:00 UTC'");
+    }
+    Ok(time)
 }
 
 /// Returns the timestamp of `time` in the cluster that has written to `storage`. Fails if the time is ambiguous.
@@ -462,5 +476,13 @@ mod tests {
         }
         assert_eq!(parse_time(&ts.to_string()), Ok(PastTime::Timestamp(ts)));
         assert!(parse_time("-10min").is_ok() && parse_time("soon").is_err());
+    }
+
+    #[test]
+    fn a_time_needs_its_zone() {
+        for text in ["2027-01-01 01:00:00", "2027-01-01T01:00:00", "2027-01-01"] {
+            assert!(parse_time(text).unwrap_err().contains("no zone"), "{text}");
+        }
+        assert_eq!(parse_time("2027-01-01 01:00 Europe/Vienna").unwrap(), parse_time("2027-01-01 00:00 UTC").unwrap());
     }
 }

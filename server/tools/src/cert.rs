@@ -13,13 +13,13 @@ use clap::{Args, Subcommand};
 use platform::tls::{TlsFiles, authority::CertificateAndKey, certificate::CertificateRole};
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use crate::units::{DAY, DURATION_MAX, SECOND, parse_duration};
+use crate::units::{DAY, DURATION_MAX, SECOND, parse_lifetime};
 
 const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
 const LEAF_VALIDITY: Duration = DAY.saturating_mul(730);
 
 fn parse_validity(text: &str) -> anyhow::Result<Duration> {
-    parse_duration(text, Some("days"), SECOND..=DURATION_MAX)
+    parse_lifetime(text, Some("days"), SECOND..=DURATION_MAX)
 }
 
 /// Flags and subcommands of `flaredb cert`.

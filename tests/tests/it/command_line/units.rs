@@ -44,6 +44,8 @@ async fn each_flag_refuses_a_unit_of_another_kind_and_too_much() {
     }
 
     assert_refused(dir.path(), "backup schedule set --keep=7", &["--keep", "with a unit"]).await;
+    assert_refused(dir.path(), "backup schedule set --keep=6m", &["--keep", "min or months"]).await;
+    assert_refused(dir.path(), "cert create-ca --valid-for=6m", &["--valid-for", "min or months"]).await;
 }
 
 #[tokio::test]
