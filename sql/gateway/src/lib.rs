@@ -472,11 +472,16 @@ impl Gateway {
         Some(catalog.roles().namespace_privileges(role.oid, namespace))
     }
 
-    /// Returns the key range of the table `name` or `schema.name` in the database `postgres`. Fails with 42P01 if the
-    /// table is unknown, and with 57P03 if the gateway has not started.
+    /// Returns the key range of the table `name` or `schema.name`, written as in SQL, in the database `postgres`. Fails
+    /// with 42P01 if the table is unknown, and with 57P03 if the gateway has not started.
     pub async fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
         let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
-        let (schema, table) = name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table));
+        let parts = catalog::oids::split_name(name.trim());
+        let (schema, table) = match &parts[..] {
+            [table] => (None, table.as_str()),
+            [schema, table] => (Some(schema.as_str()), table.as_str()),
+            _ => return Err(SqlError::new(SqlState::SYNTAX_ERROR, format!("{name} is neither NAME nor SCHEMA.NAME"))),
+        };
         let snapshot = catalog.load(catalog::database::FIRST).await?;
         let table = snapshot.resolve(schema, table)?;
         Ok(keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id))

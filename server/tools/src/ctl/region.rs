@@ -99,8 +99,8 @@ pub(super) enum RegionCommand {
 /// Filter and sort flags of `region list`.
 #[derive(Args, Debug)]
 pub(super) struct ListOptions {
-    /// Only regions of this SQL table: NAME, SCHEMA.NAME, or the table id used in keys.
-    #[arg(long, value_name = "NAME", conflicts_with = "key")]
+    /// Only regions of this SQL table: its name as in SQL, or the table id used in keys.
+    #[arg(long, value_name = "[SCHEMA.]NAME", conflicts_with = "key")]
     table: Option<String>,
     /// Only the region that contains this key (hex).
     #[arg(long, value_name = "HEX")]
