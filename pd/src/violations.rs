@@ -2,7 +2,7 @@
 
 use proto::{
     PeerRole, StoreId,
-    placement::LabelSelector,
+    placement::{LabelSelector, MIXED_POLICIES},
     wire::{RegionPlacement, StoreState},
 };
 
@@ -27,7 +27,7 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
         violations.push("not reported to this PD yet".to_owned());
     }
     if placement_rules.borders_in(range).next().is_some() {
-        violations.push("its keys have different policies".to_owned());
+        violations.push(MIXED_POLICIES.to_owned());
     }
     if voters != replicas {
         violations.push(format!("{voters} of {replicas} replicas"));

@@ -29,8 +29,10 @@ pub const UPGRADE_TEST_TABLE: &str = "flaredb_upgrade_test";
 /// A data format or behaviour that older builds do not know, and that is therefore enabled by the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// The record of the settings that the whole cluster agrees on.
+    /// The records of the settings that the whole cluster agrees on.
     ClusterSettings,
+    /// Storage that is placed by its table's constraints before a commit publishes it.
+    PlacedStorage,
     /// Nodes without certificates demand a secret of each other. Those of version 8 send none.
     PortSecret,
     /// The privilege to read the past, and what is recorded to decide who may read it.
@@ -50,6 +52,7 @@ impl Feature {
     pub fn since(self) -> u32 {
         match self {
             Feature::ClusterSettings
+            | Feature::PlacedStorage
             | Feature::PortSecret
             | Feature::PastPrivilege
             | Feature::Rewind
@@ -63,6 +66,7 @@ impl Feature {
     pub fn name(self) -> &'static str {
         match self {
             Feature::ClusterSettings => "a setting of the cluster",
+            Feature::PlacedStorage => "placing new storage",
             Feature::PortSecret => "a secret between nodes",
             Feature::PastPrivilege => "the privilege to read the past",
             Feature::Rewind => "rewinding a database",

@@ -585,15 +585,15 @@ async fn a_cluster_has_at_most_1000_stores() {
 }
 
 #[tokio::test]
-async fn placement_rules_have_at_most_1_mib() {
+async fn placement_rules_have_at_most_4_mib() {
     let rules = |key_bytes: usize| {
         let range = KeyRange::new(Bytes::from(vec![1_u8; key_bytes]), Bytes::from(vec![2_u8]));
         let rule = wire::PlacementRule { policy: None, ranges: vec![(&range).into()] };
         let format = proto::placement::RULES_FORMAT;
         wire::PlacementRules { format, catalog_version: 7, rules: vec![rule], ..Default::default() }
     };
-    let overhead = prost::Message::encoded_len(&rules(1_000_000)) - 1_000_000;
-    let longest_key = (1 << 20) - overhead;
+    let overhead = prost::Message::encoded_len(&rules(4_000_000)) - 4_000_000;
+    let longest_key = (4 << 20) - overhead;
 
     let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
     admin(&pd, now(0), Body::SetPlacementRules(rules(longest_key))).await.expect("they fit");

@@ -31,7 +31,7 @@ pub mod login;
 pub mod notification;
 pub mod notify;
 pub mod past;
-mod placement;
+pub mod placement;
 pub mod prepared;
 pub mod resources;
 mod seen_catalogs;

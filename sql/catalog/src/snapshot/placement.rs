@@ -2,7 +2,10 @@
 //! Pure logic, without I/O.
 //!
 //! A table inherits each parameter that it does not set from its partitioned ancestors, and finally from the cluster.
-//! The rules are computed from the catalog alone, so they commit and roll back with the DDL that changes them.
+//! The rules of tables are computed from the catalog, so they commit and roll back with the DDL that changes them.
+//!
+//! Constraints say where rows may lie, so they reach further than the other parameters. They also cover the records of a
+//! table's statistics that have values of its rows, and [storage outside of the catalog](crate::store::placement_notes).
 
 use std::collections::BTreeMap;
 
@@ -17,13 +20,18 @@ use crate::{
     CatalogSnapshot, TableDescriptor,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
+    store::{COLUMN_STATISTICS, SAMPLES, statistics_key},
 };
 
 /// The names of the replica placement parameters. A table stores each one in an [`AnnotationKind::Placement`]
 /// annotation, under the name's position in this array.
-pub const PARAMETERS: [&str; 3] = ["replicas", "constraints", "leader_preference"];
+pub const PARAMETERS: [&str; 3] = ["replicas", CONSTRAINTS, "leader_preference"];
+const CONSTRAINTS: &str = "constraints";
 /// The number of replicas per region if no policy sets one.
 pub const DEFAULT_REPLICAS: u32 = 3;
+
+/// The canonical text of the constraints of some storage, by storage id.
+pub type StorageConstraints = BTreeMap<u64, String>;
 
 /// Sets one parameter of a policy, and returns the value's canonical text. Fails with 22023 for an invalid name or
 /// value.
@@ -43,7 +51,7 @@ pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResul
             let replicas = replicas.ok_or_else(|| invalid("Valid values are 3 and 5."))?;
             Ok(policy.replicas.insert(replicas).to_string())
         }
-        "constraints" => select(&mut policy.constraints),
+        CONSTRAINTS => select(&mut policy.constraints),
         "leader_preference" => select(&mut policy.leader_preference),
         _ => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{name}\""))),
     }
@@ -103,24 +111,62 @@ impl CatalogSnapshot {
         Ok(Some(policy))
     }
 
-    /// Returns the replica placement rules to send to the placement driver (PD). The first rule covers PD's own keys
-    /// and the system tables. Fails with 22023 for a stored value that this FlareDB version does not know.
-    pub fn placement_rules(&self) -> SqlResult<wire::PlacementRules> {
+    /// Returns the constraints that `table` sets or inherits from a partitioned table, unless they allow the same stores
+    /// as the cluster's. The descriptor may be newer than the one in this catalog.
+    pub fn constraints_of<'a>(&'a self, table: &'a TableDescriptor) -> Option<&'a str> {
+        let own = |table: &'a TableDescriptor| table.placement_parameters().find(|(name, _)| *name == CONSTRAINTS);
+        let (_, constraints) = own(table).or_else(|| self.upwards(table.id).skip(1).find_map(|parent| own(parent)))?;
+        let of_cluster = self.roles().placement.get(CONSTRAINTS).map_or("", String::as_str);
+        Some(constraints).filter(|constraints| *constraints != of_cluster)
+    }
+
+    /// Returns the constraints of the committed tables of all databases that set or inherit some.
+    pub(crate) fn storage_constraints(&self) -> StorageConstraints {
+        let mut storage = StorageConstraints::new();
+        for tables in self.cluster.summaries.placement() {
+            let Some(constraints) = tables.parameters.get(CONSTRAINTS) else { continue };
+            storage.extend(tables.storage_ids.iter().map(|id| (*id, constraints.clone())));
+        }
+        storage
+    }
+
+    /// Returns the replica placement rules to send to the placement driver (PD). `noted` is the storage that no table of
+    /// this catalog has. The first rule covers PD's own keys and the system tables. Fails with 22023 for a stored value
+    /// that this FlareDB version does not know.
+    pub fn placement_rules(&self, noted: &StorageConstraints) -> SqlResult<wire::PlacementRules> {
         let default = self.default_policy()?;
-        let mut ranges = BTreeMap::<PlacementPolicy, Vec<wire::KeyRange>>::new();
+        let mut policies = BTreeMap::new();
+        for (storage_id, constraints) in noted {
+            let mut policy = default.clone();
+            assign(&mut policy, CONSTRAINTS, constraints)?;
+            policies.insert(*storage_id, policy);
+        }
+
+        let mut of_tables = Vec::new();
         for tables in self.cluster.summaries.placement() {
             let mut policy = default.clone();
             for (name, value) in &tables.parameters {
                 assign(&mut policy, name, value)?;
             }
-            let keys = tables.storage_ids.iter().map(|id| wire::KeyRange::from(&table_range(SQL_KEYSPACE, *id)));
-            ranges.entry(policy).or_default().extend(keys);
+            policies.extend(tables.storage_ids.iter().map(|id| (*id, policy.clone())));
+            of_tables.push(policy);
         }
 
-        let system = system_policy(&default, ranges.keys());
-        let system_keys = KeyRange::new("", table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE));
-        let all = [(system, vec![(&system_keys).into()])].into_iter().chain(ranges);
-        let rules = all.map(|(policy, ranges)| wire::PlacementRule { policy: Some((&policy).into()), ranges });
+        let mut ranges = BTreeMap::<&PlacementPolicy, Vec<wire::KeyRange>>::new();
+        let mut exempt_system_keys = Vec::new();
+        for (storage_id, policy) in &policies {
+            let [rows, statistics @ ..] = constrained_ranges(*storage_id);
+            let keys = ranges.entry(policy).or_default();
+            keys.push((&rows).into());
+            if policy.constraints != default.constraints {
+                keys.extend(statistics.iter().map(wire::KeyRange::from));
+                exempt_system_keys.extend(statistics);
+            }
+        }
+
+        let system = system_policy(&default, of_tables.iter());
+        let all = [(&system, system_keys_without(exempt_system_keys))].into_iter().chain(ranges);
+        let rules = all.map(|(policy, ranges)| wire::PlacementRule { policy: Some(policy.into()), ranges });
         Ok(wire::PlacementRules {
             format: RULES_FORMAT,
             catalog_version: self.version,
@@ -129,6 +175,28 @@ impl CatalogSnapshot {
             ..wire::PlacementRules::default()
         })
     }
+}
+
+/// Returns the keys that hold values of a storage's rows: first its own, then those of its statistics.
+pub fn constrained_ranges(storage_id: u64) -> [KeyRange; 3] {
+    let record = |index| KeyRange::new(statistics_key(index, storage_id), statistics_key(index, storage_id + 1));
+    [table_range(SQL_KEYSPACE, storage_id), record(SAMPLES), record(COLUMN_STATISTICS)]
+}
+
+/// Returns PD's own keys and those of the system tables, except for the disjoint ranges `exempt` among them.
+fn system_keys_without(mut exempt: Vec<KeyRange>) -> Vec<wire::KeyRange> {
+    exempt.sort_by(|a, b| a.start.cmp(&b.start));
+
+    let mut ranges = Vec::new();
+    let mut rest = KeyRange::new("", table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE));
+    for KeyRange { start, end } in exempt {
+        if rest.start < start {
+            ranges.push((&KeyRange::new(rest.start, start)).into());
+        }
+        rest.start = end;
+    }
+    ranges.push((&rest).into());
+    ranges
 }
 
 /// Returns the placement policy for the system tables and PD's own data. No table can be read without them, so they get

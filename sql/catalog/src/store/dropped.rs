@@ -90,6 +90,9 @@ pub struct DroppedNote {
     /// `None` for storage that no user knows by a name of its own, such as a table of a dropped database.
     #[prost(message, optional, tag = "2")]
     pub object: Option<DroppedObject>,
+    /// The placement constraints of the storage's table, which hold until the keys are deleted.
+    #[prost(string, optional, tag = "10")]
+    pub constraints: Option<String>,
 }
 
 fn note_key(index: u32, ids: &[&[u8]]) -> Bytes {
@@ -126,7 +129,7 @@ fn storage_of_note(key: &[u8]) -> SqlResult<Option<Garbage>> {
 /// Writes a note without an object in `txn`, whose commit ends the use of `garbage`. `seen_ts` precedes that commit.
 pub fn note(txn: &Txn, garbage: Garbage, seen_ts: Timestamp) -> SqlResult<()> {
     let Some(key) = storage_note_key(garbage) else { return Ok(()) };
-    Ok(txn.put(key, versioned(&DroppedNote { seen_ts: seen_ts.0, object: None }))?)
+    Ok(txn.put(key, versioned(&DroppedNote { seen_ts: seen_ts.0, ..DroppedNote::default() }))?)
 }
 
 /// Returns the keys and values of the notes for `changes`, which turn the catalog `old` into `new`.
@@ -145,12 +148,15 @@ pub(super) fn note_records(
         owner: old.protection(object).owner,
         user: changes.base.user.clone(),
     };
+    let note = |object| DroppedNote { seen_ts: seen_ts.0, object, constraints: None };
     let mut notes = Vec::new();
+    let mut constraints = if changes.garbage.is_empty() { BTreeMap::new() } else { old.storage_constraints() };
 
     for storage_id in &changes.garbage {
         let object =
             storage_user(old, new, changes, *storage_id).map(|(object, operation)| describe(&object, operation));
-        notes.extend(storage_note_key(Garbage::Storage(*storage_id)).map(|key| (key, object)));
+        let placed = DroppedNote { constraints: constraints.remove(storage_id), ..note(object) };
+        notes.extend(storage_note_key(Garbage::Storage(*storage_id)).map(|key| (key, placed)));
     }
 
     for (storage_id, index) in &changes.dropped_indexes {
@@ -158,16 +164,16 @@ pub(super) fn note_records(
             let (_, name) = oids::indexes(table).find(|(oid, _)| oid == index)?;
             Some(describe(&Securable::index(table, name), Operation::Drop))
         });
-        notes.extend(storage_note_key(Garbage::Index(*storage_id, *index)).map(|key| (key, object)));
+        notes.extend(storage_note_key(Garbage::Index(*storage_id, *index)).map(|key| (key, note(object))));
     }
 
     let objects = changes.dropped_objects.iter().chain(&changes.dropped_sequences).filter_map(|id| old.securable(*id));
     for object in objects.filter(|object| !object.schema.as_ref().unwrap_or(&object.name).starts_with(TEMPORARY)) {
         let key = note_key(OF_OBJECTS, &[&old.relation_id(object.oid).to_be_bytes()]);
-        notes.push((key, Some(describe(&object, Operation::Drop))));
+        notes.push((key, note(Some(describe(&object, Operation::Drop)))));
     }
 
-    notes.into_iter().map(|(key, object)| (key, versioned(&DroppedNote { seen_ts: seen_ts.0, object }))).collect()
+    notes.into_iter().map(|(key, note)| (key, versioned(&note))).collect()
 }
 
 /// Returns the table or the database that loses the storage `storage_id` by `changes`, and how.

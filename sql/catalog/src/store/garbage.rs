@@ -16,7 +16,9 @@ use proto::{
 
 use crate::{
     error::SqlResult,
-    store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, dropped, number, storage_key, temporary_storage},
+    store::{
+        DROPPED_INDEXES, GARBAGE, commit, corrupt, dropped, number, placement_notes, storage_key, temporary_storage,
+    },
 };
 
 /// A range of keys that is no longer used.
@@ -65,6 +67,14 @@ impl Garbage {
                 key.freeze()
             }
         }
+    }
+
+    /// Deletes the garbage note in `txn`, and the placement note that may go with it.
+    fn delete_notes(self, txn: &Txn) -> SqlResult<()> {
+        if let Garbage::Storage(storage_id) = self {
+            txn.delete(placement_notes::key(storage_id))?;
+        }
+        Ok(txn.delete(self.record_key())?)
     }
 
     /// Returns true if `txn` sees a garbage note or a dropped note for these keys, which it does until they are deleted.
@@ -122,7 +132,7 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
 /// catalog, so that their data is kept.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
-    published.iter().try_for_each(|published| txn.delete(published.record_key()))?;
+    published.iter().try_for_each(|published| published.delete_notes(&txn))?;
     commit(&txn).await?;
     Ok(())
 }
@@ -196,7 +206,7 @@ pub(super) async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()
             continue;
         }
 
-        txn.delete(garbage.record_key())?;
+        garbage.delete_notes(txn)?;
         if let Garbage::TemporaryBlock(first_id) = *garbage {
             temporary_storage::delete_records(txn, first_id..first_id + temporary_storage::BLOCK_SIZE).await?;
         }
@@ -227,7 +237,7 @@ pub async fn take_over(client: &Client, orphaned_notes: &BTreeSet<GarbageRecord>
         let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
 
         if exists && note.garbage.is_or_was_published(&reader).await? {
-            txn.delete(key)?;
+            note.garbage.delete_notes(&txn)?;
             commit(&txn).await?;
         } else if exists {
             tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");

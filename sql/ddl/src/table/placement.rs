@@ -1,15 +1,16 @@
-//! Checks that the stores can satisfy the placement policies that a statement has changed.
+//! Checks that the stores can satisfy the placement policies that a statement has changed, and places its new storage.
+
+use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::placement::{DEFAULT_REPLICAS, assign, system_policy},
+    snapshot::placement::{DEFAULT_REPLICAS, StorageConstraints, assign, system_policy},
     summary::Feature,
 };
 use gateway::Gateway;
-use prost::Message;
 use proto::{
-    placement::{PlacementPolicy, RULES_BYTES_MAX},
+    placement::PlacementPolicy,
     wire::{Store, StoreState},
 };
 
@@ -31,10 +32,7 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
 
     let committed = gateway.known_catalog();
     let all = pending.catalog.with_placement_of(&committed);
-    if all.placement_rules()?.encoded_len() > RULES_BYTES_MAX {
-        let message = format!("the placement rules of all tables would take more than {RULES_BYTES_MAX} bytes");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-    }
+    gateway::placement::check_rules_size(&all.placement_rules(&StorageConstraints::new())?)?;
 
     let old_default = before.default_policy()?;
     let default = all.default_policy()?;
@@ -67,6 +65,80 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     };
     Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot place {subject}: {reason}"))
         .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
+}
+
+/// Returns the storage of `table` with the constraints that it must be placed by, if it has any. The descriptor may be
+/// newer than the one in `catalog`.
+pub fn constrained_storage(catalog: &CatalogSnapshot, table: &TableDescriptor) -> StorageConstraints {
+    let has_shared_rows = table.family.partitioned_by.is_none() && !table.is_temporary();
+    let constraints = catalog.constraints_of(table).filter(|_| has_shared_rows);
+    StorageConstraints::from_iter(constraints.map(|constraints| (table.storage_id, constraints.to_owned())))
+}
+
+/// Places the transaction's own storage that the statement has made, or has given other constraints, since `before`.
+/// Fails with 55000 if the stores are lacking.
+pub async fn place_new_storage(
+    gateway: &Arc<Gateway>,
+    before: &CatalogSnapshot,
+    pending: &PendingDdl,
+) -> SqlResult<()> {
+    let is_new = |table: &Table| before.table_with_storage(table.storage_id).is_none();
+    let changed = pending.tables_since(before).filter(|table| is_new(table) || has_placement_changed(before, table));
+
+    let mut storage = StorageConstraints::new();
+    let mut made = Vec::new();
+    for table in changed.flat_map(|table| pending.catalog.descendants(table.id)) {
+        let constrained = constrained_storage(&pending.catalog, table);
+        if constrained.is_empty() || !pending.unpublished.contains(&table.storage_id) {
+            continue;
+        }
+
+        let old = before.by_id(table.id).filter(|old| old.storage_id == table.storage_id);
+        if old.is_none() {
+            made.push(table.storage_id);
+        }
+        if old.is_none_or(|old| constrained_storage(before, old) != constrained) {
+            storage.extend(constrained);
+        }
+    }
+
+    // Only this statement's storage is given up: after ROLLBACK TO, that of earlier ones may still be committed.
+    let mut abandoned = AbandonedStorage { gateway, storage_ids: made };
+    gateway.place_storage(storage).await?;
+    abandoned.storage_ids.clear();
+    Ok(())
+}
+
+/// Places the copies of a database's tables, each with the storage id into which its rows are loaded first. `original`
+/// is the catalog that is copied. Fails with 55000 if the stores are lacking, except for a backup: it must be restorable
+/// in a cluster with other labels.
+pub(crate) async fn place_copies(
+    gateway: &Gateway,
+    original: &CatalogSnapshot,
+    copies: &[(Table, u64)],
+    is_backup: bool,
+) -> SqlResult<()> {
+    let mut storage = StorageConstraints::new();
+    for (table, loaded_storage_id) in copies {
+        for (storage_id, constraints) in constrained_storage(original, table) {
+            storage.insert(*loaded_storage_id, constraints.clone());
+            storage.insert(storage_id, constraints);
+        }
+    }
+
+    if is_backup { gateway.try_place_storage(storage).await.map(drop) } else { gateway.place_storage(storage).await }
+}
+
+/// Deletes storage and its notes when the wait for its placement fails or is cancelled.
+struct AbandonedStorage<'a> {
+    gateway: &'a Arc<Gateway>,
+    storage_ids: Vec<u64>,
+}
+
+impl Drop for AbandonedStorage<'_> {
+    fn drop(&mut self) {
+        self.gateway.collect(std::mem::take(&mut self.storage_ids));
+    }
 }
 
 /// Returns the policies of the other databases' tables under the cluster's old and new default, each with its subject.

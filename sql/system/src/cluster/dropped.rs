@@ -22,7 +22,7 @@ pub(super) async fn add_dropped_rows(
     let history = client.pd().clock_history();
 
     let mut notes = Vec::new();
-    let mut add = |_, DroppedNote { seen_ts, object }| {
+    let mut add = |_, DroppedNote { seen_ts, object, .. }| {
         let object = object.filter(|object| [0, catalog.database_id()].contains(&object.database));
         notes.extend(object.filter(|_| seen_ts >= gc.refuse_below).map(|object| (Timestamp(seen_ts), object)));
     };

@@ -155,6 +155,17 @@ impl ExtendedStatsAnalysis {
         Ok(analysis)
     }
 
+    /// Empties the objects of a table whose rows must not lie where the objects' records do.
+    pub fn of_constrained_table(table: &Table, options: &AnalyzeOptions) -> Self {
+        let mut analysis = ExtendedStatsAnalysis::default();
+        for object in objects_of(&options.catalog, table.id) {
+            let reason = "Its values would be stored outside of the table's constraints.";
+            analysis.warnings.push(not_computed_warning(object, table).with_detail(reason));
+            analysis.records.push((object.id, ObjectRecord::default()));
+        }
+        analysis
+    }
+
     fn add(
         &mut self,
         object: &Object,

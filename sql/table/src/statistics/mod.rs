@@ -12,6 +12,9 @@
 //! (`planner::cost`). Statistics change plans, never results. They are written outside of the session's transaction,
 //! and are not part of the catalog.
 //!
+//! The sample and the distributions hold values of rows, so they are placed by their table's constraints. The records of
+//! a parent table and of statistics objects are not, and so they leave out the tables that have constraints.
+//!
 //! A gateway (SQL node) analyses a table automatically when its own sessions have changed enough rows, or when the
 //! planner finds no statistics for it. Until then, the row count is extrapolated from the rows that its sessions have
 //! added. An analysis ends with a scan that makes the region leaders build their columnar cache for the narrow columns,
@@ -488,7 +491,7 @@ impl Statistics {
         }
 
         let mut summaries = Vec::new();
-        for member in members {
+        for member in members.into_iter().filter(|member| options.catalog.constraints_of(member).is_none()) {
             let stored = read(&self.client, member.storage_id).await?;
             summaries.extend(stored.map(|stored| (member, stored)));
         }
@@ -577,7 +580,12 @@ impl Statistics {
         options: &AnalyzeOptions,
         job: Option<&Job>,
     ) -> SqlResult<ExtendedStatsAnalysis> {
-        let family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
+        if options.catalog.constraints_of(table).is_some() {
+            return Ok(ExtendedStatsAnalysis::of_constrained_table(table, options));
+        }
+
+        let mut family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
+        family.retain(|member| options.catalog.constraints_of(member).is_none());
         let inherited = if family.len() > 1 {
             RowSample::new(&self.sample_tables(table, &family, options, job).await?, table, &family)?
         } else {

@@ -12,11 +12,11 @@ use std::{
     time::Duration,
 };
 
-use catalog::{changes::CatalogChanges, error::SqlError, store};
+use catalog::{changes::CatalogChanges, error::SqlError, snapshot::placement::constrained_ranges, store};
 use parking_lot::Mutex;
 use proto::{
     KeyRange,
-    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix},
+    keyspace::{FIRST_USER_TABLE, LAST_TABLE, SQL_KEYSPACE, table_prefix},
     wire::{PeerRole, RegionStatus},
 };
 use rand::Rng;
@@ -129,8 +129,17 @@ async fn find_violation(client: &mut SqlClient, cluster: Option<usize>) -> Resul
         expected.push((client.gateway().table_range(&format!("placed{table}")).await?, policy));
     }
     let most = expected.iter().map(|(_, policy)| policy.0).max().unwrap_or_default();
-    expected
-        .push((KeyRange::new("", table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE)), Policy(most, default.1, default.2)));
+    let system = Policy(most, default.1, default.2);
+
+    // The statistics of a table follow its constraints, and the other system keys the system's policy.
+    for (rows, policy) in expected.clone() {
+        let storage_id = rows.start.first_chunk().map_or(0, |word| u64::from_be_bytes(*word) & LAST_TABLE);
+        let [_, statistics @ ..] = constrained_ranges(storage_id);
+        expected.extend(statistics.map(|range| (range, if policy.1 == default.1 { system } else { policy })));
+    }
+    let after_statistics = store::statistics_key(store::COLUMN_STATISTICS + 1, 0);
+    expected.push((KeyRange::new("", store::statistics_key(store::SAMPLES, 0)), system));
+    expected.push((KeyRange::new(after_statistics, table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE)), system));
 
     let pd = client.kv().pd();
     let stores = pd.stores().await?.into_iter().filter_map(|status| status.store);

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use proto::keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix};
 use tests::{
-    cluster::{Cluster, refusal, rows},
+    cluster::{Cluster, Node, refusal, rows},
     wait,
 };
 use tokio_postgres::Client;
@@ -114,8 +115,7 @@ async fn rules_follow_their_tables() {
         placed(&client, "r.table_name = 't'", "aab|b").await;
     }
 
-    rows(&client, "DROP TABLE t").await;
-    assert_eq!(rows(&client, in_force).await, "0");
+    rows(&client, "ALTER TABLE t RESET (constraints); DROP TABLE t").await;
 
     let partitions = "CREATE TABLE p (id int PRIMARY KEY) PARTITION BY RANGE (id) WITH (constraints = 'zone=a,zone=c');
         CREATE TABLE low PARTITION OF p FOR VALUES FROM (0) TO (10);
@@ -132,6 +132,59 @@ async fn rules_follow_their_tables() {
     rows(&client, "ALTER TABLE p DETACH PARTITION high; ALTER SYSTEM RESET leader_preference").await;
     placed(&client, "r.table_name = 'high'", "abc|c").await;
     impossible_rules_are_refused(&client).await;
+}
+
+/// Returns the zones of the replicas that hold the rows of a storage, its sample and its columns' statistics, and the
+/// constraints of their regions.
+async fn places_of(node: &Node, client: &Client, storage_id: u64) -> String {
+    const STATISTICS: u64 = 15;
+    let statistics = |index| [&index_prefix(SQL_KEYSPACE, STATISTICS, index)[..], &storage_id.to_be_bytes()].concat();
+    let mut regions = Vec::new();
+    for key in [index_prefix(SQL_KEYSPACE, storage_id, 0).to_vec(), statistics(1), statistics(3)] {
+        let found = node.ctl(&["region", "list", "--key", &hex::encode(key)]).expect("each key has a region");
+        regions.push(found[0]["id"].to_string());
+    }
+
+    let places =
+        "SELECT string_agg(DISTINCT substr(s.labels, 6), ''), string_agg(DISTINCT coalesce(constraints, '-'), ' ')
+        FROM flaredb.regions JOIN flaredb.region_peers USING (region_id) JOIN flaredb.stores s USING (store_id)";
+    rows(client, &format!("{places} WHERE region_id IN ({})", regions.join(", "))).await
+}
+
+#[tokio::test]
+async fn constraints_hold_from_the_first_row_until_the_deletion() {
+    const PLACED: &str = "ab|zone=a,zone=b";
+    let (cluster, client) = start(&["a", "a", "b", "c"]).await;
+    let node = &cluster.nodes()[0];
+    let observer = node.connect().await.expect("the cluster is ready");
+    placed(&observer, "true", "abc|").await;
+
+    // Each step takes the next storage id.
+    let steps = [
+        "CREATE TABLE t (id int PRIMARY KEY, v int) WITH (constraints = 'zone=a,zone=b')",
+        "INSERT INTO t SELECT i, i FROM generate_series(1, 100000) i",
+        "BEGIN; ALTER TABLE t ALTER v TYPE text",
+        "TRUNCATE t",
+    ];
+    for (storage_id, statement) in (FIRST_USER_TABLE..).zip(steps) {
+        rows(&client, statement).await;
+        assert_eq!(places_of(node, &observer, storage_id).await, PLACED, "{statement}");
+    }
+
+    rows(&client, "COMMIT; CREATE STATISTICS pairs ON id, v FROM t; INSERT INTO t VALUES (1, 'x'); ANALYZE t").await;
+    assert_eq!(rows(&client, "SELECT count(most_common_vals) FROM pg_stats_ext").await, "0");
+    rows(&client, "DROP TABLE t").await;
+    for storage_id in (FIRST_USER_TABLE..).take(steps.len()) {
+        assert_eq!(places_of(node, &observer, storage_id).await, PLACED, "storage {storage_id} is not deleted yet");
+    }
+
+    node.ctl(&["cluster", "purge"]).expect("nothing holds the past");
+    wait::until("the constraints have gone with the rows", MOVE_LIMIT, || async {
+        let places = places_of(node, &observer, FIRST_USER_TABLE + 1).await;
+        ensure!(places.ends_with("|-"), "{places}");
+        Ok(())
+    })
+    .await;
 }
 
 /// Checks that placement rules which the cluster cannot satisfy are refused. Expects four stores in the zones a, a, b

@@ -149,6 +149,8 @@ pub async fn copy(
         }
     }
 
+    let tables = Vec::from_iter(job.tables.iter().map(|table| (Arc::clone(&table.new), table.loaded_storage_id)));
+    crate::table::placement::place_copies(gateway, original.catalog, &tables, is_backup).await?;
     job.copy_records(records).await?;
     match original.kind {
         SourceKind::Template => job.check_rows_kept().await?,

@@ -87,7 +87,18 @@ pub(crate) async fn try_begin_bulk_load(
     if !may_stage || !can_replace_storage(gateway.client(), table).await? {
         return Ok(None);
     }
-    let staged = allocate_staged_table(&gateway, &access.snapshot(), table).await?;
+    let catalog = access.snapshot();
+    let staged = allocate_staged_table(&gateway, &catalog, table).await?;
+
+    // While stores within the table's constraints are missing, only its present storage is where it belongs.
+    let storage = ddl::table::placement::constrained_storage(&catalog, &staged.staging_table);
+    if !access.guard().run(Box::pin(gateway.try_place_storage(storage))).await? {
+        return Ok(None);
+    }
+
+    // Column statistics are stored by storage id, so carry them over.
+    let storage_ids = (table.storage_id, staged.staging_table.storage_id);
+    table::statistics::column::copy(gateway.client(), &[storage_ids]).await?;
     Ok(Some(writer(&access.get_or_begin_transaction()?.staged.insert(staged).staging_table)))
 }
 
@@ -179,8 +190,6 @@ async fn allocate_staged_table(
 
     // The cleanup record precedes the rows, so that they are deleted if the transaction never commits.
     gateway.note_garbage(garbage::Garbage::Storage(staging_copy.storage_id)).await?;
-    // Column statistics are stored by storage id, so carry them over.
-    table::statistics::column::copy(gateway.client(), &[(table.storage_id, staging_copy.storage_id)]).await?;
     Ok(StagedTable {
         gateway: Arc::clone(gateway),
         target_table: Arc::clone(table),

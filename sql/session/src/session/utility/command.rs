@@ -287,6 +287,10 @@ impl Session {
             return Ok(None);
         }
 
+        let placed = ddl::table::placement::place_new_storage(&self.gateway, &before, &pending).boxed();
+        let guard = self.view().guard();
+        guard.run(placed).await?;
+
         self.audit_schema_change(&before, &pending);
         self.transaction().set_pending_schema_changes(pending)?;
         if let Some(Ddl::Truncate(truncate)) = ddl {
