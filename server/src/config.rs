@@ -1,4 +1,4 @@
-//! A node's configuration. Flags of `flaredb start` override the TOML file, which overrides the defaults.
+//! A node's configuration. It is made of the flags of `flaredb start`, into which `cli` also turns the config file.
 //!
 //! Without `--join`, a node is a *single node* for development and tests: it founds a cluster of its own, and asks for
 //! no password. A server whose `--join` was forgotten must not do either. So a single node is refused with a config
@@ -6,20 +6,20 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     net::{SocketAddr, ToSocketAddrs},
-    ops::RangeInclusive,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Context, bail, ensure};
 use catalog::store::ids::InitialCounters;
 use clap::Args;
 use platform::{DEFAULT_LISTEN, key_source::KeySource, tls::TlsFiles};
-use proto::wire::Build;
-use serde::{Deserialize, Deserializer};
-use tools::units::{DAY, DURATION_MAX, SECOND, parse_duration, parse_size};
+use proto::{
+    placement::is_label_word,
+    settings::{ClusterSettings, Setting},
+    units::parse_size,
+    wire::Build,
+};
 
 use crate::memory::Budget;
 
@@ -37,22 +37,11 @@ const SINGLE_NODE_DATA_DIR: &str = "flaredb-data";
 /// The advice in an error about a missing `--join`.
 const JOIN_ADVICE: &str = "name the founders' gRPC addresses, or this node's own for a cluster of one";
 
-/// The default pause of the background replica consistency check between one region and the next. At this pace a
-/// thousand regions are checked in under a day.
-const VERIFY_EVERY: Duration = Duration::from_secs(60);
-
 /// The default rate of the scrubber, in bytes a second. At this pace a terabyte takes a day and a half.
 const SCRUB_RATE: u64 = 8 << 20;
 
-/// The maximum `--gc-retention`. It is limited because reads must skip every retained version of a hot row.
-const GC_RETENTION_MAX: Duration = DAY.saturating_mul(30);
-
-/// The minimum `--down-after`: long enough for a restart, an election and a few lost heartbeats.
-const DOWN_AFTER_MIN: Duration = Duration::from_secs(10);
-
 /// Flags of `start`; the same names are the keys of `--config`. A flag wins over the file.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[derive(Args, Clone, Debug, Default)]
 pub struct StartOptions {
     /// The node's data directory, one per node. It is created if missing [default without --join: flaredb-data]
     #[arg(long, value_name = "DIR")]
@@ -93,21 +82,20 @@ pub struct StartOptions {
     pub cluster_versions: Option<String>,
     /// The flags for replica placement.
     #[command(flatten)]
-    #[serde(flatten)]
     pub placement: PlacementOptions,
-    /// The flags for background checks of the data.
+    /// How much of the store's files is compared with their checksums in a second; 0 disables that [default: 8MiB]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| parse_size(text, Some("MiB"), 0..=1 << 40))]
+    pub scrub_rate: Option<u64>,
+    /// The flags for the settings of the whole cluster.
     #[command(flatten)]
-    #[serde(flatten)]
-    pub checks: CheckOptions,
+    pub cluster: ClusterOptions,
     /// TLS for PostgreSQL clients, and encryption at rest.
     #[command(flatten)]
-    #[serde(flatten)]
     pub security: SecurityOptions,
 }
 
 /// Flags for replica placement.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Args, Clone, Debug, Default)]
 pub struct PlacementOptions {
     /// The number of regions for user tables that a new cluster starts with, cut at the first object ids [default: 1]
     #[arg(long, value_name = "N")]
@@ -116,43 +104,47 @@ pub struct PlacementOptions {
     #[arg(long, value_name = "BOOL", hide = true)]
     pub old_counters: Option<bool>,
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
-    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
-    pub labels: Option<Vec<String>>,
+    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
+    pub labels: Option<Vec<(String, String)>>,
     /// The CPU cores that this node counts as its own when it reports its load, such as 0.5; not a limit [default: all that it may use]
-    #[arg(long, value_name = "FRACTION")]
+    #[arg(long, value_name = "FRACTION", value_parser = parse_cpus)]
     pub cpus: Option<f64>,
-    /// The silence after which a node's replicas are recreated elsewhere; the same on every node [default: 30min]
-    #[arg(long, value_name = "DURATION")]
-    #[serde(default, deserialize_with = "text_or_number")]
-    pub down_after: Option<String>,
-    /// The size above which a region is split; the same on every node [default: 96MiB]
-    #[arg(long, value_name = "SIZE")]
-    #[serde(default, deserialize_with = "text_or_number")]
-    pub split_size: Option<String>,
-    /// How long old versions of rows stay readable; the same on every node [default: 10min]
-    #[arg(long, value_name = "DURATION")]
-    #[serde(default, deserialize_with = "text_or_number")]
-    pub gc_retention: Option<String>,
 }
 
-/// Flags about background checks of the data.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct CheckOptions {
-    /// The pause between background consistency checks, each of which compares the replicas of one region. Applies while
-    /// this node is PD; 0 disables the checks [default: 1min]
-    #[arg(long, value_name = "DURATION")]
-    #[serde(default, deserialize_with = "text_or_number")]
-    pub verify_every: Option<String>,
-    /// How much of the store's files is compared with their checksums in a second; 0 disables that [default: 8MiB]
-    #[arg(long, value_name = "SIZE")]
-    #[serde(default, deserialize_with = "text_or_number")]
-    pub scrub_rate: Option<String>,
+/// Flags for the [settings of the whole cluster](proto::settings). `pd::base_settings` says when they have an effect.
+#[derive(Args, Clone, Debug, Default)]
+pub struct ClusterOptions {
+    /// The cluster's first flaredb.gc_retention: how long old versions of rows stay readable. Later the flag can only
+    /// lengthen it [default: 10min]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| Setting::GcRetention.parse(text))]
+    pub gc_retention: Option<u64>,
+    /// The cluster's first flaredb.down_after: the silence after which a node's replicas are recreated elsewhere
+    /// [default: 30min]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| Setting::DownAfter.parse(text))]
+    pub down_after: Option<u64>,
+    /// The cluster's first flaredb.split_size: the size above which a region is split [default: 96MiB]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| Setting::SplitSize.parse(text))]
+    pub split_size: Option<u64>,
+    /// The cluster's first flaredb.verify_every: the pause between background checks, each of which compares the
+    /// replicas of one region; 0 disables them [default: 1min]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| Setting::VerifyEvery.parse(text))]
+    pub verify_every: Option<u64>,
+}
+
+impl From<ClusterOptions> for ClusterSettings {
+    fn from(options: ClusterOptions) -> ClusterSettings {
+        ClusterSettings {
+            gc_retention_ms: options.gc_retention,
+            down_after_ms: options.down_after,
+            split_bytes: options.split_size,
+            verify_every_ms: options.verify_every,
+            ..ClusterSettings::default()
+        }
+    }
 }
 
 /// Flags about TLS for PostgreSQL clients, and about encryption at rest.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Args, Clone, Debug, Default)]
 pub struct SecurityOptions {
     /// A PEM certificate chain for the SQL port, instead of node.crt. It is reloaded when it changes.
     #[arg(long, value_name = "FILE")]
@@ -175,70 +167,24 @@ pub struct SecurityOptions {
     pub backup_key_command: Option<String>,
 }
 
-/// Reads a size or a duration from the config file as text, so that the flag's parser can check it.
-fn text_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Some(match toml::Value::deserialize(deserializer)? {
-        toml::Value::String(text) => text,
-        other => other.to_string(),
-    }))
+/// Parses one `KEY=VALUE` of `--labels`.
+fn parse_label(text: &str) -> anyhow::Result<(String, String)> {
+    let (key, value) = text.split_once('=').context("a label is written KEY=VALUE")?;
+    let key = key.trim();
+    let known_keys = node::Rules::default().spread_over;
+    ensure!(known_keys.iter().any(|known| known == key), "the keys are {}", known_keys.join(", "));
+
+    let value = value.trim();
+    ensure!(
+        value.split(' ').all(is_label_word),
+        "a value consists of letters, digits and - _ . : /, and commas stand between labels"
+    );
+    Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Parses the value of `flag`, if it is set. The default unit is the second.
-fn duration_flag(
-    flag: &str,
-    text: Option<String>,
-    range: RangeInclusive<Duration>,
-) -> anyhow::Result<Option<Duration>> {
-    let Some(text) = text else { return Ok(None) };
-    parse_duration(&text, Some("s"), range).map(Some).with_context(|| format!("{flag} {text:?}"))
-}
-
-/// Parses the value of `flag` into bytes, if it is set. The default unit is MiB.
-fn size_flag(flag: &str, text: Option<String>, range: RangeInclusive<u64>) -> anyhow::Result<Option<u64>> {
-    let Some(text) = text else { return Ok(None) };
-    parse_size(&text, Some("MiB"), range).map(Some).with_context(|| format!("{flag} {text:?}"))
-}
-
-impl PlacementOptions {
-    fn or_defaults(self, base: PlacementOptions) -> PlacementOptions {
-        PlacementOptions {
-            user_regions: self.user_regions.or(base.user_regions),
-            old_counters: self.old_counters.or(base.old_counters),
-            labels: self.labels.or(base.labels),
-            cpus: self.cpus.or(base.cpus),
-            down_after: self.down_after.or(base.down_after),
-            split_size: self.split_size.or(base.split_size),
-            gc_retention: self.gc_retention.or(base.gc_retention),
-        }
-    }
-}
-
-impl CheckOptions {
-    fn or_defaults(self, base: CheckOptions) -> CheckOptions {
-        CheckOptions {
-            verify_every: self.verify_every.or(base.verify_every),
-            scrub_rate: self.scrub_rate.or(base.scrub_rate),
-        }
-    }
-}
-
-impl SecurityOptions {
-    fn or_defaults(self, base: SecurityOptions) -> SecurityOptions {
-        // A flag for the master key replaces the file's setting of either kind.
-        let has_master_key = self.encryption_key_file.is_some() || self.encryption_key_command.is_some();
-        SecurityOptions {
-            sql_tls_cert: self.sql_tls_cert.or(base.sql_tls_cert),
-            sql_tls_key: self.sql_tls_key.or(base.sql_tls_key),
-            sql_tls_required: self.sql_tls_required.or(base.sql_tls_required),
-            encryption_key_file: if has_master_key { self.encryption_key_file } else { base.encryption_key_file },
-            encryption_key_command: if has_master_key {
-                self.encryption_key_command
-            } else {
-                base.encryption_key_command
-            },
-            backup_key_command: self.backup_key_command.or(base.backup_key_command),
-        }
-    }
+fn parse_cpus(text: &str) -> anyhow::Result<f64> {
+    let cpus = text.trim().parse::<f64>().ok().filter(|cpus| (0.01..=4096.0).contains(cpus));
+    cpus.context("expected a number of cores between 0.01 and 4096, such as 0.5")
 }
 
 /// How a node's ports and files are protected.
@@ -306,14 +252,14 @@ pub struct NodeSettings {
     pub max_connections: usize,
     /// The number of regions for user tables that a new cluster starts with.
     pub user_regions: u32,
-    /// The node's location labels, and the placement settings that it applies while it is PD.
+    /// What PD must know of the node to place replicas.
     pub placement: Placement,
+    /// The settings of the cluster that the node's flags name. The cluster may have other values.
+    pub cluster_flags: ClusterSettings,
     /// How the node's ports and files are protected: its TLS files, its keys, and whether `--insecure` is set.
     pub security: Security,
     /// The memory limit of the process.
     pub memory: Budget,
-    /// The pause of the background replica consistency check between one region and the next. Zero disables the check.
-    pub verify_every: Duration,
     /// The rate at which the scrubber reads the store's files, in bytes a second. Zero disables the scrubber.
     pub scrub_rate: u64,
     /// The release, and the cluster versions that the node supports.
@@ -324,6 +270,11 @@ impl NodeSettings {
     /// Returns whether the node was started without `--join`. All its ports are on loopback then.
     pub fn is_single_node(&self) -> bool {
         self.join.is_empty()
+    }
+
+    /// Returns the options of the node's RocksDB. It is opened before the node can ask for the cluster's split size.
+    pub fn rocks(&self) -> raftstore::engine::rocks::RocksOptions {
+        self.memory.rocks(self.cluster_flags.value(Setting::SplitSize))
     }
 
     /// Returns whether SQL clients need no password until a role has one.
@@ -374,7 +325,7 @@ impl NodeSettings {
     }
 }
 
-/// A node's placement settings: its own location, and the rules that it applies while it is PD.
+/// A node's placement settings: its location and its capacity.
 #[derive(Clone, Debug)]
 pub struct Placement {
     /// The values at which the counters of a new cluster start.
@@ -383,36 +334,15 @@ pub struct Placement {
     pub labels: BTreeMap<String, String>,
     /// The CPU cores that this node counts as its own; above 0.
     pub cpus: f64,
-    /// The time without a heartbeat after which a store counts as down.
-    pub down_after: Duration,
-    /// The size above which a region is split.
-    pub split_bytes: u64,
-    /// How long old versions stay readable.
-    pub gc_retention: Duration,
 }
 
 impl Placement {
     fn from_options(options: PlacementOptions) -> anyhow::Result<Placement> {
-        let PlacementOptions { labels, down_after, split_size, gc_retention, .. } = options;
-        let defaults = node::Rules::default();
-        let known_labels = &defaults.spread_over;
-        let mut by_name = BTreeMap::new();
-        for text in &labels.unwrap_or_default() {
-            let (key, value) = text.split_once('=').with_context(|| format!("--labels {text:?} is not KEY=VALUE"))?;
-            ensure!(
-                known_labels.iter().any(|k| k == key),
-                "--labels {key:?}: the labels are {}",
-                known_labels.join(", ")
-            );
-            ensure!(!value.is_empty(), "--labels {text:?} has no value");
-            by_name.insert(key.to_string(), value.to_string());
+        let mut labels = BTreeMap::new();
+        for (key, value) in options.labels.unwrap_or_default() {
+            let first = labels.entry(key.clone()).or_insert_with(|| value.clone());
+            ensure!(*first == value, "--labels has {key}={first} and {key}={value}: a node is in one {key}");
         }
-
-        let is_in_range = options.cpus.is_none_or(|cpus| (0.01..=4096.0).contains(&cpus));
-        ensure!(is_in_range, "--cpus must be between 0.01 and 4096");
-        let down_after = duration_flag("--down-after", down_after, DOWN_AFTER_MIN..=DURATION_MAX)?;
-        let split_bytes = size_flag("--split-size", split_size, 1 << 20..=16 << 30)?;
-        let gc_retention = duration_flag("--gc-retention", gc_retention, SECOND..=GC_RETENTION_MAX)?;
 
         Ok(Placement {
             initial_counters: if options.old_counters == Some(true) {
@@ -420,54 +350,20 @@ impl Placement {
             } else {
                 InitialCounters::NEW
             },
-            labels: by_name,
+            labels,
             cpus: options.cpus.unwrap_or_else(platform::cores::available_cores),
-            down_after: down_after.unwrap_or(Duration::from_millis(defaults.down_after_ms)),
-            split_bytes: split_bytes.unwrap_or(defaults.split_bytes),
-            gc_retention: gc_retention.unwrap_or(Duration::from_millis(defaults.gc.retention_ms)),
         })
-    }
-
-    /// Returns the scheduling and GC rules that this node applies while it is PD.
-    pub fn rules(&self) -> node::Rules {
-        let split_bytes = self.split_bytes;
-        let down_after_ms = self.down_after.as_millis() as u64;
-        let merge_bytes = split_bytes / node::MERGE_PART;
-        let gc = node::GcRules::with_retention(self.gc_retention.as_millis() as u64);
-        node::Rules { down_after_ms, split_bytes, merge_bytes, gc, ..node::Rules::default() }
     }
 }
 
 impl StartOptions {
-    /// Reads the `--config` file, and overrides its values with the flags that are set. Fails if neither the file
-    /// nor a flag has `join`.
-    pub fn over_file(self, file: Option<&Path>) -> anyhow::Result<StartOptions> {
-        let Some(path) = file else { return Ok(self) };
-        let text = fs::read_to_string(path).with_context(|| format!("config file {}", path.display()))?;
-        let base: StartOptions = toml::from_str(&text).with_context(|| format!("config file {}", path.display()))?;
-        ensure!(
-            self.join.is_some() || base.join.is_some(),
-            "config file {} has no join, and --join is missing: {JOIN_ADVICE}",
-            path.display()
-        );
-
-        Ok(StartOptions {
-            data_dir: self.data_dir.or(base.data_dir),
-            listen: self.listen.or(base.listen),
-            sql_listen: self.sql_listen.or(base.sql_listen),
-            http_listen: self.http_listen.or(base.http_listen),
-            flight_listen: self.flight_listen.or(base.flight_listen),
-            join: self.join.or(base.join),
-            advertise: self.advertise.or(base.advertise),
-            insecure: self.insecure.or(base.insecure),
-            certs_dir: self.certs_dir.or(base.certs_dir),
-            memory: self.memory.or(base.memory),
-            max_connections: self.max_connections.or(base.max_connections),
-            cluster_versions: self.cluster_versions.or(base.cluster_versions),
-            placement: self.placement.or_defaults(base.placement),
-            checks: self.checks.or_defaults(base.checks),
-            security: self.security.or_defaults(base.security),
-        })
+    /// Fails if the options come from the config `file` of a server, and lack `join`.
+    pub fn check_join_in(self, file: Option<&Path>) -> anyhow::Result<StartOptions> {
+        if let Some(path) = file {
+            let path = path.display();
+            ensure!(self.join.is_some(), "config file {path} has no join, and --join is missing: {JOIN_ADVICE}");
+        }
+        Ok(self)
     }
 
     /// Fills in the defaults and validates the settings.
@@ -492,9 +388,6 @@ impl StartOptions {
         ensure!(max_connections > 0, "--max-connections must be 1 or more");
         ensure!((1..=1000).contains(&user_regions), "--user-regions must be between 1 and 1000");
 
-        let verify_every = duration_flag("--verify-every", self.checks.verify_every, Duration::ZERO..=DURATION_MAX)?;
-        let scrub_rate = size_flag("--scrub-rate", self.checks.scrub_rate, 0..=1 << 40)?;
-
         let settings = NodeSettings {
             data_dir: self.data_dir.unwrap_or_else(|| SINGLE_NODE_DATA_DIR.into()),
             listen,
@@ -508,8 +401,8 @@ impl StartOptions {
             placement: Placement::from_options(self.placement)?,
             security: Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.security)?,
             memory: self.memory.unwrap_or_default(),
-            verify_every: verify_every.unwrap_or(VERIFY_EVERY),
-            scrub_rate: scrub_rate.unwrap_or(SCRUB_RATE),
+            cluster_flags: self.cluster.into(),
+            scrub_rate: self.scrub_rate.unwrap_or(SCRUB_RATE),
             build: build_info(self.cluster_versions.as_deref())?,
         };
 
@@ -543,83 +436,72 @@ pub fn resolve(flag: &str, text: &str) -> anyhow::Result<SocketAddr> {
 }
 
 fn check_address(flag: &str, text: &str, lowest_port: u16) -> anyhow::Result<()> {
-    let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).and_then(|(_, p)| p.parse::<u16>().ok());
+    let is_host = |host: &str| !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || "-_.:[]%".contains(c));
+    let port = text.rsplit_once(':').filter(|(host, _)| is_host(host)).and_then(|(_, p)| p.parse::<u16>().ok());
     ensure!(port.is_some_and(|p| p >= lowest_port), "{flag} {text:?} is not HOST:PORT");
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches};
+
     use super::*;
 
-    fn options(toml: &str) -> Result<StartOptions, String> {
-        toml::from_str(toml).map_err(|e| e.to_string())
-    }
-    fn settle(toml: &str) -> Result<NodeSettings, String> {
-        options(&format!("data-dir = 'd'\njoin = ['127.0.0.1:1']\n{toml}"))?.settle().map_err(|e| e.to_string())
-    }
-
-    #[test]
-    fn a_flag_wins_over_the_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("flaredb.toml");
-        fs::write(&file, "data-dir = 'from-file'\nsql-listen = '127.0.0.1:1'\njoin = ['127.0.0.1:2']\n").unwrap();
-        let flags = StartOptions { sql_listen: Some("127.0.0.1:7".into()), ..Default::default() };
-        let settings = flags.over_file(Some(&file)).unwrap().settle().unwrap();
-        assert_eq!((settings.data_dir, settings.sql_listen.port()), ("from-file".into(), 7));
-        assert_eq!((settings.advertise.as_str(), settings.user_regions), ("127.0.0.1:26257", USER_REGIONS));
-    }
-
-    #[test]
-    fn unknown_keys_and_types_are_refused_by_name() {
-        assert!(options("data-dri = 'x'").unwrap_err().contains("data-dri"));
-        assert!(options("max-connections = 'many'").unwrap_err().contains("max-connections"));
+    fn settle(flags: &str) -> anyhow::Result<NodeSettings> {
+        let line = format!("start --data-dir=d --join=127.0.0.1:1 {flags}");
+        let matches = StartOptions::augment_args(Command::new("start")).try_get_matches_from(line.split(' '))?;
+        StartOptions::from_arg_matches(&matches)?.settle()
     }
 
     #[test]
     fn what_cannot_be_is_said_with_the_flag() {
-        for (toml, expected_message) in [
-            ("listen = '0.0.0.0:1'", "--insecure"),
-            ("listen = '0.0.0.0:1'\ninsecure = true", "--advertise"),
-            ("sql-listen = 'nowhere'", "--sql-listen"),
-            ("flight-listen = '0.0.0.0:1'", "without TLS"),
-            ("advertise = ':1'", "--advertise"),
-            ("certs-dir = 'c'\ninsecure = true", "exclude"),
-            ("certs-dir = 'c'\nsql-tls-required = false\nsql-listen = '0.0.0.0:1'", "without TLS"),
-            ("memory = '5'", "unit"),
-            ("max-connections = 0", "--max-connections"),
-            ("user-regions = 0", "--user-regions"),
-            ("labels = ['zone']", "KEY=VALUE"),
-            ("labels = ['colour=red']", "zone"),
-            ("cpus = 0", "--cpus"),
-            ("cpus = nan", "--cpus"),
-            ("down-after = 1", "--down-after"),
-            ("split-size = 0", "--split-size"),
-            ("gc-retention = 0", "--gc-retention"),
-            ("sql-tls-cert = 'c'", "--sql-tls-key"),
-            ("sql-tls-key = 'k'", "--sql-tls-cert"),
-            ("sql-tls-required = true", "--sql-tls-cert"),
+        for (flags, expected_message) in [
+            ("--listen=0.0.0.0:1", "--insecure"),
+            ("--listen=0.0.0.0:1 --insecure", "--advertise"),
+            ("--sql-listen=nowhere", "--sql-listen"),
+            ("--flight-listen=0.0.0.0:1", "without TLS"),
+            ("--advertise=:1", "--advertise"),
+            ("--join=a:1;b:1", "--join"),
+            ("--certs-dir=c --insecure", "exclude"),
+            ("--certs-dir=c --sql-tls-required=false --sql-listen=0.0.0.0:1", "without TLS"),
+            ("--memory=5", "unit"),
+            ("--max-connections=0", "--max-connections"),
+            ("--user-regions=0", "--user-regions"),
+            ("--labels=zone", "KEY=VALUE"),
+            ("--labels=colour=red", "zone"),
+            ("--labels=zone=", "letters"),
+            ("--labels=zone=a;rack=1", "commas"),
+            ("--labels=zone='a'", "letters"),
+            ("--labels=zone=a,zone=b", "one zone"),
+            ("--cpus=0", "--cpus"),
+            ("--cpus=nan", "--cpus"),
+            ("--down-after=1", "--down-after"),
+            ("--split-size=0", "--split-size"),
+            ("--gc-retention=0", "--gc-retention"),
+            ("--sql-tls-cert=c", "--sql-tls-key"),
+            ("--sql-tls-key=k", "--sql-tls-cert"),
+            ("--sql-tls-required", "--sql-tls-cert"),
         ] {
-            assert!(settle(toml).unwrap_err().contains(expected_message), "{toml}");
+            assert!(settle(flags).unwrap_err().to_string().contains(expected_message), "{flags}");
         }
-        assert!(settle("listen = '0.0.0.0:1'\ninsecure = true\nadvertise = 'db1:1'").is_ok());
-        assert!(options("join = ['h:1']").unwrap().settle().unwrap_err().to_string().contains("--data-dir"));
+        assert!(settle("--listen=0.0.0.0:1 --insecure --advertise=db1:1").is_ok());
+
+        let without_data = StartOptions { join: Some(vec!["h:1".to_owned()]), ..Default::default() };
+        assert!(without_data.settle().unwrap_err().to_string().contains("--data-dir"));
     }
 
     #[test]
     fn sizes_and_durations_take_units_or_their_default_unit() {
-        for toml in [
-            "down-after = '1.5h'\ngc-retention = '1min 30s'\nverify-every = '500ms'\nsplit-size = '1.5GB'\nscrub-rate = '512KiB'",
-            "down-after = 5400\ngc-retention = '90'\nverify-every = 0.5\nsplit-size = 1536\nscrub-rate = 0.5",
+        for flags in [
+            "--down-after=1.5h --gc-retention=1min30s --verify-every=500ms --split-size=1.5GB --scrub-rate=512KiB",
+            "--down-after=5400 --gc-retention=90 --verify-every=0.5 --split-size=1536 --scrub-rate=0.5",
         ] {
-            let settings = settle(toml).unwrap();
-            assert_eq!(settings.verify_every, Duration::from_millis(500));
+            let settings = settle(flags).unwrap();
             assert_eq!(settings.scrub_rate, 512 << 10);
 
-            let rules = settings.placement.rules();
-            assert_eq!(rules.down_after_ms, 5_400_000);
-            assert_eq!(rules.gc.retention_ms, 90_000);
-            assert_eq!(rules.split_bytes, 1536 << 20);
+            let values = Setting::WITH_FLAGS.map(|setting| settings.cluster_flags.value(setting));
+            assert_eq!(values, [90_000, 5_400_000, 1536 << 20, 500]);
         }
     }
 }

@@ -10,6 +10,7 @@
 //! What the whole process shares is set here: the allocator, the log, the signal handlers and the exit code. So tests can
 //! run several servers in one process.
 
+pub mod arguments;
 mod backup;
 mod banner;
 mod demo;

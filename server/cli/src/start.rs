@@ -36,7 +36,7 @@ pub struct StartCommand {
 /// Runs the node until it shuts down.
 pub fn run(command: StartCommand) -> anyhow::Result<()> {
     logging::start(&command.log)?;
-    let settings = command.options.over_file(command.config.as_deref())?.settle()?;
+    let settings = command.options.check_join_in(command.config.as_deref())?.settle()?;
     let data_dir = settings.data_dir.clone();
     let runtime = runtime()?;
 

@@ -1,0 +1,210 @@
+//! Puts the program's arguments together: those of the command line, and those of the config file of `start`.
+//!
+//! A key of the file becomes the flag of the same name, and goes through that flag's parser. So every flag is a key, and
+//! takes the same values there. Each key is parsed by itself first, so that an error can name its line.
+
+use std::{
+    any::TypeId,
+    collections::BTreeMap,
+    ffi::OsString,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser, parser::ValueSource};
+use toml::{Spanned, Value};
+
+use crate::Cli;
+
+/// The flag that names the config file.
+const CONFIG: &str = "config";
+/// Flags that say the same thing in different ways. One of them on the command line replaces all of them in the file.
+const ALTERNATIVES: [&str; 2] = ["encryption-key-file", "encryption-key-command"];
+
+/// Parses the command line, together with the config file that it names. Exits if the command line is wrong, or asks
+/// for help.
+pub fn parse(mut arguments: Vec<OsString>) -> anyhow::Result<Cli> {
+    let command = Cli::command();
+    let matches = command.clone().get_matches_from(&arguments);
+    if let (Some(start), Some(given)) = (command.find_subcommand("start"), matches.subcommand_matches("start")) {
+        check_paths(start, given)?;
+        if let Some(path) = given.get_one::<PathBuf>(CONFIG) {
+            let flags = read_file(path, start, given).with_context(|| format!("config file {}", path.display()))?;
+            arguments.extend(flags.into_iter().map(OsString::from));
+        }
+    }
+    Ok(Cli::parse_from(arguments))
+}
+
+/// Returns the flags of the config file at `path`, except for those that the command line has `given`.
+fn read_file(path: &Path, start: &Command, given: &ArgMatches) -> anyhow::Result<Vec<String>> {
+    let text = fs::read_to_string(path)?;
+    let entries: BTreeMap<Spanned<String>, Value> =
+        toml::from_str(&text).map_err(|error| syntax_error(&text, error))?;
+    let is_given = |key: &str| {
+        let source = find_flag(start, key).and_then(|flag| given.value_source(flag.get_id().as_str()));
+        source == Some(ValueSource::CommandLine)
+    };
+
+    let mut all_flags = Vec::new();
+    for (key, value) in &entries {
+        let line = text[..key.span().start].matches('\n').count() + 1;
+        let key = key.get_ref().as_str();
+        let flags = flags_of(start, key, value).with_context(|| format!("line {line}, key {key}"))?;
+
+        let is_replaced = is_given(key) || (ALTERNATIVES.contains(&key) && ALTERNATIVES.into_iter().any(is_given));
+        if !is_replaced {
+            all_flags.extend(flags);
+        }
+    }
+    Ok(all_flags)
+}
+
+/// Names the character at which `error` points, if that is one of those that only look like a blank or a quote.
+fn syntax_error(text: &str, error: toml::de::Error) -> anyhow::Error {
+    let rest = error.span().and_then(|span| text.get(span.start..)).unwrap_or_default();
+    match rest.chars().next().filter(|character| !character.is_ascii()) {
+        Some(character) => {
+            let code = u32::from(character);
+            anyhow!("{error}The character U+{code:04X} is not ASCII: write a plain blank or quote in its place.")
+        }
+        None => error.into(),
+    }
+}
+
+fn find_flag<'a>(start: &'a Command, key: &str) -> Option<&'a Arg> {
+    start.get_arguments().find(|flag| flag.get_long() == Some(key) && key != CONFIG)
+}
+
+fn has_type<T: 'static>(flag: &Arg) -> bool {
+    flag.get_value_parser().type_id() == TypeId::of::<T>()
+}
+
+/// Returns the arguments that one entry of the file stands for. Fails if the flag would refuse them.
+fn flags_of(start: &Command, key: &str, value: &Value) -> anyhow::Result<Vec<String>> {
+    ensure!(!value.is_table(), "the file has no sections: all keys stand at its top level");
+    let Some(flag) = find_flag(start, key) else {
+        let respelled = key.trim_start_matches('-').to_lowercase().replace('_', "-");
+        ensure!(find_flag(start, &respelled).is_none(), "the key is written {respelled}");
+        bail!("there is no such key: the keys are the flags of `flaredb start --help`");
+    };
+
+    let values = match value {
+        Value::Array(values) if matches!(flag.get_action(), ArgAction::Append) => &values[..],
+        _ => std::slice::from_ref(value),
+    };
+    let takes_text = has_type::<String>(flag) || has_type::<PathBuf>(flag);
+    let mut flags = Vec::new();
+    for value in values {
+        flags.push(match value {
+            Value::String(text) => format!("--{key}={text}"),
+            Value::Integer(_) | Value::Float(_) | Value::Boolean(_) if !takes_text => format!("--{key}={value}"),
+            _ if takes_text => bail!("expected text in quotes, and found: {}", value.type_str()),
+            _ => bail!("expected a single value, and found: {}", value.type_str()),
+        });
+    }
+
+    let matches = start.clone().no_binary_name(true).try_get_matches_from(&flags).map_err(|error| {
+        let message = error.to_string();
+        let reason = message.split("\n\n").next().unwrap_or_default();
+        anyhow!("{}", reason.trim_start_matches("error: "))
+    })?;
+    check_paths(start, &matches)?;
+    Ok(flags)
+}
+
+/// Fails for a path that was written for a shell to expand, or with stray blanks. It would name another directory than
+/// the one that is meant.
+fn check_paths(start: &Command, matches: &ArgMatches) -> anyhow::Result<()> {
+    for flag in start.get_arguments().filter(|flag| has_type::<PathBuf>(flag)) {
+        let name = flag.get_long().unwrap_or_default();
+        for path in matches.get_many::<PathBuf>(flag.get_id().as_str()).into_iter().flatten() {
+            let text = path.to_string_lossy();
+            ensure!(!text.starts_with(['~', '$']), "--{name} {text}: ~ and $ are not expanded; write the whole path");
+            ensure!(text.trim() == text, "--{name} {text:?} begins or ends with a blank");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the parsed command, or the error, for a config file and further flags.
+    fn parse_with(file: &str, flags: &[&str]) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("flaredb.toml");
+        fs::write(&path, file).unwrap();
+
+        let path = path.to_str().unwrap();
+        let line = ["flaredb", "start", "--config", path].into_iter().chain(flags.iter().copied());
+        match parse(line.map(OsString::from).collect()) {
+            Ok(cli) => format!("{cli:?}").replace(path, ""),
+            Err(error) => format!("{error:#}"),
+        }
+    }
+
+    #[test]
+    fn every_flag_is_a_key_with_the_same_effect() {
+        let command = Cli::command();
+        let start = command.find_subcommand("start").unwrap();
+        for name in start.get_arguments().filter_map(Arg::get_long).filter(|name| *name != CONFIG) {
+            let is_taken =
+                |value: &&str| start.clone().try_get_matches_from(["start", &format!("--{name}={value}")]).is_ok();
+            let value = ["20", "true", "1GiB", "json", "zone=a"].into_iter().find(is_taken).expect(name);
+
+            let from_file = parse_with(&format!("{name} = '{value}'"), &[]);
+            assert_eq!(from_file, parse_with("", &[&format!("--{name}={value}")]), "{name}");
+            assert_ne!(from_file, parse_with("", &[]), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_flag_replaces_its_key() {
+        let file = "log = 'debug'\njoin = ['a:1', 'b:1']\nencryption-key-file = 'k'";
+        let flags = ["--log=info", "--join=c:1", "--encryption-key-command=c"];
+        assert_eq!(parse_with(file, &flags), parse_with("", &flags));
+    }
+
+    #[test]
+    fn values_are_read_in_each_way_of_writing_them() {
+        let expected = parse_with("", &["--labels=zone=a,rack=1", "--cpus=0.5", "--insecure", "--gc-retention=1h"]);
+        for file in [
+            "labels = ['zone=a', 'rack=1']\ncpus = 0.5\ninsecure = true\ngc-retention = 3_600",
+            "labels = ['zone=a,rack=1']\ncpus = '0.5'\ninsecure = 'true'\ngc-retention = '60 min'",
+            "\u{feff}labels = 'zone=a, rack = 1'\r\ncpus = 5e-1\r\ninsecure = true\r\ngc-retention = '3600'\r\n",
+        ] {
+            assert_eq!(parse_with(file, &[]), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn a_character_from_a_word_processor_is_named() {
+        assert!(parse_with("data-dir =\u{a0}'d'", &[]).contains("U+00A0"));
+        assert!(parse_with("data-dir = \u{201c}d\u{201d}", &[]).contains("U+201C"));
+    }
+
+    #[test]
+    fn a_refusal_names_the_line_the_key_and_the_cause() {
+        for (entry, key, cause) in [
+            ("cpus = '500m'", "cpus", "number of cores"),
+            ("data-dir = '~/flaredb'", "data-dir", "not expanded"),
+            ("audit-log = '$HOME/audit'", "audit-log", "not expanded"),
+            ("data-dir = 'd '", "data-dir", "blank"),
+            ("data-dir = true", "data-dir", "text in quotes"),
+            ("data_dir = 'd'", "data_dir", "written data-dir"),
+            ("data-dri = 'd'", "data-dri", "no such key"),
+            ("config = 'other.toml'", "config", "no such key"),
+            ("max-connections = 'many'", "max-connections", "invalid digit"),
+            ("memory = ['4GiB']", "memory", "single value"),
+            ("labels = ['zone=a rack=1']", "labels", "commas"),
+            ("log-format = 'xml'", "log-format", "text, json"),
+            ("[server]", "server", "no sections"),
+        ] {
+            let error = parse_with(&format!("# a node\nlog = 'info'\n{entry}"), &[]);
+            assert!(error.contains(&format!("line 3, key {key}: ")) && error.contains(cause), "{error}");
+        }
+    }
+}
