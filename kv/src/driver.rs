@@ -134,12 +134,16 @@ pub trait Pd: Send + Sync + 'static {
     async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError>;
     /// The latest cluster version that this node has learned, which may lag behind PD's. Sends no request.
     fn known_cluster_version(&self) -> proto::wire::ClusterVersion;
+    /// The cluster's settings without those of ALTER SYSTEM, as this node has last heard them. Sends no request.
+    fn base_settings(&self) -> proto::settings::ClusterSettings {
+        proto::settings::ClusterSettings::default()
+    }
     /// Returns PD's running operators (changes to regions), and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Asks PD to split regions at `keys`. Returns the ids of the split operations that PD has started; none if all
     /// keys are already region boundaries. Each must be a whole key or a prefix of one, never a key plus further bytes.
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
-    /// Stores the replica placement rules durably at PD, unless PD has rules of the same or a newer catalog version.
+    /// Stores the replica placement rules durably at PD, unless PD has newer ones.
     async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;
     /// Tells PD how much this node's gateway uses its busiest tables. Retries only briefly, because reports recur.
     async fn report_loads(&self, _tables: Vec<proto::wire::TableLoad>) -> Result<(), PdError> {

@@ -76,7 +76,7 @@ impl Backpressure {
             {
                 let mut in_flight = self.bytes_in_flight.lock();
                 let size = size + in_flight.get(&region).unwrap_or(&0);
-                if size <= self.sizes.split_bytes / 2 * 3 || wait_ms >= wait_max_ms {
+                if size <= self.sizes.split_bytes() / 2 * 3 || wait_ms >= wait_max_ms {
                     *in_flight.entry(region).or_default() += bytes;
                     header.deadline_ms -= wait_ms.min(wait_max_ms);
                     return Some(WritePermit { owner: self, region, bytes });

@@ -54,7 +54,7 @@ pub mod verify;
 pub mod version;
 pub mod warm_up;
 
-pub use ::pd::{GcRules, MERGE_PART, Rules};
+pub use ::pd::{GcRules, Rules};
 pub use address_book::AddressBook;
 pub use membership::{FoundingError, FoundingOutcome, Membership};
 pub use node::{Drivers, Node, NodeConfig, StartError};

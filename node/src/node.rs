@@ -100,9 +100,9 @@ pub struct NodeConfig {
     pub client: kv::ClientConfig,
     /// The size limits of the store's columnar cache and row cache.
     pub caches: kv::CacheLimits,
-    /// How long the background consistency check pauses after each region. Zero disables the check.
-    pub verify_every: Duration,
-    /// PD's scheduling rules, used while this node is PD. They must be the same on every node.
+    /// The settings of the cluster that this node's flags name.
+    pub flags: wire::ClusterSettings,
+    /// PD's scheduling rules, before the cluster's settings are applied. They must be the same on every node.
     pub rules: ::pd::Rules,
     /// A bug to inject into PD on purpose, for tests. Has no effect without the feature `planted-bugs`.
     pub planted: Option<::pd::Planted>,
@@ -358,6 +358,7 @@ impl Node {
             boot_id: self.membership.boot_id(),
             labels: self.config.labels.clone().into_iter().collect(),
             build: Some(self.drivers.version.build().clone()),
+            flags: Some(self.config.flags),
             ..wire::Store::default()
         }
     }
@@ -477,16 +478,13 @@ impl Node {
             has_reported: self.has_reported.clone(),
         });
 
-        if !self.config.verify_every.is_zero() {
-            let rounds = PeriodicVerifier {
-                verifier: running.verifier.clone(),
-                role: running.role.clone(),
-                every: self.config.verify_every,
-                clock: self.drivers.clock.clone(),
-                counts: running.verify_counts.clone(),
-            };
-            self.drivers.spawn.spawn(Box::pin(rounds.run()));
-        }
+        let rounds = PeriodicVerifier {
+            verifier: running.verifier.clone(),
+            role: running.role.clone(),
+            clock: self.drivers.clock.clone(),
+            counts: running.verify_counts.clone(),
+        };
+        self.drivers.spawn.spawn(Box::pin(rounds.run()));
 
         let client = running.client.clone();
         let pd = running.pd.clone();

@@ -7,6 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -82,15 +83,24 @@ struct BulkAppend {
 
 /// The sizes of a store's regions.
 pub struct RegionSizes {
-    /// The size above which PD splits a region, in bytes.
-    pub split_bytes: u64,
+    split_bytes: AtomicU64,
     cache: Mutex<SizeCache>,
 }
 
 impl RegionSizes {
     /// Creates an empty cache of sizes.
     pub fn new(split_bytes: u64) -> Self {
-        RegionSizes { split_bytes, cache: Mutex::default() }
+        RegionSizes { split_bytes: split_bytes.into(), cache: Mutex::default() }
+    }
+
+    /// Returns the size above which PD splits a region, in bytes.
+    pub fn split_bytes(&self) -> u64 {
+        self.split_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Follows a change of the cluster's split size.
+    pub fn set_split_bytes(&self, bytes: u64) {
+        self.split_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Measures a few of the regions in `led_regions` that may have changed since their last measurement, the least
@@ -128,7 +138,7 @@ impl RegionSizes {
                     if size.bytes != old.bytes {
                         resized_regions.insert(region.id);
                     }
-                    if (old.bytes..size.bytes).contains(&self.split_bytes) {
+                    if (old.bytes..size.bytes).contains(&self.split_bytes()) {
                         cache.urgent_regions.insert(region.id);
                     }
                 }
@@ -150,7 +160,7 @@ impl RegionSizes {
         let old = self.of(region);
         let deleted_bytes = old.file_bytes.saturating_sub(old.bytes);
         let bytes = engine.approximate_size(&region.range.start, &region.range.end)?.saturating_sub(deleted_bytes);
-        if (old.bytes..bytes).contains(&self.split_bytes) {
+        if (old.bytes..bytes).contains(&self.split_bytes()) {
             let mut cache = self.cache.lock();
             cache.sizes.entry(region.id).and_modify(|size| size.round = 0);
             cache.urgent_regions.insert(region.id);
@@ -172,7 +182,7 @@ impl RegionSizes {
         let Some(index_range) = index_range.filter(|range| range.contains(first_key)) else { return Ok(()) };
 
         if engine.family_size(Cf::Data, first_key, &index_range.end)? > 0
-            || engine.approximate_size(first_key, &region.range.end)? > self.split_bytes / ABOVE_APPEND_PART
+            || engine.approximate_size(first_key, &region.range.end)? > self.split_bytes() / ABOVE_APPEND_PART
         {
             return Ok(());
         }
@@ -182,7 +192,7 @@ impl RegionSizes {
             BulkAppend { first_key: Bytes::copy_from_slice(first_key), version: region.epoch.version, time: now };
         let mut cache = self.cache.lock();
         cache.appends.insert(region.id, append);
-        if is_new || bytes > split_ahead_bytes(self.split_bytes) {
+        if is_new || bytes > split_ahead_bytes(self.split_bytes()) {
             cache.sizes.entry(region.id).and_modify(|size| size.round = 0);
             cache.urgent_regions.insert(region.id);
         }
@@ -217,7 +227,7 @@ impl RegionSizes {
             return Ok(old);
         }
 
-        let bytes = if file_bytes > self.split_bytes {
+        let bytes = if file_bytes > self.split_bytes() {
             RecordExtent::of(engine, range)?.map_or(0, |extent| extent.bytes)
         } else {
             file_bytes

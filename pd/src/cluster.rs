@@ -216,8 +216,12 @@ impl Cluster {
 
     /// Sets how long a store may be silent before it counts as down.
     pub fn with_patience(mut self, down_after_ms: u64) -> Self {
-        self.down_after_ms = down_after_ms.max(DISCONNECTED_AFTER_MS);
+        self.set_patience(down_after_ms);
         self
+    }
+    /// Changes how long a store may be silent before it counts as down.
+    pub fn set_patience(&mut self, down_after_ms: u64) {
+        self.down_after_ms = down_after_ms.max(DISCONNECTED_AFTER_MS);
     }
 
     /// The placement policies of all keys.

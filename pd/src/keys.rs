@@ -16,6 +16,7 @@
 //! kind 9  id 0         the service safe points and the timeline: wire::ServiceSafePoints
 //! kind 10 id 0         the clock history: wire::ClockHistory
 //! kind 11 id 0         the id of the cluster whose addresses the stores' records hold: u64 BE
+//! kind 15 id 0         the base values of the cluster's settings: wire::ClusterSettings
 //! ```
 //!
 //! All keys have one length, so none is a prefix of another.
@@ -36,6 +37,7 @@ const KIND_CLUSTER_VERSION: u32 = 8;
 const KIND_SERVICE_SAFE_POINTS: u32 = 9;
 const KIND_CLOCK_HISTORY: u32 = 10;
 const KIND_CLUSTER_ID: u32 = 11;
+const KIND_BASE_SETTINGS: u32 = 15;
 
 fn key(kind: u32, id: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(LEN);
@@ -63,6 +65,10 @@ pub fn store(id: StoreId) -> Bytes {
 /// The key of the administrator's settings.
 pub fn settings() -> Bytes {
     key(KIND_SETTINGS, 0)
+}
+/// The key of the base values of the cluster's settings.
+pub fn base_settings() -> Bytes {
+    key(KIND_BASE_SETTINGS, 0)
 }
 /// The key of the GC safe point.
 pub fn safe_point() -> Bytes {

@@ -47,6 +47,7 @@
 //! PD opens no connections (stores and clients call it) and executes nothing on stores. It knows neither Raft nor how
 //! region 1 is reached; `node` provides that as a [`MetaStore`].
 
+pub mod base_settings;
 pub mod catalog_lease;
 pub mod checker;
 pub mod cluster;
@@ -77,7 +78,7 @@ pub use gateways::Gateways;
 pub use groups::PlacementGroups;
 pub use meta::{MetaError, MetaStore, MetaWrite};
 pub use operator::Operators;
-pub use rules::{GcRules, MERGE_PART, Rules};
+pub use rules::{GcRules, Rules};
 pub use safe_point::SafePoint;
 pub use scheduling_view::SchedulingView;
 pub use service::{CallOutcome, Counts, Service, Settings};

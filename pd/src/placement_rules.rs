@@ -11,6 +11,7 @@ use bytes::Bytes;
 use proto::{
     KeyRange, Malformed,
     placement::{PlacementPolicy, RULES_FORMAT},
+    settings::ClusterSettings,
     wire,
 };
 
@@ -22,8 +23,8 @@ pub type PolicyId = usize;
 pub struct PlacementRules {
     /// The catalog version that the rules were derived from.
     pub catalog_version: u64,
-    /// The retention of old versions that this catalog version sets, in ms.
-    pub gc_retention_ms: Option<u64>,
+    /// The settings that ALTER SYSTEM has set in this catalog version.
+    pub settings: ClusterSettings,
     /// All distinct policies; the default is the first.
     policies: Vec<PlacementPolicy>,
     /// The keys at which the policy changes, in key order, each with the policy that applies from there on. The first
@@ -35,7 +36,7 @@ impl Default for PlacementRules {
     fn default() -> Self {
         PlacementRules {
             catalog_version: 0,
-            gc_retention_ms: None,
+            settings: ClusterSettings::default(),
             policies: vec![PlacementPolicy::default()],
             boundaries: vec![(Bytes::new(), 0)],
         }
@@ -94,8 +95,9 @@ impl TryFrom<&wire::PlacementRules> for PlacementRules {
         ranges.sort_by(|(a, _), (b, _)| a.start.cmp(&b.start));
 
         let gc_retention_ms = Some(message.gc_retention_ms).filter(|ms| *ms != 0);
+        let settings = ClusterSettings { gc_retention_ms, ..message.settings.unwrap_or_default() };
         let mut rules =
-            PlacementRules { catalog_version: message.catalog_version, gc_retention_ms, policies, ..Self::default() };
+            PlacementRules { catalog_version: message.catalog_version, settings, policies, ..Self::default() };
         let mut covered = Bytes::new();
         for (range, id) in ranges {
             if range.start < covered || range.end <= range.start {

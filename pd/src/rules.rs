@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use proto::settings::ClusterSettings;
+
 use crate::scheduler;
 
 /// The number of label levels of a store: region, zone, rack, host.
 pub const LABEL_LEVELS: usize = 4;
 
-/// The cluster's scheduling configuration. Every node must be started with the same one, since any may become PD.
+/// The cluster's scheduling configuration. Nodes start with the defaults, and PD applies the cluster's settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rules {
     /// The number of voters of a region whose placement policy names none, provided there are enough stores.
@@ -145,6 +147,16 @@ impl Default for Rules {
 }
 
 impl Rules {
+    /// Returns those of the rules that are settings of the cluster.
+    pub fn settings(&self) -> ClusterSettings {
+        ClusterSettings {
+            gc_retention_ms: Some(self.gc.retention_ms),
+            down_after_ms: Some(self.down_after_ms),
+            split_bytes: Some(self.split_bytes),
+            ..ClusterSettings::default()
+        }
+    }
+
     /// Returns whether the scheduler is enabled.
     pub fn has(&self, scheduler: &scheduler::Scheduler) -> bool {
         !self.disabled.contains(scheduler.name)

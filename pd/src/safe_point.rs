@@ -58,8 +58,10 @@ struct LastReport {
 #[derive(Clone, Debug)]
 pub struct SafePoint {
     rules: GcRules,
-    /// The retention that ALTER SYSTEM has set in place of that in `rules`, in ms.
-    pub retention_ms: Option<u64>,
+    /// The cluster's retention, in ms.
+    pub retention_ms: u64,
+    /// How much of the past is kept at least, in ms, because the retention may turn out to be that long.
+    pub possible_retention_ms: u64,
     /// The retention is suspended until the safe point has reached this timestamp.
     purge_until: Timestamp,
     grant: SafePointGrant,
@@ -80,7 +82,8 @@ impl SafePoint {
         let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
         SafePoint {
             rules,
-            retention_ms: None,
+            retention_ms: rules.retention_ms,
+            possible_retention_ms: 0,
             purge_until: Timestamp::ZERO,
             grant,
             since_ms: now_ms,
@@ -98,7 +101,7 @@ impl SafePoint {
 
     /// Returns the rules in force outside of a purge.
     pub fn rules(&self) -> GcRules {
-        self.retention_ms.map_or(self.rules, |retention_ms| self.rules.retaining(retention_ms))
+        if self.retention_ms == self.rules.retention_ms { self.rules } else { self.rules.retaining(self.retention_ms) }
     }
 
     /// Lets the safe point advance to `until` as soon as the open snapshots and the service safe points allow.
@@ -153,7 +156,8 @@ impl SafePoint {
         let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
         let next = next.min(subtract_ms(at, rules.retention_ms));
         // A purge that had to wait leaves what has happened since.
-        let next = next.min(subtract_ms(at, self.rules().retention_ms).max(self.purge_until));
+        let kept_ms = self.retention_ms.max(self.possible_retention_ms);
+        let next = next.min(subtract_ms(at, kept_ms).max(self.purge_until));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
         debug_assert!(next <= at, "the safe point never passes PD's time");
         (next > self.grant.refuse_below).then_some(next)
@@ -233,7 +237,7 @@ mod tests {
     #[test]
     fn a_purge_suspends_the_retention_once_but_passes_no_snapshot() {
         let mut pd = SafePoint::restore(RULES, Timestamp::ZERO, 0);
-        pd.retention_ms = Some(600_000);
+        pd.retention_ms = 600_000;
         pd.report(A, 20_000, of(20_000), report(1_012_000, 0));
         assert_eq!(pd.next(20_000, of(20_000), &[A]), Some(ts(420_000)));
 

@@ -14,6 +14,7 @@ mod heartbeat;
 mod operators;
 mod placement;
 mod safe_point;
+mod settings;
 mod stores;
 mod time;
 mod timestamps;
@@ -38,7 +39,7 @@ use proto::{
 };
 use tokio::sync::watch;
 
-use self::timestamps::TimestampOracle;
+use self::{settings::SettingsState, timestamps::TimestampOracle};
 use crate::{
     CatalogLeases, ClockReading, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Operators, PlacementGroups, Rules,
     SafePoint, Tso,
@@ -141,6 +142,9 @@ struct State {
     operators: Operators,
     safe_point: SafePoint,
     rules: Rules,
+    settings: SettingsState,
+    /// The snapshot at which the placement rules were read.
+    placement_read_ts: u64,
     version: wire::ClusterVersion,
     /// The time of the last planning round, on PD's monotonic clock.
     planned_ms: Option<u64>,
@@ -182,11 +186,14 @@ impl Service {
         let mut rules = settings.rules.clone();
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);
         let mut cluster = Cluster::new(now, stores, settings.founded.clone());
-        cluster.set_placement_rules(placement::load(&durable)?);
-        let safe_point = safe_point::load(&durable, rules.gc, cluster.placement_rules().gc_retention_ms, now)?;
+        let (placement_rules, placement_read_ts) = placement::load(&durable)?;
+        cluster.set_placement_rules(placement_rules);
+        let safe_point = safe_point::load(&durable, rules.gc, now)?;
 
-        let state = State {
-            cluster: cluster.with_patience(rules.down_after_ms),
+        let mut state = State {
+            cluster,
+            settings: SettingsState::load(&durable, rules.settings(), safe_point.now().refuse_below, bound)?,
+            placement_read_ts,
             ids,
             catalog: CatalogLeases::restore(published, bound),
             catalog_change: None,
@@ -200,6 +207,7 @@ impl Service {
             planned_ms: None,
             at_rest: None,
         };
+        state.resume_settings();
 
         let oracle = TimestampOracle {
             tso: Tso::restore(bound),

@@ -60,7 +60,9 @@ pub mod id;
 pub mod keyspace;
 pub mod placement;
 pub mod region;
+pub mod settings;
 pub mod timestamp;
+pub mod units;
 pub mod version;
 
 /// Generated messages, as they go over the wire.

@@ -11,12 +11,31 @@ use crate::{Malformed, wire};
 /// The format of [`wire::PlacementRules`] that this version writes and reads.
 pub const RULES_FORMAT: u32 = 1;
 /// Maximum size of the encoded [`wire::PlacementRules`], in bytes, because PD stores them in one record. Each table
-/// with a placement policy adds about 22 bytes.
-pub const RULES_BYTES_MAX: usize = 1 << 20;
+/// with a placement policy adds about 22 bytes, and one with constraints up to 200.
+pub const RULES_BYTES_MAX: usize = 4 << 20;
+/// The violation of a region that PD has yet to split where the policy changes.
+pub const MIXED_POLICIES: &str = "its keys have different policies";
 /// The most tables in a gateway's report of its loads, about 50 kB. A gateway that uses more reports the busiest.
 pub const REPORTED_TABLES_MAX: usize = 2_048;
 /// A written row counts as this many accesses in a table's load, because each replica logs and applies it.
 pub const WRITE_ACCESSES: u64 = 4;
+
+/// Returns whether a [`LabelSelector`] can name `word` as a label's key or value.
+pub fn is_label_word(word: &str) -> bool {
+    !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_.:/".contains(letter))
+}
+
+/// Returns a store's labels, with those apart that release 0.2 has joined: it reads `zone=a,rack=1` in a config file as
+/// the one zone `a,rack=1`.
+pub fn separate_labels(labels: &HashMap<String, String>) -> HashMap<String, String> {
+    let mut separate = BTreeMap::new();
+    for (key, value) in BTreeMap::from_iter(labels) {
+        let text = format!("{key}={value}");
+        let pairs = text.split(',').filter_map(|label| label.split_once('='));
+        separate.extend(pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())));
+    }
+    separate.into_iter().collect()
+}
 
 /// A condition on the labels of a store, written `zone=a,zone=b,rack=7`.
 ///
@@ -50,13 +69,10 @@ impl FromStr for LabelSelector {
             return Ok(selector);
         }
 
-        let is_word = |word: &str| {
-            !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_.:/".contains(letter))
-        };
         for label in text.split(',') {
             let pair = label.split_once('=').map(|(key, value)| (key.trim(), value.trim()));
             let (key, value) = pair
-                .filter(|(key, value)| is_word(key) && is_word(value))
+                .filter(|(key, value)| is_label_word(key) && is_label_word(value))
                 .ok_or(Malformed("a label selector that is no list of key=value"))?;
             selector.0.entry(key.to_owned()).or_default().insert(value.to_owned());
         }

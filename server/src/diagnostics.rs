@@ -11,6 +11,7 @@ use std::{
 use kv::Clock;
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
+use proto::settings::Setting;
 use serde_json::{Value, json};
 use tracing::{
     Event, Subscriber,
@@ -87,6 +88,7 @@ pub fn files(server: &Server) -> HashMap<String, String> {
 fn node_json(server: &Server) -> Value {
     let settings = &server.settings;
     let version = server.node.version().current();
+    let cluster = server.node.try_pd_client().map_or(settings.cluster_flags, |pd| pd.settings().in_force());
     json!({
         "release": settings.build.release,
         "cluster_version": {"active": version.active, "target": version.target},
@@ -99,9 +101,9 @@ fn node_json(server: &Server) -> Value {
         "labels": settings.placement.labels,
         "memory_bytes": settings.memory.bytes(),
         "max_connections": settings.max_connections,
-        "down_after_s": settings.placement.down_after.as_secs_f64(),
-        "split_size_bytes": settings.placement.split_bytes,
-        "gc_retention_s": settings.placement.gc_retention.as_secs_f64(),
+        "down_after_s": cluster.value(Setting::DownAfter) as f64 / 1000.0,
+        "split_size_bytes": cluster.value(Setting::SplitSize),
+        "gc_retention_s": cluster.value(Setting::GcRetention) as f64 / 1000.0,
         "tls": settings.security.node_tls.is_some(),
         "insecure": settings.security.insecure,
     })

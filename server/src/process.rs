@@ -515,8 +515,8 @@ fn node_config(settings: &NodeSettings, location: String) -> NodeConfig {
         store: StoreConfig::new(StoreId(0), seed),
         client: kv::ClientConfig { seed, ..Default::default() },
         caches: settings.memory.caches(),
-        verify_every: settings.verify_every,
-        rules: settings.placement.rules(),
+        flags: settings.cluster_flags,
+        rules: node::Rules::default(),
         planted: None,
     }
 }

@@ -108,6 +108,7 @@ struct Inner {
     /// Notified when this node learns that PD has moved, which is when region 1 gets a new leader. It wakes the calls
     /// that wait for PD.
     leader_changed: Notify,
+    settings: super::settings::KnownSettings,
 }
 
 /// The state of the search for PD.
@@ -162,6 +163,7 @@ impl PdClient {
             leader_search: Mutex::default(),
             timestamps: Mutex::default(),
             leader_changed: Notify::new(),
+            settings: Default::default(),
         };
         let client = PdClient { inner: Arc::new(inner) };
         client.set_pd_region(pd_region);
@@ -206,6 +208,11 @@ impl PdClient {
     /// Returns the cluster's time as this node knows it.
     pub fn time(&self) -> &Arc<ClusterClock> {
         &self.inner.drivers.time
+    }
+
+    /// Returns the cluster's settings as this node knows them.
+    pub fn settings(&self) -> &super::settings::KnownSettings {
+        &self.inner.settings
     }
 
     /// Returns the stores on which this client looks for PD.
@@ -587,6 +594,10 @@ fn unexpected_response() -> PdError {
 impl kv::Pd for PdClient {
     async fn cluster_version(&self) -> Result<wire::ClusterVersion, PdError> {
         Ok(self.cluster_status().await?.version.unwrap_or_default())
+    }
+
+    fn base_settings(&self) -> wire::ClusterSettings {
+        self.settings().base()
     }
 
     fn known_cluster_version(&self) -> wire::ClusterVersion {

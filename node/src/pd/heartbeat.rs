@@ -20,6 +20,7 @@ use futures::future::{Either, select};
 use kv::{Clock, Pd};
 use proto::{
     ClusterId, Epoch, LogIndex, PD_REGION, PeerId, RegionId, Term,
+    settings::Setting,
     wire::{
         self, DiskRoom, HeartbeatRequest, HeartbeatResponse, PeerProgress, RegionStatus, SnapshotCounts, StaleReplica,
         StoreStatus,
@@ -334,6 +335,7 @@ impl Heartbeat {
                 if let Some(grant) = &answer.safe_point {
                     self.old_versions.granted(requested_at, grant);
                 }
+                self.learn_settings(&answer);
                 if answer.may_replace {
                     self.store.damage().allow_replacement();
                 }
@@ -385,6 +387,14 @@ impl Heartbeat {
                 Ok(_) => self.clock.sleep(BEAT).await,
                 Err(_) => self.clock.sleep(RETRY).await,
             }
+        }
+    }
+
+    /// Takes the cluster's settings from PD's response, unless that is a refusal.
+    fn learn_settings(&self, answer: &HeartbeatResponse) {
+        if answer.refusal.is_empty() {
+            self.pd.settings().learn(answer, self.record.flags.unwrap_or_default());
+            self.sizes.set_split_bytes(self.pd.settings().in_force().value(Setting::SplitSize));
         }
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod discovery;
 pub mod heartbeat;
 pub mod region_one;
 pub mod role;
+pub mod settings;
 pub mod time;
 
 pub use client::PdClient;

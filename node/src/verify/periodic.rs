@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::{Either, select};
 use kv::{Clock, Pd, PdError};
 use proto::{
     KeyRange, Region, RegionId,
@@ -44,8 +45,6 @@ pub struct PeriodicVerifier {
     pub verifier: Arc<Verifier>,
     /// This node's PD role. The check runs only while this node is PD.
     pub role: Arc<PdRole>,
-    /// How long the check pauses before it compares the next region's replicas.
-    pub every: Duration,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Counts the comparisons whose replicas were equal, differed, or did not all answer.
@@ -59,7 +58,7 @@ impl PeriodicVerifier {
         let mut next_key = Bytes::new();
         let mut pause = Duration::ZERO;
         loop {
-            self.clock.sleep(self.every.max(std::mem::take(&mut pause))).await;
+            self.wait_for_turn(std::mem::take(&mut pause)).await;
             if !self.role.is_running() {
                 continue;
             }
@@ -72,6 +71,23 @@ impl PeriodicVerifier {
                     pause = self.clock.now().since(began) * PAUSE_PER_COMPARISON;
                 }
                 next_key = region.range.end;
+            }
+        }
+    }
+
+    /// Waits for the cluster's `verify_every`, and at least for `pause`. While that setting is zero, the wait goes on.
+    async fn wait_for_turn(&self, pause: Duration) {
+        let mut settings = self.verifier.pd.settings().watch();
+        loop {
+            let every_ms = settings.borrow_and_update().verify_every_ms.unwrap_or(0);
+            if every_ms == 0 {
+                _ = settings.changed().await;
+                continue;
+            }
+
+            let turn = self.clock.sleep(Duration::from_millis(every_ms).max(pause));
+            if let Either::Left(_) = select(turn, Box::pin(settings.changed())).await {
+                return;
             }
         }
     }

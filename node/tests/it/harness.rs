@@ -202,7 +202,7 @@ impl Host {
             fresh_cluster_id: u64::from_be_bytes(*uuid.first_chunk().expect("sixteen bytes")) | 1,
             store,
             client: kv::ClientConfig::default(),
-            verify_every: Duration::from_millis(200),
+            flags: proto::settings::ClusterSettings { verify_every_ms: Some(200), ..Default::default() },
             rules: Default::default(),
             planted: None,
         };

@@ -53,6 +53,8 @@ impl Service {
             may_replace: is_admitted && replacement::is_given_up(&state.cluster, store),
             safe_point,
             version: Some(state.version),
+            settings: Some(state.settings_in_force()),
+            base_settings: Some(state.settings.base()),
             time: Some(self.time_sample(now)),
         })
     }
@@ -132,7 +134,7 @@ impl Service {
         known_store.is_some_and(|store| store.state() == proto::wire::StoreState::Removed)
     }
 
-    /// Persists the store's record if the heartbeat shows new addresses, labels or a new boot id.
+    /// Persists the store's record if the heartbeat shows new addresses, labels, flags or a new boot id.
     async fn update_store_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(reported_store) = reported_store_of(request) else { return Ok(()) };
         let updated_record = |store: &Store| {
@@ -142,7 +144,8 @@ impl Service {
                 address: reported_store.address.clone(),
                 sql_address: reported_store.sql_address.clone(),
                 http_address: reported_store.http_address.clone(),
-                labels: reported_store.labels.clone(),
+                labels: proto::placement::separate_labels(&reported_store.labels),
+                flags: reported_store.flags,
                 boot_id: reported_store.boot_id,
                 build: reported_store.build.clone(),
                 synced_version: reported_store.synced_version,
@@ -161,10 +164,8 @@ impl Service {
         // Check again under the lock, because another request may have changed the record meanwhile.
         let _writer = self.write_lock.lock().await;
         let Some(new) = check_store() else { return Ok(()) };
-        self.write(vec![record_write(&new)]).await?;
         tracing::info!(store = new.id, address = new.address, "a store's record changed");
-        self.state.lock().cluster.put_store(new);
-        Ok(())
+        self.write_and_adopt_flags(Some(new)).await
     }
 
     /// Records a damaged store as down once its regions can do without it. That lasts until the store starts again.

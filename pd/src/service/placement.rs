@@ -1,4 +1,4 @@
-//! Receives placement rules from the gateways, and persists those of the newest catalog version.
+//! Receives placement rules from the gateways, and persists the newest.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,19 @@ use proto::{
 use super::{RequestError, Service};
 use crate::{MetaError, keys, placement_rules::PlacementRules};
 
-/// Reads the placement rules from PD's durable records.
-pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<PlacementRules, MetaError> {
+/// Reads the placement rules from PD's durable records, with the snapshot at which a gateway has read them.
+pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<(PlacementRules, u64), MetaError> {
     let key = keys::placement_rules();
-    let Some(value) = durable.get(&key) else { return Ok(PlacementRules::default()) };
+    let Some(value) = durable.get(&key) else { return Ok((PlacementRules::default(), 0)) };
     let corrupt = |reason: String| MetaError::Corrupt { key: key.clone(), reason };
     let message = wire::PlacementRules::decode(value.clone()).map_err(|error| corrupt(error.to_string()))?;
-    PlacementRules::try_from(&message).map_err(|error| corrupt(error.to_string()))
+    let rules = PlacementRules::try_from(&message).map_err(|error| corrupt(error.to_string()))?;
+    Ok((rules, message.read_ts))
 }
 
 impl Service {
     /// Persists and adopts new placement rules. Does nothing unless they come from a newer catalog version than the
-    /// current rules.
+    /// current rules, or from a later snapshot of the same.
     pub(super) async fn set_placement_rules(
         &self,
         message: &wire::PlacementRules,
@@ -34,12 +35,24 @@ impl Service {
         let rules = PlacementRules::try_from(message).map_err(|error| RequestError::Refused(error.to_string()))?;
 
         let _writer = self.write_lock.lock().await;
-        if self.state.lock().cluster.placement_rules().catalog_version < rules.catalog_version {
+        let (is_newer, differs) = {
+            let state = self.state.lock();
+            let current = state.cluster.placement_rules();
+            let is_newer =
+                (current.catalog_version, state.placement_read_ts) < (rules.catalog_version, message.read_ts);
+            (is_newer, *current != rules)
+        };
+        if !is_newer {
+            return Ok(SetPlacementRulesResponse {});
+        }
+
+        if differs {
             self.write(vec![(keys::placement_rules(), Some(message.encode_to_vec().into()))]).await?;
             let mut state = self.state.lock();
-            state.safe_point.retention_ms = rules.gc_retention_ms;
             state.cluster.set_placement_rules(rules);
+            state.apply_settings();
         }
+        self.state.lock().placement_read_ts = message.read_ts;
         Ok(SetPlacementRulesResponse {})
     }
 }

@@ -14,17 +14,14 @@ use crate::{
     service_safe_points::{self, Refusal},
 };
 
-/// Reads the GC safe point and the service safe points from PD's durable records. `retention_ms` is that of
-/// ALTER SYSTEM.
+/// Reads the GC safe point and the service safe points from PD's durable records.
 pub(super) fn load(
     durable: &BTreeMap<Bytes, Bytes>,
     rules: GcRules,
-    retention_ms: Option<u64>,
     now: ClockReading,
 ) -> Result<SafePoint, MetaError> {
     let chosen = proto::Timestamp(load_u64(durable, keys::safe_point())?.unwrap_or(0));
     let mut state = SafePoint::restore(rules, chosen, now.monotonic_ms);
-    state.retention_ms = retention_ms;
 
     let key = keys::service_safe_points();
     let stored = durable.get(&key).cloned().unwrap_or_default();
@@ -123,6 +120,9 @@ impl Service {
     /// caller must resolve the locks of all older transactions and then call [`Service::locks_cleared`].
     pub async fn next_safe_point(&self, now: ClockReading) -> Result<Option<proto::Timestamp>, MetaError> {
         let _writer = self.write_lock.lock().await;
+        // The members may have changed, and with them the flags.
+        self.write_and_adopt_flags(None).await?;
+
         let next = {
             let state = self.state.lock();
             let stores = state.cluster.member_ids();

@@ -36,6 +36,9 @@ pub(super) async fn load_or_bootstrap(
         wire::Store::decode(value.clone()).map_err(corrupt)
     };
     let mut stores = stores.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
+    for store in &mut stores {
+        store.labels = proto::placement::separate_labels(&store.labels);
+    }
 
     if super::load_u64(durable, keys::cluster_id())?.is_some_and(|id| id != cluster.0) {
         for store in &mut stores {

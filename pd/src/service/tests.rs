@@ -69,7 +69,8 @@ const CLUSTER: ClusterId = ClusterId(0xC);
 
 fn founder(id: u64) -> Store {
     let build = Some(wire::Build::current());
-    Store { id, address: format!("n{id}:1"), uuid: vec![id as u8; 16].into(), build, ..Store::default() }
+    let flags = Some(wire::ClusterSettings::default());
+    Store { id, address: format!("n{id}:1"), uuid: vec![id as u8; 16].into(), build, flags, ..Store::default() }
 }
 
 async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
@@ -599,4 +600,49 @@ async fn placement_rules_have_at_most_4_mib() {
     admin(&pd, now(0), Body::SetPlacementRules(rules(longest_key))).await.expect("they fit");
     let refusal = admin(&pd, now(0), Body::SetPlacementRules(rules(longest_key + 1))).await.expect_err("too large");
     assert!(refusal.contains("larger than"), "{refusal}");
+}
+
+#[tokio::test]
+async fn the_past_stays_until_all_stores_have_told_their_flags() {
+    const HOUR_MS: u64 = 3_600_000;
+    let region = Arc::default();
+    let pd = lead(&region, 5, now(0)).await;
+    report_all(&pd, now(0)).await;
+    let report = |id: u64, flags| {
+        let store = StoreStatus { store: Some(Store { flags, ..founder(id) }), ..StoreStatus::default() };
+        pd.heartbeat(now(1), HeartbeatRequest { store: Some(store), ..beat(id, now(1)) })
+    };
+    let kept_ms = |pd: &Service| {
+        let safe_point = &pd.state.lock().safe_point;
+        safe_point.retention_ms.max(safe_point.possible_retention_ms)
+    };
+    assert_eq!(kept_ms(&pd), HOUR_MS / 6);
+
+    report(3, None).await.expect("leads");
+    assert_eq!(kept_ms(&pd), proto::settings::GC_RETENTION_MAX_MS, "no past was given up so far");
+
+    let flags = wire::ClusterSettings { gc_retention_ms: Some(HOUR_MS), ..Default::default() };
+    report(3, Some(flags)).await.expect("leads");
+    assert_eq!(kept_ms(&pd), HOUR_MS);
+
+    report_all(&pd, now(2)).await;
+    assert_eq!(kept_ms(&lead(&region, 6, now(3)).await), HOUR_MS, "the flag is stored");
+}
+
+#[tokio::test]
+async fn labels_that_were_stored_as_one_are_taken_apart() {
+    let region = Arc::default();
+    let pd = lead(&region, 5, now(0)).await;
+    let joined = Store { labels: [("zone".to_owned(), "a,rack=1".to_owned())].into(), ..founder(2) };
+    pd.write(vec![super::stores::record_write(&joined)]).await.expect("leads");
+
+    let pd = lead(&region, 6, now(1)).await;
+    let labels = || pd.state.lock().cluster.store(StoreId(2)).expect("a founder").labels.clone();
+    let expected: std::collections::HashMap<_, _> =
+        [("zone", "a"), ("rack", "1")].map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    assert_eq!(labels(), expected);
+
+    let store = Some(StoreStatus { store: Some(joined), ..StoreStatus::default() });
+    pd.heartbeat(now(1), HeartbeatRequest { store, ..beat(2, now(1)) }).await.expect("leads");
+    assert_eq!(labels(), expected);
 }

@@ -1,95 +1,22 @@
-//! Parses the sizes and durations of all flags and configuration keys.
-//!
-//! A number without a unit is refused, unless the flag has a default unit. Flags such as `--keep` have none, because a
-//! wrong guess would delete backups.
+//! The parsers of flags that take durations.
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use anyhow::{anyhow, bail, ensure};
-use humantime::format_duration;
-
-/// One second.
-pub const SECOND: Duration = Duration::from_secs(1);
-/// 24 hours.
-pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The longest duration of any flag: 100 years. Adding it to a clock's reading cannot overflow.
-pub const DURATION_MAX: Duration = DAY.saturating_mul(36_525);
-
-/// The most digits of one number in a duration: enough for [`DURATION_MAX`] in seconds. Longer numbers are kept from
-/// `humantime`, which can panic instead of reporting an overflow.
-const DIGITS_MAX: usize = 10;
-
-/// Parses a duration such as `500ms`, `1.5h`, `1h 30min` or `7days`.
-///
-/// Fails if the text is no duration, lies outside `range`, or has no unit and `default_unit` is `None`.
-pub fn parse_duration(
-    text: &str,
-    default_unit: Option<&str>,
-    range: RangeInclusive<Duration>,
-) -> anyhow::Result<Duration> {
-    const EXPECTED: &str = "expected a duration with a unit, such as 500ms, 30s, 10min, 6h or 7days";
-
-    let text = with_unit(text, default_unit).ok_or_else(|| anyhow!(EXPECTED))?;
-    let mut numbers = text.split(|character: char| !character.is_ascii_digit());
-    ensure!(numbers.all(|number| number.len() <= DIGITS_MAX), "a number may have at most {DIGITS_MAX} digits");
-
-    // `humantime` reads `30M` as 30 months.
-    ensure!(!text.contains('M'), "the unit M is ambiguous: write min or months");
-
-    match humantime::parse_duration(&text) {
-        Ok(duration) if range.contains(&duration) => Ok(duration),
-        Ok(_) | Err(humantime::DurationError::NumberOverflow) => {
-            bail!("must be between {} and {}", format_duration(*range.start()), format_duration(*range.end()))
-        }
-        Err(_) => bail!(EXPECTED),
-    }
-}
+use anyhow::ensure;
+pub use proto::units::{DAY, DURATION_MAX, SECOND, parse_duration, parse_size};
 
 /// Returns the parser of a flag for a duration in `range`, whose default unit is the second.
 pub fn duration_or_seconds(range: RangeInclusive<Duration>) -> impl Fn(&str) -> anyhow::Result<Duration> + Clone {
     move |text| parse_duration(text, Some("s"), range.clone())
 }
 
-/// Parses a size such as `96MiB` or `1.5GiB` into bytes. `MB` and `M` mean MiB too, as in PostgreSQL.
-///
-/// Fails if the text is no size, lies outside `range`, or has no unit and `default_unit` is `None`.
-pub fn parse_size(text: &str, default_unit: Option<&str>, range: RangeInclusive<u64>) -> anyhow::Result<u64> {
-    const EXPECTED: &str = "expected a size with a unit, such as 512KiB, 96MiB or 4GiB";
-
-    let text = with_unit(text, default_unit).ok_or_else(|| anyhow!(EXPECTED))?;
-    ensure!(text.starts_with(|first: char| first.is_ascii_digit()), EXPECTED);
-
-    match parse_size::Config::new().with_binary().parse_size(&text) {
-        Ok(bytes) if range.contains(&bytes) => Ok(bytes),
-        Ok(_) | Err(parse_size::Error::PosOverflow) => {
-            bail!("must be between {} and {}", format_size(*range.start()), format_size(*range.end()))
-        }
-        Err(_) => bail!(EXPECTED),
-    }
-}
-
-/// Returns `text` if it ends with a unit, and otherwise appends the default unit, if there is one.
-fn with_unit(text: &str, default_unit: Option<&str>) -> Option<String> {
-    let text = text.trim();
-    if text.ends_with(char::is_alphabetic) {
-        return Some(text.to_owned());
-    }
-
-    // In `1h30`, the last number is hardly meant in the default unit.
-    if text.contains(char::is_alphabetic) {
-        return None;
-    }
-
-    default_unit.map(|unit| format!("{text}{unit}"))
-}
-
-/// Formats a size in the largest unit that divides it.
-fn format_size(bytes: u64) -> String {
-    for (shift, unit) in [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")] {
-        if bytes > 0 && bytes.trailing_zeros() >= shift {
-            return format!("{}{unit}", bytes >> shift);
-        }
-    }
-
-    format!("{bytes}B")
+/// Like [`parse_duration`], for how long something is kept or valid. There `6m` may well be meant as six months.
+pub fn parse_lifetime(
+    text: &str,
+    default_unit: Option<&str>,
+    range: RangeInclusive<Duration>,
+) -> anyhow::Result<Duration> {
+    let mut units = text.split(|character: char| !character.is_alphabetic());
+    ensure!(units.all(|unit| unit != "m"), "the unit m is ambiguous: write min or months");
+    parse_duration(text, default_unit, range)
 }

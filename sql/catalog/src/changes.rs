@@ -7,7 +7,10 @@ use std::{
 };
 
 use pg::ObjectKind;
-use proto::version::{Feature, UPGRADE_TEST_TABLE};
+use proto::{
+    settings::Setting,
+    version::{Feature, UPGRADE_TEST_TABLE},
+};
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
@@ -47,6 +50,8 @@ pub struct CatalogChanges {
     pub dropped_objects: Vec<u32>,
     /// The edited roles, if the transaction has changed any role.
     pub roles: Option<Arc<Roles>>,
+    /// The settings of the cluster that the transaction has set or reset.
+    pub settings: BTreeMap<Setting, Option<u64>>,
     /// The databases that the transaction has created, altered or dropped, by id.
     pub databases: BTreeMap<u32, DatabaseChange>,
     /// The contents of the databases that the transaction has created as copies, by id.
@@ -105,6 +110,9 @@ impl CatalogChanges {
     /// Returns the features of these changes that need a newer cluster version than the oldest supported one.
     pub fn gated_features(&self) -> Vec<Feature> {
         let mut features = Vec::new();
+        if !self.settings.is_empty() {
+            features.push(Feature::ClusterSettings);
+        }
         if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
             features.push(Feature::UpgradeTest);
         }
@@ -134,6 +142,7 @@ impl CatalogChanges {
             .chain(self.put.iter().cloned().map(Record::Table))
             .chain(self.put_sequences.iter().cloned().map(Record::Sequence))
             .chain(self.roles.clone().map(Record::Roles))
+            .chain(self.settings.iter().map(|(setting, value)| Record::Setting(*setting, *value)))
             .chain(self.databases.iter().map(|(id, change)| Record::Database(*id, change.after.clone())))
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }

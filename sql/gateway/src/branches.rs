@@ -5,7 +5,7 @@
 //!   the job           wait ─► fill span by span, and store the position ─► commit: the origin goes ─► release
 //! ```
 //!
-//! The job waits for [`FILL_DELAY`], so that a short-lived branch copies only what it touches. It runs on the gateway
+//! The job waits for the fill delay, so that a short-lived branch copies only what it touches. It runs on the gateway
 //! that has created the branch, or on another one once that is dead. Two jobs would do no harm ([`kv::FillSource`]).
 //!
 //! Each branch has its own service safe point. With one for all, a gateway with an outdated catalog could move it past
@@ -18,7 +18,7 @@ use std::{
 };
 
 use catalog::{
-    Database, LeasedCatalog, Roles,
+    Database, LeasedCatalog,
     changes::CatalogChanges,
     database::{BranchOrigin, DatabaseChange},
     error::{SqlResult, SqlState},
@@ -32,14 +32,10 @@ use kv::{CommitOptions, Job, JobKind, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, table_prefix},
+    settings::Setting,
 };
 
-use crate::{Gateway, config::GatewayConfig, setting_units::duration};
-
-/// The setting for how long after its creation a branch begins to be filled. -1 means never.
-pub const FILL_DELAY: &str = "flaredb.branch_fill_delay";
-/// The default of [`FILL_DELAY`].
-pub const DEFAULT_FILL_DELAY: &str = "5min";
+use crate::{Gateway, config::GatewayConfig};
 
 /// The start of the name of a branch's service safe point. The branch's unique id follows.
 const SERVICE_PREFIX: &str = "branch-";
@@ -53,11 +49,6 @@ const ORPHAN_AGE: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the job works on a branch before it stores its position.
 const SLICE: Duration = Duration::from_secs(2);
-
-fn fill_delay(roles: &Roles) -> Option<Duration> {
-    duration(roles.system_settings.get(FILL_DELAY).map_or(DEFAULT_FILL_DELAY, String::as_str))
-        .map(Duration::from_millis)
-}
 
 /// Returns the name of the service safe point of the branch with this unique id.
 pub(crate) fn service_name(branch: u64) -> String {
@@ -114,7 +105,7 @@ impl BranchJobs {
         for (branch, origin) in branches {
             let age =
                 Duration::from_millis(now.physical_ms().saturating_sub(Timestamp(origin.created_ts).physical_ms()));
-            if fill_delay(cluster.roles()).is_none_or(|delay| age < delay) {
+            if cluster.cluster_settings().duration(Setting::BranchFillDelay).is_none_or(|delay| age < delay) {
                 break;
             }
 

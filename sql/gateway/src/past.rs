@@ -1,4 +1,4 @@
-//! The cluster's past: how long it is kept, and the deletion of dropped data once it has expired.
+//! The cluster's past: the deletion of dropped data once it has expired.
 //!
 //! ```text
 //!   the GC safe point advances ─► find the dropped notes below it ─► publish the catalog ─► delete keys and notes
@@ -9,25 +9,15 @@
 use std::{sync::Weak, time::Duration};
 
 use catalog::{
-    Roles,
     error::SqlResult,
     store::{self, dropped},
 };
 use proto::Timestamp;
 
-use crate::{Gateway, branches::service_name, config::GatewayConfig, garbage::BATCH_MAX, setting_units::duration};
+use crate::{Gateway, branches::service_name, config::GatewayConfig, garbage::BATCH_MAX};
 
-/// The setting for how long old versions and dropped data stay. -1 leaves that to the flag `--gc-retention`.
-pub const RETENTION: &str = "flaredb.gc_retention";
-/// The least value of [`RETENTION`], in ms.
-pub const MIN_RETENTION_MS: u64 = 1_000;
 /// How often a gateway asks PD for the GC safe point.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-
-/// Returns the cluster's value of [`RETENTION`] in ms, if it has one.
-pub(crate) fn retention_ms(roles: &Roles) -> Option<u64> {
-    duration(roles.system_settings.get(RETENTION)?)
-}
 
 /// What stands between a purge and its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +65,9 @@ impl Gateway {
         for batch in notes.chunks(BATCH_MAX) {
             is_complete &= dropped::delete_expired(client, batch, safe_point).await?;
         }
+
+        // The constraints of the deleted storage have gone with its notes.
+        self.announce_placement().await;
         Ok(if is_complete { safe_point } else { swept_until })
     }
 

@@ -230,7 +230,7 @@ pub struct Roles {
     pub login_rules: Option<String>,
     /// The cluster's [placement parameters](crate::snapshot::placement), by name.
     pub placement: BTreeMap<String, String>,
-    /// The values set by ALTER SYSTEM, by setting name.
+    /// The defaults of all sessions that ALTER SYSTEM has set, by name. See also [`crate::snapshot::settings`].
     pub system_settings: BTreeMap<String, String>,
     /// Privileges on the namespaces of the public KV service.
     pub namespace_grants: Vec<NamespaceGrant>,

@@ -15,6 +15,7 @@ pub mod partition_constraint;
 pub mod placement;
 pub(crate) mod reload;
 pub mod schemas;
+pub mod settings;
 pub(crate) mod slots;
 pub mod summary;
 mod timeline;
@@ -23,6 +24,7 @@ pub(crate) mod usage;
 use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Operation, authority::RoleNames};
+use proto::settings::{ClusterSettings, Setting};
 
 use self::{
     databases::Databases,
@@ -74,6 +76,8 @@ pub(crate) enum Record {
         database: u32,
         count: u64,
     },
+    /// The value that ALTER SYSTEM has given to a setting of the cluster.
+    Setting(Setting, Option<u64>),
     /// Whether the cluster is a standby.
     StandbyMark(bool),
 }
@@ -93,6 +97,7 @@ impl Record {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterPart {
     roles: Arc<Roles>,
+    settings: Arc<ClusterSettings>,
     pub databases: Databases,
     pub summaries: Summaries,
     is_standby: bool,
@@ -113,6 +118,7 @@ impl CatalogSnapshot {
             Record::MentionCount { role, database, count } => {
                 Arc::make_mut(&mut self.cluster).summaries.put_mention_count(role, database, count);
             }
+            Record::Setting(setting, value) => self.put_setting(setting, value),
             Record::StandbyMark(is_standby) => Arc::make_mut(&mut self.cluster).is_standby = is_standby,
         }
     }

@@ -15,10 +15,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv::Txn;
 use prost::Message;
-use proto::keyspace::{SQL_KEYSPACE, split_prefix};
+use proto::{
+    keyspace::{SQL_KEYSPACE, split_prefix},
+    settings::Setting,
+};
 
 use super::{
-    DATABASES, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLE_MENTIONS, ROLES, SEQUENCES, STANDBY_MARK,
+    DATABASES, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLE_MENTIONS, ROLES, SEQUENCES, SETTINGS, STANDBY_MARK,
     SUMMARIES_OF_DATABASES, corrupt, id_key, number,
 };
 use crate::{
@@ -42,7 +45,8 @@ const MAX_CHANGED_TABLES: usize = 32_768;
 /// because a table's expressions may name them.
 pub(super) const DATABASE_TABLES: [u64; 4] = [OBJECTS, SEQUENCES, DESCRIPTORS, PROTECTIONS];
 /// The system tables of the cluster part, which also has the [`SHARED`] records of [`PROTECTIONS`].
-pub(super) const CLUSTER_TABLES: [u64; 5] = [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STANDBY_MARK];
+pub(super) const CLUSTER_TABLES: [u64; 6] =
+    [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STANDBY_MARK, SETTINGS];
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
 #[derive(Clone, PartialEq, Message)]
@@ -159,6 +163,10 @@ pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> SqlResult<Record> {
         (ROLE_MENTIONS, &[role, database], _) => {
             let count = value.map(|value| number(value, "a count")).transpose()?.map_or(0, u64::from_be_bytes);
             Record::MentionCount { role, database, count }
+        }
+        (SETTINGS, &[setting], _) => {
+            let value = value.map(|value| number(value, "a setting")).transpose()?.map(u64::from_be_bytes);
+            Record::Setting(Setting::numbered(setting).ok_or_else(bad_key)?, value)
         }
         (STANDBY_MARK, [_], _) => Record::StandbyMark(value.is_some()),
         _ => return Err(bad_key()),

@@ -12,7 +12,7 @@
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
 //!   table 10 table locks    database ‖ oid     → holders                 see `gateway::table_locks`
 //!   table 11 objects        database ‖ oid     → descriptor (object.rs)  views, types, functions …
-//!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or the cluster's settings
+//!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or what all sessions share
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
 //!   table 14 dropped notes                                               see `dropped`
 //!   table 15 statistics     storage id u64     → counts, a sample        see `table::statistics`
@@ -29,6 +29,7 @@
 //!   table 41 summaries      database           → its TTL, placement …    see `summary`
 //!   table 42 role mentions  role ‖ database    → number of objects       see `summary`
 //!   table 43 storage owners storage id u64     → database ‖ table's oid
+//!   table 47 settings       setting u32        → u64                     see `snapshot::settings`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -43,6 +44,7 @@ pub mod ids;
 pub mod journal;
 mod loading;
 pub mod past;
+pub mod placement_notes;
 pub mod prepared;
 pub mod replay;
 pub mod sequence;
@@ -115,8 +117,9 @@ const SUMMARIES_OF_DATABASES: u64 = 41;
 const ROLE_MENTIONS: u64 = 42;
 const STORAGE_OWNERS: u64 = 43;
 const STANDBY_MARK: u64 = 44;
+const SETTINGS: u64 = 47;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
-pub const BACKED_UP: [u64; 12] = [
+pub const BACKED_UP: [u64; 13] = [
     DESCRIPTORS,
     NAMES,
     COUNTERS,
@@ -129,6 +132,7 @@ pub const BACKED_UP: [u64; 12] = [
     SUMMARIES_OF_DATABASES,
     ROLE_MENTIONS,
     STORAGE_OWNERS,
+    SETTINGS,
 ];
 
 /// The id of the stored counter that holds the catalog version.
@@ -256,7 +260,7 @@ pub async fn version(txn: &Txn) -> SqlResult<u64> {
     decode_version(txn.get(&version_key()).await?)
 }
 
-/// Returns the key of the row that holds the cluster-wide settings, such as those of ALTER SYSTEM.
+/// Returns the key of the row that holds what all sessions share, such as their defaults from ALTER SYSTEM.
 pub fn roles_key() -> Bytes {
     role_key(RoleKey::Settings)
 }

@@ -2,6 +2,7 @@
 
 mod advice_stash;
 pub mod authorize;
+pub mod cluster_settings;
 pub mod grant;
 mod membership;
 pub mod owner;

@@ -20,10 +20,11 @@ use gateway::{
     login::{Md5Hash, Verifier, parse_rules, parse_user_maps, user_maps::USER_MAPS_SETTING},
 };
 use pg::settings::Assignment;
+use proto::settings::Setting;
 use uuid::Uuid;
 
 use super::{
-    advice_stash,
+    advice_stash, cluster_settings,
     membership::{self, Administrator},
     owner,
 };
@@ -102,7 +103,7 @@ pub async fn run(
         }
         RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
         RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
-            set_system_setting(&catalog, &mut roles, name, value.as_deref())?;
+            set_system_setting(gateway, pending, &mut roles, name, value.as_deref()).await?;
             // A setting needs no random secret for logins, so a simulation that changes one still repeats.
             if roles.has_changed_since(&before) {
                 pending.put_roles(roles);
@@ -120,7 +121,7 @@ pub async fn run(
             advice_stash::apply(&catalog, &mut roles.advice_stashes, name, change)?;
             "SELECT"
         }
-        RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
+        RoleStatement::ResetSystemSettings => reset_system_settings(pending, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
             for (at, name) in names.iter().enumerate() {
                 if !names[..at].contains(name) || before.named(name).is_none() {
@@ -173,10 +174,19 @@ fn grant_initial_memberships(
     Ok(notices)
 }
 
-/// Runs ALTER SYSTEM SET or RESET for a setting that applies to all sessions. Fails with 42501 unless the user is a
-/// superuser.
-fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
-    deny_unless_superuser(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+/// Runs ALTER SYSTEM SET or RESET for a setting of the cluster, or for a default of all sessions. Fails with 42501 unless
+/// the user is a superuser.
+async fn set_system_setting(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    roles: &mut Roles,
+    name: &str,
+    value: Option<&str>,
+) -> SqlResult<()> {
+    deny_unless_superuser(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    if let Some(setting) = Setting::named(name) {
+        return cluster_settings::set(gateway, pending, roles, setting, value).await;
+    }
     if name == USER_MAPS_SETTING {
         value.map(parse_user_maps).transpose()?;
     }
@@ -198,8 +208,9 @@ fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&s
 }
 
 /// Runs ALTER SYSTEM RESET ALL, and returns the command tag. Fails with 42501 unless the user is a superuser.
-fn reset_system_settings(catalog: &CatalogSnapshot, roles: &mut Roles) -> SqlResult<&'static str> {
-    deny_unless_superuser(catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
+fn reset_system_settings(pending: &mut PendingDdl, roles: &mut Roles) -> SqlResult<&'static str> {
+    deny_unless_superuser(&pending.catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
+    cluster_settings::reset_all(pending, roles);
     // The user maps stay, like the login rules that refer to them.
     roles.system_settings.retain(|name, _| name == USER_MAPS_SETTING);
     roles.placement.clear();

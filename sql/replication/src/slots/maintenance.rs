@@ -41,7 +41,7 @@ async fn maintain_slots_once(client: &Client, catalog: &CatalogSnapshot) -> SqlR
 
     let now = client.timestamp().await?;
     let slots = purge(client, catalog).await?;
-    let limits = limits(client, catalog.roles()).await?;
+    let limits = limits(client, catalog).await?;
 
     for slot in &slots {
         if slot.invalidated_ms != 0 {

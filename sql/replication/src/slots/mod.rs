@@ -21,16 +21,13 @@ pub mod record;
 use std::time::Duration;
 
 use catalog::{
-    CatalogSnapshot, Roles,
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     store::commit,
 };
-use gateway::{
-    liveness::{Liveness, LivenessRule, SessionList},
-    setting_units::duration,
-};
+use gateway::liveness::{Liveness, LivenessRule, SessionList};
 use kv::{Client, ScanOptions, Txn};
-use proto::Timestamp;
+use proto::{Timestamp, settings::Setting};
 
 use self::record::{Slot, SlotLimits};
 
@@ -39,10 +36,6 @@ use self::record::{Slot, SlotLimits};
 pub const MAX_SLOTS: usize = 200;
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
-/// The setting that limits how far a slot may lag, and thereby how long it holds garbage collection back.
-pub const KEEP_TIME: &str = "flaredb.max_slot_keep_time";
-/// The default of [`KEEP_TIME`].
-pub const DEFAULT_KEEP_TIME: &str = "1d";
 /// The maximum number of attempts at a transaction on slots that meets write conflicts.
 const ATTEMPTS: usize = 100;
 
@@ -63,14 +56,10 @@ pub struct SlotStatus {
     pub record: Slot,
 }
 
-/// Returns the cluster's value of [`KEEP_TIME`]; `None` means no limit.
-fn retention_limit(roles: &Roles) -> Option<Duration> {
-    duration(roles.system_settings.get(KEEP_TIME).map_or(DEFAULT_KEEP_TIME, String::as_str)).map(Duration::from_millis)
-}
-
 /// Returns the current conditions under which a slot stays valid.
-pub async fn limits(client: &Client, roles: &Roles) -> SqlResult<SlotLimits> {
-    Ok(SlotLimits { keep_time: retention_limit(roles), timeline_start: client.timeline_start().await? })
+pub async fn limits(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<SlotLimits> {
+    let keep_time = catalog.cluster_settings().duration(Setting::MaxSlotKeepTime);
+    Ok(SlotLimits { keep_time, timeline_start: client.timeline_start().await? })
 }
 
 /// Returns the error 42704 for a slot that does not exist.
@@ -114,7 +103,7 @@ pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<V
     }
 
     let sessions = SessionList::fetch(client).await?;
-    let limits = limits(client, catalog.roles()).await?;
+    let limits = limits(client, catalog).await?;
 
     let mut statuses = Vec::new();
     for slot in slots {

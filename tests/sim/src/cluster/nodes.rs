@@ -222,7 +222,7 @@ impl<T: Application> Nodes<T> {
             },
             client: kv::ClientConfig { seed: rng.random(), plant: bug.kv_bug(), ingest_bytes: 0, run_keys, ..client },
             caches: blocks::LIMITS,
-            verify_every: Duration::ZERO,
+            flags: proto::settings::ClusterSettings { verify_every_ms: Some(0), ..Default::default() },
             rules: bug.adjust_pd_rules(cluster.software.rules.clone()),
             planted: bug.pd_bug(),
         }

@@ -2,6 +2,7 @@
 
 mod port_secret;
 mod saved_files;
+mod settings;
 mod start;
 mod units;
 

@@ -109,7 +109,7 @@ pub(super) fn session_system_view(
             pg_hba_file_rules(&login::rules_in_force(view.snapshot().roles(), view.gateway.is_trusting())?)
         }
         "pg_ident_file_mappings" => pg_ident_file_mappings(&login::user_maps_in_force(view.snapshot().roles())?),
-        "pg_file_settings" => pg_file_settings(view.snapshot().roles()),
+        "pg_file_settings" => pg_file_settings(&view.snapshot()),
         "pg_cursors" => pg_cursors(portals),
         _ => return Ok(None),
     };
@@ -117,10 +117,17 @@ pub(super) fn session_system_view(
 }
 
 /// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.
-fn pg_file_settings(roles: &catalog::Roles) -> SystemTable {
+fn pg_file_settings(catalog: &catalog::CatalogSnapshot) -> SystemTable {
+    let roles = catalog.roles();
+    let mut settings = roles.system_settings.clone();
+    settings.remove(USER_MAPS_SETTING);
+    for setting in proto::settings::Setting::ALL {
+        let value = catalog.cluster_settings().get(setting);
+        settings.extend(value.map(|value| (setting.name().to_owned(), setting.format(value))));
+    }
+
     let mut rows = SystemTable::of(PG_CATALOG, "pg_file_settings");
-    let settings = roles.system_settings.iter().filter(|(name, _)| name.as_str() != USER_MAPS_SETTING);
-    for (number, (name, value)) in (1..).zip(settings.chain(&roles.placement)) {
+    for (number, (name, value)) in (1..).zip(settings.iter().chain(&roles.placement)) {
         let applied = ("applied", truth(true));
         rows.push(&[("seqno", Datum::Int4(number)), ("name", text(name)), ("setting", text(value)), applied]);
     }

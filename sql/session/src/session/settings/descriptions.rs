@@ -113,7 +113,13 @@ pub(crate) fn format_with_largest_unit(name: &str, value: &str) -> SqlResult<Str
         (Ok(number), unit) if family.is_some_and(|units| units.contains(&unit)) => {
             number * size(unit) / size(description.unit)
         }
-        _ => return Err(invalid(format!("invalid value for parameter \"{name}\": \"{value}\""))),
+        // FlareDB's own sizes also take the units of its flags.
+        _ if name.starts_with("flaredb.")
+            && let Ok(bytes) = proto::units::parse_size(value, None, 0..=u64::MAX) =>
+        {
+            bytes as f64 / size(description.unit)
+        }
+        _ => return Err(super::values::invalid_value_error(name, value)),
     };
     let number = if description.vartype == "integer" { number.round() } else { number };
 
@@ -133,6 +139,22 @@ pub(crate) fn format_with_largest_unit(name: &str, value: &str) -> SqlResult<Str
         Some(units) => units.iter().find_map(in_whole_units).unwrap_or_else(|| format!("{number}{}", description.unit)),
         None => number.to_string(),
     })
+}
+
+/// Adds the units that a setting takes to the error about a `value` that is a number with another unit.
+pub(crate) fn with_valid_units_hint(name: &str, value: &str, error: SqlError) -> SqlError {
+    let own_unit =
+        DESCRIBED.get(&name.to_lowercase()).map_or("", |description| description.unit.trim_start_matches('8'));
+    let Some(units) = DISPLAY_UNITS.into_iter().find(|units| units.contains(&own_unit)) else { return error };
+
+    let value = value.trim();
+    let (number, unit) = value.split_at(value.find(|letter: char| !"+-.0123456789".contains(letter)).unwrap_or(0));
+    if number.parse::<f64>().is_err() || units.contains(&unit.trim()) {
+        return error;
+    }
+
+    let smaller = Vec::from_iter(units[1..].iter().rev().map(|unit| format!("\"{unit}\", ")));
+    error.with_hint(format!("Valid units for this parameter are {}and \"{}\".", smaller.concat(), units[0]))
 }
 
 /// Adds the values that an enum setting accepts to the error about an invalid one.

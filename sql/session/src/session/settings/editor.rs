@@ -70,10 +70,13 @@ impl SettingsEditor<'_> {
             self.outbox.add_parameter_changes(Vec::from_iter(change));
         }
 
-        if !self.settings.has_applied(cluster.roles()) {
-            self.backend.resources.reload_limits(cluster.roles());
+        if self.settings.has_applied(&cluster) {
+            return;
         }
-        if let Some(changes) = self.settings.apply_alter_system_values(cluster.roles()) {
+
+        self.backend.resources.reload_limits(cluster.roles());
+        let base = self.gateway.config().pd.base_settings();
+        if let Some(changes) = self.settings.apply_alter_system_values(&cluster, base) {
             self.outbox.add_parameter_changes(changes);
             // The search path may have changed.
             self.name_resolution.schema_changes += 1;

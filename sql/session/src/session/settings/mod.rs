@@ -38,6 +38,7 @@ use planner::{
     advice::{Advice, PlanMethod, Steering},
     plan::ColumnarMode,
 };
+use proto::settings::Setting;
 use table::write::Isolation;
 
 use self::{
@@ -184,7 +185,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("superuser_reserved_connections", "3", SettingKind::Fixed, false),
     define_setting("port", "5432", SettingKind::Fixed, false),
     define_setting("ssl", "off", SettingKind::Fixed, false),
-    define_setting(MAX_PREPARED_XACTS_SETTING, "1000", SettingKind::Fixed, false),
+    system::define_cluster_setting(Setting::MaxPreparedTransactions),
     define_setting("block_size", "8192", SettingKind::Fixed, false),
     define_setting("synchronize_seqscans", "on", BOOLEAN_SETTING_KIND, false),
     define_setting("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
@@ -262,9 +263,12 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("pgaudit.log_statement_once", "off", BOOLEAN_SETTING_KIND, false),
     define_setting(audit_settings::AUDIT_ROLE_SETTING, "", SettingKind::Free, false),
     define_setting(TRACE_SAMPLE_RATE_SETTING, "0", SettingKind::Fraction, false),
-    define_setting(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
-    define_setting(gateway::past::RETENTION, "-1", SettingKind::Fixed, false),
-    define_setting(gateway::branches::FILL_DELAY, gateway::branches::DEFAULT_FILL_DELAY, SettingKind::Fixed, false),
+    system::define_cluster_setting(Setting::MaxSlotKeepTime),
+    system::define_cluster_setting(Setting::GcRetention),
+    system::define_cluster_setting(Setting::BranchFillDelay),
+    system::define_cluster_setting(Setting::DownAfter),
+    system::define_cluster_setting(Setting::SplitSize),
+    system::define_cluster_setting(Setting::VerifyEvery),
     system::define_cron_setting(pg::extensions::pg_cron::DATABASE_NAME),
     system::define_cron_setting(pg::extensions::pg_cron::ENABLE_SUPERUSER_JOBS),
     system::define_cron_setting(pg::extensions::pg_cron::LAUNCH_ACTIVE_JOBS),
@@ -373,7 +377,7 @@ pub struct Settings {
     pub(super) generation: u64,
     /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
     /// the session has set its own value.
-    alter_system_values: Option<Arc<Roles>>,
+    alter_system_values: Option<Arc<system::SystemValues>>,
     /// The parsed settings of the client's socket.
     pub(super) socket_settings: ConnectionSettings,
     /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
@@ -619,8 +623,7 @@ impl Settings {
 
     /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
     pub(super) fn login_value_source(&self, name: &str) -> &'static str {
-        let is_of_cluster =
-            self.alter_system_values.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
+        let is_of_cluster = self.alter_system_values.as_ref().is_some_and(|values| values.get(name).is_some());
         let fallback = if is_of_cluster { "configuration file" } else { "default" };
         self.login_value_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
     }

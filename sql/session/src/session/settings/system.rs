@@ -3,23 +3,59 @@
 use std::sync::Arc;
 
 use catalog::{
-    Roles,
-    error::{SqlError, SqlResult, SqlState},
+    CatalogSnapshot, Roles,
+    error::{SqlError, SqlResult},
     snapshot::placement,
 };
-use gateway::{
-    branches::FILL_DELAY,
-    past::{MIN_RETENTION_MS, RETENTION},
-    setting_units::duration,
-};
+use ddl::access::cluster_settings;
 use pg::extensions::pg_cron;
-use replication::slots::KEEP_TIME;
+use proto::settings::{ClusterSettings, Setting};
 
 use super::{
-    BUILTIN_SETTINGS, MAX_PREPARED_XACTS_SETTING, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingLocation,
-    Settings, StoredValues, find_setting_storage, values::canonical_duration_or_off,
+    BUILTIN_SETTINGS, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingLocation, Settings, StoredValues,
+    find_setting_storage,
 };
 use crate::session::functions::is_transaction_mode_setting;
+
+/// What a session inherits from the cluster, and the records of the catalog that it comes from.
+#[derive(Debug)]
+pub(super) struct SystemValues {
+    roles: Arc<Roles>,
+    setting_records: Arc<ClusterSettings>,
+    /// The settings of the cluster that are not left to their defaults, as SHOW prints them.
+    cluster: Vec<(&'static str, String)>,
+}
+
+impl SystemValues {
+    /// `base` has the values of the cluster's settings without ALTER SYSTEM.
+    fn new(catalog: &CatalogSnapshot, base: ClusterSettings) -> Self {
+        let altered = catalog.cluster_settings();
+        let mut cluster = Vec::new();
+        for setting in Setting::ALL {
+            let Some(value) = altered.get(setting).or(base.get(setting)) else { continue };
+            let text = setting.format(value);
+            if altered.get(setting).is_some() || text != setting.default_text() {
+                cluster.push((setting.name(), text));
+            }
+        }
+
+        let setting_records = Arc::clone(catalog.setting_records());
+        SystemValues { roles: Arc::clone(catalog.roles()), setting_records, cluster }
+    }
+
+    /// Returns the value that the cluster gives a setting in place of its default.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        if let Some((_, text)) = self.cluster.iter().find(|(candidate, _)| *candidate == name) {
+            return Some(text);
+        }
+        self.roles.system_settings.get(name).filter(|_| Setting::named(name).is_none()).map(String::as_str)
+    }
+}
+
+/// Defines a setting of the cluster, which no session can change.
+pub(super) const fn define_cluster_setting(setting: Setting) -> SettingDefinition {
+    super::define_setting(setting.name(), setting.default_text(), SettingKind::Fixed, false)
+}
 
 /// Defines a setting of `pg_cron`, which no session can change.
 pub(super) const fn define_cron_setting(setting: pg_cron::Setting) -> SettingDefinition {
@@ -36,21 +72,12 @@ fn cron_setting_kind(name: &str) -> Option<SettingKind> {
     })
 }
 
-/// Returns a value of `flaredb.gc_retention` as SHOW prints it. Fails with 22023 unless it is -1 or at least a second.
-fn canonical_retention(value: &str) -> SqlResult<String> {
-    if duration(value).is_some_and(|ms| ms < MIN_RETENTION_MS) {
-        let message = format!("invalid value for parameter \"{RETENTION}\": \"{value}\"");
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("The least retention is 1s."));
-    }
-    canonical_duration_or_off(RETENTION, value)
-}
-
 impl SettingDefinition {
     /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no
     /// effect, nor those that belong to one transaction or to one client's byte stream.
     fn allows_alter_system(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
-            || [KEEP_TIME, RETENTION, FILL_DELAY, MAX_PREPARED_XACTS_SETTING].contains(&self.name)
+            || Setting::named(self.name).is_some()
             || cron_setting_kind(self.name).is_some();
         is_settable && !NO_EFFECT_SETTINGS.contains(&self.name) && !is_transaction_mode_setting(self.name)
     }
@@ -79,41 +106,37 @@ impl AlterSystemAssignment {
             }
         };
 
-        let checked = |value: &str| match row.name {
-            RETENTION => canonical_retention(value),
-            KEEP_TIME | FILL_DELAY => canonical_duration_or_off(row.name, value),
-            name if let Some(kind) = cron_setting_kind(name) => {
-                Settings::default().canonical_value(&super::define_setting(name, row.default, kind, false), value)
-            }
-            MAX_PREPARED_XACTS_SETTING => {
-                let settable = SettingDefinition { kind: SettingKind::Integer(0, 262_143), ..*row };
-                Settings::default().canonical_value(&settable, value)
-            }
-            _ => Settings::default().canonical_value(row, value),
-        };
+        if let (Some(setting), Some(text)) = (Setting::named(row.name), value) {
+            let value = cluster_settings::parse(setting, text)?.map(|value| setting.format(value));
+            return Ok(AlterSystemAssignment { name: row.name, value });
+        }
+
+        let kind = cron_setting_kind(row.name).unwrap_or(row.kind);
+        let checked = |value: &str| Settings::default().canonical_value(&SettingDefinition { kind, ..*row }, value);
         Ok(AlterSystemAssignment { name: row.name, value: value.map(checked).transpose()? })
     }
 }
 
 impl Settings {
-    /// Returns whether `roles` is the record that [`Self::apply_alter_system_values`] has last seen.
-    pub(super) fn has_applied(&self, roles: &Arc<Roles>) -> bool {
-        self.alter_system_values.as_ref().is_some_and(|current| Arc::ptr_eq(current, roles))
+    /// Returns whether `catalog` has the records that [`Self::apply_alter_system_values`] has last seen.
+    pub(super) fn has_applied(&self, catalog: &CatalogSnapshot) -> bool {
+        self.alter_system_values.as_ref().is_some_and(|current| {
+            Arc::ptr_eq(&current.roles, catalog.roles())
+                && Arc::ptr_eq(&current.setting_records, catalog.setting_records())
+        })
     }
 
-    /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if
-    /// they are unchanged, and otherwise the changes to report.
+    /// Applies the values of ALTER SYSTEM in `catalog`, over the `base` values of the cluster's settings. Returns `None`
+    /// if they are unchanged, and otherwise the changes to report.
     pub(in crate::session) fn apply_alter_system_values(
         &mut self,
-        roles: &Arc<Roles>,
+        catalog: &CatalogSnapshot,
+        base: ClusterSettings,
     ) -> Option<Vec<(String, String)>> {
-        if self.has_applied(roles) {
-            return None;
-        }
-
-        let is_same = match self.alter_system_values.replace(Arc::clone(roles)) {
-            Some(before) => before.system_settings == roles.system_settings,
-            None => roles.system_settings.is_empty(),
+        let new = Arc::new(SystemValues::new(catalog, base));
+        let is_same = match self.alter_system_values.replace(Arc::clone(&new)) {
+            Some(old) => old.roles.system_settings == new.roles.system_settings && old.cluster == new.cluster,
+            None => new.roles.system_settings.is_empty() && new.cluster.is_empty(),
         };
         if is_same {
             return None;
@@ -157,7 +180,7 @@ impl Settings {
     }
 
     fn value_from_alter_system(&self, row: &SettingDefinition) -> Option<&str> {
-        self.alter_system_values.as_ref()?.system_settings.get(row.name).map(String::as_str)
+        self.alter_system_values.as_ref()?.get(row.name)
     }
 
     /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed
@@ -190,7 +213,9 @@ mod tests {
             let AlterSystemAssignment { name, value } = AlterSystemAssignment::new(name, Some(value)).unwrap();
             roles.system_settings.insert(name.to_owned(), value.unwrap());
         }
-        settings.apply_alter_system_values(&Arc::new(roles))
+        let mut catalog = CatalogSnapshot::default();
+        catalog.set_roles(Arc::new(roles));
+        settings.apply_alter_system_values(&catalog, ClusterSettings::default())
     }
 
     #[test]

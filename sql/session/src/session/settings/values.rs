@@ -5,7 +5,7 @@ use std::time::Duration;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
-use super::descriptions::is_boolean;
+use super::descriptions::{is_boolean, with_valid_units_hint};
 
 pub(crate) use gateway::setting_units::duration;
 
@@ -83,7 +83,7 @@ pub(crate) fn invalid_value_error(name: &str, value: &str) -> SqlError {
     } else {
         format!("invalid value for parameter \"{name}\": \"{value}\"")
     };
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    with_valid_units_hint(name, value, SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }
 
 /// Returns a DateStyle value as SHOW prints it, such as `Postgres, DMY`. An omitted part keeps its value from `before`.
@@ -155,14 +155,6 @@ pub(crate) fn format_duration(milliseconds: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];
     let unit = units.iter().find(|(size, _)| milliseconds > 0 && milliseconds.is_multiple_of(*size));
     unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
-}
-
-/// Returns a duration, or -1 for "off", as SHOW prints it. Fails with 22023 for another value.
-pub(crate) fn canonical_duration_or_off(name: &str, value: &str) -> SqlResult<String> {
-    match value.trim() {
-        "-1" => Ok("-1".to_owned()),
-        _ => duration(value).map(format_duration).ok_or_else(|| invalid_value_error(name, value)),
-    }
 }
 
 /// Parses a timeout setting. 0 means no timeout, and gives `None`.

@@ -189,7 +189,7 @@ impl AcquiredSlot {
         // The record counts as verified from the start of the request, since it may change before the reply arrives.
         let requested_at = self.gateway_config.clock.now();
         let catalog = self.catalog.current();
-        let limits = slots::limits(&self.gateway_config.client, catalog.roles()).await?;
+        let limits = slots::limits(&self.gateway_config.client, &catalog).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
         let (transactions, bytes) = std::mem::take(&mut self.state.lock().unstored_txns_and_bytes);
         let selection = self.state.lock().requested_change_filter.clone();

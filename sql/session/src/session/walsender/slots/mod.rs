@@ -58,7 +58,7 @@ fn check_slot_valid(slot: &Slot) -> SqlResult<()> {
     let cause = if slot.is_of_old_timeline {
         "an unsafe recovery has begun a new timeline".to_owned()
     } else {
-        format!("it lagged by more than {}", slots::KEEP_TIME)
+        format!("it lagged by more than {}", proto::settings::Setting::MaxSlotKeepTime.name())
     };
     Err(slot_state_error(format!("cannot read from logical replication slot \"{}\"", slot.name))
         .with_detail(format!("This slot has been invalidated because {cause}."))
@@ -251,7 +251,7 @@ impl SlotAccess {
                     return Err(slots::missing(name));
                 }
                 None => {
-                    let limits = slots::limits(&client, catalog.roles()).await?;
+                    let limits = slots::limits(&client, &catalog).await?;
                     let claim = self.backend.claim_slot(name);
                     // Take the slot only if its record is still the one that was read, since others may race for it.
                     let expected = (record.id, record.holder);
