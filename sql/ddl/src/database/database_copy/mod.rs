@@ -11,11 +11,12 @@
 //!
 //! The copy has the oids of its original, so no definition is analysed and no row is decoded: keys only get another
 //! prefix. The exception is a backup's table whose values mean something else in this cluster (`foreign_values`). A
-//! branch leaves the keys of its large tables for later (`origins`).
+//! branch leaves the keys of its large tables for later (`origins`), and gets its template's `properties`.
 
 mod foreign_values;
 mod loader;
 mod origins;
+mod properties;
 mod records;
 mod roles;
 
@@ -23,16 +24,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, Database, Object, RelationId, Roles, Sequence, SequenceDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, Database, Object, RelationId, Sequence, SequenceDescriptor, Table, TableDescriptor,
     access::Securable,
     annotation::{AnnotationKind, WHOLE},
     descriptor::{TEMPORARY, record},
     error::{SqlError, SqlResult},
     large_object::{self, Metadata},
-    role::{
-        SettingDefault,
-        protection::{Protection, ProtectionChange},
-    },
+    role::protection::{Protection, ProtectionChange},
     store::{self, COLUMN_STATISTICS, OBJECT_STATISTICS, PARTITIONED_ROWS, SAMPLES, SUMMARIES, statistics_key},
 };
 use gateway::{Gateway, backend::Backend};
@@ -46,7 +44,10 @@ use proto::{
 use self::{loader::RawLoader, roles::RoleMapping};
 use crate::PendingDdl;
 
-pub use self::records::{RecordCursor, RecordSource, Records};
+pub use self::{
+    properties::TemplateProperties,
+    records::{RecordCursor, RecordSource, Records},
+};
 
 /// Where the original of a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -251,7 +252,8 @@ impl DatabaseCopy<'_> {
         let SourceDatabase { catalog, database, kind } = self.source;
         let securable = Securable::database(self.new_database);
         let of_database = catalog.protection(&Securable::database(database));
-        // A template passes on only its default privileges, which are stored with the database's own ACL.
+        // A template passes on only its default privileges, which are stored with the database's own ACL. A
+        // branch has got its owner and that ACL already.
         let of_database = match kind {
             SourceKind::Backup => Protection::clone(&of_database),
             SourceKind::Template | SourceKind::Branch(_) => Protection {
@@ -293,22 +295,8 @@ impl DatabaseCopy<'_> {
             ..self.new_database.clone()
         });
 
-        let new = Some(self.new_database.id);
-        let mut roles = Roles::clone(self.pending.catalog.roles());
-        for setting in catalog.roles().defaults_in(database.id) {
-            let role = setting.role.and_then(|role| self.roles.existing(role));
-            if role.is_some() != setting.role.is_some() {
-                continue;
-            }
-
-            let mut settings = roles.defaults(role, new).to_vec();
-            settings.push(SettingDefault { role, database: new, ..setting.clone() });
-            roles.set_defaults(role, new, settings);
-        }
-
-        if roles.has_changed_since(self.pending.catalog.roles()) {
-            self.pending.put_roles(roles);
-        }
+        let settings = catalog.roles().defaults_in(database.id);
+        properties::copy_settings(self.pending, settings, self.new_database.id, |role| self.roles.existing(role));
     }
 
     /// Returns the key ranges in which the original may have records, in key order, each with where they go.

@@ -1,7 +1,8 @@
 //! `CREATE DATABASE … TEMPLATE … AS OF SYSTEM TIME`, which creates a branch.
 //!
 //! The template is the database that had the name at that time. It is read at that snapshot, so it may be busy, renamed
-//! or dropped. [`Session::protect_branch`] decides who may read what in the branch.
+//! or dropped. [`Session::protect_branch`] decides who may read what in the branch. The database's own owner,
+//! privileges and settings are always today's ([`TemplateProperties`]).
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot, Database,
     access::Securable,
-    error::{SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState},
     garbage::Garbage,
     role::POSTGRES,
     store::{self, dropped},
@@ -18,7 +19,7 @@ use ddl::{
     access::authorize,
     database::{
         self,
-        database_copy::{SourceDatabase, SourceKind},
+        database_copy::{SourceDatabase, SourceKind, TemplateProperties},
     },
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -71,10 +72,15 @@ impl UtilityStatement for CreateBranch {
             let reading = read_template(&gateway, &present, &records, template.as_deref());
             let (catalog, last_catalog, database) = session.guard().run(reading.boxed()).await?;
 
+            let properties = TemplateProperties::new(&last_catalog, &database);
+            properties.complete(&mut create, &present);
             session.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
+            properties.pass_on(session.pending_copy()?, &name)?;
+
             let catalog = session.protect_branch(&create, &self.time, catalog, last_catalog).boxed().await?;
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
             session.copy_database(&name, original, &mut records).boxed().await?;
+            session.warn_of_short_room(&name).boxed().await;
             Ok(RunningStatement::new_completed(TAG))
         })
     }
@@ -138,6 +144,18 @@ impl SqlNode {
 }
 
 impl Session {
+    /// Warns if the new branch `name` lacks rows, and there is no room to fill them.
+    async fn warn_of_short_room(&mut self, name: &str) {
+        let is_unfilled = self.gateway.known_catalog().database(name).is_ok_and(|branch| branch.origin.is_some());
+        if is_unfilled && self.gateway.client().room_for_copies().await.is_ok_and(|bytes| bytes == 0) {
+            let message = format!("the disks have no room to fill the branch \"{name}\"");
+            let warning = SqlError::notice(Severity::Warning, SqlState::DISK_FULL, message)
+                .with_detail("It can be read and written, but backups and standbys lack it until it is filled.")
+                .with_hint("flaredb.jobs shows the filling, and what it waits for.");
+            self.outbox.add_notice(warning);
+        }
+    }
+
     async fn drop_branches_without_source(&mut self) -> SqlResult<Vec<String>> {
         let cluster = self.catalog.current();
         let branches = cluster.databases().filter(|database| database.lacks_source());

@@ -12,7 +12,10 @@ use catalog::{
     store,
     types::text::MAX_NAME_BYTES,
 };
-use ddl::database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind};
+use ddl::{
+    PendingDdl,
+    database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind},
+};
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 
 use super::command::SchemaStatement;
@@ -35,6 +38,12 @@ async fn read_backup_catalog(backup: &mut dyn RecordSource, name: &str) -> SqlRe
 }
 
 impl Session {
+    /// Returns the schema change of the open transaction, which has created the database of a copy.
+    pub(super) fn pending_copy(&mut self) -> SqlResult<&mut PendingDdl> {
+        let pending = self.ensure_open_transaction()?.pending.as_mut().map(Arc::make_mut);
+        pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))
+    }
+
     /// Copies `original` into the database `name`, which the open transaction has created, and commits. Returns the
     /// names of the roles that had to be created.
     pub(crate) async fn copy_database(
@@ -48,8 +57,7 @@ impl Session {
         let guard = self.guard();
         let new_database = self.snapshot().database(name)?;
         let txn = self.transaction().txn().await?;
-        let pending = self.ensure_open_transaction()?.pending.as_mut().map(Arc::make_mut);
-        let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
+        let pending = self.pending_copy()?;
 
         let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new_database);
         let created_roles = guard.run(copy.boxed()).await?;
