@@ -178,6 +178,14 @@ impl Job {
         self.scheduler.clock.sleep(RETRY_PAUSE)
     }
 
+    /// Shows why the job cannot go on for now. That counts as no failure.
+    pub fn wait_because(&self, reason: impl Display) {
+        self.update_status(|status| {
+            status.set_state(JobState::Retrying);
+            status.last_error = reason.to_string();
+        });
+    }
+
     /// Records the error of a piece of work that the job leaves undone.
     pub fn skip_after(&self, error: impl Display) {
         self.note_failure(&error.to_string(), JobState::Running);

@@ -99,13 +99,14 @@ pub mod service;
 mod sorted_run;
 pub mod space;
 pub mod store;
+mod table_claims;
 pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows,
-    EntryLocks, FillSource, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange, Page,
-    PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey,
+    EntryLocks, FillKind, FillSource, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange,
+    Page, PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey,
     RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
     SubstituteSnapshot, Txn, WriteQuota,
 };
@@ -129,4 +130,5 @@ pub use service::{
 pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;
+pub use table_claims::TableClaims;
 pub use txn::sorted_writes::SortedWrite;

@@ -318,7 +318,8 @@ mod tests {
     #[test]
     fn a_service_safe_point_holds_it_back_until_it_expires() {
         let mut pd = SafePoint::restore(RULES, Timestamp::ZERO, 0);
-        let point = proto::wire::ServiceSafePoint { service: "a".into(), ts: of(5).0, expires_ms: 1_200_001 };
+        let point =
+            proto::wire::ServiceSafePoint { service: "a".into(), ts: of(5).0, expires_ms: 1_200_001, tables: vec![] };
         pd.services.points.push(point);
         pd.report(A, 200_000, of(200_000), report(0, 0));
         assert_eq!(pd.next(200_000, of(200_000), &[A]), Some(of(5)));

@@ -3,6 +3,7 @@
 //!
 //! The GC safe point does not pass a claim, and PD refuses a claim below it. So an accepted claim is always complete.
 //! It also covers the rows of dropped tables, which are deleted only below the safe point.
+//! The exception is a claim that names its tables. The safe point passes it, and the sweeps leave those tables out.
 //!
 //! An unsafe recovery drops some commits and may add others, so it begins a new *timeline*. What a reader has seen
 //! before no longer matches the cluster's past, and PD refuses every claim from before the timeline's start.
@@ -17,6 +18,8 @@ use proto::{
 
 /// The maximum number of service safe points. Each change rewrites all of them.
 const MAX_SERVICES: usize = 10_000;
+/// The maximum number of tables that all claims together name. A claim beyond it holds the GC safe point back instead.
+const MAX_CLAIMED_TABLES: usize = 100_000;
 /// The maximum length of a service's name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 
@@ -34,9 +37,9 @@ pub fn live(record: &ServiceSafePoints, now: Timestamp) -> impl Iterator<Item = 
     record.points.iter().filter(move |point| point.expires_ms > now.physical_ms())
 }
 
-/// Returns the oldest timestamp that is claimed at `now`.
+/// Returns the oldest timestamp that is claimed for the whole cluster at `now`.
 pub fn oldest(record: &ServiceSafePoints, now: Timestamp) -> Option<Timestamp> {
-    live(record, now).map(|point| Timestamp(point.ts)).min()
+    live(record, now).filter(|point| point.tables.is_empty()).map(|point| Timestamp(point.ts)).min()
 }
 
 /// Returns the record with a timeline that begins at `start`, or `None` if it knows all these recovery plans already.
@@ -67,8 +70,10 @@ pub fn changed(
                 return Err(Refusal::Limit(limit));
             }
 
+            let table_count = points.iter().map(|point| point.tables.len()).sum::<usize>() + claim.tables.len();
+            let tables = if table_count <= MAX_CLAIMED_TABLES { claim.tables.clone() } else { Vec::new() };
             let expires_ms = now.physical_ms().saturating_add(claim.ttl_ms);
-            points.push(ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms });
+            points.push(ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms, tables });
         }
         Change::Remove(service) => points.retain(|point| point.service != *service),
     }
@@ -86,7 +91,7 @@ mod tests {
     }
 
     fn claim(service: &str, ms: u64, ttl_ms: u64) -> Change {
-        Change::Set(Claim { service: service.into(), ts: ts(ms).0, ttl_ms })
+        Change::Set(Claim { service: service.into(), ts: ts(ms).0, ttl_ms, tables: Vec::new() })
     }
 
     #[test]
@@ -99,6 +104,16 @@ mod tests {
         assert_eq!(oldest(&change(&both, claim("a", 20, 50)).unwrap(), ts(100)), Some(ts(20)));
         assert_eq!(oldest(&change(&both, Change::Remove("a".into())).unwrap(), ts(100)), Some(ts(30)));
         assert!(matches!(change(&both, claim(&"n".repeat(200), 20, 50)), Err(Refusal::Limit(_))));
+    }
+
+    #[test]
+    fn the_safe_point_passes_a_claim_on_tables_unless_they_are_too_many() {
+        let held_at = |table_count: usize| {
+            let tables = Vec::from_iter(0..table_count as u64);
+            let change = Change::Set(Claim { service: "a".into(), ts: ts(20).0, ttl_ms: 50, tables });
+            oldest(&changed(&ServiceSafePoints::default(), &change, ts(100), ts(10)).unwrap(), ts(100))
+        };
+        assert_eq!([1, MAX_CLAIMED_TABLES, MAX_CLAIMED_TABLES + 1].map(held_at), [None, None, Some(ts(20))]);
     }
 
     #[test]

@@ -4,6 +4,12 @@ use std::time::Duration;
 
 use proto::StoreId;
 
+/// The default of [`StoreConfig::disk_reserve`], in bytes.
+pub const DEFAULT_DISK_RESERVE: u64 = 512 << 20;
+/// The most bytes above the reserve at which work that can wait, such as the fill of a branch, waits for room. Below
+/// that, deleted ranges are compacted at once, so that such work sees what a DROP has freed.
+pub const TIGHT_DISK_MARGIN: u64 = 4 << 30;
+
 /// The settings of a store's Raft state machine.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
@@ -58,7 +64,7 @@ impl StoreConfig {
             log: LogBounds::default(),
             sync_every: Duration::from_secs(10),
             seed,
-            disk_reserve: 512 << 20,
+            disk_reserve: DEFAULT_DISK_RESERVE,
             limits: Limits::default(),
             planted: Planted::Nothing,
         }

@@ -64,7 +64,7 @@ pub mod verify;
 pub use api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, RegionSnapshot, Target};
 pub use apply::Applier;
 pub use clock::{Instant, MonotonicClock};
-pub use config::{Limits, LogBounds, Planted, StoreConfig};
+pub use config::{DEFAULT_DISK_RESERVE, Limits, LogBounds, Planted, StoreConfig, TIGHT_DISK_MARGIN};
 pub use effect::{Effects, Event, LogConflict};
 pub use handle::{Leadership, ReplicaStatus, StoreHandle, Tenure, together, wake_together};
 pub use metrics::Metrics;

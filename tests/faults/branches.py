@@ -3,8 +3,8 @@
     ./dev faults branches [--seconds 90] [--rounds 3] [--seed N]
 
 Each round copies the idle template, and branches the busy template at the time of that copy. Each statement then goes
-to both, and must get the same answer, while the template gets other writes. All rows are compared before the job fills
-the branch, and again once garbage collection has passed the branch's time.
+to both, and must get the same answer, while the template gets other writes. All rows are compared once garbage
+collection has passed the branch's time, and again after the job has filled the branch.
 """
 
 import argparse
@@ -237,7 +237,7 @@ class Round:
             splitter.close()
 
     def is_time_collected(self):
-        """Returns whether the GC safe point has passed the branch's time, which it may only after the filling."""
+        """Returns whether the GC safe point has passed the branch's time."""
         self.write_template()
         try:
             self.admin.attempt(f"SELECT count(*) FROM anchor AS OF SYSTEM TIME '{self.time}'")
@@ -245,16 +245,25 @@ class Round:
             return error.sqlstate == "72000"
         return False
 
+    def is_filled(self):
+        """Returns whether the branch can be branched. Its job is forgotten when that job's node is killed."""
+        try:
+            self.admin.attempt(f"CREATE DATABASE probe TEMPLATE {self.branch.database} AS OF SYSTEM TIME '-0s'")
+        except psycopg.Error:
+            return False
+        finally:
+            self.admin.run("DROP DATABASE IF EXISTS probe")
+        return True
+
     def run(self, seconds):
         self.create()
         self.run_faults(seconds * 2 / 3)
+        wait_for("the time of the unfilled branch is collected", PATIENCE_SECONDS, self.is_time_collected, every=0.5)
         self.compare_all(["customer", "purchase"])
-        if self.is_time_collected():
-            self.faults.append("garbage collection has passed an unfilled branch")
 
         self.admin.run("ALTER SYSTEM SET flaredb.branch_fill_delay = 0")
         self.run_faults(seconds / 3)
-        wait_for("the branch is filled, and its time is collected", PATIENCE_SECONDS, self.is_time_collected, every=0.5)
+        wait_for("the branch is filled", PATIENCE_SECONDS, self.is_filled, every=0.5)
         self.compare_all(["customer", "purchase", "archive"])
 
         if self.template.run("SELECT count(*) FROM purchase WHERE amount < 0") != [(0,)]:

@@ -44,7 +44,12 @@ impl Client {
     ///
     /// With `distinct`, fails with [`Error::AlreadyExists`] if a key already has a value that was not written at `ts`.
     /// Two loads with `distinct` must not write the same range concurrently.
-    pub async fn load(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
+    pub async fn load(&self, ts: Timestamp, run: SortedRun, distinct: bool) -> Result<(), Error> {
+        self.load_with(run, &LoadRequest { ts: ts.0, distinct, ..LoadRequest::default() }).await
+    }
+
+    /// Like [`Client::load`], with the timestamp and the options of `template`.
+    pub(super) async fn load_with(&self, mut run: SortedRun, template: &LoadRequest) -> Result<(), Error> {
         let bytes = run.bytes().len();
         // Split into equal parts, so that no small remainder is left.
         let part_bytes = bytes.div_ceil(bytes.div_ceil(MAX_LOAD_REQUEST_BYTES).max(1));
@@ -53,7 +58,7 @@ impl Client {
         while run.first_key().is_some() {
             let limit = if run.bytes().len() <= MAX_LOAD_REQUEST_BYTES { MAX_LOAD_REQUEST_BYTES } else { part_bytes };
             let (part, rest) = run.split(|_, bytes| bytes <= limit);
-            requests.push(self.load_sorted_run(ts, part, distinct).boxed());
+            requests.push(self.load_sorted_run(part, template).boxed());
             run = rest;
         }
         stream::iter(requests).buffer_unordered(MAX_PARALLEL_REQUESTS).try_collect::<()>().await
@@ -188,7 +193,7 @@ impl Client {
     }
 
     /// Loads `run` with one request to each region that it has keys in.
-    async fn load_sorted_run(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
+    async fn load_sorted_run(&self, mut run: SortedRun, template: &LoadRequest) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         let mut deadline = self.new_operation_deadline();
         let mut lock_wait = LockResolveState::one_lock_at_a_time();
@@ -196,7 +201,7 @@ impl Client {
             let route = self.locate(first, deadline).await?;
             let (region_rows, rest) = run.split(|key, _| route.region.range.contains(key));
             let ingest = region_rows.bytes().len() >= self.inner.config.ingest_bytes;
-            let request = LoadRequest { run: region_rows.bytes().clone(), ts: ts.0, distinct, ingest };
+            let request = LoadRequest { run: region_rows.bytes().clone(), ingest, ..template.clone() };
 
             // Scale the timeout with the size: a retry would build and replicate the file again.
             let timeout = backoff.attempt_timeout() * (1 + (region_rows.bytes().len() >> 21) as u32);

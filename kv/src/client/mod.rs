@@ -68,7 +68,7 @@ pub(crate) use buffer::set_index_conflict_check_ts;
 pub use commit::spill::prepared::{PreparedState, PreparedTxn, PreparingTxn};
 pub use commit::spill::sorted::{LockOrder, SortedPart};
 pub use feed::ChangeScan;
-pub use fill_sources::FillSource;
+pub use fill_sources::{FillKind, FillSource};
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;

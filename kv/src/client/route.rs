@@ -195,7 +195,7 @@ impl Client {
         deadline: Deadline,
     ) -> AttemptOutcome {
         if self.has_fill_sources()
-            && let Err(error) = self.fill_for_request(&body).await
+            && let Err(error) = self.fill_for_writes(&body).await
         {
             return AttemptOutcome::Failed(error);
         }

@@ -11,7 +11,7 @@ use proto::{
 };
 
 use super::Client;
-use crate::Error;
+use crate::{Error, TableClaims};
 
 impl Client {
     /// Keeps everything that snapshots from `ts` on can read, for `ttl` from now, also across restarts of all nodes.
@@ -19,8 +19,20 @@ impl Client {
     ///
     /// Fails with [`Error::SnapshotTooOld`] if some of that may already be deleted.
     pub async fn set_service_safe_point(&self, service: &str, ts: Timestamp, ttl: Duration) -> Result<(), Error> {
+        self.set_table_claim(service, ts, ttl, Vec::new()).await
+    }
+
+    /// Like [`Client::set_service_safe_point`], but keeps only the `tables` with these storage ids, and only for fills
+    /// ([`TableClaims`]). Without tables, it keeps all. Tables need `Feature::Rewind`.
+    pub async fn set_table_claim(
+        &self,
+        service: &str,
+        ts: Timestamp,
+        ttl: Duration,
+        tables: Vec<u64>,
+    ) -> Result<(), Error> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let claim = Claim { service: service.to_owned(), ts: ts.0, ttl_ms };
+        let claim = Claim { service: service.to_owned(), ts: ts.0, ttl_ms, tables };
         match self.update_service_safe_point(Change::Set(claim)).await? {
             Some(safe_point) => Err(Error::SnapshotTooOld { ts, safe_point }),
             None => Ok(()),
@@ -35,6 +47,11 @@ impl Client {
     /// Returns the service safe points that have not expired.
     pub async fn service_safe_points(&self) -> Result<Vec<ServiceSafePoint>, Error> {
         Ok(self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: None }).await?.points)
+    }
+
+    /// Returns the table claims. A sweep must know its safe point before it calls this.
+    pub async fn table_claims(&self) -> Result<TableClaims, Error> {
+        Ok(TableClaims::new(&self.service_safe_points().await?))
     }
 
     /// Returns the timestamp at which the last unsafe recovery has begun a new timeline, or zero if there was none.

@@ -511,6 +511,7 @@ impl Txn {
             own_spilled_writes: self.spilled_writes_filter(),
             speculating_txn: self.is_speculating().then_some(self),
             index_lookup: self.usable_index_lookup(),
+            is_claimed: false,
         }
     }
 

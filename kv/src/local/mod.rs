@@ -410,6 +410,9 @@ impl Spawn for LocalSpawner {
     }
 }
 
+/// The size of the disk that the store reports.
+const DISK_BYTES: u64 = 1 << 40;
+
 /// An in-process placement driver that never fails.
 pub struct LocalPd {
     regions: Arc<Vec<Arc<Region>>>,
@@ -422,6 +425,7 @@ pub struct LocalPd {
     deadlock_detector: Mutex<Detector>,
     safe_point: AtomicU64,
     service_safe_points: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
+    free_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -444,6 +448,7 @@ impl LocalPd {
             deadlock_detector: Mutex::default(),
             safe_point: AtomicU64::new(0),
             service_safe_points: Mutex::default(),
+            free_bytes: AtomicU64::new(DISK_BYTES),
         }
     }
 
@@ -457,6 +462,11 @@ impl LocalPd {
     /// Raises the safe point, so that older snapshots are refused. No garbage is collected.
     pub fn set_safe_point(&self, to: Timestamp) {
         self.safe_point.fetch_max(to.0, Ordering::SeqCst);
+    }
+
+    /// Sets the free bytes that the store reports. It takes all writes nevertheless.
+    pub fn set_free_bytes(&self, bytes: u64) {
+        self.free_bytes.store(bytes, Ordering::SeqCst);
     }
 
     fn region_status(region: &Region) -> RegionStatus {
@@ -500,7 +510,14 @@ impl Pd for LocalPd {
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError> {
         let store = proto::wire::Store { id: STORE.0, address: "local".into(), ..Default::default() };
         let count = self.regions.len() as u64;
-        Ok(vec![StoreStatus { store: Some(store), regions: count, leaders: count, ..Default::default() }])
+        Ok(vec![StoreStatus {
+            store: Some(store),
+            regions: count,
+            leaders: count,
+            capacity_bytes: DISK_BYTES,
+            available_bytes: self.free_bytes.load(Ordering::SeqCst),
+            ..Default::default()
+        }])
     }
 
     async fn operators(&self, _finished: bool) -> Result<Vec<OperatorStatus>, PdError> {
@@ -581,7 +598,8 @@ impl Pd for LocalPd {
             Some(Change::Set(claim)) if claim.ts < safe_point => answer.obstacle = Some(safe_point),
             Some(Change::Set(claim)) => {
                 let expires_ms = now_ms.saturating_add(claim.ttl_ms);
-                let point = ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms };
+                let point =
+                    ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms, tables: claim.tables };
                 services.insert(claim.service, point);
             }
             Some(Change::Remove(service)) => {

@@ -7,13 +7,13 @@
 use bytes::Bytes;
 use proto::{
     Batch, Cf, KeyRange, Timestamp,
-    wire::{KeyError, LoadRequest, LoadResponse, RegionError, kv_response::Body},
+    wire::{DiskRoom, KeyError, LoadRequest, LoadResponse, RegionError, kv_response::Body},
 };
 use raftstore::RegionSnapshot;
 
 use crate::{Reply, SortedRun, mvcc::MvccError, txn::load};
 
-use super::{RequestContext, check_keys_in_region, read::reply_with_body};
+use super::{RequestContext, check_keys_in_region, read::reply_with_body, spans::table_around};
 
 impl RequestContext<'_> {
     /// Writes the sorted rows of a bulk load as versions at one timestamp, without locks.
@@ -36,30 +36,40 @@ impl RequestContext<'_> {
 
         // Make garbage collection wait for this load. Otherwise a delayed load could bring back rows that were deleted
         // and collected in the meantime.
-        let prewrite_guard = self.inner.safe_point_lease.register_prewrite(ts);
+        let mut prewrite_guard = Some(self.inner.safe_point_lease.register_prewrite(ts));
+        let mut claim_guard = None;
         let snapshot = self.snapshot().await?;
         check_keys_in_region(&snapshot.region, [first, last])?;
+        // The zero byte makes the range's exclusive end the key just after `last`.
+        let range = KeyRange::new(first.to_vec(), [last, &[0_u8][..]].concat());
         if let Err(refusal) = self.check_safe_point(ts).await? {
-            return answer(Some(refusal));
+            // The safe point need not wait for a load that it has passed. Only the sweeps do.
+            prewrite_guard = None;
+            claim_guard = Some(self.inner.safe_point_lease.register_claimed_load().await);
+            if !self.are_claimed(table_around(&range).as_slice(), ts).await? {
+                return answer(Some(refusal));
+            }
         }
 
-        let batch = match self.build_bulk_load_batch(&snapshot, &request, &run, [first, last]) {
+        let mut batch = match self.build_bulk_load_batch(&snapshot, &request, &run, [first, last]) {
             Ok(batch) => batch,
             Err(refusal) => return answer(Some(refusal)),
         };
+
+        if request.uses_reserve {
+            batch.fullest_disk = DiskRoom::Reserve;
+        }
 
         // A merge adds keys at an end of the region, so the run's ends show whether it has any of them.
         let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
         self.wait_for_inherited_lock_leases(&snapshot, &ends).await?;
         // A guard without keys counts as a write in flight, which holds new read leases off.
         let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&[])).await?;
-        // The zero byte makes the range's exclusive end the key just after `last`.
-        let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
         self.wait_for_range_read_leases(&range).await?;
 
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.
         let recent_write = self.record_write_on_drop(&snapshot, None);
-        self.propose(&snapshot, batch, move |_| drop((recent_write, prewrite_guard, latch_guard))).await?;
+        self.propose(&snapshot, batch, move |_| drop((recent_write, prewrite_guard, claim_guard, latch_guard))).await?;
         answer(None)
     }
 

@@ -272,6 +272,12 @@ impl Service {
         self.inner.safe_point_lease.gc_safe_point()
     }
 
+    /// Waits for the running loads that rely on a [table claim](crate::TableClaims). A sweep calls it after it has listed
+    /// the claims.
+    pub async fn wait_for_claimed_loads(&self) {
+        self.inner.safe_point_lease.wait_for_claimed_loads().await;
+    }
+
     /// Registers the node's SQL gateway. Only the first call counts.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayService>) {
         let _ = self.inner.late_bound_services.sql_gateway.set(gateway);

@@ -320,6 +320,19 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Returns whether table claims keep the snapshot `ts` of the tables with these storage ids, of which there must be
+    /// some. Call it after taking the snapshot that serves the request.
+    pub(super) async fn are_claimed(&self, tables: &[u64], ts: Timestamp) -> Result<bool, RegionError> {
+        if tables.is_empty() {
+            return Ok(false);
+        }
+
+        let answer = self.inner.safe_point_lease.are_claimed(tables, ts);
+        self.await_with_deadline("asking PD for the table claims", answer).await?.map_err(|pd_error| {
+            RegionError::server_busy(&format!("{pd_error}; the queue for it"), super::BUSY_BACKOFF_MS)
+        })
+    }
+
     /// Refuses a timestamp that PD cannot have issued.
     pub(super) async fn reject_future_ts(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
         let verdict = self

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A read checks the safe point after taking its engine snapshot. A version that is still protected at the check cannot
-//! have been deleted before the snapshot.
+//! have been deleted before the snapshot. The same goes for the [table claims](crate::TableClaims), which have no lease.
 
 use std::{
     collections::BTreeMap,
@@ -24,9 +24,9 @@ use std::{
 use parking_lot::Mutex;
 use proto::{Timestamp, wire};
 use raftstore::Instant;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
 
-use crate::{Clock, Pd, PdError};
+use crate::{Clock, Pd, PdError, TableClaims};
 
 /// The store treats its lease on the GC safe point as 5% shorter than PD has granted it, to allow for clock drift.
 const LEASE_DRIFT_DIVISOR: u32 = 20;
@@ -43,6 +43,8 @@ pub(super) struct SafePointLease {
     /// Held while the lease is renewed at PD, so that concurrent callers share one request.
     renewal_mutex: tokio::sync::Mutex<()>,
     in_flight_prewrites: Arc<InFlightPrewrites>,
+    /// Each load below the safe point shares this lock, from before it asks for its claim until it is applied.
+    claimed_loads: Arc<RwLock<()>>,
 }
 
 /// The running prewrites, counted by their start_ts.
@@ -62,6 +64,7 @@ impl SafePointLease {
             lease_end_nanos: AtomicU64::default(),
             renewal_mutex: tokio::sync::Mutex::default(),
             in_flight_prewrites: Arc::default(),
+            claimed_loads: Arc::default(),
         }
     }
 
@@ -106,6 +109,23 @@ impl SafePointLease {
     /// Returns whether [`SafePointLease::check_ts_readable`] would accept `ts` without asking PD.
     pub(super) fn accepts_ts(&self, ts: Timestamp) -> bool {
         self.is_valid() && ts >= self.min_accepted_ts()
+    }
+
+    /// Asks PD whether table claims keep the snapshot `ts` of all these tables.
+    pub(super) async fn are_claimed(&self, tables: &[u64], ts: Timestamp) -> Result<bool, PdError> {
+        let answer = self.pd.service_safe_points(wire::ServiceSafePointsRequest { change: None }).await?;
+        let claims = TableClaims::new(&answer.points);
+        Ok(tables.iter().all(|table| claims.keeps(*table, ts)))
+    }
+
+    /// Registers a load below the safe point, until the result is dropped. Call it before asking for its claim.
+    pub(super) async fn register_claimed_load(&self) -> OwnedRwLockReadGuard<()> {
+        Arc::clone(&self.claimed_loads).read_owned().await
+    }
+
+    /// Completes when the loads below the safe point that are running now have ended.
+    pub(super) async fn wait_for_claimed_loads(&self) {
+        drop(self.claimed_loads.write().await);
     }
 
     fn is_valid(&self) -> bool {

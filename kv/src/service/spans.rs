@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use proto::{
     KeyRange,
+    keyspace::{self, SQL_KEYSPACE},
     wire::{
         KeyError, KeyValue, RegionError, ScanRequest, ScanSpansRequest, ScanSpansResponse, SpanExtent, key_error::Kind,
         kv_response::Body,
@@ -47,6 +48,8 @@ struct SpanPagesBuilder {
     current_span_row_count: u64,
     has_large_value: bool,
     cache_miss_count: usize,
+    /// The tables of all spans, if the request relies on claims on them.
+    claimed_tables: Vec<u64>,
 }
 
 impl SpanPagesBuilder {
@@ -61,6 +64,7 @@ impl SpanPagesBuilder {
             current_span_row_count: 0,
             has_large_value: false,
             cache_miss_count: 0,
+            claimed_tables: Vec::new(),
         }
     }
 
@@ -82,10 +86,16 @@ impl SpanPagesBuilder {
     }
 }
 
+/// Returns the storage id of the SQL table that has all keys of `span`, if there is one.
+pub(super) fn table_around(span: &KeyRange) -> Option<u64> {
+    let (_, table, _) = keyspace::split_table_prefix(&span.start)?;
+    keyspace::table_range(SQL_KEYSPACE, table).covers(span).then_some(table)
+}
+
 impl RequestContext<'_> {
     /// Returns a page of rows for each of several key ranges, as a follower if the client allows it.
     pub(super) async fn scan_spans(&self, request: ScanSpansRequest) -> Result<Reply, RegionError> {
-        let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed, .. } = request;
+        let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed, is_claimed, .. } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
         let spec = scan_spec_of(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
         let bypass = bypassed_locks(own, passed);
@@ -98,7 +108,11 @@ impl RequestContext<'_> {
             }
         }
 
-        let response = self.scan_spans_as_leader(spans, SpanPagesBuilder::new(spec, bypass, keys_only)).await?;
+        let mut pages = SpanPagesBuilder::new(spec, bypass, keys_only);
+        if is_claimed {
+            pages.claimed_tables = spans.iter().map(table_around).collect::<Option<_>>().unwrap_or_default();
+        }
+        let response = self.scan_spans_as_leader(spans, pages).await?;
         Ok(reply_with_body(Body::ScanSpans(response)))
     }
 
@@ -219,10 +233,12 @@ impl RequestContext<'_> {
         }
 
         // The safe point is checked last, because a snapshot may have been taken during the scan.
-        Ok(match self.check_safe_point(pages.spec.read_ts).await? {
-            Ok(()) => ScanSpansResponse { rows: pages.buffer.into(), pages: extents, error },
-            Err(error) => error_response(error),
-        })
+        if let Err(refusal) = self.check_safe_point(pages.spec.read_ts).await?
+            && !Box::pin(self.are_claimed(&pages.claimed_tables, pages.spec.read_ts)).await?
+        {
+            return Ok(error_response(refusal));
+        }
+        Ok(ScanSpansResponse { rows: pages.buffer.into(), pages: extents, error })
     }
 
     /// Reads one page of rows from the key range `rest`, using the row cache where possible. Shrinks `rest` as it goes.

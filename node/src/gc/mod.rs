@@ -6,6 +6,7 @@
 //! coordinator on PD's node: choose a safe point ─► all stores enforce it ─► resolve older locks ─► allow collection
 //!   sweeps    on each leader's store: region by region, a page at a time, through the log
 //!             large tables with little garbage are left out (`sweep_plan`), except twice a day
+//!             claimed tables are always left out (`kv::TableClaims`)
 //! ```
 //!
 //! Garbage is deleted through the region's Raft log, so all replicas stay identical.
@@ -28,7 +29,7 @@ use std::{
 
 use bytes::Bytes;
 use kv::{
-    Clock, Job, JobKind, Service,
+    Clock, Job, JobKind, Service, TableClaims,
     gc::{GcSweep, Page, PageLimit, rollbacks},
     planted::{Planted, PlantedSlot},
 };
@@ -89,6 +90,12 @@ impl SweepRecord {
     fn has_range_changed(&self, replica: &ReplicaStatus) -> bool {
         self.version != replica.view.region.epoch.version
     }
+}
+
+/// What a sweep may delete: the versions that are invisible from `safe_point` on, outside of the claimed tables.
+struct SweepBounds {
+    safe_point: Timestamp,
+    claims: TableClaims,
 }
 
 /// Counters of this node's garbage collection since it started.
@@ -198,8 +205,17 @@ impl OldVersions {
     async fn sweep_all(&self, replicas: &[&ReplicaStatus]) -> Result<(), String> {
         let job = self.client.jobs().start(JobKind::OldVersions, Bytes::new(), replicas.len() as u64);
         let mut outcome = Ok(());
+        let mut bounds = None::<SweepBounds>;
         for replica in replicas {
-            match self.sweep(replica, &job).await {
+            let bounds = match bounds.take().filter(|bounds| bounds.safe_point == self.service.collect_below()) {
+                Some(current) => bounds.insert(current),
+                None => match self.fetch_bounds().await {
+                    Ok(fetched) => bounds.insert(fetched),
+                    Err(error) => return job.end(Err(error.to_string())),
+                },
+            };
+
+            match self.sweep(replica, bounds, &job).await {
                 Ok(()) => job.advance(1),
                 Err(reason) => outcome = Err(format!("{}: {reason}", replica.view.region.id)),
             }
@@ -207,9 +223,17 @@ impl OldVersions {
         job.end(outcome)
     }
 
-    async fn sweep(&self, replica: &ReplicaStatus, job: &Job) -> Result<(), String> {
-        let region = &replica.view.region;
+    /// Learns what a sweep may delete. The order of the steps protects the claimed tables ([`TableClaims`]).
+    async fn fetch_bounds(&self) -> Result<SweepBounds, kv::Error> {
         let safe_point = self.service.collect_below();
+        let claims = self.client.table_claims().await?;
+        self.service.wait_for_claimed_loads().await;
+        Ok(SweepBounds { safe_point, claims })
+    }
+
+    async fn sweep(&self, replica: &ReplicaStatus, bounds: &SweepBounds, job: &Job) -> Result<(), String> {
+        let region = &replica.view.region;
+        let safe_point = bounds.safe_point;
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
         let last_sweep = self.last_sweeps.lock().get(&region.id).copied();
         debug_assert!(last_sweep.is_none_or(|sweep| sweep.safe_point <= safe_point), "a store's safe point only grows");
@@ -222,8 +246,13 @@ impl OldVersions {
             job.batch(async { plan.advance(&*self.engine) }).await.map_err(|e| e.to_string())?;
         }
 
-        let (next_garbage, proposals) =
-            self.delete_garbage(&region.range, &plan.ranges, &target, job, safe_point).await?;
+        let ranges = Vec::from_iter(plan.ranges.iter().flat_map(|range| bounds.claims.unclaimed_parts(range)));
+        let (mut next_garbage, proposals) =
+            self.delete_garbage(&region.range, &ranges, &target, job, safe_point).await?;
+        // A claim may have ended by the next safe point.
+        if ranges != plan.ranges {
+            next_garbage = Some(safe_point.next());
+        }
         if !self.has_range(&target) {
             return Ok(());
         }

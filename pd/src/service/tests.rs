@@ -467,7 +467,7 @@ async fn the_newest_placement_rules_are_durable() {
 async fn service_safe_points_are_durable() {
     use wire::service_safe_points_request::{Change, Claim};
     let request = |change| Body::ServiceSafePoints(wire::ServiceSafePointsRequest { change: Some(change) });
-    let claim = || request(Change::Set(Claim { service: "a".into(), ts: 7, ttl_ms: u64::MAX }));
+    let claim = || request(Change::Set(Claim { service: "a".into(), ts: 7, ttl_ms: u64::MAX, tables: vec![] }));
     let region = Arc::new(Region1::default());
     let pd = lead(&region, 5, now(0)).await;
     admin(&pd, now(0), claim()).await.expect("taken");

@@ -14,7 +14,7 @@ use proto::wire::DiskRoom;
 use tracing::{debug, error};
 
 use super::Drivers;
-use crate::{Event, StoreHandle, engine::Engine};
+use crate::{DEFAULT_DISK_RESERVE, Event, StoreHandle, TIGHT_DISK_MARGIN, engine::Engine};
 
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
 /// disk reserve between two checks.
@@ -128,7 +128,9 @@ impl MaintenanceThread {
                     debug!(%error, "the space of deleted records was not reclaimed");
                 }
 
-                if !is_damaged && handle.disk_room() != DiskRoom::Enough && engine.has_deleted_ranges() {
+                let is_tight = handle.disk_room() != DiskRoom::Enough
+                    || free_disk_bytes < DEFAULT_DISK_RESERVE + TIGHT_DISK_MARGIN;
+                if !is_damaged && is_tight && engine.has_deleted_ranges() {
                     range_compaction.start_if_idle(&engine, free_disk_bytes);
                 }
 

@@ -8,8 +8,14 @@
 //! The job waits for the fill delay, so that a short-lived branch copies only what it touches. It runs on the gateway
 //! that has created the branch, or on another one once that is dead. Two jobs would do no harm ([`kv::FillSource`]).
 //!
+//! The job pauses while the disks are short of room. That state must have a way out, so a branch holds back no garbage
+//! collection but that of its own tables and their sources ([`kv::TableClaims`]), and the job deletes what was dropped
+//! of those (`expired`).
+//!
 //! Each branch has its own service safe point. With one for all, a gateway with an outdated catalog could move it past
 //! a branch that another gateway is creating.
+
+mod expired;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +23,16 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use catalog::{
     Database, LeasedCatalog,
     changes::CatalogChanges,
     database::{BranchOrigin, DatabaseChange},
-    error::{SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
     store::{
         self,
         branch_fills::{self, BranchFill},
+        dropped,
     },
 };
 use futures::TryFutureExt;
@@ -33,8 +41,10 @@ use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, table_prefix},
     settings::Setting,
+    version::Feature,
 };
 
+use self::expired::ExpiredStorage;
 use crate::{Gateway, config::GatewayConfig};
 
 /// The start of the name of a branch's service safe point. The branch's unique id follows.
@@ -53,14 +63,6 @@ const SLICE: Duration = Duration::from_secs(2);
 /// Returns the name of the service safe point of the branch with this unique id.
 pub(crate) fn service_name(branch: u64) -> String {
     format!("{SERVICE_PREFIX}{branch}")
-}
-
-/// Returns the keys of a branch from `position` to the end of its last table with an origin.
-fn remaining_keys(origin: &BranchOrigin, position: &[u8]) -> KeyRange {
-    let storage_ids = || origin.tables.iter().map(|table| table.storage_id);
-    let start = store::rows_of(storage_ids().min().unwrap_or(0)).start;
-    let end = store::rows_of(storage_ids().max().unwrap_or(0)).end;
-    KeyRange::new(position.max(&start[..]).to_vec(), end)
 }
 
 /// Runs this gateway's share of the jobs. Ends when the gateway is dropped.
@@ -86,9 +88,25 @@ pub(crate) async fn fill_forever(gateway: Weak<Gateway>, catalog: Arc<LeasedCata
     }
 }
 
+/// The job of one branch on this gateway.
+struct FillJob {
+    job: Job,
+    /// Whether the branch's service safe point is known to be as narrow as it can be.
+    has_table_claim: bool,
+    /// The end of each range that the job has deleted, by its start.
+    deleted: BTreeMap<Bytes, Bytes>,
+}
+
+/// Why a job has stopped to work on its branch.
+enum SliceEnd {
+    Filled,
+    TimeIsUp,
+    NoRoom { reason: String },
+}
+
 /// The jobs of the branches that this gateway fills, by the branches' unique ids.
 #[derive(Default)]
-struct BranchJobs(BTreeMap<u64, Job>);
+struct BranchJobs(BTreeMap<u64, FillJob>);
 
 impl BranchJobs {
     /// Takes over the branches of dead gateways, and works on the oldest branch that is due. Returns whether it has.
@@ -102,6 +120,12 @@ impl BranchJobs {
         branches.sort_by_key(|(_, origin)| origin.created_ts);
         self.list(gateway, branches.iter().map(|(branch, _)| branch.unique_id()).collect());
 
+        for (branch, origin) in &branches {
+            if let Some(job) = self.0.get_mut(&branch.unique_id()).filter(|job| !job.has_table_claim) {
+                job.has_table_claim = gateway.narrow_claim(branch, origin).await.unwrap_or(false);
+            }
+        }
+
         for (branch, origin) in branches {
             let age =
                 Duration::from_millis(now.physical_ms().saturating_sub(Timestamp(origin.created_ts).physical_ms()));
@@ -110,12 +134,18 @@ impl BranchJobs {
             }
 
             let id = branch.unique_id();
-            match gateway.fill_slice(branch, origin, &fills[&id], &self.0[&id]).await {
-                Ok(is_filled) => {
-                    self.0.extract_if(id..=id, |_, _| is_filled).for_each(|(_, job)| job.succeed());
+            let Some(fill_job) = self.0.get_mut(&id) else { continue };
+            match gateway.fill_slice(branch, origin, &fills[&id], fill_job).await {
+                Ok(SliceEnd::Filled) => {
+                    self.0.remove(&id).into_iter().for_each(|ended| ended.job.succeed());
                     return Ok(true);
                 }
-                Err(error) => self.0[&id].retry_after(error).await,
+                Ok(SliceEnd::TimeIsUp) => return Ok(true),
+                Ok(SliceEnd::NoRoom { reason }) => fill_job.job.wait_because(format!(
+                    "the filling waits for room: {reason}. Free space, or drop the template and run \
+                     `flaredb ctl cluster purge`, so that its rows are moved"
+                )),
+                Err(error) => fill_job.job.retry_after(error).await,
             }
         }
         Ok(false)
@@ -123,24 +153,59 @@ impl BranchJobs {
 
     /// Makes the jobs those of `branches`. Any other branch was dropped, or has gone to another gateway.
     fn list(&mut self, gateway: &Gateway, branches: BTreeSet<u64>) {
-        for (_, job) in self.0.extract_if(.., |branch, _| !branches.contains(branch)) {
+        for (_, FillJob { job, .. }) in self.0.extract_if(.., |branch, _| !branches.contains(branch)) {
             _ = job.end(Err::<(), _>("the branch was dropped, or another node fills it"));
         }
 
         let start_job =
             |branch| gateway.client().jobs().start(JobKind::BranchFill, table_prefix(SQL_KEYSPACE, branch), 0);
         for branch in branches {
-            self.0.entry(branch).or_insert_with(|| start_job(branch));
+            self.0.entry(branch).or_insert_with(|| FillJob {
+                job: start_job(branch),
+                has_table_claim: false,
+                deleted: BTreeMap::new(),
+            });
         }
     }
 }
 
 impl Gateway {
-    /// Keeps the snapshot `ts` until the new `branch` is filled or dropped, and has this gateway fill it. Call it just
+    /// Keeps the snapshot of its `origin` until the new `branch` is filled or dropped, and has this gateway fill it. Call it just
     /// before `txn` commits the branch. Fails with 72000 if the snapshot is gone.
-    pub async fn begin_branch(&self, txn: &Txn, branch: &Database, ts: Timestamp) -> SqlResult<()> {
-        self.client().set_service_safe_point(&service_name(branch.unique_id()), ts, SAFE_POINT_TTL).await?;
+    pub async fn begin_branch(&self, txn: &Txn, branch: &Database, origin: &BranchOrigin) -> SqlResult<()> {
+        self.claim_snapshot(branch, origin).await?;
         branch_fills::put(txn, branch.unique_id(), &BranchFill { gateway: self.id(), ..BranchFill::default() })
+    }
+
+    /// Returns whether all stores' sweeps know table claims.
+    fn allows_table_claims(&self) -> bool {
+        self.config.pd.known_cluster_version().allows(Feature::Rewind)
+    }
+
+    /// Sets the service safe point of a branch: on its tables and their sources, or else on the whole cluster.
+    async fn claim_snapshot(&self, branch: &Database, origin: &BranchOrigin) -> SqlResult<()> {
+        let mut tables = Vec::new();
+        if self.allows_table_claims() {
+            tables.extend(origin.tables.iter().flat_map(|table| [table.storage_id, table.source_storage_id]));
+        }
+
+        let service = service_name(branch.unique_id());
+        Ok(self.client().set_table_claim(&service, Timestamp(origin.ts), SAFE_POINT_TTL, tables).await?)
+    }
+
+    /// Replaces a claim on the whole cluster, which a branch from before the upgrade has, by one on its tables. Returns
+    /// `false` if the upgrade is not finalized yet.
+    async fn narrow_claim(&self, branch: &Database, origin: &BranchOrigin) -> SqlResult<bool> {
+        if !self.allows_table_claims() {
+            return Ok(false);
+        }
+
+        let service = service_name(branch.unique_id());
+        let points = self.client().service_safe_points().await?;
+        if points.iter().any(|point| point.service == service && point.tables.is_empty()) {
+            self.claim_snapshot(branch, origin).await?;
+        }
+        Ok(true)
     }
 
     /// Takes over the fills of dead gateways, and returns all that this gateway has to run.
@@ -161,42 +226,112 @@ impl Gateway {
         Ok(fills)
     }
 
-    /// Fills a branch for the time of a [`SLICE`], and stores the position. Returns whether it is filled, and so has
-    /// lost its origin.
+    /// Fills a branch for the time of a [`SLICE`], stores the position, and deletes what is no longer needed. A branch
+    /// that is filled loses its origin.
     async fn fill_slice(
         &self,
         branch: &Database,
         origin: &BranchOrigin,
         fill: &BranchFill,
-        job: &Job,
-    ) -> SqlResult<bool> {
+        fill_job: &mut FillJob,
+    ) -> SqlResult<SliceEnd> {
         let client = self.client();
+        let expired = self.expired_storage().await?;
+        let mut position = fill.position.clone();
+
+        let end = match self.fill_from(&mut position, origin, &expired, &fill_job.job).await {
+            Ok(SliceEnd::Filled) => return self.end_origin(branch).await.map(|()| SliceEnd::Filled),
+            Ok(end) => end,
+            Err(error) if error.sqlstate == SqlState::SNAPSHOT_TOO_OLD => {
+                // After an unsafe recovery the branch can never be filled, and must not keep its sources.
+                if Timestamp(origin.ts) < client.timeline_start().await? {
+                    client.remove_service_safe_point(&service_name(branch.unique_id())).await?;
+                }
+                return Err(error.with_message("the snapshot of the branch is lost: drop the database"));
+            }
+            Err(error) => return Err(error),
+        };
+
+        let txn = client.begin().await?;
+        if position != fill.position && branch_fills::read(&txn, branch.unique_id()).await?.as_ref() == Some(fill) {
+            branch_fills::put(&txn, branch.unique_id(), &BranchFill { position: position.clone(), ..fill.clone() })?;
+        }
+        store::commit(&txn).await?;
+        drop(txn);
+
+        self.delete_unneeded(expired.unneeded_keys(origin, &position), fill_job).await?;
+        Ok(end)
+    }
+
+    /// Fills the keys from `position` on for the time of a [`SLICE`], and advances `position`.
+    async fn fill_from(
+        &self,
+        position: &mut Bytes,
+        origin: &BranchOrigin,
+        expired: &ExpiredStorage,
+        job: &Job,
+    ) -> SqlResult<SliceEnd> {
         let clock = &self.config.clock;
         let deadline = clock.now() + SLICE;
 
-        let mut keys = remaining_keys(origin, &fill.position);
-        while clock.now() < deadline {
-            match job.batch(client.fill_first_gap(&keys)).await.map_err(catalog::error::SqlError::from) {
-                Ok(None) => return self.end_origin(branch).await.map(|()| true),
-                Ok(Some((filled_until, key_count))) => {
-                    keys.start = filled_until;
-                    job.advance(key_count as u64);
+        for (mut keys, kind) in expired.remaining_fills(origin, position) {
+            loop {
+                *position = keys.start.clone();
+                if clock.now() >= deadline {
+                    return Ok(SliceEnd::TimeIsUp);
                 }
-                // After an unsafe recovery the branch can never be filled, and must not hold the cluster back.
-                Err(error) if error.sqlstate == SqlState::SNAPSHOT_TOO_OLD => {
-                    client.remove_service_safe_point(&service_name(branch.unique_id())).await?;
-                    return Err(error.with_message("the snapshot of the branch is lost: drop the database"));
+
+                match job.batch(self.client().fill_first_gaps(&keys, kind)).await {
+                    Ok(None) => break,
+                    Ok(Some((filled_until, key_count))) => {
+                        keys.start = filled_until;
+                        job.advance(key_count as u64);
+                    }
+                    Err(kv::Error::DiskFull(reason)) => return Ok(SliceEnd::NoRoom { reason }),
+                    Err(error) => return Err(SqlError::from(error)),
                 }
-                Err(error) => return Err(error),
             }
         }
+        Ok(SliceEnd::Filled)
+    }
 
-        let txn = client.begin().await?;
-        if branch_fills::read(&txn, branch.unique_id()).await?.as_ref() == Some(fill) {
-            branch_fills::put(&txn, branch.unique_id(), &BranchFill { position: keys.start, ..fill.clone() })?;
+    /// Returns the storage that was dropped up to the GC safe point, and is still there.
+    async fn expired_storage(&self) -> SqlResult<ExpiredStorage> {
+        let client = self.client();
+        let status = client.gc_status().await?;
+        // Only a safe point that all stores enforce will do, and only the newest one can be read.
+        if status.collect_below == 0 || status.collect_below < status.refuse_below {
+            return Ok(ExpiredStorage::default());
         }
-        store::commit(&txn).await?;
-        Ok(false)
+
+        let mut garbage = BTreeSet::new();
+        let at_safe_point = client.begin_at(Timestamp(status.collect_below));
+        match dropped::visit(&at_safe_point, &mut |storage, _| garbage.extend(storage)).await {
+            Err(error) if error.sqlstate == SqlState::SNAPSHOT_TOO_OLD => return Ok(ExpiredStorage::default()),
+            outcome => outcome?,
+        }
+        Ok(ExpiredStorage { garbage, claims: client.table_claims().await? })
+    }
+
+    /// Deletes what the job has not deleted yet of these `ranges`.
+    async fn delete_unneeded(&self, ranges: Vec<KeyRange>, fill_job: &mut FillJob) -> SqlResult<()> {
+        let client = self.client();
+        for range in ranges {
+            let start = fill_job.deleted.get(&range.start).unwrap_or(&range.start).clone();
+            let rest = KeyRange::new(start, range.end.clone());
+            if rest.is_empty() {
+                continue;
+            }
+
+            // A gateway may have died between the drop and its publication. Others would then still use the data.
+            self.publish(store::version(&client.begin().await?).await?.into()).await?;
+            let deletion = client.jobs().start(JobKind::DroppedData, Bytes::new(), 1);
+            client.delete_range_unsafe(&rest, &deletion).await;
+            deletion.advance(1);
+            deletion.succeed();
+            fill_job.deleted.insert(range.start, range.end);
+        }
+        Ok(())
     }
 
     /// Makes a filled branch an ordinary database. Fails with 40001 if its record has changed since `branch`.

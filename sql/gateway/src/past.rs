@@ -52,16 +52,17 @@ impl Gateway {
         }
 
         let txn = client.begin().await?;
-        let notes = dropped::expired_notes(&txn, safe_point).await?;
+        let expired = dropped::expired_notes(&txn, safe_point).await?;
+        let notes = dropped::unclaimed(client, &expired).await?;
+        let mut is_complete = notes.len() == expired.len();
         if notes.is_empty() {
-            return Ok(safe_point);
+            return Ok(if is_complete { safe_point } else { swept_until });
         }
 
         // A gateway may have died between a drop and its publication. Others would then still use the data.
         self.publish(store::version(&txn).await?.into()).await?;
         drop(txn);
 
-        let mut is_complete = true;
         for batch in notes.chunks(BATCH_MAX) {
             is_complete &= dropped::delete_expired(client, batch, safe_point).await?;
         }
@@ -77,8 +78,11 @@ impl Gateway {
         let client = self.client();
         client.purge(until).await?;
 
-        let remaining = dropped::expired_notes(&client.begin().await?, until).await?.len();
+        // The tables that a branch has claimed are its rows, and no past. Its job deletes them as it fills.
+        let expired = dropped::expired_notes(&client.begin().await?, until).await?;
+        let remaining = dropped::unclaimed(client, &expired).await?.len();
         let points = client.service_safe_points().await?.into_iter().filter(|point| point.ts < until.0);
+        let points = points.filter(|point| point.tables.is_empty());
         let cluster = self.known_catalog();
         let describe = |service: String| {
             let branch = cluster.unfilled_branches().find(|(branch, _)| service_name(branch.unique_id()) == service);

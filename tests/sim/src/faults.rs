@@ -80,6 +80,9 @@ pub enum Fault {
     /// A disk fills up until its free space is below the minimum that the store reserves. The store must then transfer
     /// its Raft leaderships, without waiting for an election timeout.
     FullDisk,
+    /// All disks fill up until they have no room for the fills of branches, but still for other writes. That lasts
+    /// until the next such fault.
+    ShortDisks,
     /// A log write fails, and the store crashes.
     FailedLog,
     /// A node's wall clock jumps forwards or backwards by up to five seconds.
@@ -214,6 +217,8 @@ const ELECTION_WAIT: Duration = Duration::from_millis(3000);
 /// The free space, in bytes, that `Fault::FullDisk` leaves on a disk; one of the two is chosen at random. The first is
 /// below the minimum that a store keeps free, and the second is too little even for a Raft log append.
 const FREE_BYTES: [u64; 2] = [300 << 20, 10 << 20];
+/// The free space, in bytes, that `Fault::ShortDisks` leaves.
+const SHORT_FREE_BYTES: u64 = 600 << 20;
 /// The time within which a store with a full disk must transfer its leaderships to other voters. It allows for a disk
 /// that was stalled, and for splits or merges in progress.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
@@ -308,6 +313,7 @@ impl Nemesis {
             Fault::SlowDisk => self.target.disk(node).slow_down(duration),
             Fault::StalledDisk => self.target.disk(node).stall(duration),
             Fault::FullDisk => self.fill_disk(node, duration).await,
+            Fault::ShortDisks => self.toggle_short_disks(),
             Fault::FailedLog => {
                 let failed = self.target.disk(node).fail();
                 if let Either::Left((Ok(()), _)) =
@@ -447,6 +453,14 @@ impl Nemesis {
                 .fail(format!("the disk of node {node} is full, and it goes on leading {region} in term {}", term.0));
         }
         self.target.disk(node).fill(DISK_BYTES);
+    }
+
+    fn toggle_short_disks(&self) {
+        let is_short = self.target.disk(0).free() == SHORT_FREE_BYTES;
+        let free = if is_short { DISK_BYTES } else { SHORT_FREE_BYTES };
+        for node in 0..self.target.nodes() {
+            self.target.disk(node).fill(free);
+        }
     }
 
     async fn partition_with_bridge(&mut self, middle: NodeIndex, duration: Duration) {

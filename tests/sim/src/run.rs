@@ -279,7 +279,9 @@ impl Kind {
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
-            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup | Kind::Branch => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup => (faults::USUAL.to_vec(), TORMENT),
+            #[cfg(feature = "sql")]
+            Kind::Branch => ([faults::USUAL, &[Fault::ShortDisks; 8]].concat(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::SqlAppend | Kind::SqlAppendSnapshot => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]

@@ -7,20 +7,26 @@
 //!                  └─► scan the source at T ─► load the keys at T under the table's own prefix
 //! ```
 //!
-//! This *gate* stands before each request by keys ([`Client::fill_for_request`]), and cuts each scan off at the end of
-//! its filled part ([`Client::fill_for_scans`]). Stores know nothing of fill sources.
+//! This *gate* stands before each read by keys ([`Client::fill_for_reads`]), and before each lock and write
+//! ([`Client::fill_for_writes`]). It cuts each scan off at the end of its filled part ([`Client::fill_for_scans`]).
+//! Stores know nothing of fill sources.
+//!
+//! A fill leaves room for other writers (`room`). Without room, a read combines the table with its source
+//! (`read_through`), and a write fills only its own keys.
 //!
 //! A fill needs no lock. Two fills write the same versions, and the table's own writes lie above T. A filled span stays
 //! filled, so each client remembers its own in memory (`unfilled`), and may forget them.
 //!
-//! Whoever sets a fill source must hold the GC safe point at or below T, until all spans are filled. Then no delete
-//! marker is collected before a late fill has arrived. Stores refuse a fill below the safe point, so it brings no row
-//! back.
+//! Whoever sets a fill source must claim the table and its source at T, until all spans are filled
+//! ([`crate::TableClaims`]). Then no delete marker is collected before a late fill has arrived. Afterwards stores refuse
+//! a fill below the safe point, so it brings no row back.
 //!
 //! A fill writes below timestamps that followers already serve. So a table with a fill source is read from leaders
 //! only, and so is every snapshot from before the end of the last fill. A speculation reads further tables at the
 //! leaders, by rules that pass no gate, so the caller must not begin one where it could meet a fill source.
 
+mod read_through;
+mod room;
 mod unfilled;
 
 use std::{
@@ -30,17 +36,22 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use proto::{
     KeyRange, Timestamp,
-    keyspace::{SQL_KEYSPACE, TABLE_PREFIX_LEN, table_prefix},
-    wire::kv_request::Body,
+    keyspace::{SQL_KEYSPACE, TABLE_PREFIX_LEN, index_range, split_prefix, table_prefix},
+    wire::{LoadRequest, kv_request::Body},
 };
 use tokio::sync::OnceCell;
 
-use self::unfilled::{FillPlan, UnfilledKeys};
-use super::{Client, SpanOptions};
+use self::{
+    room::Room,
+    unfilled::{FillPlan, UnfilledKeys},
+};
+use super::{Client, SpanOptions, read::PointReadOptions, serializable::read_set::prefix_range};
 use crate::{Error, SortedRunBuilder, packed::iter_packed_rows, planted::Planted};
+
+pub use self::room::FillKind;
 
 /// The least number of keys that each span of a fill gets.
 const MIN_KEYS_PER_SPAN: usize = 16;
@@ -73,6 +84,7 @@ pub(super) struct FillSources {
     /// A timestamp after the last fill of each table that once had a fill source.
     fills_ended_at: AtomicU64,
     unfilled: RwLock<UnfilledKeys>,
+    room: Mutex<Room>,
     /// The start of the cluster's timeline, which changes only while all nodes are stopped.
     timeline_start: OnceCell<Timestamp>,
 }
@@ -86,10 +98,9 @@ fn span_with_prefix(span: &KeyRange, prefix: &[u8]) -> KeyRange {
     KeyRange::new(with_prefix(&span.start, prefix), with_prefix(&span.end, prefix))
 }
 
-/// Returns the keys that a request reads, locks or writes by name.
-fn named_keys(body: &Body) -> Vec<&[u8]> {
+/// Returns the keys that a request locks or writes.
+fn written_keys(body: &Body) -> Vec<&[u8]> {
     match body {
-        Body::Get(get) => get.keys.iter().map(|key| &key[..]).collect(),
         Body::LockRows(lock) => lock.keys.iter().map(|key| &key[..]).collect(),
         Body::Prewrite(prewrite) => {
             let sorted_keys = prewrite.sorted.iter().flat_map(|sorted| iter_packed_rows(&sorted.rows));
@@ -158,30 +169,51 @@ impl Client {
         ts.0 < self.inner.fill_sources.fills_ended_at.load(Ordering::SeqCst)
     }
 
-    /// Fills the keys that `body` reads, locks or writes by name.
-    pub(super) fn fill_for_request<'a>(&'a self, body: &'a Body) -> BoxFuture<'a, Result<(), Error>> {
+    /// Fills `keys`, and some after each of them. Returns `false` if there is no room for that.
+    pub(super) fn fill_for_reads<'a>(&'a self, keys: &'a [Bytes]) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            match self.fill_keys(keys.iter().map(|key| &key[..]).collect(), FillKind::Copy).await {
+                Err(Error::DiskFull(_)) => Ok(false),
+                outcome => outcome.map(|()| true),
+            }
+        })
+    }
+
+    /// Fills the keys that `body` locks or writes, and some after each of them if there is room.
+    pub(super) fn fill_for_writes<'a>(&'a self, body: &'a Body) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             if matches!(body, Body::LockRows(_)) && self.has_planted_bug(Planted::LockWithoutFill) {
                 return Ok(());
             }
 
-            let mut keys = named_keys(body);
-            let reverse = false;
-            loop {
-                let plan = {
-                    let unfilled = self.inner.fill_sources.unfilled.read();
-                    // The client may forget a fill, so the request remembers its own progress.
-                    keys.retain(|key| unfilled.is_in_gap(key));
-                    unfilled.plan_fill(keys.iter().copied(), reverse)
-                };
-                let Some(plan) = plan else { return Ok(()) };
-                self.fill(plan, reverse, FillSize::Short).await?;
+            match self.fill_keys(written_keys(body), FillKind::Copy).await {
+                Err(Error::DiskFull(_)) => self.fill_keys(written_keys(body), FillKind::Write).await,
+                outcome => outcome,
             }
         })
     }
 
+    /// Fills `keys`. A copy also fills some after each of them.
+    async fn fill_keys(&self, mut keys: Vec<&[u8]>, kind: FillKind) -> Result<(), Error> {
+        let reverse = false;
+        loop {
+            let plan = {
+                let unfilled = self.inner.fill_sources.unfilled.read();
+                // The client may forget a fill, so the request remembers its own progress.
+                keys.retain(|key| unfilled.is_in_gap(key));
+                unfilled.plan_fill(keys.iter().copied(), reverse)
+            };
+            let Some(mut plan) = plan else { return Ok(()) };
+
+            if kind == FillKind::Write {
+                plan.spans = plan.spans.iter().filter_map(|span| span.intersect(&prefix_range(&span.start))).collect();
+            }
+            self.fill(plan, reverse, FillSize::Short, kind).await?;
+        }
+    }
+
     /// Fills the keys with which scans of `spans` begin. Returns the part of each span that may be scanned now, which
-    /// is empty only if the span is.
+    /// is empty only if the span is. Fails with [`Error::DiskFull`] if there is no room.
     pub(super) fn fill_for_scans<'a>(
         &'a self,
         spans: &'a [KeyRange],
@@ -202,42 +234,86 @@ impl Client {
                     unfilled.plan_fill(waiting.iter().map(position), reverse)
                 };
                 let Some(plan) = plan else { return Ok(filled_parts) };
-                self.fill(plan, reverse, size).await?;
+                self.fill(plan, reverse, size, FillKind::Copy).await?;
             }
         })
     }
 
-    /// Fills about 1 MiB of the first gap in `range`. Returns the key up to which `range` is filled now, and the number
+    /// Fills about 1 MiB of the first gaps in `range`. Returns the key up to which `range` is filled now, and the number
     /// of keys that were copied. Returns `None` if `range` has no gap.
     ///
-    /// Fails with [`Error::SnapshotTooOld`] if the fill source's snapshot is gone.
-    pub async fn fill_first_gap(&self, range: &KeyRange) -> Result<Option<(Bytes, usize)>, Error> {
+    /// Fails with [`Error::DiskFull`] if there is no room for this `kind` of fill, and with [`Error::SnapshotTooOld`] if
+    /// the fill source's snapshot is gone.
+    pub async fn fill_first_gaps(&self, range: &KeyRange, kind: FillKind) -> Result<Option<(Bytes, usize)>, Error> {
         let reverse = false;
-        let plan = {
-            let unfilled = self.inner.fill_sources.unfilled.read();
-            let gap = unfilled.first_gap_in(range);
-            gap.and_then(|gap| unfilled.plan_fill([&gap.start[..]].into_iter(), reverse))
-        };
+        let plan = self.inner.fill_sources.unfilled.read().plan_fill_of_first_gaps(range);
         let Some(plan) = plan else { return Ok(None) };
 
-        let key_count = self.fill(plan, reverse, FillSize::Bulk).await?;
+        let key_count = self.fill(plan, reverse, FillSize::Bulk, kind).await?;
         Ok(Some((self.inner.fill_sources.unfilled.read().filled_prefix(range, reverse).end, key_count)))
     }
 
-    /// Fills all of `range`.
-    pub(super) async fn fill_range(&self, range: &KeyRange) -> Result<(), Error> {
-        while self.fill_first_gap(range).await?.is_some() {}
+    /// Fills the whole index that `part` lies in. It begins with `part`, so that scans of several parts share the work.
+    pub(super) async fn fill_index(&self, part: &KeyRange) -> Result<(), Error> {
+        let whole = split_prefix(&part.start).map(|(keyspace, table, index, _)| index_range(keyspace, table, index));
+        for range in [Some(part.clone()), whole].into_iter().flatten() {
+            while self.fill_first_gaps(&range, FillKind::Copy).await?.is_some() {}
+        }
         Ok(())
     }
 
-    /// Copies the first keys of the plan's spans, and returns their number.
-    fn fill(&self, plan: FillPlan, reverse: bool, size: FillSize) -> BoxFuture<'_, Result<usize, Error>> {
+    /// Returns how many bytes may be copied to any store without taking the room that other writers need.
+    pub async fn room_for_copies(&self) -> Result<u64, Error> {
+        self.refresh_room().await?;
+        let tightest = self.inner.fill_sources.room.lock().tightest(FillKind::Copy, |_| true);
+        Ok(tightest.map_or(u64::MAX, |headroom| headroom.spare()))
+    }
+
+    async fn refresh_room(&self) -> Result<(), Error> {
+        let room = &self.inner.fill_sources.room;
+        let needs_report = room.lock().needs_report(self.inner.clock.now());
+        if needs_report {
+            let statuses = self.inner.pd.stores().await?;
+            room.lock().record_report(self.inner.clock.now(), &statuses);
+        }
+        Ok(())
+    }
+
+    /// Fails with [`Error::DiskFull`] if a replica of the plan's first region has no room for this `kind` of fill.
+    async fn check_room(&self, plan: &FillPlan, kind: FillKind) -> Result<(), Error> {
+        self.refresh_room().await?;
+        let region = self.locate(&plan.spans[0].start, self.new_operation_deadline()).await?.region;
+        let tightest = self.inner.fill_sources.room.lock().tightest(kind, |store| region.peer_on(store).is_some());
+
+        match tightest {
+            Some(headroom) if headroom.spare() == 0 => Err(Error::DiskFull(format!(
+                "store {} has {} MiB free, and the filling of a branch leaves {} MiB to other writers",
+                headroom.store.0,
+                headroom.free >> 20,
+                headroom.floor >> 20
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Copies the first keys of the plan's spans, and returns their number. Fails with [`Error::DiskFull`] if there is
+    /// no room for this `kind` of fill.
+    fn fill(
+        &self,
+        plan: FillPlan,
+        reverse: bool,
+        size: FillSize,
+        kind: FillKind,
+    ) -> BoxFuture<'_, Result<usize, Error>> {
         Box::pin(async move {
+            self.check_room(&plan, kind).await?;
+
             let limit = match size {
                 FillSize::Short => (self.inner.config.keys_per_fill / plan.spans.len()).max(MIN_KEYS_PER_SPAN),
                 FillSize::Bulk => 0,
             };
-            match self.copy_first_pages(&plan, SpanOptions { limit, reverse }).await {
+            let uses_reserve = kind == FillKind::Move;
+            match self.copy_first_pages(&plan, SpanOptions { limit, reverse }, uses_reserve).await {
                 // Another client has filled the table meanwhile, and released the snapshot.
                 Err(Error::SnapshotTooOld { .. }) if !self.has_fill_source(&plan.spans[0].start) => Ok(0),
                 outcome => outcome,
@@ -245,17 +321,27 @@ impl Client {
         })
     }
 
-    async fn copy_first_pages(&self, plan: &FillPlan, options: SpanOptions) -> Result<usize, Error> {
-        let FillPlan { fill_source: FillSource { source, ts, .. }, spans } = plan;
+    /// Returns the options for a read at the timestamp of a fill source.
+    async fn options_for_snapshot_of_source(&self, ts: Timestamp) -> Result<PointReadOptions<'static>, Error> {
         // After an unsafe recovery, the snapshot may differ from the one that earlier fills have read.
         let timeline_start = *self.inner.fill_sources.timeline_start.get_or_try_init(|| self.timeline_start()).await?;
-        if *ts < timeline_start {
-            return Err(Error::SnapshotTooOld { ts: *ts, safe_point: timeline_start });
+        if ts < timeline_start {
+            return Err(Error::SnapshotTooOld { ts, safe_point: timeline_start });
         }
+        Ok(PointReadOptions { is_claimed: true, ..PointReadOptions::at(ts) })
+    }
 
+    async fn copy_first_pages(
+        &self,
+        plan: &FillPlan,
+        options: SpanOptions,
+        uses_reserve: bool,
+    ) -> Result<usize, Error> {
+        let FillPlan { fill_source: FillSource { source, ts, .. }, spans } = plan;
         let source_prefix = table_prefix(SQL_KEYSPACE, *source);
         let source_spans = Vec::from_iter(spans.iter().map(|span| span_with_prefix(span, &source_prefix)));
-        let pages = self.begin_at(*ts).scan_spans(&source_spans, options).await?;
+        let read_options = self.options_for_snapshot_of_source(*ts).await?;
+        let pages = self.read_spans_by_region(&source_spans, options, read_options).await?;
 
         let own_prefix = &spans[0].start[..TABLE_PREFIX_LEN];
         let mut rows = SortedRunBuilder::default();
@@ -270,8 +356,8 @@ impl Client {
                 .extend(page.scanned_range(span, options.reverse).map(|span| span_with_prefix(&span, own_prefix)));
         }
 
-        let distinct = false;
-        self.load(*ts, rows.sort()?, distinct).await?;
+        self.inner.fill_sources.room.lock().record_fill(rows.bytes() as u64);
+        self.load_with(rows.sort()?, &LoadRequest { ts: ts.0, uses_reserve, ..LoadRequest::default() }).await?;
         self.inner.fill_sources.unfilled.write().mark_filled(&filled_spans);
         Ok(key_count)
     }

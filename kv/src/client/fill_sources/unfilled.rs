@@ -82,7 +82,7 @@ impl UnfilledKeys {
     }
 
     /// Returns the first gap in `range`.
-    pub(super) fn first_gap_in(&self, range: &KeyRange) -> Option<KeyRange> {
+    fn first_gap_in(&self, range: &KeyRange) -> Option<KeyRange> {
         self.gaps.intersection_with(range).next()
     }
 
@@ -94,6 +94,33 @@ impl UnfilledKeys {
             Some(gap) if reverse => KeyRange::new(gap.end, span.end.clone()),
             Some(gap) => KeyRange::new(span.start.clone(), gap.start),
         }
+    }
+
+    /// Returns the first part of `span` that can be read in one way. That is its filled prefix, unless a scan of it begins
+    /// in a gap. Then it is the span's part of that gap's index, which comes with its fill source.
+    pub(super) fn first_part(&self, span: &KeyRange, reverse: bool) -> (KeyRange, Option<&FillSource>) {
+        let filled_prefix = self.filled_prefix(span, reverse);
+        if !filled_prefix.is_empty() || span.is_empty() {
+            return (filled_prefix, None);
+        }
+
+        let gap = if reverse { self.gaps.last_intersection_with(span) } else { self.first_gap_in(span) };
+        let part_of_index = |gap: KeyRange| {
+            let fill_source = self.fill_source_of(&gap.start)?;
+            let table = split_table_prefix(&gap.start)?.1;
+            let indexes = fill_source.indexes.iter().map(|index| index_range(SQL_KEYSPACE, table, *index));
+            let mut parts = indexes.filter_map(|keys| keys.intersect(span));
+            let first = parts.find(|part| if reverse { part.end == span.end } else { part.start == span.start });
+            Some((first?, Some(fill_source)))
+        };
+        gap.and_then(part_of_index).unwrap_or((span.clone(), None))
+    }
+
+    /// Plans a fill of the first gaps in `range`. Writes without room leave many small ones.
+    pub(super) fn plan_fill_of_first_gaps(&self, range: &KeyRange) -> Option<FillPlan> {
+        let gaps = Vec::from_iter(self.gaps.intersection_with(range).take(MAX_SPANS_PER_FILL));
+        let reverse = false;
+        self.plan_fill(gaps.iter().map(|gap| &gap.start[..]), reverse)
     }
 
     /// Plans the next fill for scans that begin at `positions`: from there on, or in `reverse` just before. Returns
@@ -185,6 +212,21 @@ mod tests {
         assert_eq!(unfilled.filled_prefix(&span("a", "z"), true), span("x", "z"));
         assert_eq!(unfilled.filled_prefix(&span("l", "m"), true), span("l", "m"));
         assert!(unfilled.filled_prefix(&span("a", "z"), false).is_empty());
+    }
+
+    #[test]
+    fn a_read_through_a_gap_goes_on_to_the_end_of_its_index() {
+        let unfilled = partly_filled();
+        let first_part = |span, reverse| {
+            let (part, fill_source) = unfilled.first_part(&span, reverse);
+            (part, fill_source.map(|fill_source| fill_source.source))
+        };
+        assert_eq!(first_part(span("l", "z"), false), (span("l", "p"), None));
+        assert_eq!(first_part(span("l", "q"), true), (span("l", "q"), Some(100)));
+
+        let whole_table = table_range(SQL_KEYSPACE, 201);
+        let rows = index_range(SQL_KEYSPACE, 201, 0);
+        assert_eq!(first_part(KeyRange::new(rows.start.clone(), whole_table.end), false), (rows, Some(101)));
     }
 
     #[test]

@@ -44,9 +44,24 @@ pub(crate) struct PointReadOptions<'a> {
     pub(crate) speculating_txn: Option<&'a super::Txn>,
     /// Keeps the rows that a read of index entries brings, and answers the reads of those rows.
     pub(crate) index_lookup: Option<&'a IndexLookup>,
+    /// Whether a table claim may keep `ts`, although the GC safe point has passed it. Only for scans of spans.
+    pub(crate) is_claimed: bool,
 }
 
 impl PointReadOptions<'_> {
+    /// Returns the options for a read at the leaders, outside of a transaction.
+    pub(in crate::client) fn at(ts: Timestamp) -> Self {
+        PointReadOptions {
+            ts,
+            source: ReadSource::Leader,
+            own_spilled_writes: None,
+            barrier: None,
+            speculating_txn: None,
+            index_lookup: None,
+            is_claimed: false,
+        }
+    }
+
     fn allows_follower(&self) -> bool {
         self.source == ReadSource::Nearest || self.barrier.is_some()
     }
@@ -71,20 +86,15 @@ impl Client {
             return Ok(Some(row.value));
         }
 
+        if self.has_fill_sources() && !self.fill_for_reads(std::slice::from_ref(&key)).await? {
+            return self.read_at(key, PointReadOptions::at(self.timestamp().await?)).await;
+        }
+
         match self.try_read_latest(&key, index_lookup).await? {
             Ok(value) => Ok(value),
             Err(KeyErrorClass::Locked(_)) => {
                 // Only a read at a timestamp can wait for the lock's transaction, or resolve the lock.
-                let ts = self.timestamp().await?;
-                let options = PointReadOptions {
-                    ts,
-                    source: ReadSource::Leader,
-                    own_spilled_writes: None,
-                    barrier: None,
-                    speculating_txn: None,
-                    index_lookup: None,
-                };
-                self.read_at(key, options).await
+                self.read_at(key, PointReadOptions::at(self.timestamp().await?)).await
             }
             Err(refusal) => Err(unexpected_key_error(refusal)),
         }
@@ -140,6 +150,9 @@ impl Client {
         debug_assert!(unread_keys.is_sorted(), "the keys of a read are sorted");
         if options.allows_follower() && self.may_lack_fills_of_keys(&unread_keys, options.ts) {
             options.forbid_followers();
+        }
+        if self.has_fill_sources() && !self.fill_for_reads(&unread_keys).await? {
+            return self.read_keys_through(unread_keys, options).await;
         }
 
         let mut pairs =

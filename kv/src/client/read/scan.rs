@@ -10,7 +10,7 @@ use proto::{
 };
 
 use super::{
-    follower_read::ReadSource, snapshot::LazyReadTs, spans::SpanOptions, unexpected_key_error,
+    PointReadOptions, follower_read::ReadSource, snapshot::LazyReadTs, spans::SpanOptions, unexpected_key_error,
     unexpected_response_error,
 };
 use crate::{
@@ -305,8 +305,12 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
     if client.may_lack_fills_in(&range, Timestamp(request.read_ts)) {
         source = ReadSource::Leader;
     }
-    let filled_range = if client.has_fill_source_in(&range) {
-        Box::pin(fill_page(client, &range, &request)).await?
+    // A key that has changed is filled already.
+    let filled_range = if client.has_fill_source_in(&range) && request.changed_after == 0 {
+        match Box::pin(fill_page(client, &range, &request)).await {
+            Err(Error::DiskFull(_)) => return Box::pin(fetch_page_through(client, range, &request)).await,
+            outcome => outcome?,
+        }
     } else {
         range.clone()
     };
@@ -348,12 +352,35 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
 async fn fill_page(client: &Client, range: &KeyRange, request: &ScanRequest) -> Result<KeyRange, Error> {
     // A vector search ranks all entries of a region, in a graph that is built from all of them.
     if request.nearest.is_some() {
-        client.fill_range(range).await?;
+        client.fill_index(range).await?;
     }
 
     let size = if request.is_bulk { FillSize::Bulk } else { FillSize::Short };
     let mut filled_ranges = client.fill_for_scans(std::slice::from_ref(range), request.reverse, size).await?;
     Ok(filled_ranges.swap_remove(0))
+}
+
+/// Like [`fetch_page`], for a range with gaps that there is no room to fill. The page has plain rows, as if the store had
+/// declined the pushed-down work, or left nothing out of a vector search.
+async fn fetch_page_through(client: &Client, range: KeyRange, request: &ScanRequest) -> Result<FetchedPage, Error> {
+    // No column block or graph is built from a part of the rows.
+    let warms_blocks = request.keys_only && !request.pushdown.is_empty();
+    if warms_blocks || request.nearest.as_ref().is_some_and(|search| search.count == 0) {
+        let response = ScanResponse::default();
+        return Ok(FetchedPage { scanned_range: range, remaining_range: None, response, pushdown_result: None });
+    }
+
+    let options = SpanOptions { limit: request.limit as usize, reverse: request.reverse };
+    let read_options =
+        PointReadOptions { own_spilled_writes: request.own, ..PointReadOptions::at(Timestamp(request.read_ts)) };
+    loop {
+        let page = client.read_spans_through(std::slice::from_ref(&range), options, read_options).await?.swap_remove(0);
+        let Some(scanned_range) = page.scanned_range(&range, options.reverse) else { continue };
+
+        let pair = |(key, value)| KeyValue { key, value: if request.keys_only { Bytes::new() } else { value } };
+        let response = ScanResponse { pairs: page.rows.into_pairs().map(pair).collect(), ..ScanResponse::default() };
+        return Ok(FetchedPage { scanned_range, remaining_range: page.rest, response, pushdown_result: None });
+    }
 }
 
 /// Like [`fetch_page`], for plain rows from this node's replica.

@@ -64,7 +64,7 @@ impl SpanPage {
 }
 
 /// Returns the remainder of `span` after a scan has reached `bound`. An empty `bound` means the end of the key space.
-fn remaining_span(span: &KeyRange, bound: &Bytes, reverse: bool) -> Option<KeyRange> {
+pub(in crate::client) fn remaining_span(span: &KeyRange, bound: &Bytes, reverse: bool) -> Option<KeyRange> {
     if bound.is_empty() {
         return None;
     }
@@ -162,7 +162,7 @@ impl Txn {
 
 /// Merges `own_writes`, the transaction's buffered writes in key order, into a page of rows from the store. Truncates
 /// the result at the row limit.
-fn merge_own_writes(
+pub(in crate::client) fn merge_own_writes(
     page: &mut SpanPage,
     span: &KeyRange,
     options: SpanOptions,
@@ -238,13 +238,17 @@ impl Client {
     }
 
     /// Reads the first rows of spans whose tables may have a fill source, each up to the end of its filled part.
+    /// Without room for a fill, reads through to the source.
     async fn read_filled_spans(
         &self,
         spans: &[KeyRange],
         options: SpanOptions,
         read_options: PointReadOptions<'_>,
     ) -> Result<Vec<SpanPage>, Error> {
-        let filled_spans = self.fill_for_scans(spans, options.reverse, FillSize::Short).await?;
+        let filled_spans = match self.fill_for_scans(spans, options.reverse, FillSize::Short).await {
+            Err(Error::DiskFull(_)) => return self.read_spans_through(spans, options, read_options).await,
+            outcome => outcome?,
+        };
         let mut pages = self.read_spans_by_region(&filled_spans, options, read_options).await?;
 
         for ((page, filled), span) in pages.iter_mut().zip(&filled_spans).zip(spans) {
@@ -261,7 +265,7 @@ impl Client {
     }
 
     /// Reads the first rows of each span, with parallel requests to the regions in which the spans begin.
-    async fn read_spans_by_region(
+    pub(in crate::client) async fn read_spans_by_region(
         &self,
         spans: &[KeyRange],
         options: SpanOptions,
@@ -331,6 +335,7 @@ impl Client {
                 reverse,
                 own: read_options.own_spilled_writes,
                 passed: lock_wait.bypassed_txns(),
+                is_claimed: read_options.is_claimed,
                 lookup: None,
                 leader_read: None,
             });

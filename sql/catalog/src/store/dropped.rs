@@ -7,7 +7,8 @@
 //!
 //! The commit that drops something writes its note. Any gateway deletes the keys and the note once the GC safe point
 //! has passed that commit. Stores refuse older snapshots by then, so no reader needs another protection: whatever holds
-//! the safe point back, such as a transaction, a backup, a slot or a branch, also keeps the dropped rows.
+//! the safe point back, such as a transaction, a backup or a slot, also keeps the dropped rows. A branch keeps
+//! only the tables that it has claimed ([`kv::TableClaims`]).
 
 use std::collections::BTreeMap;
 
@@ -250,6 +251,23 @@ pub async fn expired_notes(txn: &Txn, safe_point: Timestamp) -> SqlResult<Vec<By
     };
     loading::scan(txn, vec![all_notes()], &mut add).await?;
     Ok(keys)
+}
+
+/// Returns those of the notes with these `keys` whose storage no branch has claimed.
+pub async fn unclaimed(client: &Client, keys: &[Bytes]) -> SqlResult<Vec<Bytes>> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let claims = client.table_claims().await?;
+    let mut unclaimed = Vec::new();
+    for key in keys {
+        match storage_of_note(key)? {
+            Some(Garbage::Storage(table) | Garbage::Index(table, _)) if claims.count(table) > 0 => {}
+            _ => unclaimed.push(key.clone()),
+        }
+    }
+    Ok(unclaimed)
 }
 
 /// Deletes those of the notes with these `keys` that were committed up to `safe_point`, with the keys that they keep.

@@ -464,6 +464,8 @@ fn a_branch_equals_an_eager_copy() {
         "rows written in unfilled branches",
         "rows written in filled branches",
         "rows read in branches",
+        "reads of branches without room",
+        "reads of branches below the safe point",
         "branches read nearby",
         "reports on branches",
         "violations refused in branches",

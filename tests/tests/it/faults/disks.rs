@@ -223,7 +223,7 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
 }
 
 /// Leaves `free_mib` on all disks, and waits until the metric `store_disk_room` of each node is `level`.
-async fn fill_disks(cluster: &Cluster, disks: &[SmallDisk], free_mib: u32, level: &str) {
+pub(super) async fn fill_disks(cluster: &Cluster, disks: &[SmallDisk], free_mib: u32, level: &str) {
     for (node, disk) in cluster.nodes().iter().zip(disks) {
         disk.leave_free(free_mib);
         wait::until("the store has measured its disk", SETTLED_LIMIT, || async {
@@ -238,7 +238,7 @@ async fn fill_disks(cluster: &Cluster, disks: &[SmallDisk], free_mib: u32, level
 }
 
 /// Waits until `sql`, which must change nothing that matters, is refused for lack of space.
-async fn wait_for_refusal(client: &tokio_postgres::Client, sql: &str) {
+pub(super) async fn wait_for_refusal(client: &tokio_postgres::Client, sql: &str) {
     wait::until("the leader knows of the full disks", SETTLED_LIMIT, || async {
         let error = client.batch_execute(sql).await.err().context("it succeeds")?;
         ensure!(error.code().is_some_and(|code| code.code() == "53100"), "{error:?}");

@@ -1,5 +1,6 @@
 //! Faults of real processes: kills, failed disks, damaged files, lost majorities and invalid input.
 
+mod branches;
 mod clocks;
 mod copies;
 mod damage;

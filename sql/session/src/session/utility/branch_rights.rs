@@ -63,8 +63,7 @@ impl Session {
         AuditedBranch { then: &original.then, today: &last, catalog: &rights.catalog, id: branch.oid }
             .add_settings(&mut roles);
 
-        let pending = self.ensure_open_transaction()?.pending.as_mut().map(Arc::make_mut);
-        let pending = pending.ok_or_else(|| SqlError::internal("the database of a branch was not created"))?;
+        let pending = self.pending_copy()?;
         pending.protect(&branch, Protection { acl: rights.database_acl, ..Protection::clone(&protection) });
         if roles.has_changed_since(present.roles()) {
             pending.put_roles(roles);

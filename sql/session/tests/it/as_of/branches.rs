@@ -1,5 +1,8 @@
 //! CREATE DATABASE with AS OF SYSTEM TIME.
 
+mod properties;
+mod room;
+
 use std::sync::Arc;
 
 use gateway::config::Startup;

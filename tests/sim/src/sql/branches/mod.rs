@@ -10,6 +10,9 @@
 //! write has an amount of its own, so a version from another database is noticed. No statement reads a whole branch,
 //! and fills are short, so the gateways keep meeting gaps. GC keeps nothing but what the branches hold back.
 //!
+//! For some of the time the disks have no room for fills, so that reads go through to the parent's snapshot, and writes
+//! fill single keys. The GC safe point passes the branches meanwhile.
+//!
 //! In some seeds the fill job runs among the faults. At the end it must fill all branches and release their service
 //! safe points. Then every database must equal its model.
 //!
@@ -303,6 +306,13 @@ impl BranchWorkload {
         let answer = client.connection_to(&database_name(database))?.run(sql, &parameters).await?;
         if let Err(reason) = self.check_rows(database, &read, &answer) {
             fail(client.world(), database, sql, &reason);
+        }
+
+        if let Some(origin) = known_record(client, database).and_then(|record| record.origin) {
+            let lacks_room = client.kv().room_for_copies().await? == 0;
+            let is_passed = client.kv().gc_status().await?.collect_below > origin.ts;
+            client.world().count("reads of branches without room", u64::from(lacks_room));
+            client.world().count("reads of branches below the safe point", u64::from(is_passed));
         }
         Ok(if database == PARENT { "rows read in the parent" } else { "rows read in branches" })
     }
