@@ -28,7 +28,7 @@ use proto::{
 };
 use raftstore::engine::{Engine, EngineError, WriteBatch, WriteOp};
 
-use crate::founding::fork;
+use crate::{admission::relocation, founding::fork};
 
 /// Length of a data directory's UUID.
 pub const UUID_LEN: usize = 16;
@@ -150,9 +150,8 @@ impl Identity {
     }
 
     /// Returns whether this directory, which is at `location`, may be the one on which its store last ran.
-    pub fn may_be_original(&self, location: &str) -> Result<bool, EngineError> {
-        let last_location = read_admission(&*self.engine)?.location;
-        Ok(last_location.is_empty() || last_location == location)
+    pub fn may_be_original(&self, location: &wire::DirectoryLocation) -> Result<bool, EngineError> {
+        Ok(relocation::may_be_original(&read_admission(&*self.engine)?, location))
     }
 
     /// Returns whether this directory is in the fork called `name`.
@@ -161,9 +160,9 @@ impl Identity {
     }
 
     /// Durably allows the next process at `location` to take the store to another address.
-    pub fn confirm_move(&self, location: &str) -> Result<(), EngineError> {
+    pub fn confirm_move(&self, location: &wire::DirectoryLocation) -> Result<(), EngineError> {
         let record = read_admission(&*self.engine)?;
-        write_admission(&*self.engine, &wire::AdmissionRecord { confirmed_location: location.to_owned(), ..record })
+        write_admission(&*self.engine, &wire::AdmissionRecord { confirmed_inode: location.inode, ..record })
     }
 
     /// Durably records that this store's predecessors are removed from the cluster.

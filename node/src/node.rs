@@ -78,8 +78,8 @@ const NOT_ADMITTED: &str = "this node has not admitted the sending process";
 pub struct NodeConfig {
     /// The node's gRPC address, as other nodes reach it and as it appears in `--join`.
     pub address: String,
-    /// Names the machine and the data directory on it, so that a copy has another location. Empty if unknown.
-    pub location: String,
+    /// Where the data directory is, which tells it from its copies.
+    pub location: wire::DirectoryLocation,
     /// The node's SQL address; empty if it has none.
     pub sql_address: String,
     /// The node's HTTP address; empty if it has none.
@@ -497,6 +497,8 @@ impl Node {
         self.drivers.spawn.spawn(Box::pin(running.role.clone().run(hand_over)));
         self.drivers.spawn.spawn(Box::pin(heartbeat.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
+        let Drivers { engine, clock, .. } = self.drivers.clone();
+        self.drivers.spawn.spawn(Box::pin(crate::verify::upkeep::run(running.store.clone(), engine, clock)));
         self.drivers.spawn.spawn(Box::pin(running.public_kv.eventual.clone().carry()));
 
         let role = running.role.clone();

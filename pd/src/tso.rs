@@ -11,10 +11,10 @@
 //! that the old PD issued.
 //!
 //! Timestamps also tell the time of a commit, for `AS OF SYSTEM TIME` and restores. So they follow the [`timekeeper`] to
-//! the microsecond, and a new PD issues none that would be ahead of it. After a crash the bound is in the past by then.
+//! the microsecond, and a new PD issues none that would be ahead of it. After a fail-over the bound is in the past by then.
 //! A PD that leaves office alive sends a *handover* with its last timestamp, from which its successor goes on at once.
 //! Each PD raises the bound before its first timestamp, so a handover with the inherited bound is that of the latest PD
-//! that has issued any. If it is lost, the successor waits for at most one window.
+//! that has issued any. Without one, as after a quick restart, the successor waits for the rest of the window.
 
 pub mod timekeeper;
 

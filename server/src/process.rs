@@ -499,7 +499,7 @@ async fn bind(flag: &str, address: &mut SocketAddr) -> anyhow::Result<TcpListene
     Ok(listener)
 }
 
-fn node_config(settings: &NodeSettings, location: String) -> NodeConfig {
+fn node_config(settings: &NodeSettings, location: proto::wire::DirectoryLocation) -> NodeConfig {
     let (seed, _) = Uuid::new_v4().as_u64_pair();
     NodeConfig {
         address: settings.advertise.clone(),

@@ -16,7 +16,7 @@
 mod announce;
 mod lineage;
 mod registry;
-mod relocation;
+pub(crate) mod relocation;
 
 use std::{
     collections::BTreeMap,
@@ -73,7 +73,7 @@ pub(crate) struct Admission {
     book: Arc<AddressBook>,
     join: Vec<String>,
     /// Where the data directory is.
-    location: String,
+    location: proto::wire::DirectoryLocation,
     planted: Planted,
     /// The directory's record as this process has found it, without the peers.
     record_at_start: AdmissionRecord,
@@ -319,8 +319,8 @@ impl Admission {
         let mut record = self.record.lock();
         let stamp = lineage::advance(&mut record.lineage, own_stamp.get().incarnation);
         record.address = self.membership.address().to_owned();
-        record.location.clone_from(&self.location);
-        record.confirmed_location.clear();
+        record.location = Some(self.location.clone());
+        record.confirmed_inode = 0;
 
         self.persist(&record)?;
         own_stamp.generation.store(stamp.generation, Ordering::Relaxed);

@@ -5,7 +5,7 @@
 
 use proto::{
     StoreId,
-    wire::{AdmissionRecord, Incarnation},
+    wire::{AdmissionRecord, DirectoryLocation, Incarnation},
 };
 
 /// Checks a start at `address`, of a directory at `location` that remembers `record`. The error says what to do.
@@ -13,7 +13,7 @@ pub(super) fn check(
     record: &AdmissionRecord,
     store: StoreId,
     address: &str,
-    location: &str,
+    location: &DirectoryLocation,
     peers: &[Incarnation],
 ) -> Result<(), String> {
     let last_address = &record.address;
@@ -21,9 +21,8 @@ pub(super) fn check(
         return Ok(());
     }
 
-    let is_same_directory = record.location.is_empty() || record.location == location;
-    let has_only_new_port = is_same_directory && host(last_address) == host(address);
-    let is_confirmed = !location.is_empty() && record.confirmed_location == location;
+    let has_only_new_port = may_be_original(record, location) && host(last_address) == host(address);
+    let is_confirmed = record.confirmed_inode != 0 && record.confirmed_inode == location.inode;
     if has_only_new_port || is_confirmed {
         return Ok(());
     }
@@ -34,6 +33,13 @@ pub(super) fn check(
     ))
 }
 
+/// Returns whether the directory at `location`, which remembers `record`, may be the one on which its store last ran.
+pub(crate) fn may_be_original(record: &AdmissionRecord, location: &DirectoryLocation) -> bool {
+    let Some(last) = &record.location else { return true };
+    let is_same_machine = last.host_name == location.host_name || last.machine_boot_id == location.machine_boot_id;
+    is_same_machine && last.inode == location.inode
+}
+
 fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
@@ -42,20 +48,35 @@ fn host(address: &str) -> &str {
 mod tests {
     use super::*;
 
+    fn location(inode: u64, host_name: &str, boot_id: &str) -> DirectoryLocation {
+        DirectoryLocation { inode, host_name: host_name.into(), machine_boot_id: boot_id.into() }
+    }
+
     #[test]
     fn only_a_new_port_of_the_same_directory_needs_no_confirmation() {
-        let mut record = AdmissionRecord { address: "a:1".into(), location: "here".into(), ..Default::default() };
-        let may_start = |record: &AdmissionRecord, address, location| {
-            check(record, StoreId(1), address, location, &[Incarnation::default()]).is_ok()
+        let location_of = |inode| location(inode, "a", "boot");
+        let mut record =
+            AdmissionRecord { address: "a:1".into(), location: Some(location_of(1)), ..Default::default() };
+        let may_start = |record: &AdmissionRecord, address, inode| {
+            check(record, StoreId(1), address, &location_of(inode), &[Incarnation::default()]).is_ok()
         };
-        assert!(may_start(&record, "a:1", "there"));
-        assert!(may_start(&record, "a:2", "here"));
-        assert!(!may_start(&record, "a:2", "there"));
-        assert!(!may_start(&record, "b:1", "here"), "a cloned machine");
-        assert_eq!(check(&record, StoreId(1), "b:1", "there", &[]), Ok(()), "a single node displaces nobody");
+        assert!(may_start(&record, "a:1", 2));
+        assert!(may_start(&record, "a:2", 1));
+        assert!(!may_start(&record, "a:2", 2));
+        assert!(!may_start(&record, "b:1", 1), "a cloned machine");
+        assert_eq!(check(&record, StoreId(1), "b:1", &location_of(2), &[]), Ok(()), "a single node displaces nobody");
 
-        record.confirmed_location = "there".into();
-        assert!(may_start(&record, "b:1", "there"));
-        assert!(!may_start(&record, "b:1", "elsewhere"), "a copy of a confirmed directory");
+        record.confirmed_inode = 2;
+        assert!(may_start(&record, "b:1", 2));
+        assert!(!may_start(&record, "b:1", 3), "a copy of a confirmed directory");
+    }
+
+    #[test]
+    fn an_original_is_known_after_a_reboot_and_in_another_container() {
+        let record = AdmissionRecord { location: Some(location(1, "a", "boot")), ..Default::default() };
+        assert!(may_be_original(&record, &location(1, "a", "later boot")));
+        assert!(may_be_original(&record, &location(1, "container", "boot")));
+        assert!(!may_be_original(&record, &location(1, "b", "other boot")));
+        assert!(!may_be_original(&record, &location(2, "a", "boot")));
     }
 }

@@ -151,6 +151,7 @@ impl EventualWriter {
     /// Reads `key` from this store's replica. Returns `None` if the store has no replica of it.
     fn read_local(&self, key: &Bytes) -> Result<Option<Option<Bytes>>, SpaceError> {
         let replica = self.store.statuses().into_iter().find(|s| s.view.region.range.contains(key));
+        let replica = replica.filter(|replica| !self.store.is_quarantined(&replica.view.region.range));
         let Some(replica) = replica else { return Ok(None) };
 
         let snapshot = self.engine.snapshot();

@@ -323,7 +323,7 @@ impl OldVersions {
             let is_quiet = self.is_quiet();
             let limit = if is_quiet { QUIET_PAGE } else { PAGE };
             let Page { garbage, resume, .. } =
-                job.batch(async { page(&*self.engine.snapshot(), &from, limit) }).await?;
+                job.batch(async { page(&*self.store.engine_snapshot(), &from, limit) }).await?;
 
             // Normally all these deletions form one Raft proposal. The injected bug `GcMarkerFirst` deletes in the
             // wrong order, and proposes each deletion separately so that a test can observe that order.

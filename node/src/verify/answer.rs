@@ -43,10 +43,12 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
         Some(HashedReplica { region, index, tree: Ok(tree), .. }) => {
             let levels = if request.levels { tree.levels.iter().map(encode_level).collect() } else { vec![] };
             let root = Bytes::copy_from_slice(&tree.root);
+            let is_quarantined = store.is_quarantined(&region.range);
             let region = Some((&*region).into());
             let index = index.0;
             let records = tree.records;
-            VerifyResponse { refusal: String::new(), hash: Some(ReplicaHash { region, index, records, root, levels }) }
+            let hash = ReplicaHash { region, index, records, root, levels, is_quarantined };
+            VerifyResponse { refusal: String::new(), hash: Some(hash) }
         }
         None => VerifyResponse::default(),
     }

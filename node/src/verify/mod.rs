@@ -13,12 +13,14 @@
 //! rebuilds it from the leader's. See `docs/operate/check.md`.
 //!
 //! - `quorum`: which replicas quarantine what.
+//! - `upkeep`: what a store does while it has a quarantine.
 //! - [`answer`]: a store's side of a comparison.
 //! - [`periodic`]: the background pass over all regions.
 
 pub mod answer;
 pub mod periodic;
 mod quorum;
+pub(crate) mod upkeep;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -74,6 +76,7 @@ impl Verifier {
         };
 
         let mut replies = BTreeMap::<StoreId, HashReply>::new();
+        let mut has_marked_region = false;
         loop {
             for peer in region.peers.clone() {
                 if !matches!(replies.get(&peer.store), Some(Ok(Some(_)))) {
@@ -81,11 +84,12 @@ impl Verifier {
                 }
             }
 
-            // The region's membership may have changed since it was looked up. Use the peers as of the hashed log
-            // index, which each replica reports with its hash.
+            // The region may have changed since it was looked up. Use its peers and range as of the hashed log index,
+            // which each replica reports with its hash.
             let marked = replies.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
             if let Some(marked) = marked.and_then(|r| Region::try_from(r).ok())
-                && marked.peers != region.peers
+                && !std::mem::replace(&mut has_marked_region, true)
+                && (marked.peers != region.peers || marked.range != region.range)
             {
                 replies.retain(|store, _| marked.peer_on(*store).is_some());
                 region = marked;
@@ -269,6 +273,7 @@ fn verdict(store: StoreId, reply: &HashReply) -> ReplicaVerdict {
         trouble,
         records: hash.map_or(0, |h| h.records),
         root: hash.map(|h| h.root.clone()).unwrap_or_default(),
+        is_quarantined: hash.is_some_and(|h| h.is_quarantined),
     }
 }
 

@@ -24,7 +24,10 @@ pub(super) fn quarantines(comparison: &VerifyRegionResponse, is_trusted: bool) -
 
     // A replica that is still hashing may yet make a majority. And without PD's records, nobody could name one to trust.
     let is_pd = comparison.region.as_ref().is_some_and(|region| region.id == PD_REGION.0);
-    if differences.is_empty() || !comparison.ended || is_pd {
+    // An earlier majority has decided this, and only one of its replicas is away.
+    let is_decided =
+        answered.len() < comparison.replicas.len() && answered.iter().any(|replica| replica.is_quarantined);
+    if differences.is_empty() || !comparison.ended || is_pd || is_decided {
         return BTreeMap::new();
     }
     answered.iter().map(|replica| (StoreId(replica.store_id), ranges_of(None))).collect()
@@ -36,13 +39,15 @@ mod tests {
 
     use super::*;
 
-    /// Each letter is a replica: `=` like the reference, `x` different, `-` silent. The result has the number of each
+    /// Each letter is a replica: `=` like the reference, `x` different, `q` also quarantined, `-` silent. The result has the number of each
     /// one's quarantined ranges, or `-` for no change.
     fn decide(replicas: &str, is_trusted: bool) -> String {
         let mut comparison = VerifyRegionResponse { ended: true, ..Default::default() };
         for (store_id, state) in (1..).zip(replicas.chars()) {
-            comparison.replicas.push(ReplicaVerdict { store_id, answered: state != '-', ..Default::default() });
-            if state == 'x' {
+            let is_quarantined = state == 'q';
+            let verdict = ReplicaVerdict { store_id, answered: state != '-', is_quarantined, ..Default::default() };
+            comparison.replicas.push(verdict);
+            if state == 'x' || is_quarantined {
                 let ranges = vec![KeyRange::default()];
                 comparison.differences.push(ReplicaDifference { store_id, ranges, ..Default::default() });
             }
@@ -60,7 +65,8 @@ mod tests {
         assert_eq!(decide("==-", false), "00-");
         assert_eq!(decide("=--", false), "---");
         assert_eq!(decide("=x-", false), "11-");
-        assert_eq!(decide("=xx", false), "222");
+        assert_eq!(decide("=q-", false), "---");
+        assert_eq!(decide("=xq", false), "222");
         assert_eq!(decide("=xx", true), "011");
     }
 }

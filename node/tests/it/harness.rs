@@ -192,7 +192,7 @@ impl Host {
         let config = NodeConfig {
             caches: Default::default(),
             address: address.into(),
-            location: String::new(),
+            location: Default::default(),
             sql_address: String::new(),
             http_address: String::new(),
             labels: Default::default(),

@@ -1,7 +1,7 @@
 //! Damaged files as the store's users see them: a failed read moves the region's leadership to another copy, and a
 //! table file is repaired step by step.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use proto::{KeyRange, PeerRole, Region, RegionId};
 
@@ -70,6 +70,16 @@ impl StoreHandle {
         Ok(())
     }
 
+    /// Returns the ranges in which the store answers no read.
+    pub fn quarantined_ranges(&self) -> Arc<[KeyRange]> {
+        self.shared.quarantine.ranges()
+    }
+
+    /// Returns whether some keys of `range` are quarantined.
+    pub fn is_quarantined(&self, range: &KeyRange) -> bool {
+        self.shared.quarantine.overlaps(range)
+    }
+
     /// Reports that the engine has failed a read of `region`, and hands the region's leadership over. Returns whether
     /// the reader should retry. It should not if there is no other voter, or if all have just been tried.
     pub fn read_failed(&self, region: RegionId) -> bool {
@@ -78,7 +88,8 @@ impl StoreHandle {
         };
         let Some(view) = self.status(region).map(|status| status.view) else {
             // The read was for all regions that this store leads.
-            return self.damage().is_set() && self.views().iter().any(|view| has_other_voter(&view.region));
+            let is_impaired = self.damage().is_set() || self.is_quarantined(&KeyRange::default());
+            return is_impaired && self.views().iter().any(|view| has_other_voter(&view.region));
         };
         if view.role != Role::Leader {
             return true;

@@ -239,7 +239,7 @@ impl StoreHandle {
         if !can_serve_follower_read(config, &before, target) || !has_caught_up(&replica) {
             return None;
         }
-        if self.shared.quarantine.overlaps(&before.region.range) {
+        if self.is_quarantined(&before.region.range) {
             return None;
         }
 

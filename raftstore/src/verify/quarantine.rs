@@ -69,6 +69,10 @@ impl Quarantine {
         Ok(true)
     }
 
+    pub(crate) fn ranges(&self) -> Arc<[KeyRange]> {
+        self.ranges.lock().clone()
+    }
+
     /// Returns whether some keys of `range` are quarantined.
     pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
         self.is_active.load(Ordering::SeqCst) && self.ranges.lock().iter().any(|own| own.intersect(range).is_some())
@@ -79,7 +83,7 @@ impl Quarantine {
         if !self.is_active.load(Ordering::SeqCst) {
             return snapshot;
         }
-        Arc::new(GuardedSnapshot { snapshot, ranges: self.ranges.lock().clone() })
+        Arc::new(GuardedSnapshot { snapshot, ranges: self.ranges() })
     }
 }
 

@@ -81,6 +81,9 @@ impl RestorePlan {
         let segments = storage.list_segments().await?;
         let latest = segments.iter().map(|segment| segment.until).fold(newest, Timestamp::max);
         let ts = ts.or(id.map(Timestamp)).unwrap_or(latest);
+        // A backup's time is listed in whole milliseconds, and that time means the backup.
+        let is_listed_as_ts = |backup: &Timestamp| Timestamp::new(backup.physical_ms(), 0) == ts;
+        let ts = backups.iter().copied().find(is_listed_as_ts).unwrap_or(ts);
 
         // The history only shows times here, so a damaged manifest that is not needed does not stop the restore.
         let clock_history = storage.clock_history().await.unwrap_or_default();

@@ -291,7 +291,7 @@ fn manifest_row(manifest: &Manifest, history: &ClockHistory) -> Vec<Value> {
 
 /// Returns the first and the last restorable time of a window, as `--to-time` accepts them.
 fn window_bounds(window: Option<(Timestamp, Timestamp)>, history: &ClockHistory) -> [Value; 2] {
-    let window = window.map(|(from, to)| (rounded_up(from), to)).filter(|(from, to)| from <= to);
+    let window = window.map(|(from, to)| (rounded_up(from).min(to), to));
     [json!(window.map(|(from, _)| time_text(from, history))), json!(window.map(|(_, to)| time_text(to, history)))]
 }
 
@@ -472,7 +472,7 @@ mod tests {
     fn a_shown_time_can_be_given_back() {
         let ts = Timestamp::new(1_798_761_600_123, 0);
         for text in [time_text(ts, &ClockHistory::default()), "2027-01-01 01:00:00.123+01".to_owned()] {
-            assert_eq!(parse_time(&text), Ok(PastTime::UnixMs(ts.physical_ms())), "{text}");
+            assert_eq!(parse_time(&text), Ok(PastTime::UnixUs(ts.physical_us())), "{text}");
         }
         assert_eq!(parse_time(&ts.to_string()), Ok(PastTime::Timestamp(ts)));
         assert!(parse_time("-10min").is_ok() && parse_time("soon").is_err());

@@ -25,7 +25,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use proto::wire::{Build, ClusterVersion};
+use proto::wire::{Build, ClusterVersion, DirectoryLocation};
 use raftstore::{encryption::Encryption, read_errors::is_device_error};
 use rustix::fs::{FlockOperation, flock};
 
@@ -110,12 +110,14 @@ impl DataDir {
     pub fn path(&self) -> &Path {
         &self.path
     }
-    /// Names the machine, and the directory on it. A copy has another location, unless the whole machine was cloned.
-    pub fn location(&self) -> anyhow::Result<String> {
-        let path = self.path.canonicalize().with_context(|| format!("{} cannot be resolved", self.path.display()))?;
-        let inode = path.metadata().with_context(|| format!("{} cannot be read", path.display()))?.ino();
-        let machine = rustix::system::uname();
-        Ok(format!("{}:{} (inode {inode})", machine.nodename().to_string_lossy(), path.display()))
+    /// Returns where the directory is.
+    pub fn location(&self) -> anyhow::Result<DirectoryLocation> {
+        let metadata = self.path.metadata().with_context(|| format!("{} cannot be read", self.path.display()))?;
+        Ok(DirectoryLocation {
+            inode: metadata.ino(),
+            host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            machine_boot_id: kv::Clock::machine_boot_id(&crate::clock::SystemClock).unwrap_or_default(),
+        })
     }
     /// The keys of the directory; `None` if it is not encrypted.
     pub fn key_file(&self) -> Option<&KeyFile> {
