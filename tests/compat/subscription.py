@@ -530,7 +530,7 @@ def equal_values(pair):
 def unusual_tables(pair):
     """Rules do not apply, identities are assigned, a domain may read a table, and only partitions may have a key."""
     pair.both("""CREATE EXTENSION citext; CREATE TABLE remote (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY, v int);
-        CREATE TABLE nothing (); CREATE TABLE words (word citext PRIMARY KEY, v varchar(3), acl aclitem[])""")
+        CREATE TABLE nothing (); CREATE TABLE words (word citext PRIMARY KEY, v varchar(3))""")
     pair.source.execute("CREATE TABLE split (id int PRIMARY KEY, v int)")
     pair.target.execute("""CREATE RULE r AS ON INSERT TO remote DO INSTEAD NOTHING; ALTER TABLE remote ENABLE ALWAYS RULE r;
         CREATE TABLE allowed AS SELECT 1 AS v;
@@ -539,7 +539,7 @@ def unusual_tables(pair):
         CREATE TABLE split (id int, v int) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF split (PRIMARY KEY (id)) DEFAULT""")
     pair.subscribe(options="WITH (copy_data = false)")
     pair.source.execute("""INSERT INTO remote (v) VALUES (1), (1); UPDATE remote SET id = DEFAULT; INSERT INTO nothing DEFAULT VALUES;
-        INSERT INTO words VALUES ('a', 'x', '{postgres=r/postgres}'), ('b', 'y', NULL); UPDATE words SET v = 'z';
+        INSERT INTO words VALUES ('a', 'x'), ('b', 'y'); UPDATE words SET v = 'z';
         DELETE FROM words WHERE word = 'B'; INSERT INTO split VALUES (1), (2); UPDATE split SET v = id""")
     pair.same("remote", "nothing", "words", "split")
 

@@ -4,8 +4,8 @@
 //! slot's LSN, and the stream's changes from before it are left out. The stream waits during the copies, so it cannot
 //! pass that LSN, and no table needs a stream of its own to catch up.
 //!
-//! COPY runs as the table's owner. Where that role cannot name the table, or a partition runs as another role, the rows
-//! are applied like the stream's inserts instead.
+//! COPY runs as the table's owner. Where that role cannot name the table, a partition runs as another role, or a domain
+//! needs a session for its check, the rows are applied like the stream's inserts instead.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use catalog::{
 };
 use copy_format::{CopyStatement, options::Layout};
 use gateway::thread;
-use pg::Operation;
+use pg::{ObjectKind, Operation};
 use pg_walstream::{ColumnData, ColumnInfo};
 use replication::{
     Lsn,
@@ -53,7 +53,16 @@ fn copying_role(catalog: &CatalogSnapshot, mapping: &RelationMapping) -> SqlResu
     let schema = catalog.securable_schema(&mapping.table.schema)?;
     let can_name_table = catalog.held(mapping.role, &schema).privileges & acl::USAGE != 0;
     let has_one_role = mapping.partitions.is_none() && mapping.role == mapping.privileged_role;
-    Ok((can_name_table && has_one_role).then_some(mapping.role))
+    let mut types = mapping.table.columns.iter().map(|column| column.column_type.pg_type.oid());
+    let needs_session = types.any(|oid| calls_function(catalog, oid));
+    Ok((can_name_table && has_one_role && !needs_session).then_some(mapping.role))
+}
+
+/// Returns whether a domain within the type with this oid calls a user's function. COPY parses values without a session.
+fn calls_function(catalog: &CatalogSnapshot, type_oid: u32) -> bool {
+    let parts = catalog.parts_of_type(type_oid).into_iter().filter_map(|id| catalog.object(id));
+    let mut needed = parts.filter(|_| catalog.has_domain(type_oid)).flat_map(|part| &part.objects);
+    needed.any(|id| catalog.object(*id).is_some_and(|object| object.kind == ObjectKind::Function))
 }
 
 /// Turns a line of COPY's output into the insert of its row.

@@ -16,7 +16,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::text,
 };
-use pg::{Operation, Runtime, Value};
+use pg::{Operation, Runtime, Value, oid};
 use pg_walstream::ColumnData;
 use replication::subscription::stream::RowChange;
 use session::{HostScope, Session};
@@ -31,6 +31,9 @@ use super::{
 
 /// The most statements that are kept for a table. Each set of long values that updates leave out needs another.
 const MAX_STATEMENTS: usize = 64;
+
+/// Common types of keys whose equal values are identical.
+const EXACT_TYPES: [u32; 4] = [oid::INT2, oid::INT4, oid::INT8, oid::UUID];
 
 /// A change with the table that it is written to.
 pub(crate) struct RowWrite<'a> {
@@ -53,15 +56,6 @@ fn old_tuple(change: &RowChange) -> &[ColumnData] {
     change.old.as_deref().unwrap_or_else(|| new_tuple(change))
 }
 
-fn kind_of(change: &RowChange) -> Kind {
-    let tuple = new_tuple(change);
-    match change.operation {
-        Operation::Insert => Kind::Insert,
-        Operation::Update => Kind::Update((0..tuple.len()).filter(|index| tuple[*index].is_unchanged()).collect()),
-        Operation::Delete | Operation::Truncate => Kind::Delete,
-    }
-}
-
 /// Returns the error for a value that the publisher has left out although it is needed.
 fn value_not_sent_error(description: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("publisher did not send {description}"))
@@ -69,6 +63,28 @@ fn value_not_sent_error(description: &str) -> SqlError {
 }
 
 impl<'a> RowWrite<'a> {
+    fn kind(&self) -> Kind {
+        let tuple = new_tuple(self.change);
+        let is_kept = |index: &usize| tuple[*index].is_unchanged() || self.is_kept_key(*index);
+        match self.change.operation {
+            Operation::Insert => Kind::Insert,
+            Operation::Update => Kind::Update((0..tuple.len()).filter(is_kept).collect()),
+            Operation::Delete | Operation::Truncate => Kind::Delete,
+        }
+    }
+
+    /// Returns whether an update need not assign this column, because it finds its row by the same value. An UPDATE that
+    /// assigns a key computes each row twice, to choose its lock. A trigger with UPDATE OF could tell the difference.
+    fn is_kept_key(&self, index: usize) -> bool {
+        let mapping = &self.mapping;
+        let Ok(lookup) = mapping.lookup() else { return false };
+        self.change.old.is_none()
+            && !mapping.is_observed
+            && lookup.columns.len() < mapping.columns.len()
+            && lookup.columns.contains(&index)
+            && EXACT_TYPES.contains(&mapping.columns[index].base_type)
+    }
+
     /// Fails with 55000 if the change lacks a value that is needed to apply it.
     fn check_complete(&self) -> SqlResult<()> {
         let change = self.change;
@@ -101,7 +117,7 @@ impl<'a> RowWrite<'a> {
 
         Entry {
             table: self.mapping.table.id,
-            kind: kind_of(change),
+            kind: self.kind(),
             old_key: if change.operation == Operation::Insert { None } else { key_of(old_tuple(change)) },
             new_key: change.new.as_deref().and_then(key_of),
             is_unique: lookup.is_some_and(|lookup| lookup.is_unique),
@@ -152,7 +168,7 @@ fn write_together(session: &mut Session, writes: &[RowWrite<'_>]) -> SqlResult<b
 fn write_alone(session: &mut Session, write: &RowWrite<'_>) -> SqlResult<bool> {
     write.check_complete()?;
     let RowWrite { change, mapping } = write;
-    let kind = kind_of(change);
+    let kind = write.kind();
     let tuples = [(old_tuple(change), new_tuple(change))];
     let found =
         session.in_apply_scope(mapping.role, |session| TableWriter { session, mapping }.write(&kind, &tuples))?;
@@ -175,14 +191,14 @@ fn route(
         _ => Ok(Value::Null),
     };
 
-    let oid = session.in_apply_scope(mapping.role, |session| {
+    let leaf = session.in_apply_scope(mapping.role, |session| {
         let catalog = session.snapshot().shared();
         session.with_runtime(&catalog, HostScope::default(), |_, runtime| {
             let row = mapping.table.visible().map(|(at, _)| value(at, runtime)).collect::<SqlResult<Vec<_>>>()?;
             Ok(partitions.router.lock().route(mapping.table.id, row, runtime)?.0)
         })
     })?;
-    partitions.leaves.get(&oid).cloned().ok_or_else(|| SqlError::internal("a row was routed to an unknown table"))
+    partitions.leaves.get(&leaf).cloned().ok_or_else(|| SqlError::internal("a row was routed to an unknown table"))
 }
 
 /// Returns the table to which a change of `mapping` is written. If it moves the row between partitions that are written

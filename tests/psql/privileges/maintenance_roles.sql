@@ -42,7 +42,7 @@ CLUSTER indexed USING indexed_pkey;
 REFRESH MATERIALIZED VIEW spied;
 REFRESH MATERIALIZED VIEW CONCURRENTLY spied;
 -- The indexes that ALTER TABLE builds.
-ALTER TABLE indexed ALTER b TYPE bigint;
+ALTER TABLE indexed ALTER b TYPE text;
 ALTER TABLE partial ALTER b TYPE bigint;
 ALTER TABLE indexed ADD c float8 DEFAULT random();
 ALTER TABLE plain ADD EXCLUDE USING btree (spy(a) WITH =);

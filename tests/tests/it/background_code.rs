@@ -95,8 +95,8 @@ async fn checks_run_as_the_weaker_owner_of_a_partition_and_its_parent() {
     rows(&client, ARM).await;
 
     for table in ["t", "of_admin", "parent", "child"] {
-        let checked = cluster.nodes()[0].ctl(&["check", "--table", table]);
-        let report = checked.map_or_else(|error| format!("{error:#}"), |report| report.to_string());
+        let checked = cluster.nodes()[0].command("ctl").args(["check", "--table", table]).output().unwrap();
+        let report = String::from_utf8([checked.stdout, checked.stderr].concat()).unwrap();
         assert!(report.contains("runs as app") && !report.contains("runs as postgres"), "{table}: {report}");
     }
     for sql in ["REINDEX TABLE child", "ANALYZE child", "CREATE INDEX ON parent (spy(a + 1))"] {
@@ -122,8 +122,11 @@ async fn analyses_without_a_session_can_neither_read_nor_write() {
     let analysed =
         "SELECT count(*) FROM sampled WHERE a < 0 UNION ALL SELECT count(*) FROM pg_stats WHERE tablename = 'sampled'";
     wait_for(&client, analysed, "0\n1").await;
-    assert_eq!(refusal(&client, "ANALYZE t").await, "0A000");
+    rows(&client, "ANALYZE t").await;
     assert_eq!(rows(&client, "TABLE log").await, "");
+
+    rows(&client, ARM).await;
+    assert_eq!(error_message(&client, "ANALYZE t").await, "runs as app");
 }
 
 #[tokio::test]

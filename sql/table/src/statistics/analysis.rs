@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     codec::TableCodec,
-    expression::{DEFAULT_SETTINGS, Evaluator, Expression},
+    expression::{Evaluator, Expression},
 };
 
 /// The maximum number of rows that the samples of a table's descendants contribute to its inherited statistics.
@@ -53,17 +53,26 @@ impl AnalyzeOptions {
         let format = FormatSettings::default();
         AnalyzeOptions { catalog, automatic: true, columns: Vec::new(), target: DEFAULT_TARGET, format, txn: None }
     }
+
+    /// Returns the settings in which the expressions of `table` run without a session. They carry no rights, but
+    /// `current_user` names the table's owner, as it does in a session.
+    pub(super) fn format_as_owner(&self, table: &Table) -> FormatSettings {
+        let owner = self.catalog.roles().name_of(self.catalog.code_owner(table));
+        let user = pg::User { current: owner.as_str().into(), session: owner.as_str().into(), ..Default::default() };
+        FormatSettings { user, ..self.format.clone() }
+    }
 }
 
 /// Evaluates the expressions of indexes for an automatic analysis: without a session, and for a limited time.
 pub(super) struct AutomaticEvaluator {
     clock: Arc<dyn Clock>,
+    format: FormatSettings,
     first_call: OnceLock<Instant>,
 }
 
 impl AutomaticEvaluator {
-    pub fn new(clock: Arc<dyn Clock>) -> Self {
-        AutomaticEvaluator { clock, first_call: OnceLock::new() }
+    pub fn new(clock: Arc<dyn Clock>, format: FormatSettings) -> Self {
+        AutomaticEvaluator { clock, format, first_call: OnceLock::new() }
     }
 }
 
@@ -79,7 +88,7 @@ impl Evaluator for AutomaticEvaluator {
         };
 
         check(0)?;
-        pg::interrupt::checked(check, || Ok(Evaluator::evaluate(&*DEFAULT_SETTINGS, expression, registers)))?
+        pg::interrupt::checked(check, || Ok(Evaluator::evaluate(&self.format, expression, registers)))?
     }
 }
 
@@ -191,7 +200,8 @@ impl ExtendedStatsAnalysis {
             return Ok(());
         }
 
-        let analyze = |sample: &RowSample| definition.analyze(&sample.rows, sample.total, target, &options.format);
+        let format = options.format_as_owner(table);
+        let analyze = |sample: &RowSample| definition.analyze(&sample.rows, sample.total, target, &format);
         let mut record = definition.empty_record();
         record.own_stats = own_sample.as_ref().map(analyze).transpose()?;
         record.inherited_stats = inherited.as_ref().map(analyze).transpose()?;

@@ -716,7 +716,7 @@ impl Statistics {
         let statistics = Arc::clone(self);
         let database = id.database;
         let options = AnalyzeOptions::for_auto_analyze(home);
-        let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
+        let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock), options.format_as_owner(&table));
         let analysis = async move {
             statistics.analyze_in_job(&table, &options, Some(&evaluator), Some(job)).await?;
             statistics.analyze_hierarchy(&table, &options).await?;
