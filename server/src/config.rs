@@ -279,7 +279,7 @@ impl NodeSettings {
 
     /// Returns whether SQL clients need no password until a role has one.
     pub fn trusts_until_password(&self) -> bool {
-        // Without certificates, each user of the machine can set a password through the gRPC port anyway.
+        // A single node on loopback is for development and tests, which expect to log in at once.
         self.security.insecure || (self.is_single_node() && self.security.node_tls.is_none())
     }
 

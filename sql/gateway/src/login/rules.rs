@@ -230,16 +230,18 @@ impl Rule {
     /// Whether the rule is for this client. `is_member` says whether the client's role is a member of a role.
     pub fn matches(&self, applicant: &LoginRequest<'_>, is_member: impl Fn(&str) -> bool) -> bool {
         let LoginRequest { user, database, address, tls, .. } = *applicant;
+        // A pattern whose meaning is not certain closes the door.
+        let if_uncertain = matches!(self.method, Method::Reject);
         let fits_database = |word: &Word| match word.keyword() {
             "all" => true,
             "sameuser" => database == user,
             "samerole" | "samegroup" => is_member(database),
             "replication" => false,
-            _ => word.names(database),
+            _ => word.names(database).unwrap_or(if_uncertain),
         };
         let fits_user = |word: &Word| match word.keyword().strip_prefix('+') {
             Some(role) => is_member(role),
-            None => word.keyword() == "all" || word.names(user),
+            None => word.keyword() == "all" || word.names(user).unwrap_or(if_uncertain),
         };
 
         self.tls.is_none_or(|required| required == tls)
@@ -262,6 +264,8 @@ mod tests {
             ("hostssl a, \"my shop\" +postgres 10.0.0.0/8 md5", true),
             ("host all all 10.1.0.0 255.255.0.0 trust", true),
             ("hostnossl all all all trust", false),
+            ("host all \"/^(?!admin)\" all reject", true),
+            ("host all \"/^(?!admin)\" all trust", false),
             ("host all all 10.2.0.0/16 trust", false),
             ("host \"all\" all all trust", false),
             ("host sameuser all all trust", false),

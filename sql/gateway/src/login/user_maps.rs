@@ -1,7 +1,7 @@
 //! User maps, in the format of `pg_ident.conf` (manual, 20.2). They say which external identity may log in as which
 //! role. Pure logic, without I/O.
 
-use regex::Regex;
+use regex::{Regex, bytes};
 
 use super::{
     rules::BadRule,
@@ -65,7 +65,7 @@ pub(super) fn check_new_line(line: &str) -> Result<(), BadRule> {
 }
 
 /// Returns the first part of `pattern` that the crate `regex` and PostgreSQL may read differently.
-fn foreign_syntax(pattern: &str) -> Option<String> {
+pub(super) fn foreign_syntax(pattern: &str) -> Option<String> {
     let mut rest = pattern.strip_prefix("(?i)").unwrap_or(pattern);
     let mut in_brackets = false;
     while let Some(first) = rest.chars().next() {
@@ -94,8 +94,14 @@ fn compile(word: &Word) -> Result<Option<Regex>, String> {
     Regex::new(regex).map(Some).map_err(|_| format!("invalid regular expression \"{regex}\""))
 }
 
+/// Compiles a pattern to match `text` as PostgreSQL does at a login: only ASCII characters have a class and a case.
+pub(super) fn compile_for(pattern: &str, text: &str) -> Option<bytes::Regex> {
+    // Both modes agree on ASCII text, and only that of Unicode takes every pattern.
+    bytes::RegexBuilder::new(pattern).unicode(text.is_ascii()).dot_matches_new_line(true).build().ok()
+}
+
 fn is_match(regex: &str, text: &str) -> bool {
-    Regex::new(regex).is_ok_and(|regex| regex.is_match(text))
+    compile_for(regex, text).is_some_and(|regex| regex.is_match(text.as_bytes()))
 }
 
 impl Mapping {
@@ -149,8 +155,9 @@ impl AllowedIdentities {
             IdentityPattern::Exact(name) => name == identity,
             IdentityPattern::Matching(regex) => is_match(regex, identity),
             IdentityPattern::Capturing { regex, template, user } => {
-                let group = Regex::new(regex).ok().and_then(|regex| regex.captures(identity)?.get(1));
-                group.is_some_and(|group| template.replacen(FIRST_GROUP, group.as_str(), 1) == *user)
+                let group = compile_for(regex, identity).and_then(|regex| regex.captures(identity.as_bytes())?.get(1));
+                let group = group.and_then(|group| identity.get(group.range()));
+                group.is_some_and(|group| template.replacen(FIRST_GROUP, group, 1) == *user)
             }
         })
     }
@@ -159,6 +166,12 @@ impl AllowedIdentities {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_ascii_letters_have_a_case() {
+        assert!(is_match("(?i)^(.*)@shop\\.com$", "zoë@SHOP.com"));
+        assert!(!is_match("(?i)^(.*)@shop\\.com$", "ann@\u{17f}hop.com"));
+    }
 
     #[test]
     fn a_map_connects_identities_with_roles() {

@@ -1,8 +1,9 @@
 //! Cuts the lines of login rules and user maps into words, as PostgreSQL does (manual, 20.1). Pure logic, without I/O.
 
-use regex::Regex;
-
-use super::rules::BadRule;
+use super::{
+    rules::BadRule,
+    user_maps::{compile_for, foreign_syntax},
+};
 
 /// A file may begin with this, and so may each of several files that were joined.
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -31,12 +32,12 @@ impl Word {
         self.text.strip_prefix('/')
     }
 
-    /// Returns whether the word is `name`, or a regular expression that matches it.
-    pub(super) fn names(&self, name: &str) -> bool {
-        match self.pattern().map(Regex::new) {
-            Some(Ok(regex)) => regex.is_match(name),
-            _ => self.text == name,
-        }
+    /// Returns whether the word is `name`, or a regular expression that matches it. Returns `None` for one that
+    /// PostgreSQL may read otherwise, which only release 0.2 has stored.
+    pub(super) fn names(&self, name: &str) -> Option<bool> {
+        let Some(pattern) = self.pattern() else { return Some(self.text == name) };
+        let regex = compile_for(pattern, name).filter(|_| foreign_syntax(pattern).is_none())?;
+        Some(regex.is_match(name.as_bytes()))
     }
 }
 
