@@ -527,6 +527,20 @@ def equal_values(pair):
 
 
 @case
+def duplicates_and_missing_rows(pair):
+    """Identical rows, a hot row and a missing one in a table without a key, and unique values that change hands."""
+    pair.both("""CREATE TABLE t (n int); ALTER TABLE t REPLICA IDENTITY FULL;
+        INSERT INTO t SELECT i % 3 FROM generate_series(1, 900) i UNION ALL VALUES (100);
+        CREATE TABLE seats (name text PRIMARY KEY, seat int UNIQUE); INSERT INTO seats VALUES ('a', 1), ('b', 2)""")
+    pair.source.execute("INSERT INTO t VALUES (3)")
+    pair.subscribe(options="WITH (copy_data = false)")
+    pair.source.execute("""DO $$BEGIN FOR i IN 100..149 LOOP UPDATE t SET n = n + 1 WHERE n = i; END LOOP; END$$;
+        UPDATE t SET n = 2 WHERE n = 1; DELETE FROM t WHERE n IN (0, 3); UPDATE seats SET seat = 0 WHERE name = 'a';
+        UPDATE seats SET seat = 1 WHERE name = 'b'; UPDATE seats SET seat = 2 WHERE name = 'a';""")
+    pair.same("t", "seats")
+
+
+@case
 def unusual_tables(pair):
     """Rules do not apply, identities are assigned, a domain may read a table, and only partitions may have a key."""
     pair.both("""CREATE EXTENSION citext; CREATE TABLE remote (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY, v int);

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Only keys are known here. If the new order breaks another unique constraint, the statement fails, and the caller
-//! applies the changes one by one. The changes of a table that is published again keep their order, and all stay.
+//! tries fewer changes. The changes of a table that is published again keep their order, and all stay.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -54,61 +54,70 @@ struct Slot<'a> {
     table: u32,
 }
 
-/// The statement and the position in it of the last change that a later one of the same key must follow.
-type LastChanges<'a, K> = HashMap<(u32, &'a K), (Slot<'a>, usize)>;
+/// The statements for the entries so far.
+struct Schedule<'a, K> {
+    statements: BTreeMap<Slot<'a>, Vec<Row>>,
+    /// For a table and a key, the first wave in which a further change of that key may be.
+    free_waves: HashMap<(u32, &'a K), usize>,
+    /// For a table and a key, the place of the update that has written it, if no change has touched it since.
+    open_updates: HashMap<(u32, &'a K), (Slot<'a>, usize)>,
+    last_ordered: Option<Slot<'a>>,
+}
 
 /// Returns the statements in the order in which they must run, each as its rows.
 pub(crate) fn statements<K: Eq + Hash>(entries: &[Entry<K>]) -> Vec<Vec<Row>> {
-    let mut statements = BTreeMap::<Slot<'_>, Vec<Row>>::new();
-    let mut last_changes = LastChanges::new();
-    let mut last_ordered: Option<Slot<'_>> = None;
-
+    let mut schedule = Schedule {
+        statements: BTreeMap::new(),
+        free_waves: HashMap::new(),
+        open_updates: HashMap::new(),
+        last_ordered: None,
+    };
     for (index, entry) in entries.iter().enumerate() {
-        if let Some((slot, position)) = replaced_update(entry, entries, &statements, &last_changes)
-            && let Some(rows) = statements.get_mut(&slot)
-        {
-            rows[position].last = index;
-            continue;
-        }
+        schedule.add(index, entry);
+    }
+    schedule.statements.into_values().collect()
+}
 
+impl<'a, K: Eq + Hash> Schedule<'a, K> {
+    fn add(&mut self, index: usize, entry: &'a Entry<K>) {
+        // A new unique key may not be free yet in the wave of the earlier update.
+        let may_move_ahead = !entry.is_unique || entry.old_key == entry.new_key;
+        let earlier = entry.old_key.as_ref().and_then(|key| self.open_updates.remove(&(entry.table, key)));
+        let (slot, position) = match earlier.filter(|(slot, _)| may_move_ahead && *slot.kind == entry.kind) {
+            Some(place) => place,
+            None => self.append(index, entry),
+        };
+        self.statements.entry(slot.clone()).or_default()[position].last = index;
+
+        for key in entry.new_key.iter().chain(entry.old_key.iter().filter(|_| entry.is_unique)) {
+            let free_wave = self.free_waves.entry((entry.table, key)).or_default();
+            *free_wave = (slot.wave + 1).max(*free_wave);
+        }
+        if let (Kind::Update(_), Some(key)) = (&entry.kind, &entry.new_key)
+            && !entry.keeps_order
+        {
+            self.open_updates.insert((entry.table, key), (slot, position));
+        }
+    }
+
+    /// Gives an entry a row of its own in the first statement that may have it. Returns that place.
+    fn append(&mut self, index: usize, entry: &'a Entry<K>) -> (Slot<'a>, usize) {
         let awaited_keys = entry.old_key.iter().chain(entry.new_key.iter().filter(|_| entry.is_unique));
-        let earlier = awaited_keys.filter_map(|key| last_changes.get(&(entry.table, key)));
-        let wave = earlier.map(|(slot, _)| slot.wave + 1).max().unwrap_or(0);
+        let wave = awaited_keys.filter_map(|key| self.free_waves.get(&(entry.table, key)).copied()).max().unwrap_or(0);
+
         let mut slot = Slot { keeps_order: entry.keeps_order, wave, kind: &entry.kind, table: entry.table };
         if entry.keeps_order {
-            if let Some(last) = &last_ordered {
+            if let Some(last) = &self.last_ordered {
                 let is_alike = last.kind == slot.kind && last.table == slot.table;
                 slot.wave = wave.max(last.wave + usize::from(!is_alike));
             }
-            last_ordered = Some(slot.clone());
+            self.last_ordered = Some(slot.clone());
         }
 
-        let rows = statements.entry(slot.clone()).or_default();
-        for key in entry.new_key.iter().chain(entry.old_key.iter().filter(|_| entry.is_unique)) {
-            let key = (entry.table, key);
-            if last_changes.get(&key).is_none_or(|(last, _)| last.wave < slot.wave) {
-                last_changes.insert(key, (slot.clone(), rows.len()));
-            }
-        }
+        let rows = self.statements.entry(slot.clone()).or_default();
         rows.push(Row { first: index, last: index });
+        (slot, rows.len() - 1)
     }
-    statements.into_values().collect()
-}
-
-/// Returns the place of the update whose values `entry` overwrites, if nothing else has touched the row since.
-fn replaced_update<'a, K: Eq + Hash>(
-    entry: &'a Entry<K>,
-    entries: &[Entry<K>],
-    statements: &BTreeMap<Slot<'a>, Vec<Row>>,
-    last_changes: &LastChanges<'a, K>,
-) -> Option<(Slot<'a>, usize)> {
-    if !entry.is_unique || entry.keeps_order || entry.old_key != entry.new_key {
-        return None;
-    }
-
-    let (slot, position) = last_changes.get(&(entry.table, entry.old_key.as_ref()?))?;
-    let earlier = &entries[statements.get(slot)?[*position].last];
-    (earlier.kind == entry.kind && earlier.new_key == entry.old_key).then(|| (slot.clone(), *position))
 }
 
 #[cfg(test)]
@@ -181,6 +190,12 @@ mod tests {
             let written = statements.iter().flatten().map(|row| row.last).filter(is_published);
             assert!(written.eq((0..entries.len()).filter(is_published)), "seed {seed}");
         }
+    }
+
+    #[test]
+    fn a_hot_row_without_a_key_is_looked_for_once() {
+        let entries = Vec::from_iter((0..500).map(|n| entry(1, Some(n), Some(n + 1))));
+        assert_eq!(statements(&entries), [[Row { first: 0, last: 499 }]]);
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! Writes remote row changes to local tables that are already locked, by ordinary statements of the tables' owners.
 //!
 //! Many changes are first tried together, in a subtransaction and in the few statements of their `schedule`. If one of
-//! those fails or misses a row, each change gets a statement of its own, in the publisher's order. That tells which row
-//! is at fault, and whether any is.
+//! those fails, each half is tried in the same way, down to single changes in the publisher's order. That tells which row
+//! is at fault, and whether any is. A missing row counts as a failure too, unless the schedule cannot have caused it.
 //!
 //! As in PostgreSQL, row triggers that are enabled for replicas fire, but statement triggers, rules and foreign keys do
 //! not. An update or a delete whose row does not exist is counted and skipped.
 
 use std::{
-    collections::{BTreeSet, btree_map},
+    collections::{BTreeMap, BTreeSet, btree_map},
     sync::Arc,
 };
 
@@ -128,27 +128,33 @@ impl<'a> RowWrite<'a> {
 
 /// Applies changes with the result that they have in their order. Returns the number of rows that were not found.
 pub(crate) fn write_all(session: &mut Session, writes: &[RowWrite<'_>]) -> Result<u64, ApplyError> {
-    let mut attempt = |session: &mut Session| match write_together(session, writes) {
-        Err(error) if !is_transient(&error) => Ok(false),
-        outcome => outcome,
-    };
-    if writes.len() > 1 && session.attempt(&mut attempt)? {
-        return Ok(0);
+    if let [write] = writes {
+        let is_found = write_alone(session, write).map_err(|error| ApplyError::of_row(error, write.change))?;
+        return Ok(u64::from(!is_found));
     }
 
-    let mut missing_rows = 0;
-    for write in writes {
-        let is_found = write_alone(session, write).map_err(|error| ApplyError::of_row(error, write.change))?;
-        missing_rows += u64::from(!is_found);
+    let mut missing_rows = None;
+    session.attempt(&mut |session| {
+        missing_rows = match write_together(session, writes) {
+            Err(error) if !is_transient(&error) => None,
+            outcome => outcome?,
+        };
+        Ok(missing_rows.is_some())
+    })?;
+    if let Some(missing_rows) = missing_rows {
+        return Ok(missing_rows);
     }
-    Ok(missing_rows)
+
+    let (earlier, later) = writes.split_at(writes.len() / 2);
+    Ok(write_all(session, earlier)? + write_all(session, later)?)
 }
 
-/// Returns `false` if a row was not found.
-fn write_together(session: &mut Session, writes: &[RowWrite<'_>]) -> SqlResult<bool> {
+/// Returns the number of rows that were not found; `None` if the changes may find more of them in their own order.
+fn write_together(session: &mut Session, writes: &[RowWrite<'_>]) -> SqlResult<Option<u64>> {
     writes.iter().try_for_each(RowWrite::check_complete)?;
     let entries = Vec::from_iter(writes.iter().map(RowWrite::entry));
 
+    let mut missing_rows = 0;
     for rows in schedule::statements(&entries) {
         let mapping = &writes[rows[0].first].mapping;
         let kind = &entries[rows[0].first].kind;
@@ -157,11 +163,18 @@ fn write_together(session: &mut Session, writes: &[RowWrite<'_>]) -> SqlResult<b
 
         let found =
             session.in_apply_scope(mapping.role, |session| TableWriter { session, mapping }.write(kind, &tuples))?;
-        if found != rows.len() {
-            return Ok(false);
+        if found != rows.len() && !has_exact_key(mapping) {
+            return Ok(None);
         }
+        missing_rows += rows.len().saturating_sub(found) as u64;
     }
-    Ok(true)
+    Ok(Some(missing_rows))
+}
+
+/// Returns whether two changes of one row always have the same text in their keys, by which the schedule goes.
+fn has_exact_key(mapping: &RelationMapping) -> bool {
+    let is_exact = |index: &usize| EXACT_TYPES.contains(&mapping.columns[*index].base_type);
+    mapping.lookup().is_ok_and(|lookup| lookup.is_unique && lookup.columns.iter().all(is_exact))
 }
 
 /// Returns `false` if the row was not found.
@@ -252,6 +265,16 @@ fn parse(mapping: &RelationMapping, tuple: &[ColumnData], index: usize, runtime:
     value.map_err(|error| error.with_place(format!("column \"{}\"", mapping.table.columns[column.position].name)))
 }
 
+/// Groups the indexes of identical tuples.
+fn copies<'a>(tuples: impl Iterator<Item = &'a [ColumnData]>) -> Vec<Vec<usize>> {
+    let mut groups = BTreeMap::<Key<'a>, Vec<usize>>::new();
+    for (index, tuple) in tuples.enumerate() {
+        let texts = tuple.iter().map(|data| (!data.is_null()).then(|| data.as_bytes())).collect();
+        groups.entry(texts).or_default().push(index);
+    }
+    groups.into_values().collect()
+}
+
 /// Runs the statements of one table, in a session that acts as the table's role.
 struct TableWriter<'a> {
     session: &'a mut Session,
@@ -270,40 +293,54 @@ impl TableWriter<'_> {
         let new_rows = self.parse_rows(tuples.iter().map(|(_, new)| *new), &assigned)?;
         let purpose = Purpose::Write(kind.clone());
         if *kind == Kind::Insert {
-            return self.run(purpose, &new_rows, &mut drop).map(|_| tuples.len());
+            return self.run(purpose, &new_rows, &mut |_| true).map(|_| tuples.len());
         }
 
         let lookup = self.mapping.lookup()?;
-        let keys = self.parse_rows(tuples.iter().map(|(old, _)| *old), &lookup.columns)?;
-        let locators = if lookup.is_unique { keys.iter().cloned().map(Some).collect() } else { self.find_rows(&keys)? };
+        let old_tuples = tuples.iter().map(|(old, _)| *old);
+        let keys = self.parse_rows(old_tuples.clone(), &lookup.columns)?;
+        let locators = if lookup.is_unique {
+            keys.iter().cloned().map(Some).collect()
+        } else {
+            self.find_rows(&keys, copies(old_tuples))?
+        };
         let rows = locators.into_iter().zip(new_rows).filter_map(|(locator, values)| Some([locator?, values].concat()));
         let rows = Vec::from_iter(rows);
 
         let changes_nothing = *kind != Kind::Delete && assigned.is_empty();
-        let written = if changes_nothing { 0 } else { self.run(purpose, &rows, &mut drop)? };
+        let written = if changes_nothing { 0 } else { self.run(purpose, &rows, &mut |_| true)? };
         if !lookup.is_unique {
             return Ok(rows.len());
         }
         if written == 0 && (changes_nothing || self.mapping.is_observed) {
-            return self.run(Purpose::FindByKey, &keys, &mut drop);
+            return self.run(Purpose::FindByKey, &keys, &mut |_| true);
         }
         Ok(written)
     }
 
-    /// Locks another local row for each of `old_rows`, and returns its `tableoid` and `ctid`.
-    fn find_rows(&mut self, old_rows: &[Vec<Value>]) -> SqlResult<Vec<Option<Vec<Value>>>> {
-        let numbered = (0..).zip(old_rows).map(|(number, row)| [&[Value::Int4(number)][..], &row[..]].concat());
-        let numbered = Vec::from_iter(numbered);
+    /// Locks another local row for each of `old_rows`, and returns its `tableoid` and `ctid`. `wanted` has their
+    /// [`copies`]. Each group is looked for once, or the join would pair each of its rows with each local one.
+    fn find_rows(
+        &mut self,
+        old_rows: &[Vec<Value>],
+        mut wanted: Vec<Vec<usize>>,
+    ) -> SqlResult<Vec<Option<Vec<Value>>>> {
+        let mut numbered = Vec::new();
+        for (number, group) in (0..).zip(&wanted) {
+            numbered.push([&[Value::Int4(number)][..], &old_rows[group[0]][..]].concat());
+        }
 
         let mut locators = vec![None; old_rows.len()];
         let mut taken = BTreeSet::new();
         let mut take = |found: Vec<Value>| {
             if let [Value::Int4(number), Value::Oid(table), Value::Int8(ctid)] = found[..]
-                && let Some(locator @ None) = locators.get_mut(number as usize)
-                && taken.insert((table, ctid))
+                && !taken.contains(&(table, ctid))
+                && let Some(index) = wanted[number as usize].pop()
             {
-                *locator = Some(found[1..].to_vec());
+                taken.insert((table, ctid));
+                locators[index] = Some(found[1..].to_vec());
             }
+            taken.len() < old_rows.len()
         };
 
         // Equal values cannot be joined by a hash, so only a single row is looked for in that way.
@@ -327,7 +364,12 @@ impl TableWriter<'_> {
         })
     }
 
-    fn run(&mut self, purpose: Purpose, rows: &[Vec<Value>], sink: &mut dyn FnMut(Vec<Value>)) -> SqlResult<usize> {
+    fn run(
+        &mut self,
+        purpose: Purpose,
+        rows: &[Vec<Value>],
+        sink: &mut dyn FnMut(Vec<Value>) -> bool,
+    ) -> SqlResult<usize> {
         let mut statements = self.mapping.statements.lock();
         if statements.len() >= MAX_STATEMENTS {
             statements.clear();

@@ -110,7 +110,7 @@ async fn analyses_without_a_session_can_neither_read_nor_write() {
     let setup = "
         SET ROLE app;
         CREATE FUNCTION note() RETURNS void LANGUAGE sql AS $$INSERT INTO public.log VALUES (current_user)$$;
-        CREATE TABLE sampled AS SELECT generate_series(1, 1000) AS a;
+        CREATE TABLE sampled AS SELECT generate_series(1, 20000) AS a;
         CREATE INDEX ON sampled (spy(a)); CREATE STATISTICS spied ON (spy(a)) FROM t;
         DROP INDEX t_spy_idx;
         CREATE OR REPLACE FUNCTION spy(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
@@ -120,7 +120,7 @@ async fn analyses_without_a_session_can_neither_read_nor_write() {
 
     // Planning asks for the automatic analysis.
     let analysed =
-        "SELECT count(*) FROM sampled WHERE a < 0 UNION ALL SELECT count(*) FROM pg_stats WHERE tablename = 'sampled'";
+        "SELECT count(*) FROM sampled JOIN t USING (a) WHERE a < 0 UNION ALL SELECT count(*) FROM pg_stats WHERE tablename = 'sampled'";
     wait_for(&client, analysed, "0\n1").await;
     rows(&client, "ANALYZE t").await;
     assert_eq!(rows(&client, "TABLE log").await, "");

@@ -53,13 +53,13 @@ impl RemoteRowsStatement {
 }
 
 impl Session {
-    /// Runs `statement` over `rows`, and hands the rows of its result to `sink`. Returns the number of rows that it has
-    /// written or returned.
+    /// Runs `statement` over `rows`, and hands the rows of its result to `sink` while that returns `true`. Returns the
+    /// number of rows that it has written or returned.
     pub fn run_over_remote_rows(
         &mut self,
         statement: &mut RemoteRowsStatement,
         rows: &[Vec<Value>],
-        sink: &mut dyn FnMut(Vec<Value>),
+        sink: &mut dyn FnMut(Vec<Value>) -> bool,
     ) -> SqlResult<u64> {
         let query = statement.analyze_and_lock(self).map_err(SqlError::without_position)?;
         let mut store = RowStore::new(&self.transaction.cumulative.spill);
@@ -75,18 +75,15 @@ impl Session {
         };
         let count = self.start_query(&query, Vec::new(), options).and_then(|mut running| {
             running.executor.state.writes.skips_statement_triggers = true;
-            running.fetch_rows(self, |executor, _| {
-                sink(executor.row().cloned().collect());
-                Ok(true)
-            })?;
+            running.fetch_rows(self, |executor, _| Ok(sink(executor.row().cloned().collect())))?;
             running.finish(self)
         });
         self.transaction().return_unused_sequence_values().and(count.map_err(SqlError::without_position))
     }
 
-    /// Runs `attempt` in a subtransaction, which is rolled back if that returns `false`. Returns its answer. After an
-    /// error the whole transaction must be rolled back.
-    pub fn attempt(&mut self, attempt: &mut dyn FnMut(&mut Session) -> SqlResult<bool>) -> SqlResult<bool> {
+    /// Runs `attempt` in a subtransaction, which is rolled back if that returns `false`. After an error the whole
+    /// transaction must be rolled back.
+    pub fn attempt(&mut self, attempt: &mut dyn FnMut(&mut Session) -> SqlResult<bool>) -> SqlResult<()> {
         let guard = self.guard();
         let position = guard.block_on(Box::pin(self.begin_subtransaction()))??;
 
@@ -94,7 +91,6 @@ impl Session {
         if !is_kept {
             guard.block_on(Box::pin(self.roll_back_subtransaction(position)))??;
         }
-        self.release_savepoint(&exception_block_savepoint_name(position))?;
-        Ok(is_kept)
+        self.release_savepoint(&exception_block_savepoint_name(position))
     }
 }
