@@ -56,21 +56,16 @@ pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
     Ok(())
 }
 
-/// If a statement writes or locks rows and reads `ctid`, makes it fail with 0A000 where it takes that for a position.
-/// A reader may leave its last range open and get all rows there, but a writer cannot be told from one that stops early.
-pub(super) fn guard_writes(statement: &mut Query) -> Result<()> {
-    let mut writes = false;
+/// Makes a statement that writes or locks rows fail with 0A000 where it takes `ctid` for a position. A reader may leave
+/// its last range open and get all rows there, but a writer cannot be told from one that stops early.
+pub(super) fn guard_write(statement: &mut Query) -> Result<()> {
     let mut reads_ctid = false;
     let mut reads_page = false;
-    tree::visit_all(
-        statement,
-        &mut |query| writes |= query.write.is_some() || !query.row_marks.is_empty(),
-        &mut |expr| {
-            reads_ctid |= is_ctid(expr);
-            reads_page |= expr.ty == oid::POINT && cast_operand(expr).and_then(cast_operand).is_some_and(is_ctid);
-        },
-    );
-    if !(writes && reads_ctid) {
+    tree::visit_all(statement, &mut |_| {}, &mut |expr| {
+        reads_ctid |= is_ctid(expr);
+        reads_page |= expr.ty == oid::POINT && cast_operand(expr).and_then(cast_operand).is_some_and(is_ctid);
+    });
+    if !reads_ctid {
         return Ok(());
     }
     if reads_page {
@@ -78,7 +73,7 @@ pub(super) fn guard_writes(statement: &mut Query) -> Result<()> {
     }
 
     tree::try_visit_queries_mut(statement, &mut |query| {
-        query.exprs_mut().into_iter().for_each(guard_comparisons);
+        query.exprs_mut().into_iter().for_each(guard_locators);
         Ok(())
     })
 }
@@ -87,9 +82,14 @@ fn cast_operand(expr: &Expr) -> Option<&Expr> {
     if let ExprKind::CoerceViaIo(operand, _) = &expr.kind { Some(operand) } else { None }
 }
 
-/// Guards the operands of each comparison of `tid`s outside subqueries.
-fn guard_comparisons(expr: &mut Expr) {
-    expr.children_mut().into_iter().for_each(guard_comparisons);
+/// Guards each `tid` outside subqueries that is read from a text, or is an operand of a comparison.
+fn guard_locators(expr: &mut Expr) {
+    expr.children_mut().into_iter().for_each(guard_locators);
+    if expr.ty == oid::TID && matches!(expr.kind, ExprKind::Const(_) | ExprKind::CoerceViaIo(..)) {
+        *expr = row_locator::guarded(expr.take());
+        return;
+    }
+
     let (function, operands) = match &mut expr.kind {
         ExprKind::Func(call) => (call.oid, &mut call.args),
         ExprKind::ScalarArrayOp { func, args, .. } => (*func, args),

@@ -120,11 +120,15 @@ impl Analyzer<'_> {
 
         self.expand_query(&mut query)?;
         self.lay_out(&mut query)?;
+        let mut writes = false;
         tree::try_visit_queries_mut(&mut query, &mut |query| {
+            writes |= query.write.is_some() || !query.row_marks.is_empty();
             query.exprs_mut().into_iter().try_for_each(|expr| self.fill_all_arguments(expr, true))?;
             ctid_scans::check_page_ranges(query)
         })?;
-        ctid_scans::guard_writes(&mut query)?;
+        if writes {
+            ctid_scans::guard_write(&mut query)?;
+        }
         ctid_scans::add_ctid_order(&mut query);
 
         let of_tables =

@@ -3,9 +3,9 @@
 \pset format unaligned
 \pset tuples_only on
 CREATE TYPE mood AS ENUM ('sad', 'glad');
-CREATE FUNCTION shout(m mood) RETURNS text IMMUTABLE RETURN CASE m WHEN 'sad' THEN 'BOO' ELSE 'HEY' END;
+CREATE FUNCTION shout(m mood) RETURNS text IMMUTABLE STRICT RETURN CASE m WHEN 'sad' THEN 'BOO' ELSE 'HEY' END;
 CREATE CAST (mood AS text) WITH FUNCTION shout;
-CREATE FUNCTION parity(n int) RETURNS text IMMUTABLE RETURN CASE n % 2 WHEN 0 THEN 'even' ELSE 'odd' END;
+CREATE FUNCTION parity(n int) RETURNS text IMMUTABLE STRICT RETURN CASE n % 2 WHEN 0 THEN 'even' ELSE 'odd' END;
 CREATE CAST (int AS text) WITH FUNCTION parity;
 SELECT 'a' || 1, 2 || 'a', 'a' || 'sad'::mood, quote_literal(3);
 CREATE TABLE t (

@@ -52,8 +52,7 @@ pub(super) async fn update_rules(
 /// in a string records no dependencies, so it counts if it has the name of one of these.
 fn possible_callers(catalog: &CatalogSnapshot, members: &[Object]) -> BTreeSet<u32> {
     let can_call = |object: &&Object| {
-        object.extension.is_none()
-            && (matches!(object.kind, ObjectKind::Function | ObjectKind::Operator) || object.kind.is_text_search())
+        matches!(object.kind, ObjectKind::Function | ObjectKind::Operator) || object.kind.is_text_search()
     };
     let mut others = Vec::from_iter(catalog.objects().filter(can_call));
     let mut unvisited = Vec::from_iter(members);

@@ -16,7 +16,8 @@ pub(crate) const OF_ARRAY: u32 = 9955;
 /// Wraps an expression of the type `tid` or `tid[]`, so that it fails with 0A000 if its value is a place on a page.
 pub fn guarded(expr: Expr) -> Expr {
     let ty = expr.ty;
-    Expr::call(OWN_FUNCTIONS + if ty == oid::TID { OF_VALUE } else { OF_ARRAY }, vec![expr], ty)
+    let function = OWN_FUNCTIONS + if ty == oid::TID { OF_VALUE } else { OF_ARRAY };
+    if crate::tree::called_function(&expr) == Some(function) { expr } else { Expr::call(function, vec![expr], ty) }
 }
 
 /// Returns the error 0A000 for a write that selects its rows by their pages.

@@ -19,7 +19,7 @@ use crate::{
     oids,
     overrides::original_oid,
     parse::parsed::not_yet,
-    tree::{self, Expr, ExprKind, Func, Query, Relation, SortGroup, SubLinkKind, Var, Write},
+    tree::{self, Expr, ExprKind, Func, Query, Relation, SortGroup, SubLinkKind, Var, Write, WriteKind},
 };
 
 /// For each column of a result, or each argument of a call: whether it is tainted.
@@ -75,7 +75,8 @@ impl Statement {
 /// Returns the error 0A000 for a value of `xmin` that is stored or assigned in another type than `xid`.
 pub fn xmin_conversion_error() -> Error {
     not_yet("keeping xmin in another type than xid").with_hint(
-        "xmin identifies a row version, and has no order. Keep it in a column or a variable of the type xid.",
+        "xmin has no order. Keep it in a column or a variable of the type xid. Convert a transaction id in the query \
+         that reads it.",
     )
 }
 
@@ -95,6 +96,8 @@ struct TaintScope {
     work_tables: BTreeMap<usize, Taints>,
     /// The columns of the subquery whose ANY or ALL test is being visited.
     tested_columns: Taints,
+    /// The values of other relations that the clauses of the write being visited read.
+    carried_values: Taints,
     has_tainted_value: bool,
 }
 
@@ -212,9 +215,17 @@ impl TaintAnalysis<'_> {
 
     /// Visits the clauses of a write whose `query` yields columns with `taints`. Returns the columns of RETURNING.
     fn visit_write(&mut self, query: &Query, write: &Write, taints: &[bool]) -> Taints {
-        // The columns are the new row, and the values that the clauses read. Both carry a taint only by their type.
-        self.reject_leaving(outputs(query), taints);
+        // The columns begin with the row to store, if there is one. The values that the clauses read follow.
+        let (stored_count, first_carried) = match write.kind {
+            WriteKind::Insert | WriteKind::Update if write.instead => (0, write.width),
+            WriteKind::Insert | WriteKind::Update => (write.width, write.width),
+            WriteKind::Delete => (0, 0),
+            WriteKind::Merge => (0, write.width + 1),
+        };
+        self.reject_leaving(outputs(query).take(stored_count), taints);
 
+        let carried = taints.get(first_carried..).unwrap_or_default().to_vec();
+        let outer = std::mem::replace(&mut self.scope.carried_values, carried);
         let mut returned = Vec::new();
         for clause in write.clauses() {
             let taints = self.visit_query(clause);
@@ -224,6 +235,7 @@ impl TaintAnalysis<'_> {
                 self.reject_leaving(outputs(clause), &taints);
             }
         }
+        self.scope.carried_values = outer;
         returned
     }
 
@@ -269,6 +281,10 @@ impl TaintAnalysis<'_> {
         if let Some(cte) = &relation.cte {
             let returned = cte.write.and_then(|number| self.scope.returned_rows.get(&number));
             return returned.or_else(|| self.scope.work_tables.get(&cte.work?)).cloned().unwrap_or_default();
+        }
+
+        if relation.oid == 0 && relation.values.is_none() && relation.function.is_none() {
+            return self.scope.carried_values.clone();
         }
 
         let mut columns = Vec::new();
