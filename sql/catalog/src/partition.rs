@@ -61,7 +61,8 @@ impl CatalogSnapshot {
     fn analyze_key(&self, table: &TableDescriptor, text: &str) -> pg::Result<PartitionKey> {
         let (catalog, relation) = self.with_table(table)?;
         let session = SessionSnapshot::without_path().with_markers(text);
-        Analyzer::new(&catalog, &session).partition_key(&relation, &*parse_partition_key(text)?, false)
+        let mut analyzer = Analyzer::new(&catalog, &session).with_bound_text(true);
+        analyzer.partition_key(&relation, &*parse_partition_key(text)?, false)
     }
 
     /// Reads the key and the bounds of a partitioned table, without those of the partition `omitted`.

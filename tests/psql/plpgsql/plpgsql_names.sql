@@ -72,7 +72,7 @@ CREATE FUNCTION report() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   RAISE NOTICE '% %: % to %', tg_when, tg_op, old.tableoid::regclass, new.tableoid::regclass;
   IF tg_op <> 'INSERT' THEN
-    RAISE NOTICE 'OLD was seen: %', EXISTS (SELECT FROM seen WHERE (id, at, version) = (old.id, old.ctid, old.xmin));
+    RAISE NOTICE 'OLD was seen: %', EXISTS (SELECT FROM seen WHERE (id, at, version::text) = (old.id, old.ctid, old.xmin::text));
   END IF;
   IF tg_when = 'AFTER' AND tg_op <> 'DELETE' THEN
     INSERT INTO seen VALUES (new.id, new.ctid, new.xmin);
