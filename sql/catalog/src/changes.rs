@@ -48,6 +48,8 @@ pub struct CatalogChanges {
     pub put_objects: Vec<Object>,
     /// The ids of the objects, such as views and functions, that the transaction has dropped.
     pub dropped_objects: Vec<u32>,
+    /// The owners that the dropped tables, sequences and objects had last, which the transaction may have appointed.
+    pub last_owners: BTreeMap<u32, u32>,
     /// The edited roles, if the transaction has changed any role.
     pub roles: Option<Arc<Roles>>,
     /// The settings of the cluster that the transaction has set or reset.

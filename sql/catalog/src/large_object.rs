@@ -5,6 +5,7 @@
 //!   index 2   oid u32             → owner, ACL, length and time of creation
 //!   index 3   oid u32 ‖ page u32  → up to 2,048 bytes; missing bytes read as zeros
 //!   index 4   oid u32             → comment
+//!   index 5   oid u32 ‖ created   → the last metadata of an object that one transaction has given away and deleted
 //! ```
 //!
 //! Whoever changes an object holds the row lock of its metadata key, and writes that key too.
@@ -33,10 +34,11 @@ pub const MAX_BYTES: u64 = i32::MAX as u64 * PAGE_BYTES;
 /// `pg_class.oid` of `pg_largeobject`, the class of large objects in `pg_description`.
 pub const PG_LARGEOBJECT: u32 = 2613;
 
-/// The index ids under which the three kinds of records are stored.
+/// The index ids under which the four kinds of records are stored.
 const METADATA: u32 = 2;
 const PAGES: u32 = 3;
 const COMMENTS: u32 = 4;
+const LAST_STATES: u32 = 5;
 
 /// Builds the error for a large object that does not exist (42704).
 pub fn missing(oid: u32) -> SqlError {
@@ -59,6 +61,9 @@ pub struct Metadata {
     /// version 8 has written the object.
     #[prost(uint64, tag = "4")]
     pub created_ts: u64,
+    /// The start of the last transaction that has given the object to another owner; 0 if none has.
+    #[prost(uint64, tag = "5")]
+    pub transferred_ts: u64,
 }
 
 impl Metadata {
@@ -82,12 +87,6 @@ impl Metadata {
     pub fn mentions(&self, role: u32) -> bool {
         self.owner == role || self.acl.as_ref().is_some_and(|acl| acl.mentions(role))
     }
-
-    /// Gives the object a new owner, who also replaces the old one in the ACL.
-    pub fn transfer(&mut self, to: u32) {
-        let old = std::mem::replace(&mut self.owner, to);
-        self.acl.iter_mut().for_each(|acl| acl.transfer(old, to));
-    }
 }
 
 /// Finds out what has become of the large object with this metadata `key`, which was `then` at `then_ts`. `present` is a
@@ -107,7 +106,14 @@ pub async fn fate(
         return Ok(Fate::Kept(today));
     }
 
-    // A deletion leaves no note, so the last version is searched by bisection.
+    let (_, storage_id, ..) =
+        proto::keyspace::split_prefix(key).ok_or_else(|| store::corrupt("a large object's key"))?;
+    let noted = present.get(&last_state_key(storage_id, number_from_key_end(key, 0)?, then)).await?;
+    if let Some(last) = version_in(noted)? {
+        return Ok(Fate::Deleted(last));
+    }
+
+    // Any other deletion leaves no note, so the last version is searched by bisection.
     let mut last = then.clone();
     let mut seen_ts = then_ts.0;
     let mut gone_ts = present.read_ts().await?.0;
@@ -140,6 +146,10 @@ fn key(storage_id: u64, index: u32, numbers: &[u32]) -> Bytes {
 /// Returns the key of an object's metadata, whose row lock protects the whole object.
 pub fn metadata_key(storage_id: u64, oid: u32) -> Bytes {
     key(storage_id, METADATA, &[oid])
+}
+
+fn last_state_key(storage_id: u64, oid: u32, object: &Metadata) -> Bytes {
+    [&key(storage_id, LAST_STATES, &[oid])[..], &object.created_ts.to_be_bytes()].concat().into()
 }
 
 /// Returns whether a key of a database's large objects holds [`Metadata`], as opposed to a page or a comment.
@@ -320,8 +330,20 @@ impl LargeObjects {
         self.put(oid, &Metadata { length, ..metadata }).await
     }
 
-    /// Deletes an object with its data and its comment.
-    pub async fn delete(&self, oid: u32) -> SqlResult<()> {
+    /// Gives `metadata` a new owner, who also replaces the old one in the ACL. The caller stores it.
+    pub fn transfer(&self, metadata: &mut Metadata, to: u32) {
+        let old = std::mem::replace(&mut metadata.owner, to);
+        metadata.acl.iter_mut().for_each(|acl| acl.transfer(old, to));
+        metadata.transferred_ts = self.txn.start_ts().0;
+    }
+
+    /// Deletes the object that has this `metadata`, with its data and its comment.
+    pub async fn delete(&self, oid: u32, metadata: &Metadata) -> SqlResult<()> {
+        // No stored version will show an owner whom this transaction has appointed, but the past belongs to that role.
+        if metadata.transferred_ts == self.txn.start_ts().0 {
+            self.txn.put(last_state_key(self.storage_id, oid, metadata), versioned(metadata))?;
+        }
+
         self.delete_pages(oid, 0).await?;
         self.txn.delete_covered(key(self.storage_id, COMMENTS, &[oid]))?;
         self.txn.delete(metadata_key(self.storage_id, oid))?;

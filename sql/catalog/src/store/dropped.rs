@@ -146,7 +146,7 @@ pub(super) fn note_records(
         oid: object.oid,
         schema: object.schema.clone(),
         name: object.name.clone(),
-        owner: old.protection(object).owner,
+        owner: changes.last_owners.get(&object.oid).copied().unwrap_or_else(|| old.protection(object).owner),
         user: changes.base.user.clone(),
     };
     let note = |object| DroppedNote { seen_ts: seen_ts.0, object, constraints: None };

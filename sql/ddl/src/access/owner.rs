@@ -71,6 +71,8 @@ fn remove_dropped_acls(before: &CatalogSnapshot, pending: &mut PendingDdl) {
     let database = now.database_id();
     for id in std::mem::take(&mut pending.dropped_ids) {
         if !now.has(id) {
+            let owner = now.protections().get(&(database, id)).map_or(POSTGRES_OID, |protection| protection.owner);
+            pending.changes.last_owners.entry(id).or_insert(owner);
             pending.stage_owner_and_acls((database, id), None);
         }
     }

@@ -286,7 +286,7 @@ async fn create_large_object(
             let owner = access.snapshot().user();
             let acl = grant::first_acl(&catalog, Class::LargeObject, None, owner);
             let created_ts = access.txn().await?.start_ts().0;
-            let metadata = Metadata { owner, acl, length: 0, created_ts };
+            let metadata = Metadata { owner, acl, created_ts, ..Metadata::default() };
             write_large_object(&objects, oid, metadata, 0, data).await?;
             return Ok(Datum::Oid(oid));
         }
@@ -309,8 +309,8 @@ async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> Sq
         lock_object_checking_ownership(access, oid).await?.0
     };
 
-    objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-    objects.delete(oid).await?;
+    let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+    objects.delete(oid, &metadata).await?;
 
     for slot in &mut access.get_or_begin_transaction()?.large_objects.0 {
         slot.take_if(|open| open.oid == oid);
@@ -428,7 +428,7 @@ pub(crate) async fn change_large_object_acl_or_owner(
             let to = roles::resolve(&catalog, to)?;
             let (objects, mut metadata) = lock_object_checking_ownership(access, oid).await?;
             catalog.check_can_set_role(to)?;
-            metadata.transfer(to);
+            objects.transfer(&mut metadata, to);
             objects.put(oid, &metadata).await?;
             Ok(Some(Class::LargeObject.alter_tag()))
         }
@@ -450,10 +450,10 @@ pub(crate) async fn reassign_or_drop_large_objects(
         let is_owner = metadata.owner == role;
 
         match heir {
-            Some(heir) if is_owner => metadata.transfer(heir),
+            Some(heir) if is_owner => objects.transfer(&mut metadata, heir),
             Some(_) => continue,
             None if is_owner => {
-                objects.delete(oid).await?;
+                objects.delete(oid, &metadata).await?;
                 continue;
             }
             None => {

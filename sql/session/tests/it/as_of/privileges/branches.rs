@@ -60,7 +60,7 @@ async fn connect_is_needed_then_and_today() {
             grant pg_read_all_data to reader
             create database b template shop AS OF THEN
             create database c template shop as of system time '-0s'
-            early: create database d template shop AS OF THEN => !42501
+            early@postgres: create database d template shop AS OF THEN => !42501
             create database d template shop as of system time '-0s' => !42501
             late: create database d template shop AS OF THEN => !42501
             reader: create database d template shop AS OF THEN => !42501",

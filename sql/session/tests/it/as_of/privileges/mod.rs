@@ -172,7 +172,7 @@ async fn a_later_grant_opens_no_dropped_partition() {
 }
 
 /// Each case has a set-up, a change, and a query that would show the secret to bob.
-const SECRETS: [[&str; 3]; 13] = [
+const SECRETS: [[&str; 3]; 15] = [
     [
         "create function f() returns setof s security definer language sql as 'table s'; revoke all on function f from public",
         "alter table s drop v; grant execute on function f to bob",
@@ -216,6 +216,12 @@ const SECRETS: [[&str; 3]; 13] = [
         "alter large object 7 owner to eve; select lo_unlink(7); select lo_create(7); alter large object 7 owner to bob",
         "select lo_get(7)",
     ],
+    [
+        "select lo_from_bytea(7, 'SECRET'); alter large object 7 owner to bob",
+        "alter large object 7 owner to eve\nselect lo_unlink(7)",
+        "select lo_get(7)",
+    ],
+    ["alter table s owner to bob", "alter table s owner to eve; drop table s", "table s"],
     [
         "create type pair as (k int, v text); create table p as select (k, v)::pair from s; grant select on p to bob",
         "alter type pair drop attribute v",
