@@ -93,5 +93,8 @@ UPDATE commands SET command = 'CREATE TEMP VIEW plain AS SELECT';
 REFRESH MATERIALIZED VIEW obedient;
 UPDATE commands SET command = 'DECLARE planted CURSOR WITH HOLD FOR SELECT';
 REFRESH MATERIALIZED VIEW obedient;
+-- A failure brings back no setting that its rollback has undone.
+SET LOCAL DateStyle = German \; SET LOCAL search_path = public \; REFRESH MATERIALIZED VIEW obedient;
+SELECT current_setting('DateStyle') AS dates, current_setting('search_path') AS path;
 DROP OWNED BY maintained_owner;
 DROP ROLE maintained_owner;

@@ -93,12 +93,20 @@ impl Session {
     pub(crate) fn enter_maintenance_scope(&mut self, owner: u32) -> SqlResult<MaintenanceScope> {
         let deferred_events = self.deferred_event_count();
         let scope = self.enter_restricted_scope(owner, &[MAINTENANCE_PATH.to_owned()])?;
-        Ok(MaintenanceScope { scope, deferred_events })
+        Ok(MaintenanceScope { scope, deferred_events, is_in_transaction: self.has_open_transaction() })
     }
 
     /// Ends the scope. Fails with 42501 if its code has queued a deferred trigger, which would run outside of it.
     pub(crate) fn leave_maintenance_scope(&mut self, maintenance: MaintenanceScope) -> SqlResult<()> {
+        // An error may have rolled the transaction back, and with it settings from before the scope.
+        let is_rolled_back = maintenance.is_in_transaction && !self.has_open_transaction();
+        let rolled_back_values = is_rolled_back.then(|| self.settings.values());
         self.leave_owner_scope(maintenance.scope);
+        if let Some(values) = rolled_back_values {
+            let changes = self.settings.restore(&values);
+            self.outbox.add_parameter_changes(changes);
+        }
+
         if self.deferred_event_count() > maintenance.deferred_events {
             return Err(denied("cannot fire deferred trigger within security-restricted operation"));
         }
@@ -169,4 +177,5 @@ impl Session {
 pub(crate) struct MaintenanceScope {
     scope: OwnerScope,
     deferred_events: usize,
+    is_in_transaction: bool,
 }
