@@ -37,10 +37,8 @@ pub enum Feature {
     PortSecret,
     /// The privilege to read the past, and what is recorded to decide who may read it.
     PastPrivilege,
-    /// A branch that takes the place of its original.
-    Rewind,
-    /// Subscriptions that apply rows as each table's owner.
-    SubscriptionOwners,
+    /// A branch's service safe point that names its tables.
+    TableClaims,
     /// The extension `unaccent` with the rules of PostgreSQL 18.
     UnaccentRules,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
@@ -55,9 +53,8 @@ impl Feature {
             | Feature::PlacedStorage
             | Feature::PortSecret
             | Feature::PastPrivilege
-            | Feature::Rewind
-            | Feature::SubscriptionOwners => 9,
-            Feature::UnaccentRules => 9,
+            | Feature::TableClaims
+            | Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
         }
     }
@@ -69,8 +66,7 @@ impl Feature {
             Feature::PlacedStorage => "placing new storage",
             Feature::PortSecret => "a secret between nodes",
             Feature::PastPrivilege => "the privilege to read the past",
-            Feature::Rewind => "rewinding a database",
-            Feature::SubscriptionOwners => "this option of a subscription",
+            Feature::TableClaims => "keeping the past of single tables",
             Feature::UnaccentRules => "creating or updating the extension unaccent",
             Feature::UpgradeTest => "the table that tests upgrades",
         }

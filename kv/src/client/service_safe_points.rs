@@ -23,7 +23,7 @@ impl Client {
     }
 
     /// Like [`Client::set_service_safe_point`], but keeps only the `tables` with these storage ids, and only for fills
-    /// ([`TableClaims`]). Without tables, it keeps all. Tables need `Feature::Rewind`.
+    /// ([`TableClaims`]). Without tables, it keeps all. Tables need `Feature::TableClaims`.
     pub async fn set_table_claim(
         &self,
         service: &str,

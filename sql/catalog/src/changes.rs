@@ -17,7 +17,10 @@ use crate::{
     database::DatabaseChange,
     dependency::references::References,
     error::{SqlError, SqlResult, SqlState},
-    role::protection::{Protection, ProtectionChange, ProtectionKey},
+    role::{
+        READ_PAST,
+        protection::{Protection, ProtectionChange, ProtectionKey},
+    },
     snapshot::Record,
 };
 
@@ -118,10 +121,17 @@ impl CatalogChanges {
         if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
             features.push(Feature::UpgradeTest);
         }
-        if crate::access::past::names_past_privilege(self) {
+        if self.names_past_privilege() {
             features.push(Feature::PastPrivilege);
         }
         features
+    }
+
+    /// Returns whether the changes store a reference to `pg_read_past`, which the nodes of an older release do not know.
+    fn names_past_privilege(&self) -> bool {
+        let mut protections = self.protections.values().filter_map(|change| change.after.as_ref());
+        self.roles.as_ref().is_some_and(|roles| roles.memberships_naming(READ_PAST).next().is_some())
+            || protections.any(|protection| protection.mentions(READ_PAST))
     }
 
     /// Returns true if there are no changes.

@@ -179,7 +179,7 @@ impl Gateway {
 
     /// Returns whether all stores' sweeps know table claims.
     fn allows_table_claims(&self) -> bool {
-        self.config.pd.known_cluster_version().allows(Feature::Rewind)
+        self.config.pd.known_cluster_version().allows(Feature::TableClaims)
     }
 
     /// Sets the service safe point of a branch: on its tables and their sources, or else on the whole cluster.

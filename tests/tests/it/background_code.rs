@@ -119,8 +119,7 @@ async fn analyses_without_a_session_can_neither_read_nor_write() {
     rows(&client, setup).await;
 
     // Planning asks for the automatic analysis.
-    let analysed =
-        "SELECT count(*) FROM sampled JOIN t USING (a) WHERE a < 0 UNION ALL SELECT count(*) FROM pg_stats WHERE tablename = 'sampled'";
+    let analysed = "SELECT count(*) FROM sampled JOIN t USING (a) WHERE a < 0 UNION ALL SELECT count(*) FROM pg_stats WHERE tablename = 'sampled'";
     wait_for(&client, analysed, "0\n1").await;
     rows(&client, "ANALYZE t").await;
     assert_eq!(rows(&client, "TABLE log").await, "");

@@ -10,6 +10,7 @@ mod invalidation;
 mod kind_generations;
 pub mod links;
 mod members;
+pub(crate) mod memo;
 mod owners;
 pub mod partition_constraint;
 pub mod placement;

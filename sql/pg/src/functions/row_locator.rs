@@ -4,19 +4,19 @@
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 
-use crate::{oids::OWN_FUNCTIONS, parse::parsed::not_yet, tree::Expr};
+use crate::{
+    oids::{OWN_FUNCTIONS, ROW_LOCATOR, ROW_LOCATORS},
+    parse::parsed::not_yet,
+    tree::Expr,
+};
 
 /// The lowest block number of a `ctid`. It is the number of pages in a table of 2 TiB.
 pub const FIRST_BLOCK: u64 = 1 << 28;
-/// The made-up `pg_proc.oid` of the function for a `tid`.
-pub(crate) const OF_VALUE: u32 = 9954;
-/// The same for a `tid[]`.
-pub(crate) const OF_ARRAY: u32 = 9955;
 
 /// Wraps an expression of the type `tid` or `tid[]`, so that it fails with 0A000 if its value is a place on a page.
 pub fn guarded(expr: Expr) -> Expr {
     let ty = expr.ty;
-    let function = OWN_FUNCTIONS + if ty == oid::TID { OF_VALUE } else { OF_ARRAY };
+    let function = OWN_FUNCTIONS + if ty == oid::TID { ROW_LOCATOR } else { ROW_LOCATORS };
     if crate::tree::called_function(&expr) == Some(function) { expr } else { Expr::call(function, vec![expr], ty) }
 }
 

@@ -264,14 +264,7 @@ impl PastReader<'_> {
     pub(super) fn footprint(&self, id: u32) -> Footprint {
         // A session's temporary objects may change what a name means.
         let cache = self.changes.filter(|_| !self.catalog.is_layered()).map(|past| &past.footprints);
-        if let Some(known) = cache.and_then(|cache| cache.lock().get(&id).cloned()) {
-            return known;
-        }
-
-        let footprint = Walk { past: *self, entered: BTreeMap::new(), depth: 0 }.of_object(id);
-        if let Some(cache) = cache {
-            cache.lock().insert(id, footprint.clone());
-        }
-        footprint
+        let walk = || Walk { past: *self, entered: BTreeMap::new(), depth: 0 }.of_object(id);
+        cache.map_or_else(walk, |cache| cache.get_or_derive(id, walk))
     }
 }

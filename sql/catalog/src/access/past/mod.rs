@@ -29,17 +29,15 @@ mod privileges;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::Mutex;
-
 use self::footprint::Footprint;
 pub use self::{exported::snapshot_seal, large_objects::Fate};
 use super::Securable;
 use crate::{
     CatalogSnapshot, Roles,
-    changes::CatalogChanges,
     descriptor::TEMPORARY,
     error::SqlError,
     role::{POSTGRES_OID, READ_PAST, acl},
+    snapshot::memo::Memo,
 };
 
 /// The two catalogs that decide who may read a past.
@@ -50,7 +48,7 @@ pub(crate) struct ThenAndToday {
     /// The owners that objects had when they were dropped, by the objects' oids.
     last_owners: BTreeMap<u32, u32>,
     /// The footprints that were needed so far, by the ids of their objects.
-    footprints: Mutex<BTreeMap<u32, Footprint>>,
+    footprints: Memo<Footprint>,
 }
 
 /// The catalog that a transaction AS OF SYSTEM TIME sees.
@@ -79,7 +77,7 @@ impl PastCatalog {
         policies::add_todays_conditions(&mut visible, today);
 
         let today = Arc::new(today.clone());
-        let past = ThenAndToday { then, today, last_owners, footprints: Mutex::default() };
+        let past = ThenAndToday { then, today, last_owners, footprints: Memo::new() };
         visible.protections_mut().past = Some(Arc::new(past));
         PastCatalog { visible: Arc::new(visible) }
     }
@@ -178,13 +176,6 @@ impl PastReader<'_> {
             existed && self.then.granted(user, &self.then.own_database()).privileges & acl::CONNECT != 0;
         (could_connect && self.then.can_set_role(user, self.reader)) || self.today.has_past_privilege(user)
     }
-}
-
-/// Returns whether `changes` store a reference to `pg_read_past`, which the nodes of an older release do not know.
-pub(crate) fn names_past_privilege(changes: &CatalogChanges) -> bool {
-    let mut protections = changes.protections.values().filter_map(|change| change.after.as_ref());
-    changes.roles.as_ref().is_some_and(|roles| roles.memberships_naming(READ_PAST).next().is_some())
-        || protections.any(|protection| protection.mentions(READ_PAST))
 }
 
 /// Returns whether an object is temporary. Its session sees it as it is today.

@@ -13,8 +13,7 @@ use rupg_types::oid::{
 
 use crate::{
     collation::KEY_FUNCTION,
-    functions::row_locator,
-    oids::{FLAREDB, INFORMATION_SCHEMA, INTERNAL, OWN_FUNCTIONS},
+    oids::{FLAREDB, INFORMATION_SCHEMA, INTERNAL, OWN_FUNCTIONS, ROW_LOCATOR, ROW_LOCATORS},
 };
 
 /// `pg_proc.oid` of `pg_column_size`.
@@ -87,8 +86,8 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
         let mut rows = vec![
             internal(9989, "", &[TEXT, TEXT_ARRAY, OID, BOOL], BOOL),
             ProcRow { volatile: b's', ..internal(9957, "current_of", &[TEXT, OID, BOOL], BYTEA) },
-            ProcRow { strict: true, ..internal(row_locator::OF_VALUE, "row_locator", &[TID], TID) },
-            ProcRow { strict: true, ..internal(row_locator::OF_ARRAY, "row_locators", &[TID_ARRAY], TID_ARRAY) },
+            ProcRow { strict: true, ..internal(ROW_LOCATOR, "row_locator", &[TID], TID) },
+            ProcRow { strict: true, ..internal(ROW_LOCATORS, "row_locators", &[TID_ARRAY], TID_ARRAY) },
             ProcRow {
                 namespace: FLAREDB,
                 retset: true,
