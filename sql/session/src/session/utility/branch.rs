@@ -1,7 +1,7 @@
 //! `CREATE DATABASE … TEMPLATE … AS OF SYSTEM TIME`, which creates a branch.
 //!
-//! The template is the database that had the name at that time. It is read at that snapshot, so it may be busy, renamed
-//! or dropped. [`Session::protect_branch`] decides who may read what in the branch. The database's own owner,
+//! The template is the database that had the name at that time, or else has it today. It is read at that snapshot, so it
+//! may be busy, renamed or dropped. [`Session::protect_branch`] decides who may read what in the branch. The database's own owner,
 //! privileges and settings are always today's ([`TemplateProperties`]).
 
 use std::sync::Arc;
@@ -80,6 +80,7 @@ impl UtilityStatement for CreateBranch {
             let catalog = session.protect_branch(&create, &self.time, catalog, last_catalog).boxed().await?;
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
             session.copy_database(&name, original, &mut records).boxed().await?;
+            session.warn_of_namesake(&present, &database);
             session.warn_of_short_room(&name).boxed().await;
             Ok(RunningStatement::new_completed(TAG))
         })
@@ -100,7 +101,7 @@ async fn read_template(
         return Err(SqlError::new(SqlState::SNAPSHOT_TOO_OLD, message));
     }
 
-    let template = database::template(&cluster, name)?;
+    let template = find_template(&cluster, present, name)?;
     let catalog = store::load(past, template.id).await?;
 
     let last_catalog = last_catalog_of(gateway, &template).await?;
@@ -114,6 +115,30 @@ async fn read_template(
         last_record.check_filled("branch from").map_err(explain)?;
     }
     Ok((catalog, last_catalog, template))
+}
+
+/// Returns the template's record in the past `cluster`. Fails with 55000 if `name` has passed from one living database
+/// to another, as after a rewind: the branch would not have the privileges of the one that the user sees under it.
+fn find_template(cluster: &CatalogSnapshot, present: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Database> {
+    let named_then = database::template(cluster, name);
+    let Ok(named_today) = database::template(present, name) else { return named_then };
+    let template = match named_then {
+        Ok(template) => template,
+        Err(error) => return same_database_in(cluster, &named_today).cloned().ok_or(error),
+    };
+
+    if let Some(renamed) = same_database_in(present, &template)
+        && renamed.id != named_today.id
+    {
+        let message = format!("database \"{}\" was another database at that time", named_today.name);
+        let hint = format!("That one is now \"{}\". Name it, to get its past with its own privileges.", renamed.name);
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
+    }
+    Ok(template)
+}
+
+fn same_database_in<'a>(catalog: &'a CatalogSnapshot, database: &Database) -> Option<&'a Database> {
+    catalog.database_by_id(database.id).filter(|other| other.unique_id() == database.unique_id())
 }
 
 /// Returns the newest catalog of a database, or the one just before it was dropped.
@@ -144,6 +169,16 @@ impl SqlNode {
 }
 
 impl Session {
+    /// Warns if the template was dropped, and another database has its name.
+    fn warn_of_namesake(&mut self, present: &CatalogSnapshot, template: &Database) {
+        if same_database_in(present, template).is_none() && present.database(&template.name).is_ok() {
+            let message = format!("the template is the dropped database \"{}\", not today's", template.name);
+            let warning = SqlError::notice(Severity::Warning, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("The branch has the privileges and settings that it had when it was dropped.");
+            self.outbox.add_notice(warning);
+        }
+    }
+
     /// Warns if the new branch `name` lacks rows, and there is no room to fill them.
     async fn warn_of_short_room(&mut self, name: &str) {
         let is_unfilled = self.gateway.known_catalog().database(name).is_ok_and(|branch| branch.origin.is_some());

@@ -67,6 +67,13 @@ async fn a_rewound_database_keeps_the_properties_of_today() {
         show pgaudit.log => read
         create table public.x ()";
     play(&local, &mut login("app").unwrap(), work).await;
+
+    // That time is in the past of the damaged database, whose privileges need not be today's any more.
+    let again = format!(
+        "create database again template shop as of system time {then} => !55000
+        create database again template shop_damaged as of system time {then}"
+    );
+    play(&local, &mut admin, &again).await;
 }
 
 #[tokio::test]
