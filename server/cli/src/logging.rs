@@ -74,9 +74,18 @@ impl Write for AuditWriter {
     }
 }
 
+/// Parses the value of `--log`. The library would take a misspelt level for a module, and turn all other lines off.
+fn parse_filter(text: &str) -> anyhow::Result<EnvFilter> {
+    for word in text.split(',').filter(|directive| !directive.contains('=')) {
+        let is_level = word.parse::<tracing::level_filters::LevelFilter>().is_ok();
+        anyhow::ensure!(is_level, "{word:?} is no level: write error, warn, info, debug, trace, or MODULE=LEVEL");
+    }
+    Ok(EnvFilter::try_new(text)?)
+}
+
 /// Installs the global logger. It fails if called twice in a process.
 pub fn start(options: &LogOptions) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(&options.log).with_context(|| format!("--log {:?}", options.log))?;
+    let filter = parse_filter(&options.log).with_context(|| format!("--log {:?}", options.log))?;
     // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
     let filter =
         if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
@@ -100,4 +109,15 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     }
 
     tracing_subscriber::registry().with(layers).try_init().context("logging is already started")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_level_is_refused() {
+        assert!(parse_filter("warn,raftstore=debug").is_ok());
+        assert!(parse_filter("warning").unwrap_err().to_string().contains("no level"));
+    }
 }

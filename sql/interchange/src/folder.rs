@@ -85,7 +85,8 @@ pub(crate) fn check_no_log(url: &str, path: &str) -> SqlResult<()> {
     for name in path.split('/') {
         let kind = match name {
             "_delta_log" => "a Delta Lake table",
-            ".hoodie" => "a Hudi table",
+            _ if name.starts_with(".hoodie") => "a Hudi table",
+            "_metadata_acid" | "_orc_acid_version" => "a transactional Hive table",
             "_spark_metadata" => "the output of a Spark stream",
             _ if is_of_iceberg(name) => "an Iceberg table",
             _ if name.starts_with("_started_") || name.starts_with("_committed_") => {

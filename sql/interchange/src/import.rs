@@ -1,5 +1,7 @@
 //! Finds and fetches the Parquet files that a URL names: one file, an export of FlareDB, or any other [folder].
 
+use std::collections::BTreeSet;
+
 use catalog::error::{Severity, SqlError, SqlResult, SqlState};
 use futures::{StreamExt, TryStreamExt};
 use object_store::{ObjectMeta, ObjectStoreExt, path::Path};
@@ -110,16 +112,38 @@ async fn list_folder(location: &Location) -> SqlResult<(Vec<ObjectMeta>, Vec<Str
     files.iter().try_for_each(|file| folder::check_no_log(&location.url, relative_path(location, file)))?;
     check_no_log_above(location).await?;
 
-    let parts = parts_of_export(location, &files).await?;
-    let part_paths = std::collections::BTreeSet::from_iter(parts.iter().flatten().map(|part| &part.location));
+    // A folder of exports is read as each of them would be.
+    let mut exports = BTreeSet::from([location.path.clone()]);
+    let manifests = files.iter().filter(|file| file.location.filename() == Some(MANIFEST));
+    let is_shown = |manifest: &&ObjectMeta| {
+        let folder = relative_path(location, manifest).trim_end_matches(MANIFEST);
+        folder::role_of(&format!("{folder}part.parquet"), manifest.size) == FileRole::Rows
+    };
+    exports.extend(manifests.filter(is_shown).filter_map(|manifest| manifest.location.parent()));
+
     let mut data_files = Vec::new();
+    let mut whole_exports = Vec::<Path>::new();
+    for export in exports {
+        let is_nested = whole_exports.iter().any(|outer| export.prefix_matches(outer));
+        if !is_nested && let Some(parts) = parts_of_export(location, &export, &files).await? {
+            data_files.extend(parts);
+            whole_exports.push(export);
+        }
+    }
+
+    if !whole_exports.contains(&location.path) {
+        location.check_all_listed()?;
+    }
+
+    let part_paths = BTreeSet::from_iter(data_files.iter().map(|part| part.location.clone()));
     let mut skipped = Vec::new();
     for file in files.iter().filter(|file| !part_paths.contains(&file.location)) {
         let path = relative_path(location, file);
+        let is_in_export = whole_exports.iter().any(|export| file.location.prefix_matches(export));
         match folder::role_of(path, file.size) {
             FileRole::Marker => {}
-            FileRole::Rows if parts.is_none() => data_files.push(file.clone()),
-            FileRole::Unknown if parts.is_none() => {
+            FileRole::Rows if !is_in_export => data_files.push(file.clone()),
+            FileRole::Unknown if !is_in_export => {
                 let message = format!("the folder \"{}\" has the unknown file \"{path}\"", location.url);
                 return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
                     .with_hint("End its name with .parquet to have it read, or begin it with _ to have it skipped."));
@@ -127,7 +151,7 @@ async fn list_folder(location: &Location) -> SqlResult<(Vec<ObjectMeta>, Vec<Str
             FileRole::Rows | FileRole::Unknown | FileRole::Hidden => skipped.push(path.to_owned()),
         }
     }
-    Ok((parts.unwrap_or(data_files), skipped))
+    Ok((data_files, skipped))
 }
 
 /// Fails with 0A000 if the folder is a partition of a table with a log, or the folder `data` of one.
@@ -156,10 +180,14 @@ async fn check_no_log_above(location: &Location) -> SqlResult<()> {
     Ok(())
 }
 
-/// Returns the parts among the sorted `files`, if the folder is an export of FlareDB.
-async fn parts_of_export(location: &Location, files: &[ObjectMeta]) -> SqlResult<Option<Vec<ObjectMeta>>> {
+/// Returns the parts among the sorted `files`, if `folder` is an export of FlareDB.
+async fn parts_of_export(
+    location: &Location,
+    folder: &Path,
+    files: &[ObjectMeta],
+) -> SqlResult<Option<Vec<ObjectMeta>>> {
     // The manifest is not looked up in the listing, which may have been made while the export ended.
-    let manifest = match location.store.get(&location.file(MANIFEST)).await {
+    let manifest = match location.store.get(&folder.clone().join(MANIFEST)).await {
         Err(object_store::Error::NotFound { .. }) => return Ok(None),
         response => response.map_err(io_error)?.bytes().await.map_err(io_error)?,
     };
@@ -169,13 +197,13 @@ async fn parts_of_export(location: &Location, files: &[ObjectMeta]) -> SqlResult
             .with_detail(detail)
     };
     let Manifest { parts } =
-        serde_json::from_slice(&manifest).map_err(|error| damage(format!("{MANIFEST}: {error}")))?;
+        serde_json::from_slice(&manifest).map_err(|error| damage(format!("{folder}/{MANIFEST}: {error}")))?;
 
     let listed = |part: &PartFile| {
-        let path = location.file(&part.name);
+        let path = folder.clone().join(part.name.as_str());
         let listed_file = files.binary_search_by(|file| file.location.cmp(&path)).ok().map(|at| files[at].clone());
         let whole = listed_file.filter(|file| file.size == part.bytes.unsigned_abs());
-        whole.ok_or_else(|| damage(format!("The file \"{}\" is missing or has another size.", part.name)))
+        whole.ok_or_else(|| damage(format!("The file \"{path}\" is missing or has another size.")))
     };
     parts.iter().map(listed).collect::<SqlResult<_>>().map(Some)
 }

@@ -85,6 +85,32 @@ impl Location {
         Ok(files)
     }
 
+    /// Fails with 22P04 if this is a folder on this node with a file that [`Location::list`] passes over.
+    pub fn check_all_listed(&self) -> SqlResult<()> {
+        let mut folders = Vec::from_iter(self.directory.clone().filter(|directory| directory.is_dir()));
+        while let Some(folder) = folders.pop() {
+            for entry in fs::read_dir(folder).map_err(io_error)? {
+                let entry = entry.map_err(io_error)?;
+                let name = entry.file_name().to_string_lossy().into_owned();
+                if name.starts_with(['.', '_']) {
+                    continue;
+                }
+
+                // `object_store` takes such a name for an unfinished put of its own.
+                let is_staged = name.rsplit_once('#').is_some_and(|(_, suffix)| suffix.parse::<u64>().is_ok());
+                let path = entry.path();
+                if entry.file_type().map_err(io_error)?.is_dir() {
+                    folders.push(path);
+                } else if is_staged || !path.exists() {
+                    let fault = if is_staged { "ends with # and a number" } else { "is a link to nothing" };
+                    let message = format!("the file \"{}\" {fault}", path.display());
+                    return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Stores a file durably. It appears whole or not at all.
     pub async fn put(&self, name: &str, content: PutPayload) -> SqlResult<()> {
         self.store.put(&self.file(name), content).await.map_err(io_error)?;

@@ -337,7 +337,7 @@ class ForeignValues(Case):
         (
             pa.array([{"a": [1, None], 'b"': "\n", "c": math.inf}]),
             "jsonb",
-            '{"a": [1, null], "c": "inf", "b\\"": "\\n"}',
+            '{"a": [1, null], "c": "Infinity", "b\\"": "\\n"}',
         ),
         (pa.array([bytes(16)]), "uuid", "00000000-0000-0000-0000-000000000000"),
         (pa.array([1e20]), "text", "1e+20"),

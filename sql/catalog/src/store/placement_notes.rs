@@ -14,8 +14,8 @@ use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range};
 use super::{GARBAGE, STORAGE_OWNERS, commit, corrupt, dropped, garbage::Garbage, loading, number, storage_key};
 use crate::{error::SqlResult, snapshot::placement::StorageConstraints};
 
-/// The index of [`GARBAGE`] with the placement notes.
-const NOTES: u32 = 1;
+/// The index of [`GARBAGE`] with the placement notes. Index 1 has the counter of temporary storage.
+const NOTES: u32 = 2;
 
 pub(super) fn key(storage_id: u64) -> Bytes {
     [&index_prefix(SQL_KEYSPACE, GARBAGE, NOTES)[..], &storage_id.to_be_bytes()].concat().into()

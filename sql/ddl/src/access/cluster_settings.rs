@@ -13,12 +13,8 @@ use proto::{settings::Setting, version::Feature};
 
 use crate::PendingDdl;
 
-/// Parses the value of ALTER SYSTEM SET. Returns `None` if it means RESET. Fails with 22023 for an invalid value.
-pub fn parse(setting: Setting, text: &str) -> SqlResult<Option<u64>> {
-    if setting == Setting::GcRetention && text.trim() == "-1" {
-        return Ok(None);
-    }
-
+/// Parses the value of ALTER SYSTEM SET. Fails with 22023 for an invalid value.
+pub fn parse(setting: Setting, text: &str) -> SqlResult<u64> {
     let invalid = |reason: &str| {
         let message = format!("invalid value for parameter \"{}\": \"{text}\"", setting.name());
         SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -30,7 +26,7 @@ pub fn parse(setting: Setting, text: &str) -> SqlResult<Option<u64>> {
     if is_lifetime && text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "m") {
         return Err(invalid("the unit m is ambiguous: write min or days"));
     }
-    setting.parse(text).map(Some).map_err(|reason| invalid(&reason.to_string()))
+    setting.parse(text).map_err(|reason| invalid(&reason.to_string()))
 }
 
 /// Sets a setting, or resets it if `text` is `None`. `roles` is the statement's copy of the roles.
@@ -45,7 +41,7 @@ pub(super) async fn set(
     text: Option<&str>,
 ) -> SqlResult<()> {
     store::check_no_restore(gateway.client()).await?;
-    let Some(value) = text.map(|text| parse(setting, text)).transpose()?.flatten() else {
+    let Some(value) = text.map(|text| parse(setting, text)).transpose()? else {
         stage(pending, roles, setting, None);
         return Ok(());
     };

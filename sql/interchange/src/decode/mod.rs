@@ -201,6 +201,23 @@ struct Formatter {
     columns: Vec<(Target, TextFormat)>,
 }
 
+/// Returns the value of a partition for a column of the type `target`. An instant, such as `2026-03-03 23:00:00Z`, is
+/// written in the session's zone for a type that keeps only its local part, because that type would drop the offset.
+pub fn partition_text(value: &str, target: Target, settings: &FormatSettings) -> String {
+    let keeps_local_part = matches!(target.class, TypeClass::Date | TypeClass::Timestamp | TypeClass::Time);
+    let has_offset = value.split_once(':').is_some_and(|(_, rest)| rest.contains(['Z', '+', '-']));
+    if keeps_local_part
+        && has_offset
+        && let Ok(instant) = text::parse_plain(&value.into(), PgType::TimestampTz, settings)
+    {
+        let local_settings = FormatSettings { time_zone: settings.time_zone.clone(), ..FormatSettings::default() };
+        let mut local = String::new();
+        text::format(&instant, PgType::TimestampTz.plain(), &local_settings, &mut local);
+        return local;
+    }
+    value.to_owned()
+}
+
 fn in_column(error: SqlError, field: &Field) -> SqlError {
     error.with_place(format!("column \"{}\"", field.name()))
 }
@@ -344,6 +361,8 @@ impl Formatter {
         let is_boolean = data_type == &DataType::Boolean || text_format.annotation == Annotation::Bool8;
         if is_number || is_boolean || data_type.is_nested() || is_document() {
             self.put(text)
+        } else if data_type.is_numeric() {
+            self.put(serde_json::Value::from(text.replace("inf", "Infinity")))
         } else {
             self.put(serde_json::Value::from(text))
         }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::{casts::batch_of, file_of};
 use crate::{
     FileReader, Import,
-    decode::{Target, copy_lines},
+    decode::{Target, copy_lines, partition_text},
 };
 
 /// Creates a folder. Each of its files has the column `x`, with the file's position among `paths`.
@@ -94,6 +94,9 @@ async fn a_folder_that_is_not_understood_is_refused_by_name() {
         ("metadata/v1.metadata.json", "data", "0A000", "Iceberg"),
         ("metadata/0b1c-m0.avro", "data", "0A000", "Iceberg"),
         (".hoodie/hoodie.properties", "", "0A000", "Hudi"),
+        ("data/k=1/.hoodie_partition_metadata", "data/k=1", "0A000", "Hudi"),
+        ("data/base_0000001/_metadata_acid", "", "0A000", "Hive"),
+        ("data/k=1/b.parquet#1", "", "22P04", "b.parquet#1"),
         ("_spark_metadata/0", "", "0A000", "Spark"),
         ("_committed_1", "", "0A000", "Databricks"),
         ("_temporary/0/b.parquet", "", "55000", "incomplete"),
@@ -103,4 +106,26 @@ async fn a_folder_that_is_not_understood_is_refused_by_name() {
         let error = load(&folder_of(&["data/k=1/a.parquet", other]), below, &["x", "k"]).await.unwrap_err();
         assert!(error.sqlstate.0 == sqlstate && error.message.contains(name), "{other}: {error:?}");
     }
+}
+
+#[tokio::test]
+async fn a_missing_file_is_noticed_below_the_folder_too() {
+    let linked = folder_of(&["a.parquet"]);
+    std::os::unix::fs::symlink("gone", linked.path().join("b.parquet")).unwrap();
+    assert!(load(&linked, "", &["x"]).await.unwrap_err().message.contains("b.parquet"));
+
+    let exports = folder_of(&["monday/a.parquet", "tuesday/stray.parquet"]);
+    let manifest = exports.path().join("tuesday").join(crate::location::MANIFEST);
+    std::fs::write(&manifest, r#"{"parts": []}"#).unwrap();
+    assert_eq!(load(&exports, "", &["x"]).await.unwrap(), "0\n");
+    std::fs::write(&manifest, r#"{"parts": [{"name": "part-000001.parquet", "rows": 1, "bytes": 9}]}"#).unwrap();
+    assert!(load(&exports, "", &["x"]).await.unwrap_err().message.contains("is damaged"));
+}
+
+#[test]
+fn an_instant_in_a_path_has_the_local_time_of_the_session() {
+    let text = |value, oid| partition_text(value, Target::of(oid), &FormatSettings::default());
+    assert_eq!(text("2026-03-04 00:00:00+01:00", pg::oid::DATE), "2026-03-03 23:00:00+00");
+    assert_eq!(text("2026-03-04 00:00:00+01:00", pg::oid::TEXT), "2026-03-04 00:00:00+01:00");
+    assert_eq!(text("2026-03-04 00:00:00", pg::oid::DATE), "2026-03-04 00:00:00");
 }

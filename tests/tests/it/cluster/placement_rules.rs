@@ -159,6 +159,9 @@ async fn constraints_hold_from_the_first_row_until_the_deletion() {
     let observer = node.connect().await.expect("the cluster is ready");
     placed(&observer, "true", "abc|").await;
 
+    // Its counter lies beside the notes of placement.
+    rows(&observer, "CREATE TEMP TABLE scratch AS SELECT 1").await;
+
     // Each step takes the next storage id.
     let steps = [
         "CREATE TABLE t (id int PRIMARY KEY, v int) WITH (constraints = 'zone=a,zone=b')",

@@ -81,7 +81,7 @@ async fn sql_takes_the_units_of_the_flags() {
     for (name, value, shown) in [
         ("gc_retention", "3600", "1h"),
         ("gc_retention", "'30days'", "30d"),
-        ("gc_retention", "-1", "10min"),
+        ("gc_retention", "DEFAULT", "10min"),
         ("down_after", "'1h 30min'", "90min"),
         ("split_size", "'1GiB'", "1GB"),
         ("split_size", "64", "64MB"),
@@ -98,7 +98,9 @@ async fn sql_takes_the_units_of_the_flags() {
         WHERE name = 'flaredb.down_after'";
     assert_eq!(rows(&client, listed).await, "5400|s|90min");
 
-    for assignment in ["gc_retention = '31d'", "gc_retention = '1m'", "down_after = 1", "split_size = '1h'"] {
+    for assignment in
+        ["gc_retention = '31d'", "gc_retention = '1m'", "gc_retention = -1", "down_after = 1", "split_size = '1h'"]
+    {
         assert_eq!(refusal(&client, &format!("ALTER SYSTEM SET flaredb.{assignment}")).await, "22023", "{assignment}");
     }
     assert_eq!(refusal(&client, "SET flaredb.down_after = '1h'").await, "55P02");

@@ -12,7 +12,7 @@ use copy_format::columns_of;
 use futures::future::select;
 use interchange::{
     Export, FileReader, Import, Partition, ReceivedFile,
-    decode::{Target, copy_lines},
+    decode::{Target, copy_lines, partition_text},
 };
 
 use super::{CopyIn, no_copy_in_progress_error, offset_error_position};
@@ -71,8 +71,15 @@ impl CopyIn {
         let targets = input.column_positions.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
         let targets = Vec::from_iter(targets);
 
+        let mut partitions = partitions.to_vec();
+        for Partition { column, value, .. } in &mut partitions {
+            if let Some(at) = names.iter().position(|name| name.eq_ignore_ascii_case(column)) {
+                *value = value.as_deref().map(|value| partition_text(value, targets[at], &self.format_settings));
+            }
+        }
+
         // Convert each batch to lines of COPY's text format. Between chunks, notice a cancel request or a timeout.
-        let batches = FileReader::open(file, partitions, &names, input.has_column_list)?;
+        let batches = FileReader::open(file, &partitions, &names, input.has_column_list)?;
         for batch in batches {
             for lines in copy_lines(&batch?, &targets, &self.format_settings)? {
                 session.guard().check(0)?;

@@ -107,7 +107,7 @@ impl AlterSystemAssignment {
         };
 
         if let (Some(setting), Some(text)) = (Setting::named(row.name), value) {
-            let value = cluster_settings::parse(setting, text)?.map(|value| setting.format(value));
+            let value = Some(setting.format(cluster_settings::parse(setting, text)?));
             return Ok(AlterSystemAssignment { name: row.name, value });
         }
 
