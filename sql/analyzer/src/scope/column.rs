@@ -137,20 +137,26 @@ impl Analyzer<'_> {
 
     /// Looks up the item that a name of one to three parts stands for, and returns it with how many queries out it is.
     pub(super) fn qualified_item(&self, name: &[&str], at: Option<usize>) -> Result<Option<(usize, &Item)>> {
-        let (table, name) = match *name {
+        let (schema, name) = match *name {
             [name] => (None, name),
             [ref database @ .., schema, name] if database.is_empty() || database == [&*self.session.database] => {
-                let Some(table) = self.find_relation(Some(schema), name) else { return Ok(None) };
-                (Some(table.oid), name)
+                (Some(schema), name)
             }
             _ => return Ok(None),
         };
 
+        // A table of the past has no oid, and today its name may be another table's or none's.
+        let table = schema.and_then(|schema| self.find_relation(Some(schema), name)).map(|table| table.oid);
+        let is_table = |relation: &Relation| match relation.past() {
+            Some(past) => schema == Some(past.schema.as_str()) && past.name == name,
+            None => table == Some(relation.oid),
+        };
+
         for (levels_up, level) in self.levels() {
-            let is_named = |item: &&Item| match table {
+            let is_named = |item: &&Item| match schema {
                 None => item.name == name,
-                Some(oid) => {
-                    level.relation_of(item).is_some_and(|relation| relation.oid == oid && relation.alias.is_none())
+                Some(_) => {
+                    level.relation_of(item).is_some_and(|relation| is_table(relation) && relation.alias.is_none())
                 }
             };
             let mut items = level.reachable().filter(|item| item.visibility.has_name()).filter(is_named);

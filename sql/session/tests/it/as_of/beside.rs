@@ -52,6 +52,21 @@ async fn the_clause_holds_for_its_table_wherever_that_stands() {
 }
 
 #[tokio::test]
+async fn a_column_of_the_past_can_be_named_with_its_schema() {
+    play_after_mistake(
+        "select public.t.id from public.t AS OF THEN where public.t.id not in (select public.t.id from t) => 3
+        select public.t.* from t AS OF THEN except table t order by 1 => 2|20,3|30
+        select public.t.id from t o AS OF THEN join t n using (id) => !42P01
+        select pg_catalog.t.id from t AS OF THEN join t n using (id) => !42P01
+        drop table t
+        begin
+        select public.t.id from public.t AS OF THEN order by public.t.id => 1,2,3
+        commit",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn every_kind_of_write_takes_rows_of_the_past() {
     play_after_mistake(
         "begin
