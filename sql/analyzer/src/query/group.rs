@@ -264,13 +264,22 @@ impl Analyzer<'_> {
         Ok(())
     }
 
-    /// Returns the tables whose whole primary key is among `columns`, each with the oid of that constraint.
+    /// Returns the tables whose whole primary key is among `columns`, each with the oid of that constraint. It is 0 for
+    /// a table of the past, which no definition can read.
     fn determined_relations(&self, query: &Query, columns: &[Var]) -> Vec<(usize, u32)> {
-        let tables = query.relations.iter().enumerate().filter(|(_, relation)| relation.oid != 0);
+        let is_table = |relation: &tree::Relation| relation.oid != 0 || relation.past().is_some();
+        let tables = query.relations.iter().enumerate().filter(|(_, relation)| is_table(relation));
         let determined = tables.filter_map(|(index, relation)| {
+            let is_grouped = |attnum: i16| columns.contains(&Var { relation: index, attnum, levels_up: 0 });
+            if let Some(past) = relation.past() {
+                // Keys whose type has changed may have become equal.
+                let key = Vec::from_iter((1_i16..).zip(&past.columns).filter(|(_, part)| part.distinct.is_some()));
+                let is_whole = key.iter().all(|(attnum, part)| is_grouped(*attnum) && !part.is_text);
+                return (!key.is_empty() && is_whole).then_some((index, 0));
+            }
+
             let table = self.catalog.relation(relation.oid)?;
             let key = table.primary_key().filter(|key| !key.is_deferrable)?;
-            let is_grouped = |attnum| columns.contains(&Var { relation: index, attnum, levels_up: 0 });
             key.keys.iter().all(|part| is_grouped(part.column)).then_some((index, key.constraint))
         });
         determined.collect()

@@ -67,6 +67,31 @@ async fn a_column_of_the_past_can_be_named_with_its_schema() {
 }
 
 #[tokio::test]
+async fn group_by_relies_on_the_primary_key_of_that_time() {
+    play_alone(
+        "create table t (gone int, id int primary key, v int)
+        create table pair (a int, b int, v int, primary key (a, b))
+        create table late (id int, v int)
+        create table deferred_key (id int primary key deferrable, v int)
+        alter table t drop gone
+        insert into t values (1, 10), (2, 20)
+        insert into pair values (1, 1, 5), (1, 2, 6)
+        mark
+        drop table t
+        alter table late add primary key (id)
+        begin
+        select t.id, t.v from t AS OF THEN group by t.id order by 1 => 1|10,2|20
+        select p.v from pair p AS OF THEN group by a, b order by 1 => 5,6
+        commit
+        select t.v, count(*) from t AS OF THEN, pair group by t.id order by 1 => 10|2,20|2
+        select o.v from pair o AS OF THEN, pair n group by o.a => !42803
+        select o.v from late o AS OF THEN, pair group by o.id => !42803
+        select o.v from deferred_key o AS OF THEN, pair group by o.id => !42803",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn every_kind_of_write_takes_rows_of_the_past() {
     play_after_mistake(
         "begin

@@ -86,13 +86,21 @@ fn select_text(table: &PastTable, columns: impl Iterator<Item = usize>, keys: &[
     Ok(sql)
 }
 
-/// Notes in the `columns` of a table with so many `rows` what its key and its indexes say about them.
-fn note_indexes(columns: &mut [PastColumn], table: &TableDescriptor, rows: f64) {
+/// Notes which of a table's `columns` begin its key or an index.
+fn note_indexes(columns: &mut [PastColumn], table: &TableDescriptor) {
     for (column, (at, _)) in columns.iter_mut().zip(table.visible()) {
         let mut first_columns = table.indexes.iter().filter_map(|index| index.columns.first());
         column.is_indexed = table.key.first() == Some(&at) || first_columns.any(|first| first.at == at);
-        if table.key.contains(&at) {
-            column.distinct = Some(rows.powf(1.0 / table.key.len() as f64));
+    }
+}
+
+/// Notes which `columns` of a table with so many `rows` are its primary key. GROUP BY relies on these being a whole key
+/// that holds at every moment, so a deferrable one does not count.
+fn note_primary_key(columns: &mut [PastColumn], table: &pg::catalog::Relation, rows: f64) {
+    let Some(key) = table.primary_key().filter(|key| !key.is_deferrable) else { return };
+    for (attnum, column) in (1_i16..).zip(columns) {
+        if key.keys.iter().any(|part| part.column == attnum) {
+            column.distinct = Some(rows.powf(1.0 / key.keys.len() as f64));
         }
     }
 }
@@ -206,10 +214,14 @@ impl Session {
 
         let mut columns = Vec::from_iter(relation.columns.iter().map(|column| moment.types.table_column(column)));
         if let Some(table) = moment.catalog.by_id(relation.oid) {
-            note_indexes(&mut columns, table, rows);
+            note_indexes(&mut columns, table);
         }
 
         let names: &dyn Catalog = &*moment.catalog;
+        if let Some(table) = names.relation(relation.oid) {
+            note_primary_key(&mut columns, &table, rows);
+        }
+
         let schema = names.relation(relation.oid).and_then(|table| names.schema(table.namespace));
         let types = relation.columns.iter().map(|column| column.ty).collect();
         Ok(PastTable {
