@@ -7,7 +7,8 @@
 //! | at BEGIN, SET TRANSACTION or CREATE DATABASE | the transaction, or the copy |
 //!
 //! A place that a reader could take in two ways is refused, because a wrong guess says that nothing was lost. These are
-//! the end of `FROM a, b`, the last arm of a set operation, a subquery among other tables, and before further tables.
+//! the end of `FROM a, b`, the last arm of a set operation, a subquery among other tables, before further tables, and
+//! the end of an outer join of a table with itself.
 //!
 //! If all tables have the same time, and no function may read others, the statement can run as a whole in the past
 //! ([`as_whole_query`]). That gives it key plans, the columnar engine, and types that no longer exist.
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{
     ParsedStatement, TableName, Token,
-    ast::{Node, ObjectType, SelectStmt, WithClause},
+    ast::{JoinType, Node, ObjectType, SelectStmt, WithClause},
     control::{ControlStatement, TransactionControl},
     parse::{
         past_clause::{PastClause, each_table},
@@ -147,6 +148,10 @@ fn check_place_in_query(query: &SelectStmt, sql: &str, place: usize) -> SqlResul
         return Ok(());
     }
 
+    if ends_with_outer_self_join(query) {
+        return Err(ambiguous_place("behind an outer join of a table with itself", HINT));
+    }
+
     // Within FROM, the clause follows either the condition of a join, or an item that is no plain table.
     let is_separator =
         |token: &&Token<'_>| is_character(token, b',') || [token::JOIN, token::ON, token::USING].contains(&token.kind);
@@ -155,6 +160,20 @@ fn check_place_in_query(query: &SelectStmt, sql: &str, place: usize) -> SqlResul
         None => table_places(Node::List(query.targetList.clone())).is_empty(),
     };
     if is_whole { Ok(()) } else { Err(ambiguous_place("at a subquery or a function among other tables", HINT)) }
+}
+
+/// Returns whether FROM ends with an outer join that names one table on both sides, as a search for lost rows does.
+fn ends_with_outer_self_join(query: &SelectStmt) -> bool {
+    let Some(Some(Node::JoinExpr(join))) = query.fromClause.last() else { return false };
+    let (Some(left), Some(Node::RangeVar(right))) = (&join.larg, &join.rarg) else { return false };
+
+    let mut is_on_both_sides = false;
+    each_table(&mut left.clone(), &mut |table| {
+        let has_both_schemas = table.schemaname.is_some() && right.schemaname.is_some();
+        let is_of_other_schema = has_both_schemas && table.schemaname != right.schemaname;
+        is_on_both_sides |= table.relname == right.relname && !is_of_other_schema;
+    });
+    is_on_both_sides && join.jointype != JoinType::JOIN_INNER
 }
 
 /// Returns the tokens of `sql` that stand outside of parentheses and brackets.

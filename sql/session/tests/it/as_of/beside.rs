@@ -196,6 +196,10 @@ async fn a_place_that_can_be_taken_in_two_ways_is_refused() {
         select id from t union select id from t order by 1 AS OF THEN => 1,2,3
         with old as (table t) select sum(v) from old AS OF THEN => 60
         select sum(a.v + b.v) from t a AS OF THEN, t b AS OF THEN where a.id = b.id => 120
+        select count(*) from t a left join t b on a.id = b.id + 1 where b.id is null AS OF THEN => 1
+        select count(*) from (select 3 as id) a left join t b on a.id = b.id AS OF THEN where b.v = 30 => 1
+        select o.id from t n right join t o on n.id = o.id AS OF THEN where n.id is null => !0A000
+        select 1 from public.t n full join t o using (id) AS OF THEN => !0A000
         select 1 from t a, t b AS OF THEN => !0A000
         select 1 from t a cross join t b AS OF THEN => !0A000
         select 1 from t a, (table t) b AS OF THEN => !0A000
