@@ -1,16 +1,16 @@
 //! What a view, a policy's condition or a function reads, with all that it calls.
 //!
 //! The answer must never be too small. So a name in a function's body stands for every object that it could mean, and
-//! code that cannot be followed, such as PL/pgSQL, may read anything. So may an aggregate or a window function, by
-//! which one row decides about another, and whatever reads the clock. A declared volatility is only believed for
-//! functions that are compiled into the server.
+//! code that cannot be followed, such as PL/pgSQL, may read anything. So may an aggregate, a window function or a
+//! clause such as LIMIT, by which one row decides about another, and whatever reads the clock. A declared volatility is
+//! only believed for functions that are compiled into the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pg::{
     Catalog, ObjectKind, aliases,
-    ast::{Node, SQLValueFunctionOp},
-    catalog::{Function, FunctionKind, Volatility, builtin},
+    ast::{Node, SQLValueFunctionOp, SelectStmt, SetOperation},
+    catalog::{Function, FunctionKind, RuleEvent, Volatility, builtin},
     oids,
     parse::walk::each_node,
     parsed::name_of,
@@ -24,6 +24,9 @@ const ROWLESS_FUNCTIONS: [&str; 5] = ["current_setting", "format_type", "gen_ran
 
 /// The stable built-in functions that read the clock.
 const CLOCK_FUNCTIONS: [&str; 4] = ["age", "now", "statement_timestamp", "transaction_timestamp"];
+
+/// The built-in functions that get a type by its name, so that they may use any.
+const TYPE_TESTS: [&str; 2] = ["pg_input_error_info", "pg_input_is_valid"];
 
 /// The keywords for values that do not come from the clock.
 const TIMELESS_KEYWORDS: [SQLValueFunctionOp; 6] = [
@@ -76,6 +79,8 @@ struct Names {
     common_tables: Vec<String>,
     /// The functions and operators.
     callees: BTreeSet<Name>,
+    /// The targets of casts, without their schemas.
+    types: BTreeSet<String>,
     has_unknown_part: bool,
 }
 
@@ -94,6 +99,8 @@ impl Names {
             Node::RangeVar(table) => {
                 self.relations.push((text(&table.schemaname), text(&table.relname).unwrap_or_default()));
             }
+            Node::SelectStmt(query) => self.has_unknown_part |= !judges_rows_singly(query),
+            Node::TypeCast(cast) => self.types.extend(cast.typeName.iter().map(|target| name_of(&target.names).1)),
             Node::CommonTableExpr(query) => self.common_tables.extend(text(&query.ctename)),
             Node::FuncCall(call) => self.callees.extend([name_of(&call.funcname)]),
             Node::A_Expr(operation) => self.callees.extend([name_of(&operation.name)]),
@@ -108,6 +115,18 @@ impl Names {
             _ => {}
         }
     }
+}
+
+/// Returns whether no clause of a query lets one row displace another. A plain DISTINCT or UNION only drops copies.
+fn judges_rows_singly(query: &SelectStmt) -> bool {
+    // A plain DISTINCT is a list of one `None`. The traversal does not show the arms of a set operation as nodes.
+    query.distinctClause.iter().all(Option::is_none)
+        && query.limitCount.is_none()
+        && query.limitOffset.is_none()
+        && query.withClause.as_ref().is_none_or(|with| !with.recursive)
+        && [SetOperation::SETOP_NONE, SetOperation::SETOP_UNION].contains(&query.op)
+        && query.larg.as_deref().is_none_or(judges_rows_singly)
+        && query.rarg.as_deref().is_none_or(judges_rows_singly)
 }
 
 /// Returns whether the built-in functions with this name may read the clock, or other rows than the current one.
@@ -208,7 +227,28 @@ impl Walk<'_> {
                 None => footprint.add(self.of_relations(relations)),
             }
         }
+
+        let has_same_types = self.has_same_types(object, &names, &footprint.relations);
+        footprint.is_unchanged &= has_same_types;
         footprint
+    }
+
+    /// Returns whether the types that a definition may name, and the enums in its `relations`, mean the same today.
+    fn has_same_types(&self, object: &Object, names: &Names, relations: &BTreeSet<u32>) -> bool {
+        if self.past.changes.is_none() {
+            return true;
+        }
+
+        let may_use_any = names.callees.iter().any(|(_, name)| TYPE_TESTS.contains(&name.as_str()));
+        let is_named = |candidate: &&Object| {
+            may_use_any
+                || object.objects.contains(&candidate.id)
+                || names.types.contains(&candidate.name)
+                || names.callees.iter().any(|(_, name)| *name == candidate.name)
+        };
+        let mut named = self.past.catalog.of_kind(ObjectKind::Type).filter(is_named);
+        named.all(|named| self.past.is_same_type(named.id))
+            && relations.iter().chain(&object.tables).all(|id| self.past.has_same_labels(*id))
     }
 
     /// Returns the footprint of one mention of a relation, which is one of `candidates` or a system relation.
@@ -241,6 +281,20 @@ impl Walk<'_> {
                 let relation = Catalog::relation(self.past.catalog, object.id)?;
                 names.add_statement(relation.view.as_ref()?.query.node().ok()?);
             }
+            ObjectKind::Rule => {
+                let definition = self.past.catalog.definition_of(object.id).ok()?;
+                let rule = definition.first::<pg::catalog::Rule>()?;
+                for action in &rule.actions {
+                    names.add_statement(action.node().ok()?);
+                }
+                if let Some(condition) = &rule.condition {
+                    each_node(&mut condition.node().ok()?.clone(), &mut |node| names.add(node));
+                }
+                // OLD is a read of the rule's own relation, which has no name in the text.
+                if !matches!(rule.event, RuleEvent::Insert) {
+                    names.relations.push((None, Catalog::relation(self.past.catalog, rule.relation)?.name.to_string()));
+                }
+            }
             ObjectKind::Function => {
                 let function = Catalog::function(self.past.catalog, object.id)?;
                 match (function.language, &function.sql_body) {
@@ -260,7 +314,7 @@ impl Walk<'_> {
 }
 
 impl PastReader<'_> {
-    /// Returns what the past's view, condition or function with this id reads.
+    /// Returns what the past's view, condition, rule or function with this id reads.
     pub(super) fn footprint(&self, id: u32) -> Footprint {
         // A session's temporary objects may change what a name means.
         let cache = self.changes.filter(|_| !self.catalog.is_layered()).map(|past| &past.footprints);

@@ -15,6 +15,11 @@ use crate::{
 impl PastReader<'_> {
     /// Fails with 42501 unless a view or function lends its owner's privileges to the reader.
     pub(super) fn check_lends(&self, lender: &Securable) -> SqlResult<()> {
+        self.check_lends_by(lender, lender.oid)
+    }
+
+    /// Like [`Self::check_lends`], for the `definition` with this id: the lender's own, or one of its rules.
+    pub(super) fn check_lends_by(&self, lender: &Securable, definition: u32) -> SqlResult<()> {
         let owner = self.catalog.protection(lender).owner;
         if owner == self.reader || self.is_privileged() {
             return Ok(());
@@ -26,12 +31,18 @@ impl PastReader<'_> {
             return Ok(());
         }
 
-        let footprint = self.footprint(lender.oid);
+        let footprint = self.footprint(definition);
         if footprint.decides_by_other_rows() {
             return Err(closed(lender, "It may decide what it shows by other rows, or by the clock."));
         }
         if !footprint.is_unchanged {
             return Err(closed(lender, "It, or something that it uses, had another definition at that time."));
+        }
+
+        // Today the lender shows no rows of a table that has left its parent, whatever its owner may read.
+        let mut tables = footprint.relations.iter().filter_map(|id| self.catalog.by_id(*id));
+        if !tables.all(|table| self.may_read_former_children(self.reader, table)) {
+            return Err(closed(lender, "A table that it reads had other partitions or children at that time."));
         }
         Ok(())
     }

@@ -26,6 +26,7 @@ mod large_objects;
 mod lending;
 mod policies;
 mod privileges;
+mod types;
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -109,9 +109,10 @@ impl PastReader<'_> {
         columns.all(|old| self.is_column_kept(old, successor)) && self.may_read_former_children(role, table)
     }
 
-    /// Returns whether a view or a function is defined today as it was then. That holds for any other kind of object.
+    /// Returns whether a view, rule or function is defined today as it was then. That holds for any other object.
     pub(super) fn has_same_definition(&self, id: u32) -> bool {
-        let has_code = |kind| matches!(kind, ObjectKind::View | ObjectKind::Function | ObjectKind::Condition);
+        let has_code =
+            |kind| matches!(kind, ObjectKind::View | ObjectKind::Function | ObjectKind::Condition | ObjectKind::Rule);
         let Some(old) = self.catalog.object(id).filter(|old| has_code(old.kind)) else { return true };
         let definition = (&old.statements, &old.tables, &old.objects);
         self.today.object(id).is_some_and(|new| (&new.statements, &new.tables, &new.objects) == definition)
@@ -139,7 +140,7 @@ impl PastReader<'_> {
 
     /// Returns whether `role` may read today those partitions and children that have left `table` and still exist. To
     /// drop one is to delete the table's rows.
-    fn may_read_former_children(&self, role: u32, table: &TableDescriptor) -> bool {
+    pub(super) fn may_read_former_children(&self, role: u32, table: &TableDescriptor) -> bool {
         if table.family.children.is_empty() {
             return true;
         }

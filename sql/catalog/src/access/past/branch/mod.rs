@@ -4,6 +4,8 @@
 //! those by which no role reads more than AS OF SYSTEM TIME would show it. That holds whoever makes the branch: a
 //! superuser's exemption is not passed on to its users. Later grants in the branch are its owners' decision.
 //!
+//! A grant to write counts as one to read if it sets off a rule or a SECURITY DEFINER trigger: see `writes`.
+//!
 //! No ACL binds the members of `pg_read_all_data`, so they get no CONNECT on a branch of the past.
 //!
 //! A *rewind* is meant to take its original's place, so the past becomes the present for everybody. It keeps
@@ -11,6 +13,7 @@
 //! Only a role that may read all of that past can decide so.
 
 mod audience;
+mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +22,10 @@ use std::{
 
 use pg::{ObjectKind, oids::is_user_defined};
 
-use self::audience::Audience;
+use self::{
+    audience::Audience,
+    writes::{Reaction, reactions_of, reactions_to_writes},
+};
 use super::{
     Fate, PastCatalog, PastReader,
     policies::{conditions, filter_in},
@@ -67,6 +73,7 @@ pub enum Purpose {
 pub struct LastProtection {
     record: Arc<Protection>,
     has_row_security: bool,
+    reactions: Vec<Reaction>,
 }
 
 impl LastProtection {
@@ -76,6 +83,7 @@ impl LastProtection {
         Some(LastProtection {
             record,
             has_row_security: catalog.by_id(oid).is_some_and(|table| table.family.row_security),
+            reactions: reactions_of(catalog, oid),
         })
     }
 }
@@ -282,15 +290,20 @@ impl Branch<'_> {
         self.original.reader(self.past, role)
     }
 
+    /// Returns how an object is protected today. A rewind also knows how a dropped one was.
+    fn last_protection(&self, oid: u32) -> Option<LastProtection> {
+        LastProtection::of(&self.original.today, oid).or_else(|| match &self.original.purpose {
+            Purpose::Rewind(dropped) => dropped.get(&oid).cloned(),
+            Purpose::Present | Purpose::Past => None,
+        })
+    }
+
     /// Gives an object its last owner, grants and policies, as far as they are known. Returns its oid if they do not
     /// fit its definition.
     fn take_last_protection(&mut self, object: &Securable) -> Option<u32> {
-        let Original { then, today, purpose, .. } = self.original;
+        let Original { then, today, .. } = self.original;
         let old = then.protection(object);
-        let last = LastProtection::of(today, object.oid).or_else(|| match purpose {
-            Purpose::Rewind(dropped) => dropped.get(&object.oid).cloned(),
-            Purpose::Present | Purpose::Past => None,
-        });
+        let last = self.last_protection(object.oid);
         let is_secured = last.as_ref().is_some_and(|last| last.has_row_security);
         let mut protection = Protection::clone(last.as_ref().map_or(&old, |last| &last.record));
 
@@ -348,12 +361,21 @@ impl Branch<'_> {
     }
 
     /// Returns the draft's record of an object without the later grants to read it, if those were meant for something
-    /// else: it shows other values than today, or may do so on behalf of its owner.
+    /// else: it shows other values than today, or may do so on behalf of its owner. The same holds for grants to
+    /// write that set off a reaction, and none of those stays if the reaction has changed.
     fn with_grants_for_rewind(&self, object: &Securable) -> Protection {
         let mut protection = Protection::clone(&self.draft.protection(object));
         let past = self.reader(PUBLIC);
         let is_lender = object.class == Class::View || past.is_security_definer(object);
-        if past.is_kept(PUBLIC, object, None) && !is_lender {
+        let mut needed_then = if past.is_kept(PUBLIC, object, None) && !is_lender { 0 } else { READING };
+        let mut closed: Privileges = 0;
+        for (reaction, privileges) in reactions_to_writes(self.past, object.oid) {
+            needed_then |= privileges;
+            if !self.last_protection(reaction.relation).is_some_and(|last| last.reactions.contains(&reaction)) {
+                closed |= privileges;
+            }
+        }
+        if needed_then == 0 {
             return protection;
         }
 
@@ -366,7 +388,8 @@ impl Branch<'_> {
                     Some(column) => then.granted_on_column(item.grantee, object, column),
                     None => then.granted(item.grantee, object),
                 };
-                let allowed = if item.grantee == owner { Privileges::MAX } else { !READING | held_then.privileges };
+                let of_others = (!needed_then | held_then.privileges) & !closed;
+                let allowed = if item.grantee == owner { Privileges::MAX } else { of_others };
                 kept.add(AclItem { privileges: item.privileges & allowed, options: item.options & allowed, ..*item });
             }
             kept
@@ -389,7 +412,11 @@ impl Branch<'_> {
         let mut protection = Protection::clone(&self.draft.protection(object));
         let audience = Audience { then: &self.original.then, today: &self.original.today };
         let owner = protection.owner;
-        let allowed = |role: u32, column: Option<u32>| self.allowed(self.reader(role), object, column);
+        let reactions = reactions_to_writes(self.past, object.oid);
+        let allowed = |role: u32, column: Option<u32>| {
+            let past = self.reader(role);
+            self.allowed(past, object, column) & !self.closed_writes(past, &reactions)
+        };
 
         // What runs as its caller shows no rows of its own, so the callers need not be looked at one by one.
         let has_rows =
@@ -432,6 +459,35 @@ impl Branch<'_> {
             Some(column) => past.held_on_column(past.reader, object, column),
             None => past.held(past.reader, object),
         }
+    }
+
+    /// Returns the privileges by which the reader would set off one of the `reactions` that shows more than the past.
+    fn closed_writes(&self, past: PastReader<'_>, reactions: &[(Reaction, Privileges)]) -> Privileges {
+        let closed = reactions.iter().filter(|(reaction, _)| !self.reaction_shows_no_more(past, reaction));
+        closed.fold(0, |all, (_, privileges)| all | *privileges)
+    }
+
+    /// Like [`Self::shows_no_more`], for a rule or a trigger. A rule reads as the owner of its relation.
+    fn reaction_shows_no_more(&self, past: PastReader<'_>, reaction: &Reaction) -> bool {
+        if past.is_privileged() {
+            return true;
+        }
+        let Some(lender) = self.past.securable(reaction.function.unwrap_or(reaction.relation)) else { return false };
+        if reaction.function.is_some() {
+            return self.shows_no_more(past, past.reader, &lender, 0);
+        }
+
+        // DISABLE RULE leaves the definition as it is.
+        let fires_today = reactions_of(&self.original.today, reaction.relation).contains(reaction);
+        if !(fires_today || past.owns(&lender)) || past.check_lends_by(&lender, reaction.id).is_err() {
+            return false;
+        }
+
+        let owner = self.draft.protection(&lender).owner;
+        let mut relations = past.footprint(reaction.id).relations.into_iter().filter_map(|id| self.past.securable(id));
+        relations.all(|relation| {
+            self.shows_no_more_columns(past, (owner, true), &relation) && self.shows_no_more(past, owner, &relation, 1)
+        })
     }
 
     /// Returns whether an object that `role` uses on the reader's behalf shows no more in the branch than in the past.

@@ -116,3 +116,55 @@ async fn a_rewind_has_the_last_privileges() {
         )
         .await;
 }
+
+#[tokio::test]
+async fn a_dropped_rule_hands_out_nothing() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table s as select 'SECRET' as v; create table rc (k int); create view w as table rc
+            create rule r as on insert to rc do also select v from s; grant select, insert on rc, w to bob
+            create table kept (k int); create rule r as on insert to kept do also select v from s
+            grant insert on kept to bob
+            mark
+            drop rule r on rc; grant insert on rc to eve
+            create database b template shop AS OF THEN
+            create database c template shop rewind true AS OF THEN
+            bob@b: insert into rc values (1) => !42501
+            insert into w values (1) => !42501
+            select count(*) from rc => 0
+            insert into kept values (1)
+            bob@c: insert into rc values (1) => !42501
+            insert into kept values (1)
+            eve@c: insert into rc values (1) => !42501",
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn only_a_rewind_keeps_the_writers_of_an_unchanged_definer_trigger() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table s as select 'SECRET' as v; create table members as select 'bob'::name as usr
+            create function fill() returns trigger security definer language plpgsql as $$ begin \
+                new.v = (select v from s, members where usr = session_user); return new; end $$
+            create table rd (v text); create table dropped (v text); create table disabled (v text)
+            create trigger fill before insert on rd for each row execute function fill()
+            create trigger fill before insert on dropped for each row execute function fill()
+            create trigger fill before insert on disabled for each row execute function fill()
+            grant select, insert on rd, dropped, disabled to bob
+            mark
+            delete from members; grant insert on rd to eve; drop table dropped
+            alter table disabled disable trigger fill
+            create database b template shop AS OF THEN
+            create database c template shop rewind true AS OF THEN
+            bob@b: insert into rd values ('') returning v => !42501
+            select count(*) from rd => 0
+            bob@c: insert into rd values ('')
+            insert into dropped values ('')
+            insert into disabled values ('') => !42501
+            eve@c: insert into rd values ('') => !42501",
+        )
+        .await;
+}

@@ -172,7 +172,7 @@ async fn a_later_grant_opens_no_dropped_partition() {
 }
 
 /// Each case has a set-up, a change, and a query that would show the secret to bob.
-const SECRETS: [[&str; 3]; 15] = [
+const SECRETS: [[&str; 3]; 21] = [
     [
         "create function f() returns setof s security definer language sql as 'table s'; revoke all on function f from public",
         "alter table s drop v; grant execute on function f to bob",
@@ -232,6 +232,41 @@ const SECRETS: [[&str; 3]; 15] = [
         "alter table p detach partition s",
         "table p",
     ],
+    [
+        "create table p (like s) partition by list (k); alter table p attach partition s default
+        create view w as table p; grant select on w to bob",
+        "alter table p detach partition s",
+        "table w",
+    ],
+    [
+        "create table p (like s); alter table s inherit p
+        create function f() returns text security definer language sql as 'select v from p'",
+        "alter table s no inherit p",
+        "select f()",
+    ],
+    [
+        "create view w as select v from s order by k desc limit 1; grant select on w to bob",
+        "insert into s values (2, 'newer')",
+        "table w",
+    ],
+    [
+        "create view w as select v from (select distinct on (k > 0) * from s order by k > 0, k desc) x where k = 1
+        grant select on w to bob",
+        "insert into s values (2, 'newer')",
+        "table w",
+    ],
+    [
+        "create type who as enum ('bob'); alter table s add o who default 'bob', enable row level security
+        create policy own on s using (o::text = current_user); grant select on s to bob",
+        "alter type who rename value 'bob' to 'eve'",
+        "select v from s",
+    ],
+    [
+        "create domain shown as text
+        create view w as select v from s where pg_input_is_valid(v, 'shown'); grant select on w to bob",
+        "alter domain shown add check (value <> 'SECRET')",
+        "table w",
+    ],
 ];
 
 #[tokio::test]
@@ -257,6 +292,41 @@ async fn no_change_leaves_a_way_to_what_it_has_closed() {
         );
         world.play(&script).await;
     }
+}
+
+#[tokio::test]
+async fn only_clauses_that_let_one_row_displace_another_close_a_view() {
+    for (query, expected) in [
+        ("select k from t offset 0", "!42501"),
+        ("select 1 union all (select k from t limit 1)", "!42501"),
+        ("select 2 except select k from t", "!42501"),
+        ("select 1 intersect select k from t", "!42501"),
+        ("select k from t tablesample system (100)", "!42501"),
+        ("select distinct k from t order by k", "1"),
+        ("select k from t union select 1", "1"),
+    ] {
+        play_alone(&format!(
+            "create role bob; create table t as select 1 as k; create view w as {query}; grant select on w to bob
+            mark
+            set role bob
+            select * from w AS OF THEN => {expected}"
+        ))
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_label_closes_nothing() {
+    play_alone(
+        "create role bob; create type who as enum ('bob')
+        create table t as select 'bob'::who as o; grant select on t to bob
+        alter table t enable row level security; create policy own on t using (o::text = current_user)
+        mark
+        alter type who add value 'eve' before 'bob'
+        set role bob
+        select o from t AS OF THEN => bob",
+    )
+    .await;
 }
 
 const TENANTS: &str = "postgres: create table members (usr name, tenant int); insert into members values ('bob', 1)
