@@ -192,7 +192,7 @@ impl Host {
         let config = NodeConfig {
             caches: Default::default(),
             address: address.into(),
-            location: Default::default(),
+            location: location(),
             sql_address: String::new(),
             http_address: String::new(),
             labels: Default::default(),
@@ -301,4 +301,16 @@ pub async fn wait_for(description: &str, mut condition: impl AsyncFnMut() -> boo
 pub async fn ready(host: &Host) {
     let pd = host.node.pd_client();
     wait_for("a ready cluster", async || pd.cluster_status().await.is_ok_and(|s| s.ready)).await;
+}
+
+fn location() -> proto::wire::DirectoryLocation {
+    proto::wire::DirectoryLocation { inode: 1, ..Default::default() }
+}
+
+impl Disk {
+    /// Does what `flaredb confirm-move` does.
+    pub fn confirm_move(&self) {
+        let identity = node::identity::Identity::look(self.engine.clone()).expect("memory does not fail");
+        identity.expect("a node has run here").confirm_move(&location()).expect("memory does not fail");
+    }
 }

@@ -112,7 +112,10 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
         output(command.args(["--to-time", time]).args(more).arg("--key-file").arg(&key).arg("--from").arg(&place))
     };
     let refusal = |time: &str| restore(to, time, &[]).unwrap_err().to_string();
-    assert!(refusal("2020-01-01").contains("restorable: ") && refusal("2200-01-01").contains("no change log follows"));
+    assert!(
+        refusal("2020-01-01 00:00 UTC").contains("restorable: ")
+            && refusal("2200-01-01 00:00 UTC").contains("no change log follows")
+    );
     let without_key = output(to.command("restore").arg("--from").arg(&place));
     assert!(without_key.unwrap_err().to_string().contains("--key-file"));
 

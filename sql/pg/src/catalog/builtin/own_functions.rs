@@ -138,3 +138,14 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
     });
     &ROWS
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_two_functions_share_an_oid() {
+        let mut seen = std::collections::BTreeSet::new();
+        for row in super::own_rows() {
+            assert!(seen.insert(row.oid), "{}", row.name);
+        }
+    }
+}
