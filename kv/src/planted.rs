@@ -78,7 +78,7 @@ pub enum Planted {
     /// Injected store bug: validation does not raise `max_ts`, so later commits may land at or below the validated
     /// timestamp.
     ValidateWithoutMaxTs,
-    /// Injected store bug: each serializable 1PC increments `max_ts`, so that commit timestamps run ahead of PD.
+    /// Injected store bug: each serializable 1PC adds 10 ms to `max_ts`, so that commit timestamps run ahead of PD.
     MaxTsAboveTso,
     /// Injected store bug: a read of the newest version does not wait for in-flight writes.
     PassWritesInFlight,

@@ -98,7 +98,7 @@ impl RequestContext<'_> {
         let commit_ts = choice.commit_ts;
         let are_rows_locked = self.are_lock_leases_valid(&request);
         if self.inner.planted_bug.has(Planted::MaxTsAboveTso) {
-            concurrency.raise(commit_ts);
+            concurrency.raise(Timestamp::new(commit_ts.physical_ms() + 10, 0));
         }
 
         // Writes that chose their timestamps earlier may change what was read. Later ones commit after this one.

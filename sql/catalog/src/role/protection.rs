@@ -11,7 +11,6 @@ use prost::Message;
 
 use super::acl::Acl;
 use crate::{
-    access::past::ThenAndToday,
     role::Roles,
     shared_map::{SharedMap, SharedMultimap},
 };
@@ -28,8 +27,6 @@ pub const SHARED: u32 = u32::MAX;
 pub struct Protections {
     own: Scope,
     shared: Scope,
-    /// In the catalog of a past that differs from the present: what decides beside these records.
-    pub(crate) past: Option<Arc<ThenAndToday>>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -13,6 +13,7 @@ mod members;
 pub(crate) mod memo;
 mod owners;
 pub mod partition_constraint;
+pub(crate) mod past;
 pub mod placement;
 pub(crate) mod reload;
 pub mod schemas;
@@ -242,6 +243,8 @@ pub struct CatalogSnapshot {
     pub(crate) definitions: DefinitionCache,
     pub(crate) cluster: Arc<ClusterPart>,
     protections: Protections,
+    /// In the catalog of a past that differs from the present: what decides beside its own protections.
+    pub(crate) past: Option<Arc<past::ThenAndToday>>,
     /// The session's database, search path and user.
     name_context: SearchPathAndRole,
     timeline: SchemaTimeline,
@@ -471,10 +474,6 @@ impl CatalogSnapshot {
     /// Returns the stored owner, ACL and policy records of the database's objects, and of all databases.
     pub fn protections(&self) -> &Protections {
         &self.protections
-    }
-    /// Returns the records for changing them, which leaves the directory as it is.
-    pub(crate) fn protections_mut(&mut self) -> &mut Protections {
-        &mut self.protections
     }
     /// Adds, replaces or removes the record of an object's owner, ACLs and policies.
     pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {

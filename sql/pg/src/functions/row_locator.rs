@@ -5,9 +5,9 @@ use rupg_common::Result;
 use rupg_types::{Value, oid};
 
 use crate::{
+    node::{Expr, ExprKind},
     oids::{OWN_FUNCTIONS, ROW_LOCATOR, ROW_LOCATORS},
     parse::parsed::not_yet,
-    tree::Expr,
 };
 
 /// The lowest block number of a `ctid`. It is the number of pages in a table of 2 TiB.
@@ -17,7 +17,8 @@ pub const FIRST_BLOCK: u64 = 1 << 28;
 pub fn guarded(expr: Expr) -> Expr {
     let ty = expr.ty;
     let function = OWN_FUNCTIONS + if ty == oid::TID { ROW_LOCATOR } else { ROW_LOCATORS };
-    if crate::tree::called_function(&expr) == Some(function) { expr } else { Expr::call(function, vec![expr], ty) }
+    let is_guarded = matches!(&expr.kind, ExprKind::Func(call) if call.oid == function);
+    if is_guarded { expr } else { Expr::call(function, vec![expr], ty) }
 }
 
 /// Returns the error 0A000 for a write that selects its rows by their pages.

@@ -308,8 +308,7 @@ fn taking_locks_that_decide_nothing_for_a_commit_is_found() {
 
 #[test]
 fn choosing_timestamps_far_above_those_issued_is_found() {
-    // About one seed in a hundred has the timing.
-    must_be_found(Kind::AppendContended, 300, Bug::Kv(Kv::MaxTsAboveTso));
+    must_be_found(Kind::AppendContended, 100, Bug::Kv(Kv::MaxTsAboveTso));
 }
 
 #[test]

@@ -17,6 +17,7 @@ use pg::{
 };
 
 use super::PastReader;
+pub(super) use crate::snapshot::past::Footprint;
 use crate::{CatalogSnapshot, Object};
 
 /// The built-in functions that read no stored rows, although they are volatile or ask the session.
@@ -40,17 +41,6 @@ const TIMELESS_KEYWORDS: [SQLValueFunctionOp; 6] = [
 
 /// How deeply calls are followed. It bounds the stack.
 const MAX_CALL_DEPTH: usize = 32;
-
-/// What a definition reads.
-#[derive(Clone, Debug)]
-pub(super) struct Footprint {
-    /// How many times it reads a relation. A view that runs as its owner counts once, and answers for itself.
-    read_count: u32,
-    /// The ids of the tables, sequences and views that it may read.
-    pub relations: BTreeSet<u32>,
-    /// Whether it is sure to be the same today, with all that it calls, and to find the same objects.
-    pub is_unchanged: bool,
-}
 
 impl Footprint {
     const EMPTY: Footprint = Footprint { read_count: 0, relations: BTreeSet::new(), is_unchanged: true };

@@ -30,7 +30,6 @@ mod types;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use self::footprint::Footprint;
 pub use self::{exported::snapshot_seal, large_objects::Fate};
 use super::Securable;
 use crate::{
@@ -38,19 +37,8 @@ use crate::{
     descriptor::TEMPORARY,
     error::SqlError,
     role::{POSTGRES_OID, READ_PAST, acl},
-    snapshot::memo::Memo,
+    snapshot::{memo::Memo, past::ThenAndToday},
 };
-
-/// The two catalogs that decide who may read a past.
-#[derive(Debug)]
-pub(crate) struct ThenAndToday {
-    then: Arc<CatalogSnapshot>,
-    today: Arc<CatalogSnapshot>,
-    /// The owners that objects had when they were dropped, by the objects' oids.
-    last_owners: BTreeMap<u32, u32>,
-    /// The footprints that were needed so far, by the ids of their objects.
-    footprints: Memo<Footprint>,
-}
 
 /// The catalog that a transaction AS OF SYSTEM TIME sees.
 pub struct PastCatalog {
@@ -79,7 +67,7 @@ impl PastCatalog {
 
         let today = Arc::new(today.clone());
         let past = ThenAndToday { then, today, last_owners, footprints: Memo::new() };
-        visible.protections_mut().past = Some(Arc::new(past));
+        visible.past = Some(Arc::new(past));
         PastCatalog { visible: Arc::new(visible) }
     }
 
@@ -91,7 +79,7 @@ impl PastCatalog {
 
     /// Takes over the privileges of a newer `present`.
     pub fn follow(&mut self, present: &CatalogSnapshot) {
-        let (then, earlier, mut last_owners) = match &self.visible.protections().past {
+        let (then, earlier, mut last_owners) = match &self.visible.past {
             Some(past) => (&past.then, &past.today, past.last_owners.clone()),
             None => (&self.visible, &self.visible, BTreeMap::new()),
         };
@@ -118,7 +106,7 @@ impl CatalogSnapshot {
     /// Returns the rule of the past if this catalog is used to read the past.
     #[inline]
     pub fn past_reader(&self) -> Option<PastReader<'_>> {
-        let changes = self.protections().past.as_deref();
+        let changes = self.past.as_deref();
         let reader = self.searched().actor.past_reader.or(changes.map(|_| self.user()))?;
         let then = changes.map_or(self, |changes| &changes.then);
         let today = changes.map_or(self, |changes| &changes.today);
@@ -132,7 +120,7 @@ impl CatalogSnapshot {
 
     /// If this is the catalog of a past that differs from the present: the catalogs of that time and of today.
     pub fn then_and_today(&self) -> Option<[&CatalogSnapshot; 2]> {
-        self.protections().past.as_deref().map(|past| [&*past.then, &*past.today])
+        self.past.as_deref().map(|past| [&*past.then, &*past.today])
     }
 
     /// Returns whether `role` is a superuser, or has the privileges of `pg_read_past`.

@@ -196,7 +196,7 @@ impl Original {
 
     /// Returns the rule of the past for `reader`. Who may log in and become the reader is judged elsewhere.
     fn reader<'a>(&'a self, past: &'a CatalogSnapshot, reader: u32) -> PastReader<'a> {
-        let changes = past.protections().past.as_deref();
+        let changes = past.past.as_deref();
         PastReader { catalog: past, then: &self.then, today: &self.today, changes, reader }
     }
 
@@ -226,7 +226,7 @@ impl Original {
         catalog.set_roles(Arc::clone(self.then.roles()));
         // Large objects are judged while they are copied, by these two catalogs. A rewind needs only today's.
         if !self.shows_past() {
-            catalog.protections_mut().past = None;
+            catalog.past = None;
         }
         catalog
     }
