@@ -18,6 +18,7 @@ use proto::{
     keyspace::{SQL_KEYSPACE, index_prefix},
 };
 
+pub use crate::role::large_object::Metadata;
 use crate::{
     CatalogSnapshot,
     access::{Class, default_acl, past::Fate},
@@ -43,27 +44,6 @@ const LAST_STATES: u32 = 5;
 /// Builds the error for a large object that does not exist (42704).
 pub fn missing(oid: u32) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, format!("large object {oid} does not exist"))
-}
-
-/// What is stored about a large object besides its data and its comment.
-#[derive(Clone, PartialEq, Message)]
-pub struct Metadata {
-    /// The oid of the owner.
-    #[prost(uint32, tag = "1")]
-    pub owner: u32,
-    /// The privileges; `None` until the first GRANT or REVOKE.
-    #[prost(message, optional, tag = "2")]
-    pub acl: Option<Acl>,
-    /// The length in bytes.
-    #[prost(uint64, tag = "3")]
-    pub length: u64,
-    /// A timestamp from the object's creation, which tells it from others with its oid. It is 0 if a node of cluster
-    /// version 8 has written the object.
-    #[prost(uint64, tag = "4")]
-    pub created_ts: u64,
-    /// The start of the last transaction that has given the object to another owner; 0 if none has.
-    #[prost(uint64, tag = "5")]
-    pub transferred_ts: u64,
 }
 
 impl Metadata {

@@ -7,6 +7,7 @@
 //! Privileges are stored with their objects ([`protection`]).
 
 pub mod acl;
+pub(crate) mod large_object;
 pub(crate) mod merge;
 pub mod protection;
 pub(crate) mod records;

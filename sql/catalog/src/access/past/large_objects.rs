@@ -1,7 +1,10 @@
 //! Who may read the past of a large object, whose owner and privileges are data rather than catalog.
 
 use super::PastReader;
-use crate::{CatalogSnapshot, large_object::Metadata, role::acl::Privileges};
+use crate::{
+    CatalogSnapshot,
+    role::{acl::Privileges, large_object::Metadata},
+};
 
 /// What has become of a large object. Another object that has got its oid does not count.
 #[derive(Clone, Debug)]

@@ -35,7 +35,7 @@ use crate::{
     CatalogSnapshot, TableDescriptor,
     access::{Class, Securable, all_privileges, default_acl, denied},
     error::SqlResult,
-    large_object::Metadata,
+    role::large_object::Metadata,
     role::{
         DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA,
         acl::{self, Acl, AclItem, PUBLIC, Privileges},
