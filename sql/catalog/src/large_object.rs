@@ -12,7 +12,6 @@
 
 use bytes::Bytes;
 use kv::{ScanOptions, Txn};
-use prost::Message;
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_prefix},

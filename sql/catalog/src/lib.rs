@@ -57,6 +57,7 @@ pub mod role;
 pub mod sequence;
 pub mod shared_map;
 pub mod snapshot;
+mod statistics_keys;
 pub mod store;
 pub mod subscription;
 pub mod system_table;

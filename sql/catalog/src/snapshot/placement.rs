@@ -20,7 +20,7 @@ use crate::{
     CatalogSnapshot, TableDescriptor,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
-    store::{COLUMN_STATISTICS, SAMPLES, statistics_key},
+    statistics_keys::{COLUMN_STATISTICS, SAMPLES, statistics_key},
 };
 
 /// The names of the replica placement parameters. A table stores each one in an [`AnnotationKind::Placement`]

@@ -76,7 +76,12 @@ pub use self::{
     loading::{catch_up, load, load_cluster, load_past, tables_by_storage, visit_tables},
     writing::write,
 };
-pub use crate::changes::duplicate_relation;
+pub use crate::{
+    changes::duplicate_relation,
+    statistics_keys::{
+        COLUMN_STATISTICS, OBJECT_STATISTICS, PARTITIONED_ROWS, SAMPLES, STATISTICS, SUMMARIES, statistics_key,
+    },
+};
 
 /// The id of the internal table that stores table descriptors.
 pub const DESCRIPTORS: u64 = 1;
@@ -92,8 +97,6 @@ pub const OBJECTS: u64 = 11;
 pub(crate) const ROLES: u64 = 12;
 pub(crate) const PROTECTIONS: u64 = 13;
 const DROPPED: u64 = 14;
-/// The id of the internal table that stores the planner statistics of user tables.
-pub const STATISTICS: u64 = 15;
 pub(crate) const JOURNAL: u64 = 16;
 /// The id of the internal table in which transactions leave notes for logical decoding.
 pub const DECODING_NOTES: u64 = 17;
@@ -276,25 +279,6 @@ pub(crate) fn decode_version(stored: Option<Bytes>) -> SqlResult<u64> {
 /// Returns the key range of all rows and index entries of the table with this storage id.
 pub fn rows_of(storage_id: u64) -> KeyRange {
     proto::keyspace::table_range(SQL_KEYSPACE, storage_id)
-}
-
-/// The index id, within the table [`STATISTICS`], under which tables' summary statistics are stored.
-pub const SUMMARIES: u32 = 0;
-/// The index id under which the row counts of partitioned tables are stored in [`STATISTICS`], by the tables' ids.
-pub const PARTITIONED_ROWS: u32 = 8;
-/// The index id under which the sampled rows of user tables are stored in the internal table [`STATISTICS`].
-pub const SAMPLES: u32 = 1;
-/// The index id under which the data of statistics objects is stored in [`STATISTICS`], by the objects' ids.
-pub const OBJECT_STATISTICS: u32 = 2;
-/// The index id under which the distributions of tables' columns are stored in [`STATISTICS`], by storage id.
-pub const COLUMN_STATISTICS: u32 = 3;
-
-/// Returns the key of a table's stored statistics. `index` is `SUMMARIES`, `SAMPLES` or `COLUMN_STATISTICS`,
-/// and `id` is the table's storage id. With `OBJECT_STATISTICS`, it is the id of a statistics object.
-pub fn statistics_key(index: u32, id: u64) -> Bytes {
-    [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &id.to_be_bytes()]
-        .concat()
-        .into()
 }
 
 /// Returns the holders of a table's lock and the catalog version, as `txn` sees them.
