@@ -8,7 +8,8 @@
 //!
 //! A place that a reader could take in two ways is refused, because a wrong guess says that nothing was lost. These are
 //! the end of `FROM a, b`, the last arm of a set operation, a subquery among other tables, before further tables, and
-//! the end of an outer join of a table with itself.
+//! the end of an outer join of a table with itself. Nor may a whole query of one time look for the rows that a table has
+//! lost (`self_comparison`).
 //!
 //! If all tables have the same time, and no function may read others, the statement can run as a whole in the past
 //! ([`as_whole_query`]). That gives it key plans, the columnar engine, and types that no longer exist.
@@ -32,6 +33,7 @@ use pg::{
 use crate::{
     AsOfTime, Command,
     parse::command_of,
+    self_comparison::{compares_table_with_itself, is_same_table},
     tokens::{is_character, tokenize},
 };
 
@@ -135,6 +137,10 @@ fn check_place_in_query(query: &SelectStmt, sql: &str, place: usize) -> SqlResul
         return Err(ambiguous_place("before further tables", HINT));
     }
 
+    if compares_table_with_itself(query) {
+        return Err(ambiguous_place("behind a comparison of a table with itself", HINT));
+    }
+
     let tokens = outermost_tokens(&sql[..place]);
     if query.larg.is_some() {
         let is_behind_all_arms = tokens.iter().any(|token| RESULT_CLAUSES.contains(&token.kind));
@@ -168,11 +174,7 @@ fn ends_with_outer_self_join(query: &SelectStmt) -> bool {
     let (Some(left), Some(Node::RangeVar(right))) = (&join.larg, &join.rarg) else { return false };
 
     let mut is_on_both_sides = false;
-    each_table(&mut left.clone(), &mut |table| {
-        let has_both_schemas = table.schemaname.is_some() && right.schemaname.is_some();
-        let is_of_other_schema = has_both_schemas && table.schemaname != right.schemaname;
-        is_on_both_sides |= table.relname == right.relname && !is_of_other_schema;
-    });
+    each_table(&mut left.clone(), &mut |table| is_on_both_sides |= is_same_table(table, right));
     is_on_both_sides && join.jointype != JoinType::JOIN_INNER
 }
 

@@ -23,6 +23,7 @@ pub mod namespace_grant;
 pub mod normalise;
 pub mod parse;
 pub mod row_lock;
+mod self_comparison;
 pub mod split;
 pub mod split_points;
 mod tokens;

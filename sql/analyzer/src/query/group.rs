@@ -273,7 +273,7 @@ impl Analyzer<'_> {
             let is_grouped = |attnum: i16| columns.contains(&Var { relation: index, attnum, levels_up: 0 });
             if let Some(past) = relation.past() {
                 // Keys whose type has changed may have become equal.
-                let key = Vec::from_iter((1_i16..).zip(&past.columns).filter(|(_, part)| part.distinct.is_some()));
+                let key = Vec::from_iter((1_i16..).zip(&past.columns).filter(|(_, part)| part.is_in_primary_key));
                 let is_whole = key.iter().all(|(attnum, part)| is_grouped(*attnum) && !part.is_text);
                 return (!key.is_empty() && is_whole).then_some((index, 0));
             }

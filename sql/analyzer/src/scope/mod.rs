@@ -339,14 +339,18 @@ impl Analyzer<'_> {
     /// Fails with 42712 if an item of `one` has the name of an item of `other`. Tables of different schemas may share a
     /// name if neither has an alias.
     pub(crate) fn check_name_conflicts(&self, one: &[Item], other: &[Item]) -> Result<()> {
-        let table = |item: &Item| {
-            let relation = self.level().relation_of(item)?;
-            (relation.oid != 0 && relation.alias.is_none()).then_some(relation.oid)
+        let schema = |item: &Item| {
+            let relation = self.level().relation_of(item).filter(|relation| relation.alias.is_none())?;
+            if let Some(past) = relation.past() {
+                return Some(past.schema.clone());
+            }
+            let table = self.catalog.relation(relation.oid)?;
+            Some(self.catalog.schema(table.namespace)?.name.clone())
         };
 
         for a in one.iter().filter(|item| item.visibility.has_name()) {
             let mut namesakes = other.iter().filter(|b| b.visibility.has_name() && a.name == b.name);
-            if namesakes.any(|b| table(a).zip(table(b)).is_none_or(|(a, b)| a == b)) {
+            if namesakes.any(|b| schema(a).zip(schema(b)).is_none_or(|(a, b)| a == b)) {
                 let message = format!("table name \"{}\" specified more than once", a.name);
                 return Err(Error::new(SqlState::DUPLICATE_ALIAS, message));
             }

@@ -207,8 +207,8 @@ pub struct PastColumn {
     pub is_comparable: bool,
     /// Whether an index began with it.
     pub is_indexed: bool,
-    /// The estimated number of its distinct values, if it was a part of the primary key.
-    pub distinct: Option<f64>,
+    /// Whether it was a part of a primary key that is not deferrable.
+    pub is_in_primary_key: bool,
 }
 
 /// A function in FROM, or several in ROWS FROM.

@@ -30,8 +30,13 @@ const UNKNOWN_DISTINCT: f64 = 200.0;
 /// Registers estimates for the scan's columns with `estimator`.
 pub(crate) fn register_estimates(scan: &PastScan, estimator: &Estimator) {
     let table_rows = cost::clamp_rows(scan.table.rows);
+    let key_length = scan.table.columns.iter().filter(|column| column.is_in_primary_key).count();
     for (id, at) in &scan.columns {
-        let distinct = scan.table.columns[*at].distinct.unwrap_or(UNKNOWN_DISTINCT).clamp(1.0, table_rows);
+        let distinct = if scan.table.columns[*at].is_in_primary_key {
+            table_rows.powf(1.0 / key_length as f64)
+        } else {
+            UNKNOWN_DISTINCT.min(table_rows)
+        };
         let estimate = ColumnEstimate {
             distinct,
             null_share: 0.0,

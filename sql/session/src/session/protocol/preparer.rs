@@ -19,6 +19,7 @@ use crate::{
     session::{
         StatementPreparer,
         host::{function_host::severity_of, tables::StatementOrCursorMetadata},
+        transaction::as_of::explain_missing_table,
         utility::{self, ClassifiedStatement, control::show_fields},
     },
 };
@@ -145,7 +146,10 @@ impl StatementPreparer<'_> {
             self.access.transaction.check_not_failed()?;
         }
 
-        let mut plan = plan?;
+        let mut plan = match plan {
+            Err(error) if self.access.transaction.is_as_of() => return Err(explain_missing_table(error)),
+            plan => plan?,
+        };
         if let Some(fields) = self.utility_result_fields(&command) {
             plan.fields = Some(fields);
         }

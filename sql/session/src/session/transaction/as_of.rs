@@ -40,6 +40,14 @@ pub(super) fn check_not_temporary(tables: &[(u32, Mode)], catalog: &CatalogSnaps
     Ok(())
 }
 
+/// Adds a hint to the error of an analysis in the past, if that has not found a table.
+pub(crate) fn explain_missing_table(error: SqlError) -> SqlError {
+    if error.sqlstate != SqlState::UNDEFINED_TABLE || error.hint.is_some() || !error.message.ends_with("not exist") {
+        return error;
+    }
+    error.with_hint("AS OF SYSTEM TIME takes the names of that time. The table may have been created or renamed later.")
+}
+
 impl Transaction {
     /// Returns the catalog of the open transaction, if that reads AS OF SYSTEM TIME.
     #[inline]

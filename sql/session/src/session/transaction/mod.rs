@@ -3,7 +3,7 @@
 mod access;
 mod access_mode;
 mod admission;
-mod as_of;
+pub(crate) mod as_of;
 mod constraints;
 mod control;
 mod old_snapshot;

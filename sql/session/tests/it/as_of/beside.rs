@@ -215,6 +215,44 @@ async fn a_place_that_can_be_taken_in_two_ways_is_refused() {
 }
 
 #[tokio::test]
+async fn a_whole_query_of_one_time_cannot_ask_what_was_lost() {
+    play_after_mistake(
+        "select * from t except select * from t order by 1 AS OF THEN => !0A000
+        select id from t where v > 0 except all select n.id from t n limit 5 AS OF THEN => !0A000
+        select count(*) from (table t except table t) lost AS OF THEN => !0A000
+        select id from t where id not in (select id from t) AS OF THEN => !0A000
+        select id from t where v > 0 and (id, v) not in (select n.id, n.v from public.t n) AS OF THEN => !0A000
+        select id from t where id <> all (select id from t) AS OF THEN => !0A000
+        select id from t o where not exists (select from t n where n.id = o.id and n.v = o.v) AS OF THEN => !0A000
+        select o.id from t o left join t n on n.id = o.id where n.id is null AS OF THEN => !0A000
+        insert into t select o.* from t o left join t n using (id) where n.id is null AS OF THEN => !0A000
+        select id, v::text from t where v > 10 except select id, v::text from t where v > 10 order by 1 AS OF THEN => !0A000
+        select id from t o where o.v > 10 and id not in (select n.id from t n where n.v > 10) AS OF THEN => !0A000
+        select 1 from t o cross join (values (1)) c left join t n on n.id = o.id where n.id is null AS OF THEN => !0A000
+        select 1 from t o full join t n using (id) where o is distinct from n AS OF THEN => !0A000
+        select count(*) from t a left join t b using (v) where a.id = 1 and b.id is not null AS OF THEN => 1
+        select id from t except select id from t where v > 10 order by 1 AS OF THEN => 1
+        select id from t where id not in (select id + 1 from t) AS OF THEN => 1
+        select id from t where id not in (select id from t order by id limit 2) AS OF THEN => 3
+        select id from t o where not exists (select from t n where n.v > o.v) AS OF THEN => 3
+        select o.id from t o left join t n on n.id = o.id and n.v > 10 where n.id is null AS OF THEN => 1",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn tables_of_two_schemas_share_a_name_across_times() {
+    play_after_mistake(
+        "create schema other
+        create table other.t as select 3 as id
+        select public.t.v from public.t AS OF THEN, other.t where public.t.id = other.t.id => 30
+        select 1 from public.t AS OF THEN, public.t => !42712
+        select t.id from public.t AS OF THEN, other.t => !42P09",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn no_definition_or_function_ignores_the_clause() {
     play_after_mistake(
         "create view v as select * from t AS OF THEN => !0A000

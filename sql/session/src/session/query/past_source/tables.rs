@@ -34,6 +34,7 @@ use crate::session::{
     audit::AuditAs,
     protocol::{output::RowBuffer, portal::PreparedStatement},
     query::{QueryOptions, RunningQuery},
+    transaction::as_of::explain_missing_table,
 };
 
 /// The rows of a scan's first batch. Each further one may have twice as many, so that a LIMIT reads little in vain.
@@ -94,14 +95,12 @@ fn note_indexes(columns: &mut [PastColumn], table: &TableDescriptor) {
     }
 }
 
-/// Notes which `columns` of a table with so many `rows` are its primary key. GROUP BY relies on these being a whole key
-/// that holds at every moment, so a deferrable one does not count.
-fn note_primary_key(columns: &mut [PastColumn], table: &pg::catalog::Relation, rows: f64) {
+/// Notes which `columns` are the primary key. GROUP BY relies on these being a whole key that holds at every moment, so
+/// a deferrable one does not count.
+fn note_primary_key(columns: &mut [PastColumn], table: &pg::catalog::Relation) {
     let Some(key) = table.primary_key().filter(|key| !key.is_deferrable) else { return };
     for (attnum, column) in (1_i16..).zip(columns) {
-        if key.keys.iter().any(|part| part.column == attnum) {
-            column.distinct = Some(rows.powf(1.0 / key.keys.len() as f64));
-        }
+        column.is_in_primary_key = key.keys.iter().any(|part| part.column == attnum);
     }
 }
 
@@ -154,7 +153,7 @@ impl Session {
                         && as_of_scope::names_with_query(&parsed, clause) => {}
                 Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE => {
                     let before = sql.get(..clause.table.location as usize).unwrap_or_default();
-                    return Err(error.with_position(before.chars().count() as u32 + 1));
+                    return Err(explain_missing_table(error).with_position(before.chars().count() as u32 + 1));
                 }
                 Err(error) => return Err(error),
             }
@@ -219,7 +218,7 @@ impl Session {
 
         let names: &dyn Catalog = &*moment.catalog;
         if let Some(table) = names.relation(relation.oid) {
-            note_primary_key(&mut columns, &table, rows);
+            note_primary_key(&mut columns, &table);
         }
 
         let schema = names.relation(relation.oid).and_then(|table| names.schema(table.namespace));

@@ -82,7 +82,7 @@ impl TypeHistory {
 
         let is_enum = self.past.type_of(old.ty).is_some_and(|ty| matches!(ty.kind, TypeKind::Enum(_)));
         let is_comparable = !is_text && column.collation == old.collation && (is_enum || !is_user_defined(base));
-        PastColumn { column, is_text, is_comparable, is_indexed: false, distinct: None }
+        PastColumn { column, is_text, is_comparable, is_indexed: false, is_in_primary_key: false }
     }
 
     /// Returns a column's collation, or that of its type if it has been dropped.
