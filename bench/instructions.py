@@ -2,9 +2,10 @@
 
     ./dev bench instructions --baseline BINARY [--transactions 200] [--rounds 5] [--limit 1.02]
 
-Both builds run under callgrind, in turns, with one client. Background work only adds to a count, and more so on a busy
-machine, so the least of the rounds counts. Both must be built with the same profile.
-Fails if this build needs more than `--limit` times the instructions of the baseline.
+Both builds run under callgrind, in turns, with one client. They need the same profile, and both or neither must be
+incremental. Background work only adds to a count, so the least of the rounds counts. What an idle node runs in that
+time is subtracted, because a busy machine stretches it, and is compared by itself.
+Fails if this build needs more than `--limit` times the instructions of the baseline, or a tenth more when idle.
 """
 
 import argparse
@@ -20,6 +21,7 @@ import shutil
 import struct
 import subprocess
 import tempfile
+import time
 
 from tests.harness import pgbench
 from tests.harness.arguments import positive
@@ -28,6 +30,10 @@ from tests.harness.servers import FlareDB
 
 # Each built-in script of pgbench with its protocol, and its share of `--transactions`.
 WORKLOADS = (("select-only", "prepared", 4), ("select-only", "simple", 4), ("tpcb-like", "prepared", 1))
+# Longer than the intervals of a node's heartbeats and ticks.
+IDLE_SECONDS = 5
+# An idle node's count depends on how many of its timers fall into a sample.
+IDLE_LIMIT = 1.1
 
 
 def arguments():
@@ -91,16 +97,35 @@ def control(node, flag):
     subprocess.run(["callgrind_control", flag, str(node.processes[0].pid)], check=True, capture_output=True)
 
 
-def measure(node, script, protocol, transactions):
-    """Returns the instructions of a transaction."""
+def count(node, work):
+    """Returns the instructions that the node runs during `work`, and the seconds that it takes."""
     control(node, "--zero")
-    pgbench.repeat(node, script, protocol, transactions)
+    started = time.monotonic()
+    work()
     control(node, "--dump")
+    seconds = time.monotonic() - started
 
     [dump] = node.folder.parent.glob("counts.*")
     total = re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)
     dump.unlink()
-    return int(total.group(1)) / transactions
+    return int(total.group(1)), seconds
+
+
+def idle_rate(node):
+    """Returns the instructions of a second without clients."""
+    samples = (count(node, lambda: time.sleep(IDLE_SECONDS)) for _ in range(3))
+    return min(instructions / seconds for instructions, seconds in samples)
+
+
+def measure(node, script, protocol, transactions):
+    """Returns the instructions and the seconds of a transaction."""
+    instructions, seconds = count(node, lambda: pgbench.repeat(node, script, protocol, transactions))
+    return instructions / transactions, seconds / transactions
+
+
+def least_without_idle(rounds, idle):
+    instructions, seconds = min(rounds)
+    return instructions - idle * seconds
 
 
 def main():
@@ -111,14 +136,21 @@ def main():
     use_proc_auxv()
     checks = Checks()
     with counted_node(options.baseline) as baseline, counted_node(os.environ["FLAREDB_BIN"]) as node:
+        old_idle = idle_rate(baseline)
+        new_idle = idle_rate(node)
+        detail = f"{new_idle:,.0f} instructions a second, {new_idle / old_idle:.3f} times the baseline's"
+        checks.holds("idle", new_idle <= IDLE_LIMIT * old_idle, f"{detail}, at most {IDLE_LIMIT}")
+
         for script, protocol, share in WORKLOADS:
             workload = (script, protocol, share * options.transactions)
             rounds = [(measure(baseline, *workload), measure(node, *workload)) for _ in range(options.rounds)]
-            old, new = map(min, zip(*rounds, strict=True))
+            old_rounds, new_rounds = zip(*rounds, strict=True)
+            old = least_without_idle(old_rounds, old_idle)
+            new = least_without_idle(new_rounds, new_idle)
 
             detail = f"{new:,.0f} instructions, {new / old:.3f} times the baseline's, at most {options.limit}"
             checks.holds(f"{script}, {protocol}", new <= options.limit * old, detail)
-            checks.say("rounds: " + ", ".join(f"{second / first:.3f}" for first, second in rounds))
+            checks.say("rounds, with idle work: " + ", ".join(f"{b[0] / a[0]:.3f}" for a, b in rounds))
     checks.end()
 
 
