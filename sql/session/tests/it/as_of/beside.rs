@@ -253,6 +253,26 @@ async fn tables_of_two_schemas_share_a_name_across_times() {
 }
 
 #[tokio::test]
+async fn a_dropped_collation_gives_way_to_no_other() {
+    play_alone(
+        "create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false)
+        create table t (id int primary key, s text collate ci)
+        insert into t values (1, 'a'), (2, 'A')
+        mark
+        drop collation ci cascade
+        select id from t AS OF THEN where s = 'a' order by 1 => 1,2
+        select id from t o AS OF THEN join t n using (id) order by 1 => 1,2
+        select id from t o AS OF THEN join t n using (id) where s = 'a' => !42704
+        create collation ci (provider = icu, locale = 'und')
+        select id from t o AS OF THEN join t n using (id) where s = 'a' => !42704
+        drop collation ci
+        create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false)
+        select id from t o AS OF THEN join t n using (id) where s = 'a' order by 1 => 1,2",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn no_definition_or_function_ignores_the_clause() {
     play_after_mistake(
         "create view v as select * from t AS OF THEN => !0A000

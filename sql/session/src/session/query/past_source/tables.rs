@@ -23,7 +23,7 @@ use pg::{
     operators::Strategy,
     parse::past_clause::PastClause,
     quoted,
-    tree::{self, PastColumn, PastTable},
+    tree::{self, Column, PastColumn, PastTable},
 };
 use planner::plan::{PastKey, PastScan, PastTest};
 use syntax::{AsOfTime, Command, PastTime, as_of_scope};
@@ -47,8 +47,8 @@ struct Source {
     moment: Arc<Moment>,
     /// The table as an item of FROM.
     from: String,
-    /// The types that its columns had.
-    types: Vec<u32>,
+    /// Its columns, as they were.
+    columns: Vec<Column>,
 }
 
 /// The [`PastCursor::state`].
@@ -165,7 +165,7 @@ impl Session {
     }
 
     /// Like [`Self::analyze_with_past_tables`], for a statement that is about to run. Fails with 42501 if it uses a
-    /// column whose past the role may not read, and logs the reads.
+    /// column whose past the role may not read, and with 42704 if its collation is gone. Logs the reads.
     pub(super) async fn open_past_tables(
         &mut self,
         parsed: ParsedStatement,
@@ -176,8 +176,8 @@ impl Session {
         let (statement, input) = self.analyze_with_past_tables(parsed, declared, is_planned).await?;
 
         for (table, columns) in used_columns(&statement) {
-            let moment = &source_of(&table)?.moment;
-            let sql = select_text(&table, columns.into_iter(), &[])?;
+            let Source { moment, columns: old_columns, .. } = source_of(&table)?;
+            let sql = select_text(&table, columns.iter().copied(), &[])?;
             self.within(moment, |session| {
                 let query = moment.analyze(&sql, Vec::new(), |_| {})?;
                 if session.is_audited() {
@@ -185,6 +185,11 @@ impl Session {
                 }
                 Ok(())
             })?;
+
+            // Under another collation, a comparison would find other rows.
+            for at in columns {
+                moment.types.collation_successor(old_columns[at].collation)?;
+            }
         }
         Ok((statement, input))
     }
@@ -222,7 +227,6 @@ impl Session {
         }
 
         let schema = names.relation(relation.oid).and_then(|table| names.schema(table.namespace));
-        let types = relation.columns.iter().map(|column| column.ty).collect();
         Ok(PastTable {
             location: written.location,
             schema: schema.map(|schema| schema.name.clone()).unwrap_or_default(),
@@ -230,13 +234,13 @@ impl Session {
             time: sql[clause.time.clone()].to_owned(),
             columns,
             rows,
-            source: Arc::new(Source { moment: Arc::clone(moment), from, types }),
+            source: Arc::new(Source { moment: Arc::clone(moment), from, columns: relation.columns }),
         })
     }
 
     /// See [`executor::backend::Backend::fetch_past`].
     pub(crate) fn fetch_past(&mut self, scan: &PastScan, cursor: &mut PastCursor) -> SqlResult<(usize, Vec<Value>)> {
-        let Source { moment, types, .. } = source_of(&scan.table)?;
+        let Source { moment, columns: old_columns, .. } = source_of(&scan.table)?;
         let RowBuffer { count, mut values, .. } =
             self.within(moment, |session| session.next_batch_of_past(scan, moment, cursor))?;
 
@@ -248,7 +252,8 @@ impl Session {
             }
 
             for value in values.iter_mut().skip(place).step_by(scan.columns.len()).filter(|_| *is_text) {
-                *value = moment.types.text_in_present(std::mem::replace(value, Value::Null), types[*at], column.ty)?;
+                let old_value = std::mem::replace(value, Value::Null);
+                *value = moment.types.text_in_present(old_value, old_columns[*at].ty, column.ty)?;
             }
         }
         Ok((count, values))

@@ -85,12 +85,30 @@ impl TypeHistory {
         PastColumn { column, is_text, is_comparable, is_indexed: false, is_in_primary_key: false }
     }
 
-    /// Returns a column's collation, or that of its type if it has been dropped.
+    /// Returns today's collation for a column, or that of its type if there is none.
     fn collation_of(&self, column: &Column) -> u32 {
-        if is_user_defined(column.collation) && self.present.collation(column.collation).is_none() {
-            return self.present.type_of(column.ty).map_or(0, |ty| ty.collation);
-        }
-        column.collation
+        let of_type = |_| self.present.type_of(column.ty).map_or(0, |ty| ty.collation);
+        self.collation_successor(column.collation).unwrap_or_else(of_type)
+    }
+
+    /// Returns today's collation for a past one: that collation, or else one with its name and its locale. Fails with
+    /// 42704 if there is none.
+    pub fn collation_successor(&self, oid: u32) -> SqlResult<u32> {
+        let is_dropped = is_user_defined(oid) && self.present.collation(oid).is_none();
+        let Some(old) = self.past.collation(oid).filter(|_| is_dropped) else { return Ok(oid) };
+
+        let namesake =
+            self.schema_successor(old.namespace).and_then(|schema| self.present.collation_named(schema, &old.name));
+        namesake.filter(|new| new.definition == old.definition).map(|new| new.oid).ok_or_else(|| {
+            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation \"{}\" does not exist any more", old.name))
+                .with_hint("Create the collation as it was, or run a query that reads only the past.")
+        })
+    }
+
+    /// Returns the oid of today's schema with the name of a past one.
+    fn schema_successor(&self, oid: u32) -> Option<u32> {
+        let old = Catalog::schema(&*self.past, oid)?;
+        Some(Catalog::schema_named(&*self.present, &old.name)?.oid)
     }
 
     /// Returns today's type for the values of a past one: that type, or else the one with its name. Fails with 42704 if
@@ -101,9 +119,8 @@ impl TypeHistory {
         }
 
         let old = type_in(&self.past, oid)?;
-        let schema = Catalog::schema(&*self.past, old.namespace);
-        let schema = schema.and_then(|schema| Catalog::schema_named(&*self.present, &schema.name));
-        let Some(new) = schema.and_then(|schema| self.present.type_named(schema.oid, &old.name)) else {
+        let schema = self.schema_successor(old.namespace);
+        let Some(new) = schema.and_then(|schema| self.present.type_named(schema, &old.name)) else {
             let message = format!("type \"{}\" does not exist any more", old.name);
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message).with_hint(HINT));
         };
