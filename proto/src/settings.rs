@@ -4,7 +4,7 @@
 //! which node is PD, or how that node was started.
 //!
 //! ```text
-//!   ALTER SYSTEM      in the catalog, so backups have it (`catalog::snapshot::settings`)
+//!   ALTER SYSTEM      in the catalog, so backups have it (`catalog::configuration`)
 //!   the base value    in PD's records: from the nodes' flags, or the default (`pd::base_settings`)
 //! ```
 //!
@@ -122,7 +122,8 @@ impl Setting {
             Kind::MillisecondsOrNever if text.trim() == "-1" => Ok(NEVER),
             Kind::Milliseconds | Kind::MillisecondsOrNever => {
                 let range = Duration::from_millis(*range.start())..=Duration::from_millis(*range.end());
-                Ok(parse_duration(text, Some("s"), range)?.as_millis().try_into()?)
+                // Rounding up keeps a positive value from becoming 0, which may mean "off".
+                Ok(parse_duration(text, Some("s"), range)?.as_nanos().div_ceil(1_000_000).try_into()?)
             }
             Kind::Bytes => parse_size(text, Some("MiB"), range),
             Kind::Count => {
@@ -208,6 +209,18 @@ mod tests {
                 assert_eq!(setting.parse(&setting.format(value)).unwrap(), value, "{setting:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_positive_value_is_never_zero() {
+        assert_eq!(Setting::VerifyEvery.parse("100us").unwrap(), 1);
+        for text in ["1ns", "0.1ns", "0.0001", "0.0000000001", "0.4", "0.4B", "0.4ms"] {
+            for setting in Setting::ALL {
+                assert_ne!(setting.parse(text).ok(), Some(0), "{setting:?} = {text}");
+            }
+            assert_ne!(parse_size(text, Some("MiB"), 0..=u64::MAX).ok(), Some(0), "{text}");
+        }
+        assert_eq!(parse_size("0.0", Some("MiB"), 0..=1).unwrap(), 0);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parses the sizes and durations of all flags, of the keys of the config file, and of FlareDB's own SQL settings.
 //!
 //! A number without a unit is refused, unless the flag has a default unit. Flags such as `--keep` have none, because a
-//! wrong guess would delete backups.
+//! wrong guess would delete backups. A positive value never becomes 0, which often means "off".
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -37,6 +37,7 @@ pub fn parse_duration(
     ensure!(!text.contains('M'), "the unit M is ambiguous: write min or months");
 
     match humantime::parse_duration(&text) {
+        Ok(duration) if duration.is_zero() && !is_zero(&text) => bail!("is too short to be told from 0"),
         Ok(duration) if range.contains(&duration) => Ok(duration),
         Ok(_) | Err(humantime::DurationError::NumberOverflow) => {
             bail!("must be between {} and {}", format_duration(*range.start()), format_duration(*range.end()))
@@ -55,12 +56,17 @@ pub fn parse_size(text: &str, default_unit: Option<&str>, range: RangeInclusive<
     ensure!(text.starts_with(|first: char| first.is_ascii_digit()), EXPECTED);
 
     match parse_size::Config::new().with_binary().parse_size(&text) {
+        Ok(0) if !is_zero(&text) => bail!("is less than a byte"),
         Ok(bytes) if range.contains(&bytes) => Ok(bytes),
         Ok(_) | Err(parse_size::Error::PosOverflow) => {
             bail!("must be between {} and {}", format_size(*range.start()), format_size(*range.end()))
         }
         Err(_) => bail!(EXPECTED),
     }
+}
+
+fn is_zero(text: &str) -> bool {
+    !text.contains(|digit: char| matches!(digit, '1'..='9'))
 }
 
 /// Returns `text` if it ends with a unit, and otherwise appends the default unit, if there is one.
