@@ -272,11 +272,6 @@ impl NodeSettings {
         self.join.is_empty()
     }
 
-    /// Returns the options of the node's RocksDB. It is opened before the node can ask for the cluster's split size.
-    pub fn rocks(&self) -> raftstore::engine::rocks::RocksOptions {
-        self.memory.rocks(self.cluster_flags.value(Setting::SplitSize))
-    }
-
     /// Returns whether SQL clients need no password until a role has one.
     pub fn trusts_until_password(&self) -> bool {
         // A single node on loopback is for development and tests, which expect to log in at once.

@@ -107,10 +107,9 @@ impl Budget {
             read_leases: kv::ReadLeaseLimits::default(),
         }
     }
-    /// The sizes of one node's RocksDB block cache and memtables. A memtable is smaller than `split_bytes`, because its
-    /// contents count for a region's size only after a flush. Open files get a quarter of the process's descriptors,
+    /// The sizes of one node's RocksDB block cache and memtables. Open files get a quarter of the process's descriptors,
     /// if that is more than the default.
-    pub fn rocks(self, split_bytes: u64) -> RocksOptions {
+    pub fn rocks(self) -> RocksOptions {
         let node_bytes = self.bytes / self.nodes;
         let default = RocksOptions::default();
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / self.nodes as u64;
@@ -119,7 +118,7 @@ impl Budget {
             open_files: default.open_files.max(open_files.try_into().unwrap_or(i32::MAX)),
             // RocksDB maps the cache's whole table at once, and aborts the process if the kernel refuses that.
             block_cache_bytes: (node_bytes / 8).min(machine_bytes()),
-            memtable_bytes: default.memtable_bytes.min(node_bytes / 32).min(split_bytes as usize / 3 * 2),
+            memtable_bytes: default.memtable_bytes.min(node_bytes / 32),
             ..default
         }
     }

@@ -392,9 +392,16 @@ impl Heartbeat {
 
     /// Takes the cluster's settings from PD's response, unless that is a refusal.
     fn learn_settings(&self, answer: &HeartbeatResponse) {
-        if answer.refusal.is_empty() {
-            self.pd.settings().learn(answer, self.record.flags.unwrap_or_default());
-            self.sizes.set_split_bytes(self.pd.settings().in_force().value(Setting::SplitSize));
+        if !answer.refusal.is_empty() {
+            return;
+        }
+        self.pd.settings().learn(answer, self.record.flags.unwrap_or_default());
+
+        let split_bytes = self.pd.settings().in_force().value(Setting::SplitSize);
+        self.sizes.set_split_bytes(split_bytes);
+        // Buffered writes do not count for a region's size, so a larger buffer would hide that a split is due.
+        if let Err(error) = self.drivers.engine.limit_write_buffer(split_bytes / 3 * 2) {
+            tracing::warn!(%error, "the write buffer was not adapted to flaredb.split_size");
         }
     }
 

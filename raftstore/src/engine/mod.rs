@@ -116,6 +116,11 @@ pub trait Engine: Send + Sync + 'static {
     }
     /// Like [`Engine::approximate_size`], for one column family. Deleted records count until they are compacted away.
     fn family_size(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<u64, EngineError>;
+    /// Buffers at most about `bytes` of new versions from now on, and less if its memory allows only that. Sizes lack
+    /// what is buffered. Blocks briefly if the limit changes.
+    fn limit_write_buffer(&self, _bytes: u64) -> Result<(), EngineError> {
+        Ok(())
+    }
     /// Returns a number that changes when sizes may have changed without a write: at a flush or a compaction.
     fn files_version(&self) -> u64 {
         0

@@ -124,7 +124,7 @@ impl Storage {
         }
         let integrity = DamageDetection { ledger: Some(ledger.clone()), damage: damage.clone() };
 
-        let options = settings.rocks();
+        let options = settings.memory.rocks();
         let open = || {
             let engine = Arc::new(RocksEngine::open_checked(
                 &data_dir.state(),

@@ -70,7 +70,7 @@ pub async fn sound_predecessor(server: &Server) -> Restart {
 }
 
 fn rocks_options(server: &Server) -> RocksOptions {
-    server.settings.rocks()
+    server.settings.memory.rocks()
 }
 
 /// Fails unless the store passes the checks of a start, and all its files can be read.

@@ -133,6 +133,9 @@ pub struct RocksEngine {
     env: Option<Env>,
     snapshot_files: Arc<DiskFiles>,
     scratch_file_counter: Arc<AtomicU64>,
+    /// [`RocksOptions::memtable_bytes`], and the size in force, which may be smaller.
+    largest_memtable_bytes: u64,
+    memtable_bytes: Arc<AtomicU64>,
     write_observer: Arc<ObserverSlot>,
     lock_run_tracker: Arc<RunTracker>,
     /// The keys whose runs could not be read at the start. Reads of their locks fail.
@@ -218,6 +221,8 @@ impl RocksEngine {
             unreadable_lock_range: None,
             db: Arc::new(db),
             scratch_file_counter: Arc::default(),
+            largest_memtable_bytes: options.memtable_bytes as u64,
+            memtable_bytes: Arc::new(AtomicU64::new(options.memtable_bytes as u64)),
             write_observer: Arc::default(),
             space_reclaimer: Arc::default(),
             table_repair: Arc::default(),
@@ -646,6 +651,22 @@ impl Engine for RocksEngine {
             .get_approximate_sizes_cf(self.cf_handle(cf)?, &[Range::new(start, end_key_or_max(end))])
             .iter()
             .sum())
+    }
+
+    fn limit_write_buffer(&self, bytes: u64) -> Result<(), EngineError> {
+        let data_bytes = bytes.min(self.largest_memtable_bytes);
+        if self.memtable_bytes.swap(data_bytes, Ordering::Relaxed) == data_bytes {
+            return Ok(());
+        }
+
+        for (cf, bytes) in [(Cf::Data, data_bytes), (Cf::Lock, data_bytes / 2)] {
+            // RocksDB derives the size of a block only when it opens. A memtable below one block is flushed at once.
+            let block_bytes = (bytes / 8).min(1 << 20).next_multiple_of(4 << 10);
+            let [size, block_size] = [bytes, block_bytes].map(|number| number.to_string());
+            let options = [("write_buffer_size", size.as_str()), ("arena_block_size", block_size.as_str())];
+            self.db.set_options_cf(self.cf_handle(cf)?, &options).map_err(engine_error)?;
+        }
+        Ok(())
     }
 
     fn files_version(&self) -> u64 {
