@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::Request;
+use catalog::configuration::audit::AuditClass;
 use gateway::{
     Gateway,
     audit_log::{AUDIT_LOG, is_stored},
@@ -44,11 +45,11 @@ pub(super) fn log_call<B>(request: &mut Request<B>, gateway: Option<&Arc<Gateway
     let (required_role, is_selected) = match service {
         "Admin" | "Integrity" | "Encryption" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
         "PublicKv" => {
-            let is_write = !KV_READS.contains(&method);
+            let class = if KV_READS.contains(&method) { AuditClass::Read } else { AuditClass::Write };
             let catalog = gateway.map(|gateway| gateway.known_catalog());
             (
                 CertificateRole::Client,
-                catalog.is_some_and(|catalog| session::is_audited_in_cluster(catalog.roles(), is_write)),
+                catalog.is_some_and(|catalog| catalog.configuration().audited_classes().contains(class)),
             )
         }
         _ => return,

@@ -7,13 +7,11 @@ use std::{
 };
 
 use pg::ObjectKind;
-use proto::{
-    settings::Setting,
-    version::{Feature, UPGRADE_TEST_TABLE},
-};
+use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
+    configuration::ConfigurationChange,
     database::DatabaseChange,
     dependency::references::References,
     error::{SqlError, SqlResult, SqlState},
@@ -55,8 +53,8 @@ pub struct CatalogChanges {
     pub last_owners: BTreeMap<u32, u32>,
     /// The edited roles, if the transaction has changed any role.
     pub roles: Option<Arc<Roles>>,
-    /// The settings of the cluster that the transaction has set or reset.
-    pub settings: BTreeMap<Setting, Option<u64>>,
+    /// The transaction's change of the cluster's configuration.
+    pub configuration: Option<ConfigurationChange>,
     /// The databases that the transaction has created, altered or dropped, by id.
     pub databases: BTreeMap<u32, DatabaseChange>,
     /// The contents of the databases that the transaction has created as copies, by id.
@@ -115,7 +113,7 @@ impl CatalogChanges {
     /// Returns the features of these changes that need a newer cluster version than the oldest supported one.
     pub fn gated_features(&self) -> Vec<Feature> {
         let mut features = Vec::new();
-        if !self.settings.is_empty() {
+        if self.configuration.as_ref().is_some_and(|change| change.allows_record) {
             features.push(Feature::ClusterSettings);
         }
         if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
@@ -154,12 +152,12 @@ impl CatalogChanges {
             .chain(self.put.iter().cloned().map(Record::Table))
             .chain(self.put_sequences.iter().cloned().map(Record::Sequence))
             .chain(self.roles.clone().map(Record::Roles))
-            .chain(self.settings.iter().map(|(setting, value)| Record::Setting(*setting, *value)))
+            .chain(self.configuration.iter().map(|change| Record::Configuration(Arc::clone(&change.edited))))
             .chain(self.databases.iter().map(|(id, change)| Record::Database(*id, change.after.clone())))
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
-    /// Merges this transaction's changes of tables and roles with those that other transactions have committed in
+    /// Merges this transaction's changes of tables, roles and the configuration with those that others have committed in
     /// `newest`. What conflicts stays as it is; the transaction's commit then fails.
     pub fn rebase(&mut self, newest: &CatalogSnapshot) {
         for ours in &mut self.put {
@@ -182,6 +180,9 @@ impl CatalogChanges {
             self.base.roles = Some(Arc::clone(newest.roles()));
             self.roles = Some(Arc::new(merged));
         }
+        if let Some(change) = &mut self.configuration {
+            change.rebase(newest.configuration());
+        }
     }
 
     /// Returns a copy of `base` with the changes applied.
@@ -196,6 +197,7 @@ impl CatalogChanges {
     /// with the changes.
     pub(super) fn check_conflicts(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
+        self.check_configuration(newest, merged)?;
         self.check_databases(newest, merged)?;
 
         let tables = self.put.iter().flat_map(|table| table.relation_names().map(|name| (&table.schema, name)));
@@ -221,6 +223,22 @@ impl CatalogChanges {
 
         self.check_references(newest)?;
         self.check_role_dependencies(merged)
+    }
+
+    /// Fails with 40001 if another transaction has changed the same part of the configuration, or if its changes and
+    /// these together would lock every superuser out.
+    fn check_configuration(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
+        // A successful merge has made the newest configuration the base.
+        if self.configuration.as_ref().is_some_and(|change| change.base != *newest.configuration()) {
+            return Err(concurrent_change_error("the cluster's configuration"));
+        }
+
+        // The login rules can always be reset, whatever the roles are.
+        let changes_login_rules = self.configuration.as_ref().is_some_and(ConfigurationChange::changes_login_rules);
+        if newest.admits_superuser() && !merged.admits_superuser() && !changes_login_rules {
+            return Err(concurrent_change_error("roles"));
+        }
+        Ok(())
     }
 
     /// Fails with 40001 if another transaction has changed or dropped what a new definition names, or has made a

@@ -15,6 +15,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`descriptor`], [`sequence`], [`object`], [`role`] | the records of tables, sequences, other objects, and roles |
+//! | [`configuration`] | what ALTER SYSTEM sets: login rules, the cluster's settings, the defaults of sessions |
 //! | [`database`], [`summary`] | the records of databases, and what is known of one without loading it |
 //! | [`store::ids`], [`descriptor::parts`] | the oid counter, and the oids of a table's parts |
 //! | [`entity`] | one type for every object or part of one, identified by an [`Address`] |
@@ -35,6 +36,7 @@ pub mod binding;
 pub mod changes;
 pub mod cluster;
 mod collation;
+pub mod configuration;
 pub mod database;
 pub mod dependency;
 pub mod descriptor;

@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::{CatalogSnapshot, error::SqlResult};
+use catalog::{configuration::cron::CronSettings, error::SqlResult};
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
     supervisor::{JobHandle, JobState, LaunchPlan, Launcher, supervise},
 };
-use pg::{Zone, extensions::pg_cron};
+use pg::extensions::pg_cron;
 use session::SqlNode;
 
 use crate::{
@@ -21,35 +21,10 @@ const MAX_STATE_CHANGES: usize = 16;
 /// The pause after a failure to read the jobs, and the least time between looks at the catalog.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The values of the extension's settings.
-pub(crate) struct CronSettings {
-    zone: Zone,
-    /// 0 while `cron.launch_active_jobs` is off.
-    max_running: usize,
-    logs_run: bool,
-    pub logs_statement: bool,
-    pub allows_superusers: bool,
-}
-
-impl CronSettings {
-    fn of(catalog: &CatalogSnapshot) -> Self {
-        let values = &catalog.roles().system_settings;
-        let is_on = |setting: pg_cron::Setting| setting.value(values) == "on";
-        let max_running = pg_cron::MAX_RUNNING_JOBS.value(values).parse::<usize>().ok();
-        CronSettings {
-            zone: Zone::named(pg_cron::TIME_ZONE.value(values)).unwrap_or_else(Zone::utc),
-            max_running: max_running.filter(|_| is_on(pg_cron::LAUNCH_ACTIVE_JOBS)).unwrap_or(0),
-            logs_run: is_on(pg_cron::LOG_RUN),
-            logs_statement: is_on(pg_cron::LOG_STATEMENT),
-            allows_superusers: is_on(pg_cron::ENABLE_SUPERUSER_JOBS),
-        }
-    }
-}
-
 /// Returns the name of the database whose jobs run. A copy of it under another name runs none.
 fn scheduled_database(gateway: &Gateway) -> Option<String> {
     let catalog = gateway.known_catalog();
-    let database = catalog.database(pg_cron::DATABASE_NAME.value(&catalog.roles().system_settings)).ok()?;
+    let database = catalog.database(&catalog.configuration().cron().database_name).ok()?;
     let is_installed = catalog.database_has(database.id, catalog::summary::Feature::Cron);
     is_installed.then_some(database.name)
 }
@@ -106,7 +81,7 @@ impl CronLauncher {
             return Ok(LaunchPlan::repeat_after(Duration::ZERO));
         }
 
-        let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
+        let settings = Arc::new(gateway.known_catalog().configuration().cron().clone());
         let calendar = Calendar { zone: &settings.zone, offset: history.offset_ms().div_euclid(1000) };
         let plan = plan::plan(&jobs, now, &calendar, settings.max_running);
 

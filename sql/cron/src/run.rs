@@ -2,13 +2,15 @@
 
 use std::{pin::pin, time::Duration};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::{
+    configuration::cron::CronSettings,
+    error::{SqlError, SqlResult, SqlState},
+};
 use futures::FutureExt;
 use gateway::{backend::SQL_LOG, config::Startup};
 use session::{LocalSession, Step, TransactionStatus};
 
 use crate::{
-    launcher::CronSettings,
     plan::LEASE_SECONDS,
     tables::{Claim, CronTables},
 };

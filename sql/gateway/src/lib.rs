@@ -36,7 +36,6 @@ pub mod prepared;
 pub mod resources;
 mod seen_catalogs;
 pub mod sequence;
-pub mod setting_units;
 pub mod split;
 pub mod statement_statistics;
 pub mod supervisor;
@@ -283,7 +282,7 @@ impl Gateway {
     /// Returns whether no role has a password yet and the login rules are the default ones.
     pub fn awaits_first_password(&self) -> bool {
         let current = self.catalog.get().map(|catalog| catalog.current());
-        current.is_some_and(|catalog| !catalog.roles().has_passwords() && catalog.roles().login_rules.is_none())
+        current.is_some_and(|catalog| !catalog.roles().has_passwords() && !catalog.configuration().has_login_rules())
     }
 
     /// Returns whether a role may log in and has the privileges of `pg_monitor`, according to this node's newest
@@ -324,8 +323,10 @@ impl Gateway {
         };
 
         catalog.held().await.map_err(refused)?;
+        let current = catalog.current();
+        let now_us = self.now_us() as i64;
         let proof =
-            login::required_credential(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
+            login::required_credential(current.roles(), current.configuration(), self.is_trusting(), applicant, now_us);
         catalog.check().map_err(refused)?;
         proof
     }

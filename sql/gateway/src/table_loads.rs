@@ -11,7 +11,6 @@ use std::{
 };
 
 use catalog::{CatalogSnapshot, LeasedCatalog, descriptor::TableDescriptor};
-use pg::settings::parse_bool;
 use proto::{placement::REPORTED_TABLES_MAX, wire::TableLoad};
 use table::counters::NodeCounters;
 
@@ -21,8 +20,6 @@ use crate::config::GatewayConfig;
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// The accesses a minute from which a schema's tables are reported.
 const LEAST_SCHEMA_LOAD: u64 = 30;
-/// The setting by which new sessions go to the node that leads their database.
-const RELAY_SETTING: &str = "flaredb.session_relay";
 
 /// The moving averages of the loads of the tables in use, by storage id.
 #[derive(Default)]
@@ -169,10 +166,7 @@ fn add_database(
 
 /// Returns whether the database's sessions go to the node that leads it, unless their role or client says otherwise.
 fn relays_sessions(catalog: &CatalogSnapshot) -> bool {
-    let roles = catalog.roles();
-    let mut defaults = roles.defaults(None, None).iter().chain(roles.defaults(None, Some(catalog.database_id())));
-    let default = defaults.rfind(|default| default.name == RELAY_SETTING).map(|default| &default.value);
-    default.or_else(|| roles.system_settings.get(RELAY_SETTING)).is_some_and(|value| parse_bool(value) == Some(true))
+    catalog.tenant_settings(None, Some(catalog.database_id())).relays_sessions
 }
 
 /// Returns the FNV-1a hash of a schema's name, which is the same on all nodes. Schemas that collide are placed together.

@@ -6,9 +6,9 @@ use catalog::{
     CatalogSnapshot, Database, Table,
     access::Securable,
     annotation::{AnnotationKind, WHOLE},
+    configuration::units,
     descriptor::ttl,
 };
-use gateway::setting_units;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
 const DEFAULT_SELECT_BATCH_SIZE: u32 = 500;
@@ -53,7 +53,7 @@ impl TtlPolicy {
             return None;
         }
 
-        let interval_ms = parameter(ttl::JOB_INTERVAL).and_then(setting_units::duration);
+        let interval_ms = parameter(ttl::JOB_INTERVAL).and_then(units::duration);
         let rate = number(ttl::DELETE_RATE_LIMIT).filter(|rate| *rate > 0);
         let delete_batch_size = number(ttl::DELETE_BATCH_SIZE).unwrap_or(DEFAULT_DELETE_BATCH_SIZE);
         let max_rows = MAX_KEY_VALUES / table.key.len().max(1) as u32;

@@ -7,16 +7,18 @@
 //! One transaction does it all, and writes this record. So it happens once for each fork, and what an operator turns on
 //! afterwards stays on. Every node waits for it before it serves clients or starts any such work.
 
+use std::sync::Arc;
+
 use catalog::{
+    configuration::{ConfigurationChange, cron::CronSetting},
     error::SqlResult,
-    role::{self, Roles},
     store::{self, CATALOG_VERSION, DETACHED_FORK, REPLICATION_SLOTS, set_counter},
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{CommitOptions, CommitTsFloor, ScanOptions, Txn};
 use pg::extensions::pg_cron;
-use proto::ClusterId;
+use proto::{ClusterId, version::Feature};
 
 use super::{catalog_rows, restore::restored_record, schedule};
 
@@ -49,7 +51,7 @@ async fn detached_version(txn: &Txn, cluster: ClusterId) -> SqlResult<Option<u64
 async fn detach(gateway: &Gateway, txn: &Txn, cluster: ClusterId) -> SqlResult<u64> {
     schedule::discard(gateway, txn).await?;
     delete_slots(txn).await?;
-    pause_cron(txn).await?;
+    pause_cron(gateway, txn).await?;
     pause_subscriptions_and_ttl(txn).await?;
 
     let version = store::version(txn).await? + 1;
@@ -90,7 +92,7 @@ async fn pause_subscriptions_and_ttl(txn: &Txn) -> SqlResult<()> {
 }
 
 /// Turns `cron.launch_active_jobs` off if a database has `pg_cron`.
-async fn pause_cron(txn: &Txn) -> SqlResult<()> {
+async fn pause_cron(gateway: &Gateway, txn: &Txn) -> SqlResult<()> {
     let mut is_installed = false;
     let mut scan = txn.scan(ScanOptions { range: store::rows_of(store::OBJECTS), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
@@ -103,8 +105,9 @@ async fn pause_cron(txn: &Txn) -> SqlResult<()> {
         return Ok(());
     }
 
-    // The roles come from the catalog, because their row is missing until they first change.
-    let mut roles = Roles::clone(store::load_cluster(txn).await?.roles());
-    roles.system_settings.insert(pg_cron::LAUNCH_ACTIVE_JOBS.name.to_owned(), "off".to_owned());
-    Ok(txn.put(store::roles_key(), role::encode(&roles))?)
+    let catalog = store::load_cluster(txn).await?;
+    let base = Arc::clone(catalog.configuration());
+    let edited = Arc::new(base.with_parameter(CronSetting::LaunchActiveJobs.name(), Some("off"))?);
+    let allows_record = gateway.config().pd.cluster_version().await?.allows(Feature::ClusterSettings);
+    store::configuration::put(txn, &catalog, &ConfigurationChange { base, edited, allows_record })
 }

@@ -153,9 +153,6 @@ pub enum RoleStatement {
         /// The comment; `None` removes it.
         text: Option<String>,
     },
-    /// `ALTER SYSTEM SET hba = '…'`, FlareDB's replacement for editing `pg_hba.conf`. Holds the text of the client
-    /// authentication rules, or `None` to restore the default rules.
-    LoginRules(Option<String>),
     /// A call of a function of `pg_stash_advice`.
     AdviceStash {
         /// The name of the stash.
@@ -252,7 +249,6 @@ impl RoleStatement {
                 RoleStatement::Set { role, database, assignment: Assignment::from_node(set)?, tag: "ALTER ROLE" }
             }
             Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::from_node).transpose()? {
-                Some(Assignment { name: Some(name), value }) if name == "hba" => RoleStatement::LoginRules(value),
                 Some(Assignment { name: Some(name), value }) => RoleStatement::SystemSetting { name, value },
                 _ => RoleStatement::ResetSystemSettings,
             },

@@ -50,7 +50,7 @@ pub enum AnnotationKind {
     /// The version of the collator that computed the sort keys in an index.
     CollatorVersion = 40,
     /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
-    /// [`crate::snapshot::placement::PARAMETERS`].
+    /// [`crate::configuration::placement::PARAMETERS`].
     Placement = 12,
     /// A column's `attcompression`.
     Compression = 20,

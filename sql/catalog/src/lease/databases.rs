@@ -141,8 +141,13 @@ impl LoadedCatalogs {
             }
         }
 
-        let affects_roles =
-            |record: &Record| matches!(record, Record::Roles(_) | Record::Role(..) | Record::Protection(..));
+        // The configuration counts, because a read of the past is audited as it would have been then.
+        let affects_roles = |record: &Record| {
+            matches!(
+                record,
+                Record::Role(..) | Record::SharedByRoles(..) | Record::Protection(..) | Record::ConfigurationPart(_)
+            )
+        };
         if update.cluster.is_some() || records().any(affects_roles) {
             change_times.of_roles = at;
         }

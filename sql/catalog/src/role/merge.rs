@@ -26,21 +26,13 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
     if theirs.secret.is_empty() {
         merged.secret = ours.secret.clone();
     }
-    merged.login_rules = merge_values(sides.map(|side| side.login_rules.clone()))?;
-    // Merge all placement parameters as one value. Merging them one by one could yield a combination that neither
-    // transaction has validated.
-    merged.placement = merge_values(sides.map(|side| side.placement.clone()))?;
-    merged.system_settings = merge_maps(sides.map(|side| &side.system_settings))?;
     let grants = sides.map(|side| side.namespace_grants.as_slice());
     merged.namespace_grants = merge_lists(grants, |grant| (grant.namespace.clone(), grant.role))?;
-    merged.advice_stashes = merge_lists(sides.map(|side| side.advice_stashes.as_slice()), |stash| stash.name.clone())?;
 
-    let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
-    let locks_out = !admits_superuser(&merged) && admits_superuser(theirs);
     let has_grantees =
         merged.namespace_grants.iter().all(|grant| grant.role == 0 || merged.by_oid(grant.role).is_some());
     let is_consistent = merged.edited_keys().all(|key| is_consistent(key, base, theirs, &merged));
-    (is_consistent && has_grantees && !locks_out).then_some(merged)
+    (is_consistent && has_grantees).then_some(merged)
 }
 
 /// Returns true if the merged record with this key leaves role names unique, names only roles that exist, closes no
@@ -53,7 +45,7 @@ fn is_consistent(key: RoleKey, base: &Roles, theirs: &Roles, merged: &Roles) -> 
     };
 
     match key {
-        RoleKey::Settings | RoleKey::ExtensionFile(_) => true,
+        RoleKey::Shared | RoleKey::ExtensionFile(_) => true,
         RoleKey::Role(oid) => {
             let Some(role) = merged.by_oid(oid) else { return merged.keys_naming(oid).next().is_none() };
             let namesake = theirs.named(&role.name).and_then(|other| merged.by_oid(other.oid));
@@ -72,7 +64,8 @@ fn is_consistent(key: RoleKey, base: &Roles, theirs: &Roles, merged: &Roles) -> 
     }
 }
 
-fn merge_values<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
+/// Merges the values `[base, ours, theirs]`, or returns `None` if both sides changed it differently.
+pub(crate) fn merge_values<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
     if ours == base { Some(theirs) } else { (theirs == base || theirs == ours).then_some(ours) }
 }
 

@@ -1,7 +1,7 @@
 //! Roles and their credentials. Pure logic, without I/O.
 //!
 //! Each role, each membership and each set of session defaults is a record of its own (`records`), so a change costs
-//! the same with ten thousand roles as with ten. One more record has the cluster's settings, such as its login rules.
+//! the same with ten thousand roles as with ten. One more record has what all roles share.
 //! Views are stored as their CREATE statements, but roles are not, because such a statement would contain the password.
 //!
 //! Privileges are stored with their objects ([`protection`]).
@@ -12,17 +12,12 @@ pub(crate) mod merge;
 pub mod protection;
 pub(crate) mod records;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::LazyLock,
-};
+use std::{collections::BTreeSet, fmt, sync::LazyLock};
 
 use bytes::Bytes;
 use prost::Message;
 
 use self::records::RoleRecords;
-pub use self::records::encode;
 
 /// The role that every cluster has; it is always a superuser.
 pub const POSTGRES: &str = "postgres";
@@ -199,17 +194,6 @@ impl fmt::Debug for Role {
     }
 }
 
-/// Plan advice that is stored under a name, by which sessions choose it.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct AdviceStash {
-    /// The value of `pg_stash_advice.stash_name` that selects the stash.
-    #[prost(string, tag = "1")]
-    pub name: String,
-    /// The advice strings, by query id.
-    #[prost(btree_map = "sint64, string", tag = "2")]
-    pub advice: BTreeMap<i64, String>,
-}
-
 /// A control file or a script of an [extension that is written in SQL](crate::snapshot::extension_files).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct ExtensionFile {
@@ -221,22 +205,14 @@ pub(crate) struct ExtensionFile {
     pub contents: Bytes,
 }
 
-/// All roles, their memberships, and the cluster-wide settings. A copy shares the records of its original.
+/// All roles, with their memberships and defaults. A copy shares the records of its original.
 #[derive(Clone, Default)]
 pub struct Roles {
     /// A random secret that all nodes share. It seeds the mock password verifiers for logins as an unknown user, so
     /// that such a login looks like any other. Empty until a role is first created or changed.
     pub secret: Bytes,
-    /// The client authentication rules, in the format of `pg_hba.conf`. `None` selects the default rules.
-    pub login_rules: Option<String>,
-    /// The cluster's [placement parameters](crate::snapshot::placement), by name.
-    pub placement: BTreeMap<String, String>,
-    /// The defaults of all sessions that ALTER SYSTEM has set, by name. See also [`crate::snapshot::settings`].
-    pub system_settings: BTreeMap<String, String>,
     /// Privileges on the namespaces of the public KV service.
     pub namespace_grants: Vec<NamespaceGrant>,
-    /// The stashes of `pg_stash_advice`, in creation order.
-    pub advice_stashes: Vec<AdviceStash>,
     records: RoleRecords,
 }
 

@@ -5,7 +5,6 @@
 //! commit merges and writes only those.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     sync::{Arc, OnceLock},
 };
@@ -16,8 +15,8 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::{
-    AdviceStash, ExtensionFile, MONITOR, Membership, NamespaceGrant, POSTGRES, POSTGRES_OID, PREDEFINED,
-    READ_ALL_SETTINGS, READ_ALL_STATS, Role, Roles, STAT_SCAN_TABLES, SettingDefault,
+    ExtensionFile, MONITOR, Membership, NamespaceGrant, POSTGRES, POSTGRES_OID, PREDEFINED, READ_ALL_SETTINGS,
+    READ_ALL_STATS, Role, Roles, STAT_SCAN_TABLES, SettingDefault,
 };
 use crate::{
     envelope::versioned,
@@ -27,7 +26,8 @@ use crate::{
 /// The key of a record of [`Roles`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RoleKey {
-    Settings,
+    /// The secret, and the grants on namespaces.
+    Shared,
     Role(u32),
     /// The role, the member and the grantor.
     Membership([u32; 3]),
@@ -51,7 +51,7 @@ impl RoleKey {
     /// Returns the numbers of the stored key: the kind of record, then its oids.
     pub(crate) fn numbers(self) -> [u32; 4] {
         match self {
-            RoleKey::Settings => [0; 4],
+            RoleKey::Shared => [0; 4],
             RoleKey::Role(oid) => [1, oid, 0, 0],
             RoleKey::Membership([role, member, grantor]) => [2, role, member, grantor],
             RoleKey::Defaults([role, database]) => [3, role, database, 0],
@@ -62,7 +62,7 @@ impl RoleKey {
     /// The inverse of [`Self::numbers`].
     pub(crate) fn from_numbers(numbers: &[u32]) -> Option<Self> {
         match *numbers {
-            [0, 0, 0, 0] => Some(RoleKey::Settings),
+            [0, 0, 0, 0] => Some(RoleKey::Shared),
             [1, oid, 0, 0] => Some(RoleKey::Role(oid)),
             [2, role, member, grantor] => Some(RoleKey::Membership([role, member, grantor])),
             [3, role, database, 0] => Some(RoleKey::Defaults([role, database])),
@@ -76,7 +76,7 @@ impl RoleKey {
         let oids: &[u32] = match self {
             RoleKey::Membership(oids) => oids,
             RoleKey::Defaults(oids) => oids,
-            RoleKey::Settings | RoleKey::Role(_) | RoleKey::ExtensionFile(_) => &[],
+            RoleKey::Shared | RoleKey::Role(_) | RoleKey::ExtensionFile(_) => &[],
         };
         oids.iter().copied().filter(|oid| *oid != 0)
     }
@@ -97,16 +97,9 @@ pub(crate) struct RoleRecord {
     pub defaults: Vec<SettingDefault>,
     #[prost(bytes = "bytes", tag = "5")]
     secret: Bytes,
-    #[prost(string, optional, tag = "6")]
-    login_rules: Option<String>,
-    #[prost(btree_map = "string, string", tag = "7")]
-    placement: BTreeMap<String, String>,
-    #[prost(btree_map = "string, string", tag = "8")]
-    system_settings: BTreeMap<String, String>,
+    // The tags 6, 7, 8 and 10 belong to `configuration::stored::Version8Fields`.
     #[prost(message, repeated, tag = "9")]
     namespace_grants: Vec<NamespaceGrant>,
-    #[prost(message, repeated, tag = "10")]
-    advice_stashes: Vec<AdviceStash>,
     #[prost(message, optional, tag = "15")]
     extension_file: Option<ExtensionFile>,
 }
@@ -118,7 +111,7 @@ impl fmt::Debug for RoleRecord {
     }
 }
 
-/// All records but that of the settings.
+/// All records but the shared one.
 #[derive(Clone)]
 pub(super) struct RoleRecords {
     by_key: SharedMap<RoleKey, Arc<RoleRecord>>,
@@ -381,7 +374,7 @@ impl Roles {
 
     /// Returns true if anything was changed since these roles were copied from `original`.
     pub fn has_changed_since(&self, original: &Roles) -> bool {
-        self.records.edit_count != original.records.edit_count || self.settings_record() != original.settings_record()
+        self.records.edit_count != original.records.edit_count || self.shared_record() != original.shared_record()
     }
 
     pub(super) fn record(&self, key: RoleKey) -> Option<&Arc<RoleRecord>> {
@@ -415,48 +408,32 @@ impl Roles {
         self.records.set(key, record);
     }
 
-    fn settings_record(&self) -> RoleRecord {
+    /// Returns the record with the key [`RoleKey::Shared`].
+    pub(crate) fn shared_record(&self) -> RoleRecord {
         RoleRecord {
             secret: self.secret.clone(),
-            login_rules: self.login_rules.clone(),
-            placement: self.placement.clone(),
-            system_settings: self.system_settings.clone(),
             namespace_grants: self.namespace_grants.clone(),
-            advice_stashes: self.advice_stashes.clone(),
             ..RoleRecord::default()
         }
     }
 
     /// Applies a committed record.
     pub(crate) fn apply(&mut self, key: RoleKey, record: Option<Arc<RoleRecord>>) {
-        if key != RoleKey::Settings {
+        if key != RoleKey::Shared {
             return self.records.set(key, record);
         }
 
-        let settings = record.map(Arc::unwrap_or_clone).unwrap_or_default();
-        self.secret = settings.secret;
-        self.login_rules = settings.login_rules;
-        self.placement = settings.placement;
-        self.system_settings = settings.system_settings;
-        self.namespace_grants = settings.namespace_grants;
-        self.advice_stashes = settings.advice_stashes;
+        let shared = record.map(Arc::unwrap_or_clone).unwrap_or_default();
+        self.secret = shared.secret;
+        self.namespace_grants = shared.namespace_grants;
     }
 
-    /// Returns the encoded records that turn `committed` into these roles. `None` deletes a record.
+    /// Returns the encoded records that turn `committed` into these roles, except the shared one. `None` deletes a
+    /// record.
     pub(crate) fn writes(&self, committed: &Roles) -> Vec<(RoleKey, Option<Bytes>)> {
         let changed_keys = self.edited_keys().filter(|key| self.record(*key) != committed.record(*key));
-        let mut writes =
-            Vec::from_iter(changed_keys.map(|key| (key, self.record(key).map(|record| versioned(&**record)))));
-        if self.settings_record() != committed.settings_record() {
-            writes.push((RoleKey::Settings, Some(encode(self))));
-        }
-        writes
+        changed_keys.map(|key| (key, self.record(key).map(|record| versioned(&**record)))).collect()
     }
-}
-
-/// Encodes the cluster-wide settings of `roles`, for storage under [`crate::store::roles_key`].
-pub fn encode(roles: &Roles) -> Bytes {
-    versioned(&roles.settings_record())
 }
 
 #[cfg(test)]
@@ -466,6 +443,7 @@ mod tests {
 
     fn commit(edited: &Roles, committed: &Roles) -> Roles {
         let mut roles = committed.clone();
+        roles.apply(RoleKey::Shared, Some(Arc::new(edited.shared_record())));
         for (key, value) in edited.writes(committed) {
             let key = RoleKey::from_numbers(&key.numbers()).unwrap();
             roles.apply(key, value.map(|value| Arc::new(record_of(&value).unwrap())));

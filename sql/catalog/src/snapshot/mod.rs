@@ -1,7 +1,8 @@
 //! `CatalogSnapshot`: the tables and other objects of one database as of one catalog version, with the *cluster part*
-//! that all databases share: roles, databases and their privileges. Pure logic, without I/O.
+//! that all databases share: the configuration, roles, databases and their privileges. Pure logic, without I/O.
 
 pub(crate) mod callees;
+mod configuration;
 mod databases;
 pub mod directory;
 mod extension;
@@ -17,7 +18,6 @@ pub(crate) mod past;
 pub mod placement;
 pub(crate) mod reload;
 pub mod schemas;
-pub mod settings;
 pub(crate) mod slots;
 pub mod summary;
 mod timeline;
@@ -26,7 +26,6 @@ pub(crate) mod usage;
 use std::{collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Operation, authority::RoleNames};
-use proto::settings::{ClusterSettings, Setting};
 
 use self::{
     databases::Databases,
@@ -37,6 +36,10 @@ use self::{
     timeline::SchemaTimeline,
 };
 use crate::{
+    configuration::{
+        Configuration,
+        stored::{StoredConfiguration, StoredPart, Version8Fields},
+    },
     database::{Database, FIRST},
     descriptor::{
         Table, TableDescriptor,
@@ -69,6 +72,8 @@ pub(crate) enum Record {
     Roles(Arc<Roles>),
     /// A stored record of the roles.
     Role(RoleKey, Option<Arc<RoleRecord>>),
+    /// The record that all roles share, and what it has of the configuration.
+    SharedByRoles(Option<Arc<RoleRecord>>, Arc<Version8Fields>),
     Protection(ProtectionKey, Option<Arc<Protection>>),
     Database(u32, Option<Database>),
     Summary(u32, Option<Arc<Summary>>),
@@ -78,8 +83,10 @@ pub(crate) enum Record {
         database: u32,
         count: u64,
     },
-    /// The value that ALTER SYSTEM has given to a setting of the cluster.
-    Setting(Setting, Option<u64>),
+    /// The configuration, as a transaction has edited it.
+    Configuration(Arc<Configuration>),
+    /// A stored part of the configuration.
+    ConfigurationPart(StoredPart),
     /// Whether the cluster is a standby.
     StandbyMark(bool),
 }
@@ -99,7 +106,7 @@ impl Record {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterPart {
     roles: Arc<Roles>,
-    settings: Arc<ClusterSettings>,
+    pub configuration: StoredConfiguration,
     pub databases: Databases,
     pub summaries: Summaries,
     is_standby: bool,
@@ -120,7 +127,12 @@ impl CatalogSnapshot {
             Record::MentionCount { role, database, count } => {
                 Arc::make_mut(&mut self.cluster).summaries.put_mention_count(role, database, count);
             }
-            Record::Setting(setting, value) => self.put_setting(setting, value),
+            Record::SharedByRoles(record, fields) => {
+                self.apply(Record::Role(RoleKey::Shared, record));
+                self.apply(Record::ConfigurationPart(StoredPart::Version8(fields)));
+            }
+            Record::Configuration(configuration) => self.set_configuration(configuration),
+            Record::ConfigurationPart(part) => Arc::make_mut(&mut self.cluster).configuration.apply(part),
             Record::StandbyMark(is_standby) => Arc::make_mut(&mut self.cluster).is_standby = is_standby,
         }
     }

@@ -21,11 +21,13 @@ use proto::{
 };
 
 use super::{
-    DATABASES, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLE_MENTIONS, ROLES, SEQUENCES, SETTINGS, STANDBY_MARK,
-    SUMMARIES_OF_DATABASES, corrupt, id_key, number,
+    CONFIGURATION, DATABASES, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLE_MENTIONS, ROLES, SEQUENCES,
+    STANDBY_MARK, SUMMARIES_OF_DATABASES, configuration::RECORD_ID, corrupt, id_key, number,
 };
 use crate::{
-    CatalogSnapshot, database,
+    CatalogSnapshot,
+    configuration::stored::StoredPart,
+    database,
     descriptor::record,
     envelope::{record_of, versioned},
     error::SqlResult,
@@ -46,7 +48,7 @@ const MAX_CHANGED_TABLES: usize = 32_768;
 pub(super) const DATABASE_TABLES: [u64; 4] = [OBJECTS, SEQUENCES, DESCRIPTORS, PROTECTIONS];
 /// The system tables of the cluster part, which also has the [`SHARED`] records of [`PROTECTIONS`].
 pub(super) const CLUSTER_TABLES: [u64; 6] =
-    [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STANDBY_MARK, SETTINGS];
+    [ROLES, DATABASES, SUMMARIES_OF_DATABASES, ROLE_MENTIONS, STANDBY_MARK, CONFIGURATION];
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
 #[derive(Clone, PartialEq, Message)]
@@ -157,16 +159,20 @@ pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> SqlResult<Record> {
         (OBJECTS, [_, _], Some(value)) => Record::Object(object::decode(value)?),
         (DESCRIPTORS | SEQUENCES | OBJECTS, &[_, oid], None) => Record::Dropped(oid),
         (PROTECTIONS, &[database, oid], _) => Record::Protection((database, oid), shared(value)?),
-        (ROLES, numbers, _) => Record::Role(RoleKey::from_numbers(numbers).ok_or_else(bad_key)?, shared(value)?),
+        (ROLES, numbers, _) => match RoleKey::from_numbers(numbers).ok_or_else(bad_key)? {
+            RoleKey::Shared => Record::SharedByRoles(shared(value)?, shared(value)?.unwrap_or_default()),
+            key => Record::Role(key, shared(value)?),
+        },
         (DATABASES, &[id], _) => Record::Database(id, value.map(database::decode).transpose()?),
         (SUMMARIES_OF_DATABASES, &[id], _) => Record::Summary(id, shared(value)?),
         (ROLE_MENTIONS, &[role, database], _) => {
             let count = value.map(|value| number(value, "a count")).transpose()?.map_or(0, u64::from_be_bytes);
             Record::MentionCount { role, database, count }
         }
-        (SETTINGS, &[setting], _) => {
+        (CONFIGURATION, &[RECORD_ID], _) => Record::ConfigurationPart(StoredPart::Record(shared(value)?)),
+        (CONFIGURATION, &[setting], _) => {
             let value = value.map(|value| number(value, "a setting")).transpose()?.map(u64::from_be_bytes);
-            Record::Setting(Setting::numbered(setting).ok_or_else(bad_key)?, value)
+            Record::ConfigurationPart(StoredPart::Number(Setting::numbered(setting).ok_or_else(bad_key)?, value))
         }
         (STANDBY_MARK, [_], _) => Record::StandbyMark(value.is_some()),
         _ => return Err(bad_key()),

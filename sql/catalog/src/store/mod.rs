@@ -12,7 +12,7 @@
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
 //!   table 10 table locks    database ‖ oid     → holders                 see `gateway::table_locks`
 //!   table 11 objects        database ‖ oid     → descriptor (object.rs)  views, types, functions …
-//!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or what all sessions share
+//!   table 12 roles          kind ‖ three oids  → a role, a membership, defaults, or what all roles share
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
 //!   table 14 dropped notes                                               see `dropped`
 //!   table 15 statistics     storage id u64     → counts, a sample        see `table::statistics`
@@ -29,7 +29,7 @@
 //!   table 41 summaries      database           → its TTL, placement …    see `summary`
 //!   table 42 role mentions  role ‖ database    → number of objects       see `summary`
 //!   table 43 storage owners storage id u64     → database ‖ table's oid
-//!   table 47 settings       setting u32        → u64                     see `snapshot::settings`
+//!   table 47 configuration  0 u32              → what ALTER SYSTEM sets  see `configuration`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -37,6 +37,7 @@
 //! Ids are allocated in a separate transaction, and are not reused if the DDL rolls back.
 
 pub mod branch_fills;
+pub mod configuration;
 pub mod decoding_notes;
 pub mod dropped;
 pub mod garbage;
@@ -120,7 +121,7 @@ const SUMMARIES_OF_DATABASES: u64 = 41;
 const ROLE_MENTIONS: u64 = 42;
 const STORAGE_OWNERS: u64 = 43;
 const STANDBY_MARK: u64 = 44;
-const SETTINGS: u64 = 47;
+const CONFIGURATION: u64 = 47;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u64; 13] = [
     DESCRIPTORS,
@@ -135,7 +136,7 @@ pub const BACKED_UP: [u64; 13] = [
     SUMMARIES_OF_DATABASES,
     ROLE_MENTIONS,
     STORAGE_OWNERS,
-    SETTINGS,
+    CONFIGURATION,
 ];
 
 /// The id of the stored counter that holds the catalog version.
@@ -261,11 +262,6 @@ pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
 /// The catalog's version.
 pub async fn version(txn: &Txn) -> SqlResult<u64> {
     decode_version(txn.get(&version_key()).await?)
-}
-
-/// Returns the key of the row that holds what all sessions share, such as their defaults from ALTER SYSTEM.
-pub fn roles_key() -> Bytes {
-    role_key(RoleKey::Settings)
 }
 
 pub(crate) fn version_key() -> Bytes {

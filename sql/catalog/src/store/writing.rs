@@ -8,8 +8,8 @@ use proto::Timestamp;
 
 use super::{
     CATALOG_VERSION, DATABASES, DESCRIPTORS, OBJECT_STATISTICS, OBJECTS, PARTITIONED_ROWS, ROLE_MENTIONS,
-    SEQUENCE_VALUES, SEQUENCES, SETTINGS, STORAGE_OWNERS, SUMMARIES_OF_DATABASES, catch_up, decode_version, dropped,
-    id_key,
+    SEQUENCE_VALUES, SEQUENCES, STORAGE_OWNERS, SUMMARIES_OF_DATABASES, catch_up, configuration, decode_version,
+    dropped, id_key,
     journal::{self, DatabaseEntry, RecordWrite, Version},
     loading, protection_key, record_key, role_key, set_counter, statistics_key, storage_key, version_key,
 };
@@ -130,7 +130,7 @@ impl CatalogCommit {
             cluster_writes: Vec::new(),
             entries: Vec::new(),
             // The cluster's settings go to PD with the placement rules.
-            changes_placement: old.roles().placement != new.roles().placement
+            changes_placement: !old.configuration().has_same_placement(new.configuration())
                 || old.cluster_settings() != new.cluster_settings(),
         };
 
@@ -165,9 +165,8 @@ impl CatalogCommit {
         for (key, value) in roles.unwrap_or_default() {
             self.add_cluster_record(role_key(key), value);
         }
-        for (setting, value) in &changes.settings {
-            let value = value.map(|value| Bytes::copy_from_slice(&value.to_be_bytes()));
-            self.add_cluster_record(id_key(SETTINGS, *setting as u32), value);
+        for (key, value) in configuration::writes(&self.old, self.new.roles(), changes.configuration.as_ref()) {
+            self.add_cluster_record(key, value);
         }
         for (id, change) in &changes.databases {
             self.add_cluster_record(id_key(DATABASES, *id), change.after.as_ref().map(versioned));

@@ -1,18 +1,18 @@
 //! Changes of the advice stashes, for the functions of `pg_stash_advice`.
 //!
-//! The stashes lie in the catalog's record of cluster-wide settings. So a change is transactional and durable, and every
+//! The stashes lie in the cluster's configuration. So a change is transactional and durable, and every
 //! node has it before its next statement.
 
 use analyzer::ddl::StashChange;
 use catalog::{
     CatalogSnapshot,
     access::denied,
+    configuration::AdviceStash,
     error::{SqlError, SqlResult, SqlState},
-    role::AdviceStash,
 };
 use planner::advice::Advice;
 
-/// The most bytes that all stashes may take, because each change of a role stores them again.
+/// The most bytes that all stashes may take, because each change of the configuration stores them again.
 const MAX_BYTES: usize = 256 << 10;
 /// The bytes that a stash or an entry takes beside its text.
 const ENTRY_BYTES: usize = 16;

@@ -1,8 +1,8 @@
-//! Roles, owners, privileges and row security policies.
+//! Roles, owners, privileges, row security policies, and the cluster's configuration.
 
 mod advice_stash;
 pub mod authorize;
-pub mod cluster_settings;
+mod configuration;
 pub mod grant;
 mod membership;
 pub mod owner;

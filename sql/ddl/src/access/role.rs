@@ -12,19 +12,17 @@ use catalog::{
     },
     error::{Severity, SqlError, SqlResult, SqlState},
     role::{LAST_SYSTEM_OID, NamespaceGrant, POSTGRES_OID, SettingDefault},
-    snapshot::placement,
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use gateway::{
     Gateway,
-    login::{Md5Hash, Verifier, parse_rules, parse_user_maps, user_maps::USER_MAPS_SETTING},
+    login::{Md5Hash, Verifier},
 };
 use pg::settings::Assignment;
-use proto::settings::Setting;
 use uuid::Uuid;
 
 use super::{
-    advice_stash, cluster_settings,
+    configuration,
     membership::{self, Administrator},
     owner,
 };
@@ -101,27 +99,21 @@ pub async fn run(
             roles.put(Role { comment: text.clone(), ..role });
             "COMMENT"
         }
-        RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
-        RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
-            set_system_setting(gateway, pending, &mut roles, name, value.as_deref()).await?;
-            // A setting needs no random secret for logins, so a simulation that changes one still repeats.
-            if roles.has_changed_since(&before) {
-                pending.put_roles(roles);
-            }
-            return Ok(("ALTER SYSTEM", notices));
-        }
         RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
             grant_on_namespaces(&catalog, &mut roles, *grants, *select, *update, namespaces, grantees)?
         }
         RoleStatement::SystemSetting { name, value } => {
-            set_placement(pending, name, value.as_deref())?;
-            return Ok(("ALTER SYSTEM", notices));
+            configuration::set(gateway, pending, name, value.as_deref()).await?;
+            "ALTER SYSTEM"
+        }
+        RoleStatement::ResetSystemSettings => {
+            configuration::reset_all(gateway, pending).await?;
+            "ALTER SYSTEM"
         }
         RoleStatement::AdviceStash { name, change } => {
-            advice_stash::apply(&catalog, &mut roles.advice_stashes, name, change)?;
+            configuration::change_stash(gateway, pending, name, change).await?;
             "SELECT"
         }
-        RoleStatement::ResetSystemSettings => reset_system_settings(pending, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
             for (at, name) in names.iter().enumerate() {
                 if !names[..at].contains(name) || before.named(name).is_none() {
@@ -134,7 +126,7 @@ pub async fn run(
     };
 
     if roles.has_changed_since(&before) {
-        notices.extend(check_superuser_can_login(&before, &roles)?);
+        notices.extend(check_superuser_can_login(&catalog, &roles)?);
         store_roles(pending, roles);
     }
     Ok((tag, notices))
@@ -174,49 +166,6 @@ fn grant_initial_memberships(
     Ok(notices)
 }
 
-/// Runs ALTER SYSTEM SET or RESET for a setting of the cluster, or for a default of all sessions. Fails with 42501 unless
-/// the user is a superuser.
-async fn set_system_setting(
-    gateway: &Gateway,
-    pending: &mut PendingDdl,
-    roles: &mut Roles,
-    name: &str,
-    value: Option<&str>,
-) -> SqlResult<()> {
-    deny_unless_superuser(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
-    if let Some(setting) = Setting::named(name) {
-        return cluster_settings::set(gateway, pending, roles, setting, value).await;
-    }
-    if name == USER_MAPS_SETTING {
-        value.map(parse_user_maps).transpose()?;
-    }
-
-    match value {
-        Some(value) => roles.system_settings.insert(name.to_owned(), value.to_owned()),
-        None => roles.system_settings.remove(name),
-    };
-    Ok(())
-}
-
-/// Runs ALTER SYSTEM SET or RESET for `hba`, and returns the command tag. Fails with 42501 unless the user is a
-/// superuser.
-fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&str>) -> SqlResult<&'static str> {
-    deny_unless_superuser(catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
-    text.map(parse_rules).transpose()?;
-    roles.login_rules = text.map(str::to_owned);
-    Ok("ALTER SYSTEM")
-}
-
-/// Runs ALTER SYSTEM RESET ALL, and returns the command tag. Fails with 42501 unless the user is a superuser.
-fn reset_system_settings(pending: &mut PendingDdl, roles: &mut Roles) -> SqlResult<&'static str> {
-    deny_unless_superuser(&pending.catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
-    cluster_settings::reset_all(pending, roles);
-    // The user maps stay, like the login rules that refer to them.
-    roles.system_settings.retain(|name, _| name == USER_MAPS_SETTING);
-    roles.placement.clear();
-    Ok("ALTER SYSTEM")
-}
-
 /// Runs GRANT or REVOKE on namespaces of the public KV service, and returns the command tag. Fails with 42501 unless
 /// the user is a superuser.
 fn grant_on_namespaces(
@@ -253,29 +202,14 @@ fn grant_on_namespaces(
     Ok(if grants { "GRANT" } else { "REVOKE" })
 }
 
-/// Sets or resets a placement parameter of the cluster. Fails with 42501 unless the user is a superuser.
-fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> SqlResult<()> {
-    deny_unless_superuser(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
-    let mut roles = (**pending.catalog.roles()).clone();
-    match value {
-        Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
-        None => roles.placement.remove(name),
-    };
-
-    // Call `put_roles` directly. `store_roles` may generate a random secret, which would make simulations
-    // nondeterministic.
-    if roles.placement != pending.catalog.roles().placement {
-        pending.put_roles(roles);
-    }
-    Ok(())
-}
-
 /// Fails with 55000 if a change of roles leaves no superuser able to log in. Returns a notice when the cluster's first
 /// password is set or its last one is removed. Does nothing if custom login rules (`hba`) are in use.
-fn check_superuser_can_login(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
-    if before.login_rules.is_some() || now.login_rules.is_some() {
+fn check_superuser_can_login(catalog: &CatalogSnapshot, now: &Roles) -> SqlResult<Option<SqlError>> {
+    if catalog.configuration().has_login_rules() {
         return Ok(None);
     }
+
+    let before = catalog.roles();
     if before.let_somebody_in() && !now.let_somebody_in() {
         let message = "no superuser could log in any more";
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)

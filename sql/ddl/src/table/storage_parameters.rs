@@ -3,10 +3,10 @@
 
 use analyzer::ddl::Parameter;
 use catalog::{
+    configuration::units,
     descriptor::ttl,
     error::{SqlError, SqlResult, SqlState},
 };
-use gateway::setting_units;
 
 /// The values that a parameter accepts. Ranges include their bounds.
 #[derive(Clone, Copy)]
@@ -125,7 +125,7 @@ impl Values {
 
         let (number, least, most, places) = match self {
             Text => return Ok(()),
-            Duration if setting_units::duration(value).is_some_and(|ms| ms >= 1000) => return Ok(()),
+            Duration if units::duration(value).is_some_and(|ms| ms >= 1000) => return Ok(()),
             Duration => return Err(malformed("duration").with_detail("Valid values are between \"1s\" and \"24d\".")),
             Boolean | BooleanOrAuto if is_boolean() => return Ok(()),
             BooleanOrAuto if value.eq_ignore_ascii_case("auto") => return Ok(()),

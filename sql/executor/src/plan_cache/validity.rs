@@ -48,6 +48,10 @@ impl CachedQuery {
         if before.searched() != now.searched() || !Arc::ptr_eq(before.roles(), now.roles()) {
             return false;
         }
+        // The configuration has the stashed advice.
+        if !Arc::ptr_eq(before.configuration(), now.configuration()) {
+            return false;
+        }
 
         // The look-ups of an inlined body are not recorded, so any change may concern it.
         let is_sql = |oid: &u32| self.statement.catalog().function(*oid).is_some_and(|row| row.language == oids::SQL);

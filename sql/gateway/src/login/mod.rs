@@ -15,30 +15,25 @@
 //! The methods `oauth` and `ldap` leave the check to a [`provider`]. For `oauth` and `cert`, the [`user_maps`] of
 //! `ALTER SYSTEM SET ident` say which identity may use which role. No login creates a role.
 
-pub mod provider;
-pub mod rules;
 pub mod throttle;
-pub mod user_maps;
 mod verifier;
-mod words;
+
+pub use catalog::configuration::login::{provider, rules, user_maps};
+use catalog::{
+    Role, Roles,
+    configuration::{Configuration, login::default_rules},
+    error::{SqlError, SqlResult, SqlState},
+};
 
 use self::{
     provider::{Provider, find_secret_option},
-    rules::{BadRule, ClientCert, Method, Rule},
-    user_maps::{AllowedIdentities, Mapping, USER_MAPS_SETTING},
+    rules::{ClientCert, Method, Rule},
+    user_maps::AllowedIdentities,
 };
 pub use self::{
     rules::LoginRequest,
     verifier::{Md5Hash, Verifier},
 };
-use catalog::{
-    Role, Roles,
-    error::{SqlError, SqlResult, SqlState},
-};
-
-/// The names of the two texts in errors.
-const RULES: &str = "login rules";
-const USER_MAPS: &str = "user maps";
 
 /// The authentication that is required of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,49 +90,16 @@ fn mentions_alter_system(code: &str) -> bool {
     code.match_indices("alter").any(|(at, verb)| code[at + verb.len()..].trim_start().starts_with("system"))
 }
 
-fn bad_line_error(source: &str) -> impl Fn((usize, BadRule)) -> SqlError {
-    move |(line, bad)| {
-        let error = match bad {
-            BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
-            BadRule::Unsupported(feature) => SqlError::unsupported(feature),
-        };
-        error.with_place(format!("line {line} of the {source}"))
-    }
-}
-
-fn check_lines(text: &str, check: fn(&str) -> Result<(), BadRule>) -> Result<(), (usize, BadRule)> {
-    (1..).zip(text.lines()).try_for_each(|(number, line)| check(line).map_err(|bad| (number, bad)))
-}
-
-/// Parses login rules that are about to be stored. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL
-/// feature that is not supported.
-pub fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
-    check_lines(text, rules::check_new_line).and_then(|()| rules::parse(text)).map_err(bad_line_error(RULES))
-}
-
-/// Parses user maps that are about to be stored. Fails as [`parse_rules`] does.
-pub fn parse_user_maps(text: &str) -> SqlResult<Vec<Mapping>> {
-    let checked = check_lines(text, user_maps::check_new_line);
-    checked.and_then(|()| user_maps::parse(text)).map_err(bad_line_error(USER_MAPS))
-}
-
-/// Returns the cluster's user maps.
-pub fn user_maps_in_force(roles: &Roles) -> SqlResult<Vec<Mapping>> {
-    let text = roles.system_settings.get(USER_MAPS_SETTING).map_or("", String::as_str);
-    user_maps::parse(text).map_err(bad_line_error(USER_MAPS))
-}
-
 /// Returns the login rules in force on a node: the configured ones, or else the default.
-pub fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rule>> {
-    let default =
-        if trusting && !roles.has_passwords() { "host all all all trust" } else { "host all all all scram-sha-256" };
-    rules::parse(roles.login_rules.as_deref().unwrap_or(default)).map_err(bad_line_error(RULES))
+pub fn rules_in_force<'a>(roles: &Roles, configuration: &'a Configuration, trusting: bool) -> SqlResult<&'a [Rule]> {
+    Ok(configuration.login_rules()?.unwrap_or(default_rules(trusting && !roles.has_passwords())))
 }
 
 /// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
 /// decides password expiry.
 pub(crate) fn required_credential(
     roles: &Roles,
+    configuration: &Configuration,
     trusting: bool,
     applicant: &LoginRequest<'_>,
     now_us: i64,
@@ -154,11 +116,11 @@ pub(crate) fn required_credential(
             .zip(roles.named(group))
             .is_some_and(|(user, group)| roles.reached(user.oid, false).contains(&group.oid))
     };
-    let rule = rules_in_force(roles, trusting)?.into_iter().find(|rule| rule.matches(applicant, is_member));
+    let rule = rules_in_force(roles, configuration, trusting)?.iter().find(|rule| rule.matches(applicant, is_member));
     let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;
 
     let identities = match &rule.map {
-        Some(map) => AllowedIdentities::mapped(&user_maps_in_force(roles)?, map, user, is_member),
+        Some(map) => AllowedIdentities::mapped(configuration.user_maps()?, map, user, is_member),
         None => AllowedIdentities::only(user),
     };
 
@@ -171,7 +133,7 @@ pub(crate) fn required_credential(
         (Method::Trust, ..) => Ok(RequiredCredential::None),
         (Method::Cert, ..) => Ok(RequiredCredential::Certificate),
         (Method::OAuth | Method::Ldap, ..) => {
-            let provider = rule.provider.ok_or_else(|| refused("the login rule names no identity provider"))?;
+            let provider = rule.provider.clone().ok_or_else(|| refused("the login rule names no identity provider"))?;
             let identities = if roles.named(user).is_some() { identities } else { AllowedIdentities::default() };
             Ok(RequiredCredential::External(Box::new(ExternalCredential { provider, identities })))
         }
@@ -257,40 +219,6 @@ mod tests {
     }
 
     #[test]
-    fn new_rules_mean_what_they_mean_in_postgresql_or_are_refused() {
-        for (line, sqlstate, cause) in [
-            (r#"host all "/^app_[0-9]{1,2}$" all reject"#, "0A000", "regular expression"),
-            (r#"host all @"banned roles" all reject"#, "0A000", "file"),
-            ("include_dir rules", "0A000", "file"),
-            (r#"host all all "all" trust"#, "0A000", "host name"),
-            ("# for now: \\\r", "0A000", "backslash"),
-            ("# banned\rhost all ann all reject", "22023", "U+000D"),
-            ("host all “ann” all reject", "22023", "U+201C"),
-            ("host all ann\u{200b} all reject", "22023", "U+200B"),
-            ("host all all 010.0.0.0/8 reject", "22023", "invalid address"),
-        ] {
-            let error = parse_rules(&format!("{line}\nhost all all all trust")).unwrap_err();
-            assert!(error.sqlstate.0 == sqlstate && error.message.contains(cause), "{line}: {error:?}");
-        }
-        assert!(parse_rules("\u{feff}# “a”\r\nhost all \"d’art\" all reject\r\n").is_ok());
-        assert_eq!(parse_user_maps("people @admins postgres").unwrap_err().sqlstate.0, "0A000");
-    }
-
-    #[test]
-    fn stored_rules_reject_quoted_names_and_patterns() {
-        let text = r#"host all "/^app_[0-9]{1,2}$" all reject
-                      host all "a""b" all reject # C:\
-                      host all all all trust"#;
-        let mut roles = Roles::default();
-        roles.login_rules = Some(text.to_owned());
-        for (user, is_admitted) in [("app_1", false), ("a\"b", false), ("app_123", true), ("ab", true)] {
-            let address = [127, 0, 0, 1].into();
-            let applicant = LoginRequest { user, database: "postgres", address, tls: false, certificate: None };
-            assert_eq!(required_credential(&roles, false, &applicant, 0).is_ok(), is_admitted, "{user}");
-        }
-    }
-
-    #[test]
     fn strangers_have_a_salt_of_their_own() {
         let nobody = |user| Verifier::mock(user, b"known to the cluster");
         assert_eq!(nobody("ann"), nobody("ann"));
@@ -300,6 +228,7 @@ mod tests {
     #[test]
     fn from_the_first_password_on_everybody_is_asked() {
         let mut roles = Roles::default();
+        let configuration = Configuration::default();
         let applicant = |user| LoginRequest {
             user,
             database: "postgres",
@@ -309,11 +238,13 @@ mod tests {
         };
 
         assert!(
-            required_credential(&roles, false, &applicant("postgres"), 5).is_err(),
+            required_credential(&roles, &configuration, false, &applicant("postgres"), 5).is_err(),
             "only a trusting node admits without a password"
         );
 
-        let proof = |roles: &Roles, user, now_us| required_credential(roles, true, &applicant(user), now_us).unwrap();
+        let proof = |roles: &Roles, user, now_us| {
+            required_credential(roles, &configuration, true, &applicant(user), now_us).unwrap()
+        };
         assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
         assert!(admit(&roles, "ann").is_err());
 

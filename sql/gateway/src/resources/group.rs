@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::Roles;
+use catalog::CatalogSnapshot;
 use kv::{Clock, Instant, resource_group::CpuAccount};
 use parking_lot::Mutex;
 use proto::wire::GroupUsage;
@@ -16,7 +16,7 @@ use table::memory::GroupMemory;
 
 use super::{
     fair_shares::GroupLoad,
-    limits::{GroupKey, MEMORY_LIMIT},
+    limits::GroupKey,
     rate_limiter::{RateLimiter, STALLED_AFTER},
 };
 
@@ -93,10 +93,10 @@ impl ResourceGroup {
     }
 
     /// Takes the group's weight and memory limit from the catalog.
-    pub fn configure(&self, roles: &Roles) {
-        let weight = self.key.weight(roles);
-        self.cpu.set_weight(weight);
-        self.memory.configure(self.key.byte_limit(roles, MEMORY_LIMIT), weight);
+    pub fn configure(&self, catalog: &CatalogSnapshot) {
+        let settings = self.key.settings(catalog);
+        self.cpu.set_weight(settings.cpu_weight);
+        self.memory.configure(settings.memory_limit, settings.cpu_weight);
     }
 
     pub fn is_limited(&self) -> bool {

@@ -46,10 +46,7 @@ use self::{
     size::{MeasurementState, StoredSize},
 };
 
-pub use self::{
-    limits::{CPU_WEIGHT, MAX_DATABASE_SIZE, MEMORY_LIMIT},
-    session::SessionResources,
-};
+pub use self::session::SessionResources;
 
 /// How often the limits are adjusted. The kernel counts idle time in units of 10 ms, so a shorter period is too noisy.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -110,7 +107,7 @@ impl ResourceGroups {
         let group = self.get_or_create(catalog, GroupKey::of_session(catalog.roles(), role, database.id));
         let size = Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
         let resources = SessionResources::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
-        resources.reload_limits(catalog.roles());
+        resources.reload_limits(catalog);
         resources
     }
 
@@ -167,11 +164,11 @@ impl ResourceGroups {
         let mut rows = Vec::new();
         for group in self.list() {
             // A group without a running session has not seen the latest settings.
-            group.configure(catalog.roles());
+            group.configure(catalog);
 
             let database = group.key.database.and_then(|oid| catalog.database_by_id(oid));
             let size = database.and_then(|database| self.sizes.lock().get(&database.unique_id()).cloned());
-            let max_database_size = group.key.byte_limit(catalog.roles(), MAX_DATABASE_SIZE);
+            let max_database_size = group.key.settings(catalog).max_database_size;
             let is_measured =
                 |size: &Arc<StoredSize>| size.bytes() > 0 || size.measurement_state(now) != MeasurementState::Outdated;
             rows.push(GroupUsage {

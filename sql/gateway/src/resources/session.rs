@@ -9,7 +9,8 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, Roles,
+    CatalogSnapshot,
+    configuration::tenant::MAX_DATABASE_SIZE,
     error::{SqlError, SqlResult, SqlState},
 };
 use futures::{
@@ -22,7 +23,7 @@ use table::{memory::SessionMemory, spill::SessionQuota};
 
 use super::{
     group::ResourceGroup,
-    limits::{GroupKey, MAX_DATABASE_SIZE},
+    limits::GroupKey,
     size::{StoredSize, permanent_storage_ids},
 };
 use crate::{cancel::CancelToken, config::GatewayConfig};
@@ -66,10 +67,11 @@ impl SessionResources {
         }
     }
 
-    /// Takes the limits of the session and of its group from `roles`. Call it whenever that record has changed.
-    pub fn reload_limits(&self, roles: &Roles) {
-        self.group.configure(roles);
-        self.max_database_bytes.store(self.login.byte_limit(roles, MAX_DATABASE_SIZE).unwrap_or(UNLIMITED), Relaxed);
+    /// Takes the limits of the session and of its group from `catalog`. Call it whenever its roles or its
+    /// configuration have changed.
+    pub fn reload_limits(&self, catalog: &CatalogSnapshot) {
+        self.group.configure(catalog);
+        self.max_database_bytes.store(self.login.settings(catalog).max_database_size.unwrap_or(UNLIMITED), Relaxed);
         if !self.has_size_limit() {
             self.write_quota().reset();
         }

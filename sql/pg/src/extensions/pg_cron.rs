@@ -1,10 +1,10 @@
-//! `pg_cron`: the schedules, settings and members of the job scheduler. The crate `cron` runs the jobs. Pure logic,
+//! `pg_cron`: the schedules and members of the job scheduler. The crate `cron` runs the jobs. Pure logic,
 //! without I/O.
 //!
 //! Unlike other extensions, this one has tables. So its script consists of ordinary statements, which the session of
 //! CREATE EXTENSION runs, and its members are known by their names in the schema `cron`.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
 use rupg_common::Result;
 use rupg_types::Value;
@@ -53,37 +53,6 @@ pub fn is_member(name: &str) -> bool {
 pub fn definitions() -> Result<Vec<String>> {
     Ok(parse(SCRIPT)?.iter().map(|statement| statement.text().to_owned()).collect())
 }
-
-/// A setting of the scheduler. Only ALTER SYSTEM changes it.
-#[derive(Clone, Copy, Debug)]
-pub struct Setting {
-    /// The setting's name.
-    pub name: &'static str,
-    /// The default, as SHOW prints it.
-    pub default: &'static str,
-}
-
-impl Setting {
-    /// Returns the setting's value, given the values of ALTER SYSTEM.
-    pub fn value(self, system_settings: &BTreeMap<String, String>) -> &str {
-        system_settings.get(self.name).map_or(self.default, String::as_str)
-    }
-}
-
-/// The database that may have the extension.
-pub const DATABASE_NAME: Setting = Setting { name: "cron.database_name", default: "postgres" };
-/// Whether the jobs of superusers run.
-pub const ENABLE_SUPERUSER_JOBS: Setting = Setting { name: "cron.enable_superuser_jobs", default: "on" };
-/// Whether any job starts.
-pub const LAUNCH_ACTIVE_JOBS: Setting = Setting { name: "cron.launch_active_jobs", default: "on" };
-/// Whether runs are recorded in `cron.job_run_details`.
-pub const LOG_RUN: Setting = Setting { name: "cron.log_run", default: "on" };
-/// Whether the node's log gets the command of each run.
-pub const LOG_STATEMENT: Setting = Setting { name: "cron.log_statement", default: "on" };
-/// The most jobs that run at once.
-pub const MAX_RUNNING_JOBS: Setting = Setting { name: "cron.max_running_jobs", default: "32" };
-/// The time zone of the schedules.
-pub const TIME_ZONE: Setting = Setting { name: "cron.timezone", default: "GMT" };
 
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];

@@ -102,10 +102,7 @@ pub use self::{
         step::{CopyFormat, RowBatch, RowShape, Step},
     },
     query::remote_rows::RemoteRowsStatement,
-    settings::{
-        audit_settings::is_audited_in_cluster, connection_settings::ConnectionSettings,
-        start_options::asks_for_replication,
-    },
+    settings::{connection_settings::ConnectionSettings, start_options::asks_for_replication},
     walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender},
 };
 

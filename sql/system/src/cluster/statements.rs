@@ -65,7 +65,7 @@ pub(super) fn add_stash_rows(rows: &mut SystemTable, catalog: &CatalogSnapshot) 
             .with_hint("Only superusers and members of pg_read_all_stats may do that."));
     }
 
-    for stash in &catalog.roles().advice_stashes {
+    for stash in catalog.configuration().advice_stashes() {
         if stash.advice.is_empty() {
             rows.push(&[("stash_name", text(&stash.name)), ("query_id", Datum::Null), ("advice_string", Datum::Null)]);
         }

@@ -12,7 +12,13 @@ use std::{
     time::Duration,
 };
 
-use catalog::{changes::CatalogChanges, error::SqlError, snapshot::placement::constrained_ranges, store};
+use catalog::{
+    changes::CatalogChanges,
+    configuration::{Configuration, ConfigurationChange, placement::PARAMETERS},
+    error::SqlError,
+    snapshot::placement::constrained_ranges,
+    store,
+};
 use parking_lot::Mutex;
 use proto::{
     KeyRange,
@@ -161,9 +167,15 @@ async fn find_violation(client: &mut SqlClient, cluster: Option<usize>) -> Resul
 async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<(), SqlError> {
     let txn = client.kv().begin().await?;
     let catalog = store::load_cluster(&txn).await?;
-    let mut roles = (**catalog.roles()).clone();
-    roles.placement = policy.parameters().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    let changes = CatalogChanges { roles: Some(Arc::new(roles)), ..CatalogChanges::default() };
+    let base = Arc::clone(catalog.configuration());
+    let values = BTreeMap::from_iter(policy.parameters());
+    let mut edited = Configuration::clone(&base);
+    for name in PARAMETERS {
+        edited = edited.with_parameter(name, values.get(name).map(String::as_str))?;
+    }
+
+    let change = ConfigurationChange { base, edited: Arc::new(edited), allows_record: true };
+    let changes = CatalogChanges { configuration: Some(change), ..CatalogChanges::default() };
     store::write((client.kv(), &txn), &catalog, &changes, None).await?;
     txn.commit(kv::CommitOptions::default()).await?;
     Ok(())

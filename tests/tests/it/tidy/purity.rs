@@ -100,6 +100,7 @@ const PURE: &[&str] = &[
     "sql/table/src/statistics/distribution.rs",
     "sql/table/src/statistics/multivariate.rs",
     "sql/catalog/src/access/",
+    "sql/catalog/src/configuration/",
     "sql/catalog/src/role/acl.rs",
     "sql/catalog/src/snapshot/placement.rs",
     "sql/catalog/src/sequence.rs",

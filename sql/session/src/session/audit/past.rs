@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use catalog::{
     CatalogSnapshot, Roles,
     access::Securable,
+    configuration::Configuration,
     role::{SettingDefault, acl::Privileges},
 };
 use pg::settings::parse_bool;
@@ -30,6 +31,7 @@ const SWITCHES: [(&str, bool); 4] = [
 #[derive(Clone, Copy)]
 struct StoredAudit<'a> {
     roles: &'a Roles,
+    configuration: &'a Configuration,
     /// `None` for a role without settings of its own.
     role: Option<u32>,
     database: u32,
@@ -37,7 +39,12 @@ struct StoredAudit<'a> {
 
 impl<'a> StoredAudit<'a> {
     fn of(catalog: &'a CatalogSnapshot, role: Option<u32>) -> Self {
-        StoredAudit { roles: catalog.roles(), role, database: catalog.database_id() }
+        StoredAudit {
+            roles: catalog.roles(),
+            configuration: catalog.configuration(),
+            role,
+            database: catalog.database_id(),
+        }
     }
 
     /// Returns a setting's value; empty if none is stored.
@@ -45,8 +52,8 @@ impl<'a> StoredAudit<'a> {
         let database = Some(self.database);
         let scopes = [(self.role, database), (self.role, None), (None, database), (None, None)];
         let mut defaults = scopes.into_iter().flat_map(|(role, database)| self.roles.defaults(role, database));
-        let stored = defaults.find(|default| default.name == name).map(|default| &default.value);
-        stored.or_else(|| self.roles.system_settings.get(name)).map_or("", String::as_str)
+        let stored = defaults.find(|default| default.name == name).map(|default| default.value.as_str());
+        stored.or_else(|| self.configuration.session_default(name)).unwrap_or_default()
     }
 
     fn is_on(&self, (name, default): (&str, bool)) -> bool {
@@ -108,7 +115,7 @@ pub(in crate::session) struct AuditedBranch<'a> {
 
 impl AuditedBranch<'_> {
     /// Adds to `roles` the settings with which the branch logs all that its original logs, or has logged then.
-    pub fn add_settings(&self, roles: &mut Roles) {
+    pub fn add_settings(&self, roles: &mut Roles, configuration: &Configuration) {
         let defaults = [self.then, self.today].into_iter().flat_map(|catalog| catalog.roles().all_defaults());
         let audited = defaults.filter(|default| is_audit_setting(&default.name)).filter_map(|default| default.role);
         let audited = BTreeSet::from_iter(audited.filter(|role| roles.by_oid(*role).is_some()));
@@ -116,7 +123,7 @@ impl AuditedBranch<'_> {
         // The settings for all roles come first, because those of one role are stored only if they must differ.
         for role in [None].into_iter().chain(audited.into_iter().map(Some)) {
             let database = Some(self.id);
-            for (name, value) in self.missing_settings(StoredAudit { roles, role, database: self.id }) {
+            for (name, value) in self.missing_settings(StoredAudit { roles, configuration, role, database: self.id }) {
                 let mut defaults = roles.defaults(role, database).to_vec();
                 defaults.retain(|default| default.name != name);
                 defaults.push(SettingDefault { role, database, name: name.to_owned(), value });

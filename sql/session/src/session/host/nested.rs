@@ -110,7 +110,7 @@ impl SessionHost<'_> {
         }
 
         // A change of a stash invalidates the query, so its own catalog has the current advice.
-        let steering = Some(session.settings.steering_for(plans.query.catalog().roles(), query_id)?);
+        let steering = Some(session.settings.steering_for(plans.query.catalog().configuration(), query_id)?);
         let reader = self.reader_for_nested_query(session, &plans.query, scope)?;
         let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
         let audit_as = if session.is_audited() { AuditAs::Nested(statement.text.clone()) } else { AuditAs::Query };

@@ -16,7 +16,7 @@ use gateway::{
     login::{
         self,
         rules::{ClientCert, Method, Rule, Word},
-        user_maps::{Mapping, USER_MAPS_SETTING},
+        user_maps::Mapping,
     },
 };
 use pg::Value;
@@ -106,9 +106,14 @@ pub(super) fn session_system_view(
         "pg_settings" => pg_settings(&view.settings_with_transaction_modes()?),
         "pg_prepared_statements" => pg_prepared_statements(statements),
         "pg_hba_file_rules" => {
-            pg_hba_file_rules(&login::rules_in_force(view.snapshot().roles(), view.gateway.is_trusting())?)
+            let catalog = view.snapshot();
+            pg_hba_file_rules(login::rules_in_force(
+                catalog.roles(),
+                catalog.configuration(),
+                view.gateway.is_trusting(),
+            )?)
         }
-        "pg_ident_file_mappings" => pg_ident_file_mappings(&login::user_maps_in_force(view.snapshot().roles())?),
+        "pg_ident_file_mappings" => pg_ident_file_mappings(view.snapshot().configuration().user_maps()?),
         "pg_file_settings" => pg_file_settings(&view.snapshot()),
         "pg_cursors" => pg_cursors(portals),
         _ => return Ok(None),
@@ -118,16 +123,8 @@ pub(super) fn session_system_view(
 
 /// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.
 fn pg_file_settings(catalog: &catalog::CatalogSnapshot) -> SystemTable {
-    let roles = catalog.roles();
-    let mut settings = roles.system_settings.clone();
-    settings.remove(USER_MAPS_SETTING);
-    for setting in proto::settings::Setting::ALL {
-        let value = catalog.cluster_settings().get(setting);
-        settings.extend(value.map(|value| (setting.name().to_owned(), setting.format(value))));
-    }
-
     let mut rows = SystemTable::of(PG_CATALOG, "pg_file_settings");
-    for (number, (name, value)) in (1..).zip(settings.iter().chain(&roles.placement)) {
+    for (number, (name, value)) in (1..).zip(&catalog.configuration().listed_parameters()) {
         let applied = ("applied", truth(true));
         rows.push(&[("seqno", Datum::Int4(number)), ("name", text(name)), ("setting", text(value)), applied]);
     }

@@ -320,7 +320,8 @@ impl Session {
 
         let demand = portal.expected_row_demand();
         let takes_batches = portal.accepts_columnar_batches(statement);
-        let steering = Some(self.settings.steering_for(self.snapshot().roles(), || portal.prepared.query_id())?);
+        let steering =
+            Some(self.settings.steering_for(self.snapshot().configuration(), || portal.prepared.query_id())?);
         let options = QueryOptions { demand, takes_batches, steering, ..QueryOptions::default() };
         let plan = self.choose_plan(portal.query_to_run(query), &parameters, &options)?;
         Ok(BoundPlan { plan: Some(plan), parameters, view: None })

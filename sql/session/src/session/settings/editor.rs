@@ -74,7 +74,7 @@ impl SettingsEditor<'_> {
             return;
         }
 
-        self.backend.resources.reload_limits(cluster.roles());
+        self.backend.resources.reload_limits(&cluster);
         let base = self.gateway.config().pd.base_settings();
         if let Some(changes) = self.settings.apply_alter_system_values(&cluster, base) {
             self.outbox.add_parameter_changes(changes);

@@ -15,7 +15,6 @@ mod session_relay;
 pub(super) mod start_options;
 pub(super) mod steering;
 mod system;
-mod time_zone;
 pub(super) mod values;
 
 use std::{
@@ -26,6 +25,7 @@ use std::{
 
 use catalog::{
     Roles,
+    configuration::{cron::CronSetting, tenant, time_zone, units},
     error::{Severity, SqlError, SqlResult, SqlState},
     oids,
     role::POSTGRES_OID,
@@ -211,8 +211,8 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     schema_listing::LIST_FLAREDB_SCHEMA_SETTING_DEFINITION,
     session_relay::SESSION_RELAY_SETTING_DEFINITION,
     quota_settings::CPU_WEIGHT_DEFINITION,
-    quota_settings::define_size_limit(gateway::resources::MEMORY_LIMIT),
-    quota_settings::define_size_limit(gateway::resources::MAX_DATABASE_SIZE),
+    quota_settings::define_size_limit(tenant::MEMORY_LIMIT),
+    quota_settings::define_size_limit(tenant::MAX_DATABASE_SIZE),
     quota_settings::define_size_limit(quota_settings::TEMP_FILE_LIMIT_SETTING),
     define_setting(
         "plan_cache_mode",
@@ -269,13 +269,13 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     system::define_cluster_setting(Setting::DownAfter),
     system::define_cluster_setting(Setting::SplitSize),
     system::define_cluster_setting(Setting::VerifyEvery),
-    system::define_cron_setting(pg::extensions::pg_cron::DATABASE_NAME),
-    system::define_cron_setting(pg::extensions::pg_cron::ENABLE_SUPERUSER_JOBS),
-    system::define_cron_setting(pg::extensions::pg_cron::LAUNCH_ACTIVE_JOBS),
-    system::define_cron_setting(pg::extensions::pg_cron::LOG_RUN),
-    system::define_cron_setting(pg::extensions::pg_cron::LOG_STATEMENT),
-    system::define_cron_setting(pg::extensions::pg_cron::MAX_RUNNING_JOBS),
-    system::define_cron_setting(pg::extensions::pg_cron::TIME_ZONE),
+    system::define_cron_setting(CronSetting::DatabaseName),
+    system::define_cron_setting(CronSetting::EnableSuperuserJobs),
+    system::define_cron_setting(CronSetting::LaunchActiveJobs),
+    system::define_cron_setting(CronSetting::LogRun),
+    system::define_cron_setting(CronSetting::LogStatement),
+    system::define_cron_setting(CronSetting::MaxRunningJobs),
+    system::define_cron_setting(CronSetting::TimeZone),
 ];
 
 /// The settings in [`BUILTIN_SETTINGS`] that are accepted but have no effect. The module `ignored_settings` lists more
@@ -1086,7 +1086,7 @@ impl Settings {
                 }
             }
             quota_settings::TEMP_FILE_LIMIT_SETTING => {
-                self.temp_file_limit = gateway::setting_units::kilobytes(value).map(|kilobytes| kilobytes << 10)
+                self.temp_file_limit = units::kilobytes(value).map(|kilobytes| kilobytes << 10)
             }
             "track_counts" => self.parsed.track_counts = value == "on",
             "track_functions" => {
@@ -1166,6 +1166,11 @@ impl Settings {
                 let message =
                     format!("0 ms is outside the valid range for parameter \"{}\" (1 ms .. {} ms)", row.name, i32::MAX);
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            // PostgreSQL rounds such a timeout to 0, which turns it off.
+            SettingKind::Duration if units::rounds_to_zero(value) => {
+                return Err(SqlError::unsupported(format!("{} = {value}", row.name))
+                    .with_hint("Give at least 1ms, or 0 to turn it off."));
             }
             SettingKind::Duration | SettingKind::PositiveDuration | SettingKind::DurationOrOff => {
                 format_duration(duration(value).ok_or_else(invalid)?)

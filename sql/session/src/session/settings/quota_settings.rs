@@ -3,8 +3,10 @@
 //! Those of `gateway::resources` apply to many sessions, so it reads them from the catalog. A session only shows the
 //! values that it found at login. `temp_file_limit` is the session's own, as in PostgreSQL.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
-use gateway::resources::{CPU_WEIGHT, MAX_DATABASE_SIZE, MEMORY_LIMIT};
+use catalog::{
+    configuration::tenant::{CPU_WEIGHT, MAX_DATABASE_SIZE, MEMORY_LIMIT},
+    error::{SqlError, SqlResult, SqlState},
+};
 
 use super::{SettingDefinition, SettingKind, define_setting};
 

@@ -2,13 +2,14 @@
 //!
 //! Only its value at login counts. The SQL port does the relaying.
 
+use catalog::configuration::tenant::SESSION_RELAY;
 use table::counters::Counter;
 
 use super::{BOOLEAN_SETTING_KIND, SettingDefinition, define_setting};
 use crate::session::Session;
 
 pub(super) const SESSION_RELAY_SETTING_DEFINITION: SettingDefinition =
-    define_setting("flaredb.session_relay", "off", BOOLEAN_SETTING_KIND, false);
+    define_setting(SESSION_RELAY, "off", BOOLEAN_SETTING_KIND, false);
 
 impl Session {
     /// Returns whether this new session should run on the node that leads its database's data. A replication connection

@@ -2,7 +2,7 @@
 //! without I/O.
 
 use catalog::{
-    Roles,
+    configuration::Configuration,
     error::{Severity, SqlResult},
 };
 use planner::advice::{Advice, Steering};
@@ -30,14 +30,18 @@ impl Settings {
 
     /// Returns the settings and the advice for one statement. The session's own advice hides that of its stash,
     /// so that an operator can try another plan. `query_id` is called only if the stash has entries.
-    pub(crate) fn steering_for(&self, roles: &Roles, query_id: impl FnOnce() -> i64) -> SqlResult<Steering> {
+    pub(crate) fn steering_for(
+        &self,
+        configuration: &Configuration,
+        query_id: impl FnOnce() -> i64,
+    ) -> SqlResult<Steering> {
         let mut steering = self.steering.clone();
-        if roles.advice_stashes.is_empty() || steering.has_advice() {
+        if configuration.advice_stashes().is_empty() || steering.has_advice() {
             return Ok(steering);
         }
 
         let name = self.show(ADVICE_STASH_NAME_SETTING)?;
-        let stash = roles.advice_stashes.iter().find(|stash| stash.name == name && !stash.advice.is_empty());
+        let stash = configuration.advice_stashes().iter().find(|stash| stash.name == name && !stash.advice.is_empty());
         if let Some(advice) = stash.and_then(|stash| stash.advice.get(&query_id())) {
             steering.set_advice(Advice::parse(advice)?);
         }

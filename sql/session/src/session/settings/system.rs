@@ -1,14 +1,12 @@
 //! The values of ALTER SYSTEM, which every session inherits unless it has a value of its own. Pure logic, without I/O.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Roles,
+    configuration::{Configuration, Parameter, cron::CronSetting, placement},
     error::{SqlError, SqlResult},
-    snapshot::placement,
 };
-use ddl::access::cluster_settings;
-use pg::extensions::pg_cron;
 use proto::settings::{ClusterSettings, Setting};
 
 use super::{
@@ -17,38 +15,34 @@ use super::{
 };
 use crate::session::functions::is_transaction_mode_setting;
 
-/// What a session inherits from the cluster, and the records of the catalog that it comes from.
+/// What a session inherits from the cluster, and the parts of the catalog that it was last checked against.
 #[derive(Debug)]
 pub(super) struct SystemValues {
+    /// They have the quotas of roles and databases.
     roles: Arc<Roles>,
-    setting_records: Arc<ClusterSettings>,
-    /// The settings of the cluster that are not left to their defaults, as SHOW prints them.
-    cluster: Vec<(&'static str, String)>,
+    configuration: Arc<Configuration>,
+    /// The settings that are not left to their defaults, as SHOW prints them.
+    texts: BTreeMap<String, String>,
 }
 
 impl SystemValues {
     /// `base` has the values of the cluster's settings without ALTER SYSTEM.
     fn new(catalog: &CatalogSnapshot, base: ClusterSettings) -> Self {
-        let altered = catalog.cluster_settings();
-        let mut cluster = Vec::new();
+        let mut texts = catalog.configuration().listed_parameters();
+        texts.retain(|name, _| Parameter::named(name).is_shown());
         for setting in Setting::ALL {
-            let Some(value) = altered.get(setting).or(base.get(setting)) else { continue };
-            let text = setting.format(value);
-            if altered.get(setting).is_some() || text != setting.default_text() {
-                cluster.push((setting.name(), text));
+            let text = base.get(setting).map(|value| setting.format(value));
+            if let Some(text) = text.filter(|text| text != setting.default_text()) {
+                texts.entry(setting.name().to_owned()).or_insert(text);
             }
         }
 
-        let setting_records = Arc::clone(catalog.setting_records());
-        SystemValues { roles: Arc::clone(catalog.roles()), setting_records, cluster }
+        SystemValues { roles: Arc::clone(catalog.roles()), configuration: Arc::clone(catalog.configuration()), texts }
     }
 
     /// Returns the value that the cluster gives a setting in place of its default.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        if let Some((_, text)) = self.cluster.iter().find(|(candidate, _)| *candidate == name) {
-            return Some(text);
-        }
-        self.roles.system_settings.get(name).filter(|_| Setting::named(name).is_none()).map(String::as_str)
+        self.texts.get(name).map(String::as_str)
     }
 }
 
@@ -58,18 +52,8 @@ pub(super) const fn define_cluster_setting(setting: Setting) -> SettingDefinitio
 }
 
 /// Defines a setting of `pg_cron`, which no session can change.
-pub(super) const fn define_cron_setting(setting: pg_cron::Setting) -> SettingDefinition {
-    super::define_setting(setting.name, setting.default, SettingKind::Fixed, false)
-}
-
-/// Returns the kind of values that ALTER SYSTEM takes for a setting of `pg_cron`; `None` for any other setting.
-fn cron_setting_kind(name: &str) -> Option<SettingKind> {
-    Some(match name.strip_prefix("cron.")? {
-        "database_name" => SettingKind::Free,
-        "timezone" => SettingKind::TimeZone,
-        "max_running_jobs" => SettingKind::Integer(0, 1000),
-        _ => super::BOOLEAN_SETTING_KIND,
-    })
+pub(super) const fn define_cron_setting(setting: CronSetting) -> SettingDefinition {
+    super::define_setting(setting.name(), setting.default_text(), SettingKind::Fixed, false)
 }
 
 impl SettingDefinition {
@@ -77,8 +61,7 @@ impl SettingDefinition {
     /// effect, nor those that belong to one transaction or to one client's byte stream.
     fn allows_alter_system(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
-            || Setting::named(self.name).is_some()
-            || cron_setting_kind(self.name).is_some();
+            || Parameter::named(self.name) != Parameter::SessionDefault;
         is_settable && !NO_EFFECT_SETTINGS.contains(&self.name) && !is_transaction_mode_setting(self.name)
     }
 }
@@ -87,13 +70,13 @@ impl SettingDefinition {
 pub(in crate::session) struct AlterSystemAssignment {
     /// The setting's name, in PostgreSQL's spelling.
     pub name: &'static str,
-    /// The value as SHOW prints it; `None` for RESET.
+    /// `None` for RESET. The default of a session's setting is as SHOW prints it.
     pub value: Option<String>,
 }
 
 impl AlterSystemAssignment {
     /// Fails with 42704 for an unknown setting, with 0A000 for one that ALTER SYSTEM cannot change, and with 22023 for
-    /// an invalid value.
+    /// an invalid default of a session's setting.
     pub fn new(name: &str, value: Option<&str>) -> SqlResult<Self> {
         let row = match find_setting_storage(name)? {
             SettingLocation::BuiltIn(at) if BUILTIN_SETTINGS[at].allows_alter_system() => &BUILTIN_SETTINGS[at],
@@ -106,14 +89,14 @@ impl AlterSystemAssignment {
             }
         };
 
-        if let (Some(setting), Some(text)) = (Setting::named(row.name), value) {
-            let value = Some(setting.format(cluster_settings::parse(setting, text)?));
-            return Ok(AlterSystemAssignment { name: row.name, value });
-        }
-
-        let kind = cron_setting_kind(row.name).unwrap_or(row.kind);
-        let checked = |value: &str| Settings::default().canonical_value(&SettingDefinition { kind, ..*row }, value);
-        Ok(AlterSystemAssignment { name: row.name, value: value.map(checked).transpose()? })
+        // The configuration checks the values of its own settings.
+        let value = match value {
+            Some(value) if Parameter::named(row.name) == Parameter::SessionDefault => {
+                Some(Settings::default().canonical_value(row, value)?)
+            }
+            _ => value.map(str::to_owned),
+        };
+        Ok(AlterSystemAssignment { name: row.name, value })
     }
 }
 
@@ -121,8 +104,7 @@ impl Settings {
     /// Returns whether `catalog` has the records that [`Self::apply_alter_system_values`] has last seen.
     pub(super) fn has_applied(&self, catalog: &CatalogSnapshot) -> bool {
         self.alter_system_values.as_ref().is_some_and(|current| {
-            Arc::ptr_eq(&current.roles, catalog.roles())
-                && Arc::ptr_eq(&current.setting_records, catalog.setting_records())
+            Arc::ptr_eq(&current.roles, catalog.roles()) && Arc::ptr_eq(&current.configuration, catalog.configuration())
         })
     }
 
@@ -135,8 +117,8 @@ impl Settings {
     ) -> Option<Vec<(String, String)>> {
         let new = Arc::new(SystemValues::new(catalog, base));
         let is_same = match self.alter_system_values.replace(Arc::clone(&new)) {
-            Some(old) => old.roles.system_settings == new.roles.system_settings && old.cluster == new.cluster,
-            None => new.roles.system_settings.is_empty() && new.cluster.is_empty(),
+            Some(old) => old.texts == new.texts,
+            None => new.texts.is_empty(),
         };
         if is_same {
             return None;
@@ -208,13 +190,13 @@ mod tests {
     use super::*;
 
     fn alter_system(settings: &mut Settings, assignments: &[(&str, &str)]) -> Option<Vec<(String, String)>> {
-        let mut roles = Roles::default();
+        let mut configuration = Configuration::default();
         for (name, value) in assignments {
             let AlterSystemAssignment { name, value } = AlterSystemAssignment::new(name, Some(value)).unwrap();
-            roles.system_settings.insert(name.to_owned(), value.unwrap());
+            configuration = configuration.with_parameter(name, value.as_deref()).unwrap();
         }
         let mut catalog = CatalogSnapshot::default();
-        catalog.set_roles(Arc::new(roles));
+        catalog.set_configuration(Arc::new(configuration));
         settings.apply_alter_system_values(&catalog, ClusterSettings::default())
     }
 

@@ -7,7 +7,7 @@ use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
 use super::descriptions::{is_boolean, with_valid_units_hint};
 
-pub(crate) use gateway::setting_units::duration;
+pub(crate) use catalog::configuration::units::duration;
 
 /// The values of `synchronous_commit`. Every commit waits for a majority of its replicas, whichever is set.
 pub(super) const SYNCHRONOUS_COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];

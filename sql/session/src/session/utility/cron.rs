@@ -34,7 +34,7 @@ fn check_can_create_pg_cron(catalog: &CatalogSnapshot, database: &str, is_replic
             .with_hint("Must be superuser to create this extension."));
     }
 
-    match pg_cron::DATABASE_NAME.value(&catalog.roles().system_settings) {
+    match catalog.configuration().cron().database_name.as_str() {
         name if name == database || is_replica => Ok(()),
         name => Err(SqlError::new(SqlState("P0001"), format!("can only create extension in database {name}"))
             .with_hint("Choose another database with ALTER SYSTEM SET cron.database_name.")),

@@ -27,7 +27,7 @@ mod temporary;
 use std::{fmt, sync::Arc};
 
 use analyzer::ddl::{RoleStatement, SetConstraints, object::AlterDomain};
-use catalog::{error::SqlResult, snapshot::placement};
+use catalog::{configuration::Parameter, error::SqlResult};
 use futures::future::BoxFuture;
 use pg::settings::{Assignment, SetStatement};
 use syntax::{Command, SplitStatement};
@@ -116,8 +116,7 @@ impl UtilityStatement for RoleStatement {
             }
 
             if let Self::SystemSetting { name, value } = self
-                && !placement::PARAMETERS.contains(&name.as_str())
-                && name != gateway::login::user_maps::USER_MAPS_SETTING
+                && Parameter::named(name).is_shown()
             {
                 let assignment = AlterSystemAssignment::new(name, value.as_deref())?;
                 if let (super::settings::TEXT_SEARCH_CONFIG_SETTING, Some(value)) = (assignment.name, value) {

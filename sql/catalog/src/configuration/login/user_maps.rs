@@ -8,9 +8,6 @@ use super::{
     words::{Word, check_line, split_fields},
 };
 
-/// The name under which ALTER SYSTEM stores the user maps.
-pub const USER_MAPS_SETTING: &str = "ident";
-
 /// In a role name, this stands for the first group that the identity's regular expression has captured.
 const FIRST_GROUP: &str = "\\1";
 

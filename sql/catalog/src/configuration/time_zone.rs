@@ -7,13 +7,14 @@
 //! | `-7`: hours east | `<-07>+07` |
 //! | `INTERVAL '+02:00'`: east | `<+02>-02` |
 
-use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::Zone;
+
+use crate::error::{SqlError, SqlResult, SqlState};
 
 const SECONDS_PER_HOUR: i64 = 3600;
 
 /// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid.
-pub(crate) fn canonical_name(value: &str) -> SqlResult<String> {
+pub fn canonical_name(value: &str) -> SqlResult<String> {
     let quoted = value.strip_prefix("INTERVAL '").and_then(|rest| rest.strip_suffix('\''));
     let zone = match quoted {
         Some(text) => pg::datetime::interval_seconds(text).and_then(zone_east_of_utc),
