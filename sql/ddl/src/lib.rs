@@ -309,7 +309,7 @@ impl PendingDdl {
             self.changes.databases.entry(id).or_insert(DatabaseChange { before, after: None }).after = after;
         }
     }
-    /// Replaces the roles and the cluster-wide settings with an edited copy of them.
+    /// Replaces the roles with an edited copy of them.
     pub fn put_roles(&mut self, roles: Roles) {
         if self.changes.roles.is_none() {
             self.changes.base.roles = Some(Arc::clone(self.catalog.roles()));

@@ -12,55 +12,24 @@ use std::collections::BTreeMap;
 use proto::{
     KeyRange,
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix, table_range},
-    placement::{LabelSelector, PlacementPolicy, RULES_FORMAT},
+    placement::{PlacementPolicy, RULES_FORMAT},
     wire,
 };
 
+pub use crate::configuration::placement::{PARAMETERS, assign, canonical};
 use crate::{
     CatalogSnapshot, TableDescriptor,
     annotation::AnnotationKind,
-    error::{SqlError, SqlResult, SqlState},
+    configuration::placement::CONSTRAINTS,
+    error::SqlResult,
     statistics_keys::{COLUMN_STATISTICS, SAMPLES, statistics_key},
 };
 
-/// The names of the replica placement parameters. A table stores each one in an [`AnnotationKind::Placement`]
-/// annotation, under the name's position in this array.
-pub const PARAMETERS: [&str; 3] = ["replicas", CONSTRAINTS, "leader_preference"];
-const CONSTRAINTS: &str = "constraints";
 /// The number of replicas per region if no policy sets one.
 pub const DEFAULT_REPLICAS: u32 = 3;
 
 /// The canonical text of the constraints of some storage, by storage id.
 pub type StorageConstraints = BTreeMap<u64, String>;
-
-/// Sets one parameter of a policy, and returns the value's canonical text. Fails with 22023 for an invalid name or
-/// value.
-pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResult<String> {
-    let invalid = |detail: &str| {
-        let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
-        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message).with_detail(detail.to_owned())
-    };
-    let select = |selector: &mut LabelSelector| {
-        *selector = value.parse().map_err(|_| invalid("Valid values are lists of labels, such as zone=a,zone=b."))?;
-        Ok(selector.to_string())
-    };
-
-    match name {
-        "replicas" => {
-            let replicas = value.trim().parse().ok().filter(|replicas| matches!(replicas, 3 | 5));
-            let replicas = replicas.ok_or_else(|| invalid("Valid values are 3 and 5."))?;
-            Ok(policy.replicas.insert(replicas).to_string())
-        }
-        CONSTRAINTS => select(&mut policy.constraints),
-        "leader_preference" => select(&mut policy.leader_preference),
-        _ => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{name}\""))),
-    }
-}
-
-/// Returns the canonical text of a placement parameter's value. Fails with 22023 for an invalid name or value.
-pub fn canonical(name: &str, value: &str) -> SqlResult<String> {
-    assign(&mut PlacementPolicy::default(), name, value)
-}
 
 impl TableDescriptor {
     /// The placement parameters that the table itself sets, with their values.
@@ -85,15 +54,13 @@ impl TableDescriptor {
 impl CatalogSnapshot {
     /// Whether the cluster or a committed table of any database sets a placement parameter.
     pub fn has_placement(&self) -> bool {
-        !self.roles().placement.is_empty() || self.cluster.summaries.placement().next().is_some()
+        self.configuration().has_placement() || self.cluster.summaries.placement().next().is_some()
     }
 
     /// Returns the cluster's default placement policy. Fails with 22023 for a stored value unknown to this FlareDB
     /// version.
     pub fn default_policy(&self) -> SqlResult<PlacementPolicy> {
-        let mut policy = PlacementPolicy::default();
-        self.roles().placement.iter().try_for_each(|(name, value)| assign(&mut policy, name, value).map(drop))?;
-        Ok(policy)
+        self.configuration().placement().cloned()
     }
 
     /// Returns a table's placement policy, with unset parameters taken from the cluster's `default`. `None` if neither
@@ -116,7 +83,8 @@ impl CatalogSnapshot {
     pub fn constraints_of<'a>(&'a self, table: &'a TableDescriptor) -> Option<&'a str> {
         let own = |table: &'a TableDescriptor| table.placement_parameters().find(|(name, _)| *name == CONSTRAINTS);
         let (_, constraints) = own(table).or_else(|| self.upwards(table.id).skip(1).find_map(|parent| own(parent)))?;
-        let of_cluster = self.roles().placement.get(CONSTRAINTS).map_or("", String::as_str);
+        let of_cluster =
+            self.configuration().placement().map(|policy| policy.constraints.to_string()).unwrap_or_default();
         Some(constraints).filter(|constraints| *constraints != of_cluster)
     }
 

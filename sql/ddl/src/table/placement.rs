@@ -22,7 +22,7 @@ use crate::PendingDdl;
 /// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
 pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
-    let is_new_default = before.roles().placement != pending.catalog.roles().placement;
+    let is_new_default = !before.configuration().has_same_placement(pending.catalog.configuration());
     let changed = pending.tables_since(before).filter(|table| has_placement_changed(before, table));
     let below = changed.flat_map(|table| pending.catalog.descendants(table.id));
     let changed = Vec::from_iter(below.filter(|table| table.has_placement()));

@@ -832,7 +832,7 @@ impl TransactionAccess<'_> {
             let gateway = self.gateway;
             let tables = &self.transaction.tables;
             let write_catalog = async {
-                if changes.roles.is_some() {
+                if changes.roles.is_some() || changes.configuration.is_some() {
                     store::check_no_restore(gateway.client()).await?;
                 }
                 gateway.write_catalog(txn, changes, Some(tables.held())).await

@@ -61,7 +61,7 @@ impl Session {
         let rights = original.rights(present.user(), protection.owner)?;
         let mut roles = Roles::clone(present.roles());
         AuditedBranch { then: &original.then, today: &last, catalog: &rights.catalog, id: branch.oid }
-            .add_settings(&mut roles);
+            .add_settings(&mut roles, present.configuration());
 
         let pending = self.pending_copy()?;
         pending.protect(&branch, Protection { acl: rights.database_acl, ..Protection::clone(&protection) });
