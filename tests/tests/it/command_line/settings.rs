@@ -86,6 +86,7 @@ async fn sql_takes_the_units_of_the_flags() {
         ("split_size", "'1GiB'", "1GB"),
         ("split_size", "64", "64MB"),
         ("verify_every", "0.5", "500ms"),
+        ("verify_every", "'100us'", "1ms"),
         ("branch_fill_delay", "-1", "-1"),
         ("max_slot_keep_time", "'7days'", "7d"),
         ("memory_limit", "'1GiB'", "1GB"),
@@ -108,6 +109,72 @@ async fn sql_takes_the_units_of_the_flags() {
     rows(&client, "BEGIN; ALTER SYSTEM SET flaredb.down_after = '2h'; ROLLBACK; CREATE ROLE ann; SET ROLE ann").await;
     assert_eq!(refusal(&client, "ALTER SYSTEM SET flaredb.down_after = '2h'").await, "42501");
     assert_eq!(rows(&other, "SHOW flaredb.down_after").await, "90min");
+}
+
+#[tokio::test]
+async fn a_positive_limit_is_never_off() {
+    let cluster = Cluster::launch_with(1, &["--verify-every=100us"], false);
+    let client = connect(&cluster).await;
+    assert_eq!(rows(&client, "SHOW flaredb.verify_every").await, "1ms");
+
+    for statement in ["SET", "ALTER SYSTEM SET", "ALTER ROLE postgres SET"] {
+        assert_eq!(refusal(&client, &format!("{statement} lock_timeout = '100us'")).await, "0A000", "{statement}");
+    }
+    assert_eq!(rows(&client, "SET lock_timeout = '600us'; SHOW lock_timeout").await, "1ms");
+
+    rows(&client, "RESET ALL; ALTER DATABASE postgres SET flaredb.memory_limit = '1GiB'").await;
+    assert_eq!(rows(&client, "SELECT max(memory_limit) FROM flaredb.usage").await, "1073741824");
+}
+
+#[tokio::test]
+async fn the_login_rules_can_be_reset_while_transactions_are_read_only() {
+    let cluster = Cluster::launch(1);
+    let client = connect(&cluster).await;
+    rows(&client, "ALTER SYSTEM SET default_transaction_read_only = on").await;
+    rows(&client, "ALTER SYSTEM SET hba = 'host all all all reject'").await;
+
+    let node = &cluster.nodes()[0];
+    assert!(node.connect().await.is_err());
+    node.ctl(&["login", "reset-rules"]).unwrap();
+    node.connect().await.unwrap();
+}
+
+#[tokio::test]
+async fn two_transactions_cannot_lock_the_superusers_out_together() {
+    let cluster = Cluster::launch(1);
+    let client = connect(&cluster).await;
+    let other = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "ALTER SYSTEM SET hba = 'host all all all trust'").await;
+
+    // Without the rules, ann's password makes everybody need one, and no superuser has any.
+    rows(&client, "BEGIN; CREATE USER ann PASSWORD 'pencil'").await;
+    rows(&other, "ALTER SYSTEM RESET hba").await;
+    assert_eq!(refusal(&client, "COMMIT").await, "40001");
+
+    rows(&client, "BEGIN; ALTER SYSTEM SET cron.log_run = off; CREATE USER bob").await;
+    rows(&other, "ALTER SYSTEM SET flaredb.down_after = '1h'; CREATE USER cy").await;
+    rows(&client, "COMMIT").await;
+    assert_eq!(rows(&other, "SELECT name FROM pg_file_settings").await, "cron.log_run\nflaredb.down_after");
+}
+
+#[tokio::test]
+async fn small_writes_are_split_at_a_size_that_no_flag_names() {
+    let cluster = Cluster::launch(1);
+    let client = connect(&cluster).await;
+    rows(&client, "ALTER SYSTEM SET flaredb.split_size = '1MiB'; CREATE TABLE t (k serial PRIMARY KEY, v text)").await;
+
+    // These 6 MB would fit into the write buffer of the default size. A row fills a block, and is hardly compressed.
+    let noise = rows(&client, "SELECT string_agg(md5(n::text), '') FROM generate_series(1, 200) n").await;
+    for _ in 0..100 {
+        rows(&client, &format!("INSERT INTO t (v) SELECT '{noise}' FROM generate_series(1, 10)")).await;
+    }
+
+    wait::until("the table has several regions", READY_LIMIT, || async {
+        let sql = "SELECT FROM flaredb.regions WHERE 't' = ANY (string_to_array(table_names, ','))";
+        ensure!(client.query(sql, &[]).await?.len() >= 3);
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]
