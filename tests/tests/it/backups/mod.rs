@@ -2,6 +2,7 @@
 
 mod backup;
 mod branches;
+mod configuration;
 mod degraded;
 pub(crate) mod point_in_time;
 mod restore_database;

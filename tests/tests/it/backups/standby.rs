@@ -81,7 +81,7 @@ struct Sites {
 }
 
 /// A running `flaredb restore --follow`.
-struct LogApplier(Child);
+pub(super) struct LogApplier(pub(super) Child);
 
 impl Drop for LogApplier {
     fn drop(&mut self) {
