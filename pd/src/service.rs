@@ -329,9 +329,13 @@ impl Service {
             Body::ScanRegions(r) => {
                 let range: KeyRange = r.range.clone().unwrap_or_default().into();
                 let state = self.state.lock();
-                let status = |view| wire::RegionStatus {
-                    placement: Some(Box::new(violations::placement_of(view, &state.cluster, &state.rules, now))),
-                    ..view.into()
+                let status = |view| {
+                    let mut placement = violations::placement_of(view, &state.cluster, &state.rules, now);
+                    let operator = state.operators.of_region(view.id());
+                    if operator.is_some_and(|operator| violations::is_outdated(&operator.plan, &state.cluster)) {
+                        placement.violations.push(proto::placement::OUTDATED_OPERATOR.to_owned());
+                    }
+                    wire::RegionStatus { placement: Some(Box::new(placement)), ..view.into() }
                 };
                 let regions = state.cluster.regions(&range, r.limit as usize).into_iter().map(status).collect();
                 Out::ScanRegions(ScanRegionsResponse { regions })

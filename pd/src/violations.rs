@@ -2,11 +2,11 @@
 
 use proto::{
     PeerRole, StoreId,
-    placement::{LabelSelector, MIXED_POLICIES},
+    placement::{LabelSelector, MIXED_POLICIES, UNREPORTED},
     wire::{RegionPlacement, StoreState},
 };
 
-use crate::{ClockReading, Cluster, Rules, cluster::RegionView};
+use crate::{ClockReading, Cluster, Rules, cluster::RegionView, operator::Plan};
 
 /// Returns the region's placement policy and the ways in which the region violates it. If the region spans several
 /// policies, that of its first key is used.
@@ -24,7 +24,7 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
 
     let mut violations = Vec::new();
     if view.term.0 == 0 {
-        violations.push("not reported to this PD yet".to_owned());
+        violations.push(UNREPORTED.to_owned());
     }
     if placement_rules.borders_in(range).next().is_some() {
         violations.push(MIXED_POLICIES.to_owned());
@@ -43,6 +43,18 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
         policy: Some(proto::wire::PlacementPolicy { replicas: replicas as u32, ..policy.into() }),
         violations,
     }
+}
+
+/// Returns whether a running plan takes rows to a store that their constraints exclude, or may do so by a merge. The
+/// rules have then changed since it was made.
+pub fn is_outdated(plan: &Plan, cluster: &Cluster) -> bool {
+    let rules = cluster.placement_rules();
+    let policy_of = |id| cluster.region(id).map(|view| &rules.policies()[rules.policy_at(&view.region.range.start)]);
+    let Some(policy) = policy_of(plan.region) else { return false };
+
+    let mut arrivals = plan.arrivals().filter_map(|store| cluster.store(store));
+    arrivals.any(|store| !policy.constraints.matches(&store.labels))
+        || plan.neighbour().and_then(policy_of).is_some_and(|other| other.constraints != policy.constraints)
 }
 
 /// Returns the number of voters for a placement policy that does not set one. That is PD's default, capped by the

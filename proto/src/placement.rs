@@ -15,6 +15,12 @@ pub const RULES_FORMAT: u32 = 1;
 pub const RULES_BYTES_MAX: usize = 4 << 20;
 /// The violation of a region that PD has yet to split where the policy changes.
 pub const MIXED_POLICIES: &str = "its keys have different policies";
+/// The violation of a region whose leader has not reported it to the present PD.
+pub const UNREPORTED: &str = "not reported to this PD yet";
+/// The violation of a region with a move or a merge that began before its policy was set, and that breaks it.
+pub const OUTDATED_OPERATOR: &str = "a change against its policy is still running";
+/// The rule of the operators that move a replica into its constraints.
+pub const CONSTRAINTS_RULE: &str = "constraints";
 /// The most tables in a gateway's report of its loads, about 50 kB. A gateway that uses more reports the busiest.
 pub const REPORTED_TABLES_MAX: usize = 2_048;
 /// A written row counts as this many accesses in a table's load, because each replica logs and applies it.

@@ -1,5 +1,7 @@
 //! Moves a replica off a store that its placement policy does not allow, as soon as an allowed store can take it.
 
+use proto::placement::CONSTRAINTS_RULE;
+
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
@@ -22,5 +24,5 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     let to = placement::best_store(scheduling_view, view, &allowed_stores, &stores)?;
     let steps = placement::replace(scheduling_view, view, &[to], &[from])?;
     let reason = format!("{from} is outside {}; {to} takes its replica", scheduling_view.policy(view).constraints);
-    Some(plan(view, Kind::Repair, "constraints", steps, reason))
+    Some(plan(view, Kind::Repair, CONSTRAINTS_RULE, steps, reason))
 }

@@ -67,12 +67,14 @@ fn restore_error(status: Status, new_name: &str) -> anyhow::Error {
 }
 
 /// Restores `database` as it was at `point`, under the name `new_name`. The new database appears complete or not at
-/// all. Fails if the backup has no such database, or if the name is taken.
+/// all. Fails if the backup has no such database, or if the name is taken. Without `allows_misplaced`, also fails if the
+/// stores for the constraints of its tables are lacking.
 pub async fn restore_database(
     nodes: &Nodes,
     point: &RestorePoint<'_>,
     database: &str,
     new_name: &str,
+    allows_misplaced: bool,
 ) -> anyhow::Result<RestoredDatabase> {
     let opening = nodes.call_with_retry(None, async |node| {
         let (requests, receiver) = channel(0);
@@ -81,7 +83,7 @@ pub async fn restore_database(
     });
     let (mut requests, mut responses) = opening.await?;
 
-    let names = Names { database: database.to_owned(), new_name: new_name.to_owned() };
+    let names = Names { database: database.to_owned(), new_name: new_name.to_owned(), allows_misplaced };
     send(&mut requests, Step::Names(names)).await;
 
     loop {

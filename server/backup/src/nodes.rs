@@ -120,6 +120,16 @@ impl Nodes {
         near: Option<u64>,
         call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> anyhow::Result<T> {
+        self.call_within(PATIENCE, near, call).await
+    }
+
+    /// Like [`Self::call_with_retry`], for a call that may take up to `limit`.
+    pub(crate) async fn call_within<T>(
+        &self,
+        limit: Duration,
+        near: Option<u64>,
+        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> anyhow::Result<T> {
         let deadline = SystemClock.now() + PATIENCE;
         loop {
             let best = self
@@ -127,7 +137,7 @@ impl Nodes {
                 .iter()
                 .min_by_key(|node| (node.consecutive_failures.load(Ordering::Relaxed), Some(node.store_id) != near));
             let node = best.expect("the endpoint is there");
-            let status = match tokio::time::timeout(PATIENCE, call(node.channel.clone())).await {
+            let status = match tokio::time::timeout(limit, call(node.channel.clone())).await {
                 Ok(Ok(response)) => {
                     node.consecutive_failures.store(0, Ordering::Relaxed);
                     return Ok(response.into_inner());

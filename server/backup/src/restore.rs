@@ -1,5 +1,7 @@
 //! Restores a whole cluster.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use kv::SortedRun;
@@ -21,17 +23,25 @@ const WORKERS: usize = 2;
 const REGION_BYTES: u64 = 64 << 20;
 /// The maximum number of split keys in one request.
 const BORDERS_AT_ONCE: usize = 64;
+/// How long a node may take to place the empty regions of all tables that have constraints.
+const PLACEMENT_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Restores `point` into a new cluster, or resumes doing so. Returns the names of the databases that are left out, or
-/// `None` if `point` was already restored there.
-pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<Option<Vec<String>>> {
-    restore_as(nodes, point, None).await
+/// `None` if `point` was already restored there. Without `allows_misplaced`, fails before the first row if the stores for
+/// the placement constraints are lacking.
+pub async fn restore(
+    nodes: &Nodes,
+    point: &RestorePoint<'_>,
+    allows_misplaced: bool,
+) -> anyhow::Result<Option<Vec<String>>> {
+    restore_as(nodes, point, allows_misplaced, None).await
 }
 
 /// Like [`restore`]. With `standby`, the cluster becomes one with that state.
 pub(crate) async fn restore_as(
     nodes: &Nodes,
     point: &RestorePoint<'_>,
+    allows_misplaced: bool,
     standby: Option<StandbyState>,
 ) -> anyhow::Result<Option<Vec<String>>> {
     let ts = point.plan().ts.0;
@@ -40,8 +50,18 @@ pub(crate) async fn restore_as(
     };
     let catalog = RestoreRequest { standby, ..request(point.catalog().clone()).await? };
 
-    for borders in [&[][..]].into_iter().chain(split_keys(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE)) {
-        let request = BeginRestoreRequest { ts, next_id: point.next_id(), borders: borders.to_vec() };
+    let begin = BeginRestoreRequest { ts, next_id: point.next_id(), allows_misplaced, ..Default::default() };
+    let first = BeginRestoreRequest { catalog: catalog.content.clone(), ..begin.clone() };
+    let placing = progress::spinner("placing regions");
+    let call =
+        nodes.call_within(PLACEMENT_LIMIT, None, async |node| backup_client(node).begin_restore(first.clone()).await);
+    if call.await?.finished {
+        return Ok(None);
+    }
+    drop(placing);
+
+    for borders in split_keys(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE) {
+        let request = BeginRestoreRequest { borders: borders.to_vec(), ..begin.clone() };
         let response =
             nodes.call_with_retry(None, async |node| backup_client(node).begin_restore(request.clone()).await).await?;
         if response.finished {

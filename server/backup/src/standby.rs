@@ -82,6 +82,8 @@ pub struct LogApplier<'a> {
     nodes: &'a Nodes,
     storage: &'a Storage,
     warn: &'a dyn Fn(&str),
+    /// Whether this command lets rows lie outside of their constraints. The standby remembers that.
+    allows_misplaced: bool,
     /// The standby's state, as it was read last.
     state: StandbyState,
     /// The cluster version that the standby is known to have reached.
@@ -147,11 +149,12 @@ async fn send_step(
 
 impl<'a> LogApplier<'a> {
     /// Creates a log applier that passes the problems that do not stop it to `warn`.
-    pub fn new(nodes: &'a Nodes, storage: &'a Storage, warn: &'a dyn Fn(&str)) -> Self {
+    pub fn new(nodes: &'a Nodes, storage: &'a Storage, allows_misplaced: bool, warn: &'a dyn Fn(&str)) -> Self {
         LogApplier {
             nodes,
             storage,
             warn,
+            allows_misplaced,
             state: StandbyState::default(),
             cluster_version: 0,
             list_from: Timestamp::ZERO,
@@ -203,11 +206,12 @@ impl<'a> LogApplier<'a> {
             position: plan.ts.0,
             position_unix_ms: plan.clock_history.unix_ms(plan.ts),
             next_id: point.next_id(),
+            allows_misplaced: self.allows_misplaced,
             ..StandbyState::default()
         };
         self.state.position = state.position;
         self.renew_marker().await;
-        restore_as(self.nodes, &point, Some(state)).await?;
+        restore_as(self.nodes, &point, self.allows_misplaced, Some(state)).await?;
 
         let is_standby = get_standby(self.nodes).await?.1.state.is_some();
         ensure!(is_standby, "the cluster was restored without --follow: use a new cluster");
@@ -327,6 +331,7 @@ impl<'a> LogApplier<'a> {
             position: last.until,
             position_unix_ms: last.clock_history.unix_ms(Timestamp(last.until)),
             next_id: manifests.iter().map(|segment| segment.next_id).fold(self.state.next_id, u64::max),
+            allows_misplaced: self.allows_misplaced || self.state.allows_misplaced,
             ..StandbyState::default()
         };
 

@@ -155,6 +155,9 @@ pub struct RestoreOptions {
     /// The name of the restored database. No database may have it yet.
     #[arg(long = "as", value_name = "NAME", requires = "database")]
     new_name: Option<String>,
+    /// Goes on if the cluster lacks the stores that the placement constraints ask for. Those rows then lie on any store.
+    #[arg(long)]
+    allow_misplaced: bool,
     #[command(flatten)]
     key: KeyOptions,
     #[command(flatten)]
@@ -170,6 +173,9 @@ pub struct PromoteOptions {
     /// Applies the rest of the change log in this place first.
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
+    /// Applies the log even if the cluster lacks the stores that its placement constraints ask for.
+    #[arg(long, requires = "from")]
+    allow_misplaced: bool,
     #[command(flatten)]
     key: KeyOptions,
     #[command(flatten)]
@@ -408,7 +414,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
     let response = match &options.from {
         Some(place) => {
             let storage = Storage::open(place, false, options.key.source()?).await?;
-            LogApplier::new(&nodes, &storage, &warn).catch_up_and_promote().await?
+            LogApplier::new(&nodes, &storage, options.allow_misplaced, &warn).catch_up_and_promote().await?
         }
         None => standby::promote(&nodes).await?,
     };
@@ -421,7 +427,7 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
 async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
     let storage = Storage::open(&options.source.from, false, options.key.source()?).await?;
     let nodes = discover_nodes(&options.remote).await?;
-    let state = LogApplier::new(&nodes, &storage, &warn).follow().await?;
+    let state = LogApplier::new(&nodes, &storage, options.allow_misplaced, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
 }
 
@@ -447,13 +453,15 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
 
     let outcome = match options.database.zip(options.new_name) {
         Some((database, new_name)) => {
-            let restored = backup::database::restore_database(&nodes, &point, &database, &new_name).await?;
+            let restored =
+                backup::database::restore_database(&nodes, &point, &database, &new_name, options.allow_misplaced)
+                    .await?;
             for warning in &restored.warnings {
                 warn(warning);
             }
             "restored"
         }
-        None => match backup::restore(&nodes, &point).await? {
+        None => match backup::restore(&nodes, &point, options.allow_misplaced).await? {
             Some(left_out_databases) => {
                 warn_of_left_out_databases(&left_out_databases);
                 "restored"

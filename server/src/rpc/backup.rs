@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use backup::{format, prepare_location};
 use bytes::Bytes;
+use gateway::placement::OnMisplaced;
 use kv::SortedRun;
 use platform::{clock::on_thread, stubs::backup_server::Backup};
 use proto::{
@@ -74,9 +75,11 @@ impl Backup for Services {
         }))
     }
     async fn begin_restore(&self, request: Request<BeginRestoreRequest>) -> RpcResult<BeginRestoreResponse> {
-        let BeginRestoreRequest { ts, next_id, borders } = request.into_inner();
-        let finished =
-            !backup::cluster::begin_restore(self.gateway()?, Timestamp(ts), next_id).await.map_err(sql_status)?;
+        let BeginRestoreRequest { ts, next_id, borders, catalog, allows_misplaced } = request.into_inner();
+        let catalog = if catalog.is_empty() { SortedRun::default() } else { unpack_run(catalog).await? };
+        let on_misplaced = OnMisplaced::allowed_if(allows_misplaced);
+        let begun = backup::cluster::begin_restore(self.gateway()?, Timestamp(ts), next_id, &catalog, on_misplaced);
+        let finished = !begun.await.map_err(sql_status)?;
         if !finished
             && !borders.is_empty()
             && let Err(error) = backup::cluster::split_for_restore(self.gateway()?, borders).await

@@ -11,6 +11,7 @@ use futures::{
     channel::mpsc::{Sender, channel},
     stream::{self, BoxStream},
 };
+use gateway::placement::OnMisplaced;
 use platform::clock::{Tasks, on_thread};
 use proto::{
     KeyRange,
@@ -73,12 +74,16 @@ impl RecordSource for RemoteBackup {
 }
 
 async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
-    let RequestStep::Names(Names { database, new_name }) = backup.receive().await.map_err(sql_status)? else {
+    let RequestStep::Names(Names { database, new_name, allows_misplaced }) =
+        backup.receive().await.map_err(sql_status)?
+    else {
         return Err(Status::invalid_argument("the first message must name the database"));
     };
 
     tracing::info!(database, new_name, "the restore of a database begins");
-    let created_roles = sql_node.restore_database(Box::new(backup), database, new_name).await.map_err(sql_status)?;
+    let on_misplaced = OnMisplaced::allowed_if(allows_misplaced);
+    let restored = sql_node.restore_database(Box::new(backup), database, new_name, on_misplaced);
+    let created_roles = restored.await.map_err(sql_status)?;
     Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })
 }
 

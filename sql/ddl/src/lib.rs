@@ -87,6 +87,8 @@ pub struct PendingDdl {
     /// The snapshot at which the tables in `unpublished` are read: a timestamp after their last bulk load. The first
     /// reader sets it. Whoever ends a load replaces it with an empty cell.
     pub loaded_ts: Arc<OnceLock<Timestamp>>,
+    /// The existing rows that have got other constraints.
+    pub moves: crate::table::placement::PendingMoves,
     /// The generation of the catalog after each [`PendingDdl::put`], in ascending order.
     put_generations: Vec<u64>,
     /// The tables, sequences and objects that the transaction has created.
@@ -111,6 +113,7 @@ impl PendingDdl {
             discarded_indexes: Vec::new(),
             index_ready_ts: BTreeMap::new(),
             loaded_ts: Arc::default(),
+            moves: Default::default(),
             put_generations: Vec::new(),
             created_ids: SharedMap::default(),
             dropped_ids: Vec::new(),

@@ -1,41 +1,39 @@
-//! Sends the replica placement rules to PD, and with them the cluster's settings. Places new storage.
+//! Sends the replica placement rules to PD, and with them the cluster's settings. Places rows within their
+//! constraints.
 //!
 //! The gateway that commits a schema change sends the rules before it answers the client. It may die before that, so
 //! every gateway also resends the newest rules periodically. All parts of the rules are read at one snapshot, and PD keeps
 //! those of the latest.
 //!
-//! PD moves a region only after it has heard of its policy. So a statement that makes storage for a table with constraints
-//! waits for that, while the storage is still empty:
+//! PD moves a region only after it has heard of its policy. So whoever makes constraints apply to some keys has them
+//! stored, sends the rules, and [waits](wait) until PD has split and moved the regions:
 //!
 //! ```text
-//!   placement note ──► rules to PD ──► PD splits and moves the empty regions ──► the first row
+//!   new storage            placement note ───────► rules to PD ──► wait ──► the first row ──► commit
+//!   restore, standby       incoming constraints ─► rules to PD ──► wait ──► the first row ──► commit
+//!   ALTER, ATTACH          commit ───────────────► rules to PD ──► wait ──► the answer to the client
 //! ```
+//!
+//! ALTER commits first, because rows that had moved for a change that is rolled back would have left the constraints in
+//! force. It also holds no lock while they move.
 
-use std::time::Duration;
+mod wait;
+
+use std::collections::BTreeSet;
 
 use catalog::{
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     garbage::Garbage,
-    snapshot::placement::{StorageConstraints, constrained_ranges},
+    snapshot::placement::{ConstraintChanges, PlacementNotes, StorageConstraints},
     store::{self, placement_notes},
 };
 use futures::{FutureExt, future::BoxFuture};
 use prost::Message;
-use proto::{
-    KeyRange,
-    placement::{LabelSelector, MIXED_POLICIES, RULES_BYTES_MAX},
-    version::Feature,
-    wire::{self, RegionStatus, Store, StoreState},
-};
+use proto::{placement::RULES_BYTES_MAX, version::Feature, wire};
 
+pub use self::wait::{Goal, OnMisplaced};
 use super::Gateway;
-
-/// How long a statement waits for PD to place one range of keys.
-const PLACEMENT_LIMIT: Duration = Duration::from_secs(60);
-/// How often it asks meanwhile.
-const PLACEMENT_POLL: Duration = Duration::from_millis(100);
-/// More regions than new storage can have: SPLIT AT adds some before the commit.
-const REGIONS_MAX: u32 = 1_000;
 
 impl Gateway {
     /// Sends the replica placement rules to PD after a catalog change. A failure is only logged.
@@ -56,28 +54,50 @@ impl Gateway {
     }
 
     async fn send_placement(&self) -> SqlResult<()> {
-        let rules = self.read_placement_rules().await?;
+        let (rules, _) = self.read_placement_rules(None).await?;
         Ok(self.config.pd.set_placement_rules(rules).await?)
     }
 
-    async fn read_placement_rules(&self) -> SqlResult<wire::PlacementRules> {
+    /// Returns the current rules, or those that `assumed` changes would lead to, and the notes that they follow from.
+    async fn read_placement_rules(
+        &self,
+        assumed: Option<(&CatalogSnapshot, ConstraintChanges)>,
+    ) -> SqlResult<(wire::PlacementRules, PlacementNotes)> {
         let txn = self.client().begin().await?;
         let known = self.known_catalog();
         let loaded;
-        let catalog: &catalog::CatalogSnapshot = if known.version == store::version(&txn).await? {
+        let catalog: &CatalogSnapshot = if known.version == store::version(&txn).await? {
             &known
         } else {
             loaded = store::load_cluster(&txn).await?;
             &loaded
         };
 
+        let notes = match assumed {
+            Some((changed, incoming)) => PlacementNotes { incoming, ..placement_notes::read(&txn, changed).await? },
+            None => placement_notes::read(&txn, catalog).await?,
+        };
         let settings = catalog.cluster_settings();
-        Ok(wire::PlacementRules {
+        let rules = wire::PlacementRules {
             settings: Some(settings),
             gc_retention_ms: settings.gc_retention_ms.unwrap_or(0),
             read_ts: txn.read_ts_taken().unwrap_or_default().0,
-            ..catalog.placement_rules(&placement_notes::read(&txn).await?)?
-        })
+            ..catalog.placement_rules(&notes)?
+        };
+        Ok((rules, notes))
+    }
+
+    /// Fails with 54000 if there would be too many rules once `storage` has the constraints that the uncommitted catalog
+    /// `changed` gives it. Those also cover what its tables had before a TRUNCATE or a rewrite.
+    pub async fn check_rules_for(&self, changed: &CatalogSnapshot, storage: StorageConstraints) -> SqlResult<()> {
+        let changes = ConstraintChanges { cluster: None, storage };
+        let (rules, _) = self.read_placement_rules(Some((changed, changes))).await?;
+        check_rules_size(&rules)
+    }
+
+    /// An older PD takes only the rules of a new catalog version, so notes need a finalized upgrade.
+    async fn has_placement_notes(&self) -> SqlResult<bool> {
+        Ok(self.config.pd.cluster_version().await?.allows(Feature::PlacedStorage))
     }
 
     /// Like [`Gateway::place_storage`], but returns `false` if the stores are lacking.
@@ -90,64 +110,93 @@ impl Gateway {
 
     /// Brings `storage`, which no commit has published, onto the stores that its constraints allow. It gets a garbage
     /// note, so the caller must publish it or [collect](Gateway::collect) it. Fails with 55000 if the stores are lacking,
-    /// and with 54000 if there are too many rules.
-    ///
-    /// Does nothing before the upgrade is finalized, because an older PD takes only rules of a new catalog version.
+    /// and with 54000 if there are too many rules. Does nothing before the upgrade is finalized.
     pub fn place_storage(&self, storage: StorageConstraints) -> BoxFuture<'_, SqlResult<()>> {
+        self.place_storage_or(storage, OnMisplaced::Fail)
+    }
+
+    /// Like [`Gateway::place_storage`], with a choice of what happens if the stores are lacking.
+    pub fn place_storage_or(
+        &self,
+        storage: StorageConstraints,
+        on_misplaced: OnMisplaced,
+    ) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            if storage.is_empty() || !self.config.pd.cluster_version().await?.allows(Feature::PlacedStorage) {
+            if storage.is_empty() || !self.has_placement_notes().await? {
                 return Ok(());
             }
 
-            // Dropped storage keeps its rules for the retention, so they pile up while a table is truncated often.
-            check_rules_size(&self.read_placement_rules().await?).map_err(|error| {
-                error.with_hint("Dropped and truncated tables count too, until `flaredb ctl cluster purge`.")
-            })?;
+            let (rules, _) = self.read_placement_rules(None).await?;
+            check_rules_size(&rules)?;
 
             for storage_id in storage.keys() {
                 self.note_garbage(Garbage::Storage(*storage_id)).await?;
             }
             placement_notes::write(self.client(), &storage).await?;
-            self.send_placement().await?;
 
-            for (storage_id, constraints) in &storage {
-                for range in constrained_ranges(*storage_id) {
-                    self.wait_until_placed(&range, constraints).await?;
-                }
-            }
-            Ok(())
+            let goal = Goal { cluster: None, storage_ids: storage.into_keys().collect() };
+            self.await_placement(goal, on_misplaced).await
         }
         .boxed()
     }
 
-    async fn wait_until_placed(&self, range: &KeyRange, constraints: &str) -> SqlResult<()> {
-        let selector: LabelSelector = constraints.parse().map_err(|_| store::corrupt("a table's constraints"))?;
-        let deadline = self.config.clock.now() + PLACEMENT_LIMIT;
-        loop {
-            let regions = self.config.pd.regions(range, REGIONS_MAX).await?;
-            let stores = self.config.pd.stores().await?.into_iter().filter_map(|status| status.store);
-            let allowed = Vec::from_iter(stores.filter(|store| selector.matches(&store.labels)));
-            if !regions.is_empty()
-                && regions.iter().all(|region| has_policy(region, constraints) && lies_on(region, &allowed))
-            {
+    /// Brings the regions into the constraints of a catalog that a restore or a standby is about to commit. Fails with
+    /// 55000 if they cannot be placed. Does nothing before the upgrade is finalized.
+    pub fn place_incoming(
+        &self,
+        changes: ConstraintChanges,
+        on_misplaced: OnMisplaced,
+    ) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            if changes.is_empty() || !self.has_placement_notes().await? {
                 return Ok(());
             }
 
-            let misplaced = regions.iter().find(|region| has_policy(region, constraints) && !lies_on(region, &allowed));
-            let policy = misplaced.and_then(|region| region.placement.as_ref()?.policy.as_ref());
-            let replicas = policy.map_or(0, |policy| policy.replicas);
-            let usable = allowed.iter().filter(|store| can_take_replicas(store)).count();
-            if usable < replicas as usize {
-                let reason = format!("{replicas} replicas need {replicas} stores, and {usable} are left");
-                return Err(not_placed(constraints, &reason));
-            }
-            if self.config.clock.now() >= deadline {
-                let reason = format!("PD has not moved their regions within {} s", PLACEMENT_LIMIT.as_secs());
-                return Err(not_placed(constraints, &reason));
-            }
-            self.config.clock.sleep(PLACEMENT_POLL).await;
+            placement_notes::write_incoming(self.client(), &changes).await?;
+            let goal = Goal { cluster: changes.cluster, storage_ids: changes.storage.into_keys().collect() };
+            self.await_placement(goal, on_misplaced).await
         }
+        .boxed()
     }
+
+    /// Fails with 55000 if too few of the cluster's stores, running or not, have the labels for one of the constraints.
+    pub async fn check_labels(&self, changes: &ConstraintChanges) -> SqlResult<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+
+        let stores = wait::stores(&*self.config.pd).await?;
+        let all = BTreeSet::from_iter(changes.cluster.iter().chain(changes.storage.values()));
+        all.into_iter().try_for_each(|constraints| wait::check_labels(constraints, &stores))
+    }
+
+    /// Sends PD the current rules, and waits until the rows of `goal` lie within their constraints, those of the tables'
+    /// former storage too. Fails with 55000 if the stores are lacking, or if PD has stopped moving replicas.
+    pub fn await_placement(&self, mut goal: Goal, on_misplaced: OnMisplaced) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            let (rules, notes) = self.read_placement_rules(None).await?;
+            self.config.pd.set_placement_rules(rules).await?;
+
+            for (former, successor) in notes.successors {
+                if goal.storage_ids.contains(&successor) {
+                    goal.storage_ids.insert(former);
+                }
+            }
+            wait::until_placed(&self.config, &goal, on_misplaced).await
+        }
+        .boxed()
+    }
+}
+
+/// Adds the ways on to the error of a restore or a standby that cannot place its rows.
+pub fn with_restore_hint(error: SqlError) -> SqlError {
+    if error.sqlstate != SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE {
+        return error;
+    }
+    error.with_hint(
+        "Start the nodes that the constraints need, with their --labels, and repeat the command. \
+         Or add --allow-misplaced, which lets rows lie on any store.",
+    )
 }
 
 /// Fails with 54000 if `rules` take more than half of what PD accepts. The rest is room for what a single statement adds,
@@ -156,30 +205,8 @@ pub fn check_rules_size(rules: &wire::PlacementRules) -> SqlResult<()> {
     let limit = RULES_BYTES_MAX / 2;
     if rules.encoded_len() > limit {
         let message = format!("the placement rules of all tables would take more than {limit} bytes");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+            .with_hint("Dropped and truncated tables count too, until `flaredb ctl cluster purge`."));
     }
     Ok(())
-}
-
-/// Returns whether PD applies `constraints` to the whole region.
-fn has_policy(status: &RegionStatus, constraints: &str) -> bool {
-    let Some(placement) = &status.placement else { return false };
-    placement.policy.as_ref().is_some_and(|policy| policy.constraints == constraints)
-        && !placement.violations.iter().any(|violation| violation == MIXED_POLICIES)
-}
-
-/// Returns whether all replicas of the region are on these stores.
-fn lies_on(status: &RegionStatus, stores: &[Store]) -> bool {
-    let mut peers = status.region.iter().flat_map(|region| &region.peers);
-    peers.all(|peer| stores.iter().any(|store| store.id == peer.store_id))
-}
-
-fn can_take_replicas(store: &Store) -> bool {
-    !matches!(store.state(), StoreState::Down | StoreState::Draining | StoreState::Removed)
-}
-
-fn not_placed(constraints: &str, reason: &str) -> SqlError {
-    let message = format!("cannot place the table's new rows within the constraints {constraints}: {reason}");
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .with_hint("Bring back the stores that flaredb.stores shows as missing, or change the constraints.")
 }

@@ -2,18 +2,25 @@
 //!
 //! Two catalog counters record the state of a restore. `RESTORED` holds the restored time. `NEXT_ID`, the counter
 //! for object ids, holds the special value `RESTORING` until the restore ends, so that no object can be created.
+//!
+//! The catalog comes last, but its placement constraints come first: the empty regions move before any row is loaded.
 
 use bytes::Bytes;
 use catalog::{
-    database,
+    CatalogSnapshot, database,
     descriptor::record,
     error::{SqlError, SqlResult, SqlState},
-    object,
+    journal, object,
+    snapshot::placement::ConstraintChanges,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
     subscription,
 };
 use futures::future::BoxFuture;
-use gateway::{Gateway, split};
+use gateway::{
+    Gateway,
+    placement::{OnMisplaced, with_restore_hint},
+    split,
+};
 use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
     Timestamp,
@@ -98,11 +105,23 @@ pub(super) fn with_subscription_disabled(key: &[u8], value: &[u8]) -> SqlResult<
 }
 
 /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
-/// 55000 if the cluster is not new.
-pub fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> BoxFuture<'_, SqlResult<bool>> {
+/// 55000 if the cluster is not new, or if it cannot place rows within the constraints of the backup's `catalog`.
+pub fn begin_restore<'a>(
+    gateway: &'a Gateway,
+    backup: Timestamp,
+    next_id: u64,
+    catalog: &'a SortedRun,
+    on_misplaced: OnMisplaced,
+) -> BoxFuture<'a, SqlResult<bool>> {
     Box::pin(async move {
+        let constraints = constraints_of(catalog)?;
         let txn = gateway.client().begin().await?;
-        match read_stage(&txn, backup).await? {
+        let stage = read_stage(&txn, backup).await?;
+        if stage != RestoreStage::Finished && on_misplaced == OnMisplaced::Fail {
+            gateway.check_labels(&constraints).await.map_err(with_restore_hint)?;
+        }
+
+        match stage {
             RestoreStage::Finished => {
                 gateway.publish(store::version(&txn).await?.into()).await?;
                 return Ok(false);
@@ -128,8 +147,15 @@ pub fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> BoxF
         }
 
         advance_ids(gateway, next_id).await?;
+        gateway.place_incoming(constraints, on_misplaced).await.map_err(with_restore_hint)?;
         Ok(true)
     })
+}
+
+/// Returns the placement constraints in the catalog of a backup.
+fn constraints_of(catalog: &SortedRun) -> SqlResult<ConstraintChanges> {
+    let cluster = journal::catalog_of(catalog.rows(), database::NONE)?;
+    Ok(cluster.constraint_changes_since(&CatalogSnapshot::default()))
 }
 
 /// Advances PD's ids to `next_id`, so that no new object gets the id of a restored one.

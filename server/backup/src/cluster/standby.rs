@@ -8,12 +8,14 @@
 //! standby equals the source at one timestamp. Each step and the promotion read and write the standby's state
 //! (`catalog::store::standby`). Therefore a repeated step, a second log applier, and a step after the promotion all
 //! fail.
+//!
+//! Between its catalog and its rows, a step waits until the regions lie within the constraints that it brings.
 
 use bytes::Bytes;
 use catalog::{
     database,
     envelope::versioned,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     store::{
         self, DATABASES,
         replay::{KeyChange, Replay},
@@ -21,7 +23,10 @@ use catalog::{
     },
 };
 use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
-use gateway::Gateway;
+use gateway::{
+    Gateway,
+    placement::{OnMisplaced, with_restore_hint},
+};
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::{
     Timestamp,
@@ -89,11 +94,30 @@ fn split_page(page: Vec<LoggedChange>) -> SqlResult<(Vec<KeyChange>, Vec<KeyChan
     Ok((records, rows))
 }
 
+/// Brings the regions into the constraints of the catalog that `replay` has written in `txn`.
+async fn place_step(gateway: &Gateway, txn: &Txn, replay: &Replay, on_misplaced: OnMisplaced) -> SqlResult<()> {
+    let changes = replay.constraint_changes(gateway.client(), txn).await?;
+    if on_misplaced == OnMisplaced::Fail {
+        gateway.check_labels(&changes).await.map_err(with_restore_hint)?;
+    }
+
+    // The cluster has the labels, so this is an outage, and the step is tried again.
+    gateway.place_incoming(changes, on_misplaced).await.map_err(|error| {
+        let hint = "Bring the stores back, or run the command with --allow-misplaced.";
+        match error.sqlstate {
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => {
+                SqlError::new(SqlState::CANNOT_CONNECT_NOW, error.message.clone()).with_hint(hint)
+            }
+            _ => error,
+        }
+    })
+}
+
 /// Brings the standby from the source's timestamp `since` to the state `next`, in one transaction. `pages` has the
 /// newest change of each key, those of the catalog first.
 ///
 /// Fails with 40001 if the standby is no longer at `since` or was promoted, with 55000 if the cluster is no standby of
-/// that source, and with XX001 if a change is damaged.
+/// that source or lacks the labels for its constraints, and with XX001 if a change is damaged.
 pub fn apply_log_step<'a>(
     gateway: &'a Gateway,
     since: Timestamp,
@@ -111,7 +135,19 @@ pub fn apply_log_step<'a>(
         }
 
         let mut replay = Replay::default();
-        while let Some(page) = pages.try_next().await? {
+        let mut first_rows = Vec::new();
+        while first_rows.is_empty()
+            && let Some(page) = pages.try_next().await?
+        {
+            let (records, rows) = split_page(page)?;
+            replay.write_catalog(&txn, records).await?;
+            first_rows = rows;
+        }
+        place_step(gateway, &txn, &replay, OnMisplaced::allowed_if(next.allows_misplaced)).await?;
+
+        let has_rows = !first_rows.is_empty();
+        replay.write_rows(&txn, first_rows).await?;
+        while has_rows && let Some(page) = pages.try_next().await? {
             let (records, rows) = split_page(page)?;
             replay.write_catalog(&txn, records).await?;
             replay.write_rows(&txn, rows).await?;

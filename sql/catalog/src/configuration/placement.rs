@@ -10,7 +10,8 @@ use crate::error::{SqlError, SqlResult, SqlState};
 /// The names of the replica placement parameters. A table stores each one in an annotation, under the name's position in
 /// this array.
 pub const PARAMETERS: [&str; 3] = ["replicas", CONSTRAINTS, "leader_preference"];
-pub(crate) const CONSTRAINTS: &str = "constraints";
+/// The name of the parameter that says which stores may hold replicas.
+pub const CONSTRAINTS: &str = "constraints";
 
 /// Sets one parameter of a policy, and returns the value's canonical text. Fails with 22023 for an invalid name or
 /// value.

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use prost::Message;
 use proto::{
     KeyRange,
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix, table_range},
@@ -16,13 +17,13 @@ use proto::{
     wire,
 };
 
-pub use crate::configuration::placement::{PARAMETERS, assign, canonical};
+pub use crate::configuration::placement::{CONSTRAINTS, PARAMETERS, assign, canonical};
 use crate::{
     CatalogSnapshot, TableDescriptor,
     annotation::AnnotationKind,
-    configuration::placement::CONSTRAINTS,
     error::SqlResult,
     statistics_keys::{COLUMN_STATISTICS, SAMPLES, statistics_key},
+    summary::PlacedTables,
 };
 
 /// The number of replicas per region if no policy sets one.
@@ -30,6 +31,35 @@ pub const DEFAULT_REPLICAS: u32 = 3;
 
 /// The canonical text of the constraints of some storage, by storage id.
 pub type StorageConstraints = BTreeMap<u64, String>;
+
+/// The constraints in which one catalog differs from another.
+#[derive(Clone, PartialEq, Message)]
+pub struct ConstraintChanges {
+    /// The cluster's new constraints, if they differ.
+    #[prost(string, optional, tag = "1")]
+    pub cluster: Option<String>,
+    /// The new constraints of storage, by storage id.
+    #[prost(btree_map = "uint64, string", tag = "2")]
+    pub storage: BTreeMap<u64, String>,
+}
+
+impl ConstraintChanges {
+    /// Returns whether no constraints differ.
+    pub fn is_empty(&self) -> bool {
+        self.cluster.is_none() && self.storage.is_empty()
+    }
+}
+
+/// What the placement rules depend on beside the catalog; see [`crate::store::placement_notes`].
+#[derive(Clone, Debug, Default)]
+pub struct PlacementNotes {
+    /// The constraints of the storage that no table of the catalog has.
+    pub storage: StorageConstraints,
+    /// For the storage that a table had before a TRUNCATE or a rewrite: that table's last storage.
+    pub successors: BTreeMap<u64, u64>,
+    /// The constraints that the next catalog will have. They go before those of the present one.
+    pub incoming: ConstraintChanges,
+}
 
 impl TableDescriptor {
     /// The placement parameters that the table itself sets, with their values.
@@ -48,6 +78,14 @@ impl TableDescriptor {
         let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, candidate)| *candidate == name) else { return Ok(false) };
         self.annotate(AnnotationKind::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
         Ok(true)
+    }
+}
+
+impl PlacedTables {
+    /// Returns the storage of these tables with their constraints, if they have any.
+    pub(crate) fn storage_constraints(&self) -> impl Iterator<Item = (u64, String)> {
+        let constraints = self.parameters.get(CONSTRAINTS);
+        self.storage_ids.iter().filter_map(move |id| Some((*id, constraints?.clone())))
     }
 }
 
@@ -78,33 +116,55 @@ impl CatalogSnapshot {
         Ok(Some(policy))
     }
 
-    /// Returns the constraints that `table` sets or inherits from a partitioned table, unless they allow the same stores
-    /// as the cluster's. The descriptor may be newer than the one in this catalog.
-    pub fn constraints_of<'a>(&'a self, table: &'a TableDescriptor) -> Option<&'a str> {
+    /// Returns the cluster's constraints. They are empty if it has none.
+    pub fn cluster_constraints(&self) -> String {
+        self.configuration().placement().map(|policy| policy.constraints.to_string()).unwrap_or_default()
+    }
+
+    /// Returns the constraints that `table` sets or inherits from a partitioned table. The descriptor may be newer than
+    /// the one in this catalog.
+    pub fn declared_constraints<'a>(&'a self, table: &'a TableDescriptor) -> Option<&'a str> {
         let own = |table: &'a TableDescriptor| table.placement_parameters().find(|(name, _)| *name == CONSTRAINTS);
         let (_, constraints) = own(table).or_else(|| self.upwards(table.id).skip(1).find_map(|parent| own(parent)))?;
-        let of_cluster =
-            self.configuration().placement().map(|policy| policy.constraints.to_string()).unwrap_or_default();
-        Some(constraints).filter(|constraints| *constraints != of_cluster)
+        Some(constraints)
+    }
+
+    /// Returns the [declared constraints](Self::declared_constraints) of `table`, unless they are the cluster's.
+    pub fn constraints_of<'a>(&'a self, table: &'a TableDescriptor) -> Option<&'a str> {
+        self.declared_constraints(table).filter(|constraints| *constraints != self.cluster_constraints())
     }
 
     /// Returns the constraints of the committed tables of all databases that set or inherit some.
     pub(crate) fn storage_constraints(&self) -> StorageConstraints {
-        let mut storage = StorageConstraints::new();
-        for tables in self.cluster.summaries.placement() {
-            let Some(constraints) = tables.parameters.get(CONSTRAINTS) else { continue };
-            storage.extend(tables.storage_ids.iter().map(|id| (*id, constraints.clone())));
-        }
-        storage
+        self.cluster.summaries.placement().flat_map(PlacedTables::storage_constraints).collect()
     }
 
-    /// Returns the replica placement rules to send to the placement driver (PD). `noted` is the storage that no table of
-    /// this catalog has. The first rule covers PD's own keys and the system tables. Fails with 22023 for a stored value
-    /// that this FlareDB version does not know.
-    pub fn placement_rules(&self, noted: &StorageConstraints) -> SqlResult<wire::PlacementRules> {
-        let default = self.default_policy()?;
+    /// Returns the constraints that are new since the catalog `old`. Storage that has lost its own gets the cluster's,
+    /// also if it was dropped.
+    pub fn constraint_changes_since(&self, old: &CatalogSnapshot) -> ConstraintChanges {
+        let of_cluster = self.cluster_constraints();
+        let before = old.storage_constraints();
+
+        let mut storage = self.storage_constraints();
+        for storage_id in before.keys() {
+            storage.entry(*storage_id).or_insert_with(|| of_cluster.clone());
+        }
+        storage.retain(|storage_id, constraints| before.get(storage_id) != Some(&*constraints));
+
+        let cluster = (of_cluster != old.cluster_constraints()).then_some(of_cluster);
+        ConstraintChanges { cluster, storage }
+    }
+
+    /// Returns the replica placement rules to send to the placement driver (PD). The first rule covers PD's own keys and
+    /// the system tables. Fails with 22023 for a stored value that this FlareDB version does not know.
+    pub fn placement_rules(&self, notes: &PlacementNotes) -> SqlResult<wire::PlacementRules> {
+        let mut default = self.default_policy()?;
+        if let Some(constraints) = &notes.incoming.cluster {
+            assign(&mut default, CONSTRAINTS, constraints)?;
+        }
+
         let mut policies = BTreeMap::new();
-        for (storage_id, constraints) in noted {
+        for (storage_id, constraints) in &notes.storage {
             let mut policy = default.clone();
             assign(&mut policy, CONSTRAINTS, constraints)?;
             policies.insert(*storage_id, policy);
@@ -118,6 +178,17 @@ impl CatalogSnapshot {
             }
             policies.extend(tables.storage_ids.iter().map(|id| (*id, policy.clone())));
             of_tables.push(policy);
+        }
+
+        for (storage_id, constraints) in &notes.incoming.storage {
+            assign(policies.entry(*storage_id).or_insert_with(|| default.clone()), CONSTRAINTS, constraints)?;
+        }
+        for (former, successor) in &notes.successors {
+            let constraints = policies.get(successor).map(|policy| policy.constraints.clone());
+            match constraints.filter(|constraints| *constraints != default.constraints) {
+                Some(constraints) => policies.insert(*former, PlacementPolicy { constraints, ..default.clone() }),
+                None => policies.remove(former),
+            };
         }
 
         let mut ranges = BTreeMap::<&PlacementPolicy, Vec<wire::KeyRange>>::new();

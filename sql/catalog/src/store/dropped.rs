@@ -128,9 +128,10 @@ fn storage_of_note(key: &[u8]) -> SqlResult<Option<Garbage>> {
 }
 
 /// Writes a note without an object in `txn`, whose commit ends the use of `garbage`. `seen_ts` precedes that commit.
-pub fn note(txn: &Txn, garbage: Garbage, seen_ts: Timestamp) -> SqlResult<()> {
+/// `constraints` say where the keys may lie until their deletion.
+pub fn note(txn: &Txn, garbage: Garbage, seen_ts: Timestamp, constraints: Option<String>) -> SqlResult<()> {
     let Some(key) = storage_note_key(garbage) else { return Ok(()) };
-    Ok(txn.put(key, versioned(&DroppedNote { seen_ts: seen_ts.0, ..DroppedNote::default() }))?)
+    Ok(txn.put(key, versioned(&DroppedNote { seen_ts: seen_ts.0, object: None, constraints }))?)
 }
 
 /// Returns the keys and values of the notes for `changes`, which turn the catalog `old` into `new`.

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv::Txn;
+use kv::{Client, Txn};
 use proto::keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, split_prefix};
 
 use super::{
@@ -22,14 +22,17 @@ use super::{
     garbage::Garbage,
     id_key,
     journal::{self, CLUSTER_TABLES, DATABASE_TABLES, DatabaseEntry, RecordWrite, Version},
-    load_cluster, set_counter, tables_by_storage,
+    load_cluster, placement_notes, set_counter, tables_by_storage,
     temporary_storage::is_temporary_storage,
 };
 use crate::{
     TableDescriptor,
     error::{SqlError, SqlResult},
     role::protection::SHARED,
-    snapshot::{Change, Record},
+    snapshot::{
+        Change, Record,
+        placement::{ConstraintChanges, StorageConstraints},
+    },
 };
 
 /// The number of keys that are read, or written between two chances to spill, at a time.
@@ -67,6 +70,8 @@ pub struct Replay {
     databases: BTreeMap<u32, DatabaseChanges>,
     /// The key ranges that the replaced and deleted records have owned.
     former_storage: BTreeSet<Garbage>,
+    /// The constraints that the replaced and deleted records have given to storage.
+    former_constraints: StorageConstraints,
     /// Key ranges that have an owner in the new catalog: those of the written records, and of `checked_storage_ids`.
     used_storage: BTreeSet<Garbage>,
     checked_storage_ids: BTreeSet<u64>,
@@ -158,6 +163,9 @@ impl Replay {
         let new = journal::decode(key, value.as_deref())?;
         self.former_storage.extend(storage_of_record(&old));
         self.used_storage.extend(storage_of_record(&new));
+        if let Record::Summary(_, Some(summary)) = &old {
+            self.former_constraints.extend(summary.placement.iter().flat_map(|tables| tables.storage_constraints()));
+        }
         if let Record::Database(id, _) = &new
             && old_value.is_some() != value.is_some()
         {
@@ -179,6 +187,22 @@ impl Replay {
             changes.tables.push((old_table.id, Change::Rows));
         }
         Ok(())
+    }
+
+    /// Returns the constraints that the catalog's changes in `txn` bring, for the cluster and for the storage that stays.
+    pub async fn constraint_changes(&self, client: &Client, txn: &Txn) -> SqlResult<ConstraintChanges> {
+        if self.cluster_writes.is_empty() {
+            return Ok(ConstraintChanges::default());
+        }
+
+        let committed = load_cluster(&client.begin().await?).await?;
+        let mut changes = load_cluster(txn).await?.constraint_changes_since(&committed);
+        for storage_id in Vec::from_iter(changes.storage.keys().copied()) {
+            if !placement_notes::has_owner(txn, storage_id).await? {
+                changes.storage.remove(&storage_id);
+            }
+        }
+        Ok(changes)
     }
 
     /// Writes changes of rows, index entries, statistics and the public KV service in `txn`. Leaves out those of
@@ -234,7 +258,11 @@ impl Replay {
         let unused = BTreeSet::from_iter(self.former_storage.difference(&self.used_storage).copied());
         for garbage in &unused {
             if !matches!(garbage, Garbage::Index(id, _) if unused.contains(&Garbage::Storage(*id))) {
-                dropped::note(txn, *garbage, txn.start_ts())?;
+                let constraints = match garbage {
+                    Garbage::Storage(storage_id) => self.former_constraints.get(storage_id).cloned(),
+                    _ => None,
+                };
+                dropped::note(txn, *garbage, txn.start_ts(), constraints)?;
                 txn.make_room().await?;
             }
         }

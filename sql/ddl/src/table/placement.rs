@@ -1,14 +1,19 @@
-//! Checks that the stores can satisfy the placement policies that a statement has changed, and places its new storage.
+//! Checks that the stores can satisfy the placement policies that a statement has changed, places its new storage, and
+//! finds the existing rows that its commit must wait for ([`gateway::placement`]).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::ddl::{AlterAction, Ddl, Hint};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::placement::{DEFAULT_REPLICAS, StorageConstraints, assign, system_policy},
+    snapshot::placement::{CONSTRAINTS, DEFAULT_REPLICAS, PlacementNotes, StorageConstraints, assign, system_policy},
     summary::Feature,
 };
-use gateway::Gateway;
+use gateway::{
+    Gateway,
+    placement::{Goal, OnMisplaced},
+};
 use proto::{
     placement::PlacementPolicy,
     wire::{Store, StoreState},
@@ -19,20 +24,24 @@ use crate::PendingDdl;
 /// Checks the placement policies that a statement has changed since `before`. Fails with 22023 for a policy that the
 /// stores cannot satisfy, and 54000 for too many rules.
 ///
-/// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
+/// A new table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
 pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
     let is_new_default = !before.configuration().has_same_placement(pending.catalog.configuration());
     let changed = pending.tables_since(before).filter(|table| has_placement_changed(before, table));
     let below = changed.flat_map(|table| pending.catalog.descendants(table.id));
-    let changed = Vec::from_iter(below.filter(|table| table.has_placement()));
+    let gets_constraints = |table: &Table| {
+        let new = pending.catalog.constraints_of(table);
+        new.is_some() && before.by_id(table.id).is_some_and(|old| before.constraints_of(old) != new)
+    };
+    let changed = Vec::from_iter(below.filter(|table| table.has_placement() || gets_constraints(table)));
     if changed.is_empty() && !is_new_default {
         return Ok(());
     }
 
     let committed = gateway.known_catalog();
     let all = pending.catalog.with_placement_of(&committed);
-    gateway::placement::check_rules_size(&all.placement_rules(&StorageConstraints::new())?)?;
+    gateway::placement::check_rules_size(&all.placement_rules(&PlacementNotes::default())?)?;
 
     let old_default = before.default_policy()?;
     let default = all.default_policy()?;
@@ -67,11 +76,14 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
 }
 
+fn has_shared_rows(table: &TableDescriptor) -> bool {
+    table.family.partitioned_by.is_none() && !table.is_temporary()
+}
+
 /// Returns the storage of `table` with the constraints that it must be placed by, if it has any. The descriptor may be
 /// newer than the one in `catalog`.
 pub fn constrained_storage(catalog: &CatalogSnapshot, table: &TableDescriptor) -> StorageConstraints {
-    let has_shared_rows = table.family.partitioned_by.is_none() && !table.is_temporary();
-    let constraints = catalog.constraints_of(table).filter(|_| has_shared_rows);
+    let constraints = catalog.constraints_of(table).filter(|_| has_shared_rows(table));
     StorageConstraints::from_iter(constraints.map(|constraints| (table.storage_id, constraints.to_owned())))
 }
 
@@ -109,24 +121,98 @@ pub async fn place_new_storage(
     Ok(())
 }
 
-/// Places the copies of a database's tables, each with the storage id into which its rows are loaded first. `original`
-/// is the catalog that is copied. Fails with 55000 if the stores are lacking, except for a backup: it must be restorable
-/// in a cluster with other labels.
-pub(crate) async fn place_copies(
-    gateway: &Gateway,
-    original: &CatalogSnapshot,
-    copies: &[(Table, u64)],
-    is_backup: bool,
-) -> SqlResult<()> {
-    let mut storage = StorageConstraints::new();
-    for (table, loaded_storage_id) in copies {
-        for (storage_id, constraints) in constrained_storage(original, table) {
-            storage.insert(*loaded_storage_id, constraints.clone());
-            storage.insert(storage_id, constraints);
+/// Returns whether a statement sets or resets a table's constraints, even if it leaves them as they are.
+pub fn names_constraints(statement: &Ddl) -> bool {
+    let Ddl::AlterTable(alter) = statement else { return false };
+    alter.actions.iter().any(|action| match action {
+        AlterAction::Hint(Hint::Parameters(parameters)) => parameters.iter().any(|(name, _)| name == CONSTRAINTS),
+        _ => false,
+    })
+}
+
+/// The constraints that a transaction has given to existing rows. Its commit waits until they hold.
+#[derive(Clone, Debug, Default)]
+pub struct PendingMoves {
+    /// Whether it has set the cluster's constraints.
+    pub is_of_cluster: bool,
+    /// Whether the statement that has set them is its own transaction.
+    pub is_single: bool,
+    table_ids: BTreeSet<u32>,
+}
+
+impl PendingMoves {
+    /// Returns the rows to wait for once `catalog`, the transaction's own, is committed. `None` if there are none.
+    pub fn goal(&self, catalog: &CatalogSnapshot) -> Option<Goal> {
+        let of_cluster = catalog.cluster_constraints();
+        let cluster = (self.is_of_cluster && !of_cluster.is_empty()).then(|| of_cluster.clone());
+
+        let mut storage_ids = BTreeSet::new();
+        for table in self.table_ids.iter().filter_map(|id| catalog.by_id(*id)) {
+            if !catalog.declared_constraints(table).unwrap_or(&of_cluster).is_empty() {
+                storage_ids.insert(table.storage_id);
+            }
         }
+        (cluster.is_some() || !storage_ids.is_empty()).then_some(Goal { cluster, storage_ids })
+    }
+}
+
+/// Adds the existing tables whose constraints the statement has changed since `before` to the transaction's
+/// [`PendingMoves`]. With `is_named` the unchanged ones count too, so that repeating a statement waits again. Fails
+/// with 54000 for too many rules.
+pub async fn note_moves(
+    gateway: &Gateway,
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+    is_named: bool,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    pending.moves.is_of_cluster |= before.cluster_constraints() != catalog.cluster_constraints();
+
+    let changed = pending.tables_since(before).filter(|table| is_named || has_placement_changed(before, table));
+    let tables = Vec::from_iter(changed.flat_map(|table| catalog.with_partitions(table.id)));
+
+    let mut storage = StorageConstraints::new();
+    for table in tables.into_iter().filter(|table| has_shared_rows(table)) {
+        let Some(old) = before.by_id(table.id) else { continue };
+        let constraints = catalog.declared_constraints(table);
+        if before.declared_constraints(old) != constraints {
+            storage.extend(constraints.map(|constraints| (old.storage_id, constraints.to_owned())));
+        } else if !is_named {
+            continue;
+        }
+        pending.moves.table_ids.insert(table.id);
     }
 
-    if is_backup { gateway.try_place_storage(storage).await.map(drop) } else { gateway.place_storage(storage).await }
+    if !storage.is_empty() {
+        let changed = catalog.with_placement_of(&gateway.known_catalog());
+        gateway.check_rules_for(&changed, storage).await?;
+    }
+    Ok(())
+}
+
+/// Places the copies of a database's tables, each with the storage id into which its rows are loaded first, and lists
+/// that storage as unpublished. `original` is the catalog that is copied. Fails with 55000 if the stores are lacking.
+pub(crate) async fn place_copies(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    original: &CatalogSnapshot,
+    copies: &[(Table, u64)],
+    on_misplaced: OnMisplaced,
+) -> SqlResult<()> {
+    // The original's cluster may have other constraints than this one has now.
+    let of_cluster = pending.catalog.cluster_constraints();
+    let is_own = |constraints: &&str| *constraints != of_cluster;
+    let mut storage = StorageConstraints::new();
+    let mut loaded = Vec::new();
+    for (table, loaded_storage_id) in copies.iter().filter(|(table, _)| has_shared_rows(table)) {
+        let Some(constraints) = original.declared_constraints(table).filter(is_own) else { continue };
+        storage.insert(*loaded_storage_id, constraints.to_owned());
+        storage.insert(table.storage_id, constraints.to_owned());
+        loaded.push(*loaded_storage_id);
+    }
+
+    pending.unpublished.extend(loaded);
+    gateway.place_storage_or(storage, on_misplaced).await
 }
 
 /// Deletes storage and its notes when the wait for its placement fails or is cancelled.

@@ -108,7 +108,7 @@ impl DatabaseCopy<'_> {
         }
         self.tables[position].new = Arc::new(new.clone());
 
-        // Only a table that has received keys is listed as unpublished.
+        // Only a table that has received keys, or was placed, is listed as unpublished.
         let Some(at) = self.pending.unpublished.iter().position(|id| *id == loaded.storage_id) else { return Ok(()) };
         self.pending.unpublished[at] = new.storage_id;
         self.pending.discarded.push(loaded.storage_id);

@@ -33,7 +33,11 @@ use catalog::{
     role::protection::{Protection, ProtectionChange},
     store::{self, COLUMN_STATISTICS, OBJECT_STATISTICS, PARTITIONED_ROWS, SAMPLES, SUMMARIES, statistics_key},
 };
-use gateway::{Gateway, backend::Backend};
+use gateway::{
+    Gateway,
+    backend::Backend,
+    placement::{OnMisplaced, with_restore_hint},
+};
 use kv::{SortedRun, SortedRunBuilder, Txn};
 use pg::ObjectKind;
 use proto::{
@@ -42,7 +46,7 @@ use proto::{
 };
 
 use self::{loader::RawLoader, roles::RoleMapping};
-use crate::PendingDdl;
+use crate::{PendingDdl, table::placement::place_copies};
 
 pub use self::{
     properties::TemplateProperties,
@@ -117,6 +121,7 @@ pub async fn copy(
     pending: &mut PendingDdl,
     (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
     new: &Database,
+    on_misplaced: OnMisplaced,
 ) -> SqlResult<Vec<String>> {
     let is_backup = original.kind == SourceKind::Backup;
     if is_backup || (original.kind == SourceKind::Template && original.database.lacks_source()) {
@@ -151,7 +156,8 @@ pub async fn copy(
     }
 
     let tables = Vec::from_iter(job.tables.iter().map(|table| (Arc::clone(&table.new), table.loaded_storage_id)));
-    crate::table::placement::place_copies(gateway, original.catalog, &tables, is_backup).await?;
+    let placed = place_copies(gateway, job.pending, original.catalog, &tables, on_misplaced).await;
+    placed.map_err(|error| if is_backup { with_restore_hint(error) } else { error })?;
     job.copy_records(records).await?;
     match original.kind {
         SourceKind::Template => job.check_rows_kept().await?,
@@ -350,12 +356,15 @@ impl DatabaseCopy<'_> {
         let destinations = self.destinations();
         let ranges = records::joined(destinations.iter().map(|(range, _)| range.clone()));
         let mut cursor = RecordCursor::new(source.read(ranges));
+        let placed_ids = BTreeSet::from_iter(self.pending.unpublished.iter().copied());
 
         for (range, destination) in destinations {
             let mut is_empty = true;
             while let Some(page) = cursor.next_in(&range).await? {
-                // An empty table has nothing that a rollback would have to delete.
-                if let (Destination::Table(at), true) = (&destination, is_empty) {
+                // An empty table has nothing that a rollback would have to delete, unless it was placed.
+                if let (Destination::Table(at), true) = (&destination, is_empty)
+                    && !placed_ids.contains(&self.tables[*at].loaded_storage_id)
+                {
                     self.pending.unpublished.push(self.tables[*at].loaded_storage_id);
                 }
                 is_empty = false;

@@ -249,7 +249,7 @@ impl TransactionAccess<'_> {
             if let Some(recorder) = ChangeRecorder::of(txn).filter(|_| !storage.is_temporary()) {
                 // Logical decoding has the rows in notes, but reads their long values from the storage.
                 if recorder.has_noted_long_values() {
-                    store::dropped::note(txn, storage, txn.start_ts())?;
+                    store::dropped::note(txn, storage, txn.start_ts(), None)?;
                 }
                 let chunks = index_range(SQL_KEYSPACE, storage_id, TOAST_INDEX);
                 txn.discard_private_writes(&KeyRange::new(keys.start.clone(), chunks.start));

@@ -7,6 +7,7 @@ pub(crate) mod as_of;
 mod constraints;
 mod control;
 mod old_snapshot;
+mod placement;
 mod prepared;
 pub(super) mod recording;
 pub(super) mod retry;
@@ -563,6 +564,7 @@ impl Session {
                 }
             }
 
+            let moves = self.moves_to_await();
             self.commit_open_transaction().await?;
 
             // LISTEN and UNLISTEN take effect only now. Then announce the numbers of the new notifications to the
@@ -571,6 +573,10 @@ impl Session {
             channels.apply(&self.backend, changes).await?;
             if count > 0 {
                 channels.sent(last_number + 1 - count, last_number).await;
+            }
+
+            if let Some(moves) = moves {
+                self.await_moves(*moves).boxed().await?;
             }
             Ok(())
         })

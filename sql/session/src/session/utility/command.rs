@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use analyzer::ddl::{Ddl, SubscriptionStatement, access::AccessChange};
+use analyzer::ddl::{Ddl, RoleStatement, SubscriptionStatement, access::AccessChange};
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable},
     error::{SqlError, SqlResult},
     planted::Planted,
+    snapshot::placement::CONSTRAINTS,
     table_locks::Mode,
     types::FormatSettings,
 };
@@ -22,7 +23,7 @@ use ddl::{
     object::{self, domain, script_extension, sequence, stored_type::AlterStoredType},
     partition,
     replication::publication,
-    table::{alter_table, materialized, rewrite::LateLock, truncate},
+    table::{alter_table, materialized, placement, rewrite::LateLock, truncate},
 };
 use futures::{FutureExt, future::BoxFuture};
 use table::write::Isolation;
@@ -48,7 +49,7 @@ pub enum SchemaStatement<'a> {
     /// DDL for views, types, functions and the like: the statement's text and its command tag.
     Define(&'a str, &'static str),
     Domain(&'a analyzer::ddl::object::AlterDomain),
-    Role(&'a analyzer::ddl::RoleStatement),
+    Role(&'a RoleStatement),
     Materialized(&'a materialized::Change<'a>),
     Database(&'a analyzer::ddl::DatabaseStatement),
     Access(&'a AccessChange),
@@ -135,6 +136,24 @@ pub(crate) async fn update_dependent_objects(
     // Column statistics are stored by storage id, so they must follow a table that has got new storage.
     let moves = ddl::table::statistics::storage_moves(before, pending);
     table::statistics::column::copy(gateway.client(), &moves).await
+}
+
+/// Places the storage that `statement` has made since `before`, and notes the existing rows that must move.
+async fn place_rows(
+    gateway: &Arc<gateway::Gateway>,
+    statement: SchemaStatement<'_>,
+    single: bool,
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+) -> SqlResult<()> {
+    if let SchemaStatement::Role(RoleStatement::SystemSetting { name, .. }) = statement {
+        pending.moves.is_of_cluster |= name == CONSTRAINTS;
+    }
+    pending.moves.is_single = single;
+    let is_named = matches!(statement, SchemaStatement::Ddl(ddl, _) if placement::names_constraints(ddl));
+    placement::note_moves(gateway, before, pending, is_named).await?;
+
+    placement::place_new_storage(gateway, before, pending).await
 }
 
 impl Session {
@@ -270,7 +289,7 @@ impl Session {
 
         update_dependent_objects(&self.gateway, &before, &mut pending).boxed().await?;
         pending.draw_part_oids(&self.gateway, &before).boxed().await?;
-        ddl::table::placement::check(&self.gateway, &before, &pending).boxed().await?;
+        placement::check(&self.gateway, &before, &pending).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
 
@@ -287,9 +306,8 @@ impl Session {
             return Ok(None);
         }
 
-        let placed = ddl::table::placement::place_new_storage(&self.gateway, &before, &pending).boxed();
         let guard = self.view().guard();
-        guard.run(placed).await?;
+        guard.run(place_rows(&self.gateway, statement, single, &before, &mut pending).boxed()).await?;
 
         self.audit_schema_change(&before, &pending);
         self.transaction().set_pending_schema_changes(pending)?;

@@ -17,6 +17,7 @@ use ddl::{
     database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind},
 };
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
+use gateway::placement::OnMisplaced;
 
 use super::command::SchemaStatement;
 use crate::session::{LocalSession, Session, node::SqlNode};
@@ -52,6 +53,17 @@ impl Session {
         original: SourceDatabase<'_>,
         records: &mut dyn RecordSource,
     ) -> SqlResult<Vec<String>> {
+        self.copy_database_or(name, original, records, OnMisplaced::Fail).await
+    }
+
+    /// Like [`Self::copy_database`], with a choice of what happens if the stores for a table's constraints are lacking.
+    async fn copy_database_or(
+        &mut self,
+        name: &str,
+        original: SourceDatabase<'_>,
+        records: &mut dyn RecordSource,
+        on_misplaced: OnMisplaced,
+    ) -> SqlResult<Vec<String>> {
         let gateway = Arc::clone(&self.gateway);
         let backend = Arc::clone(&self.backend);
         let guard = self.guard();
@@ -59,7 +71,8 @@ impl Session {
         let txn = self.transaction().txn().await?;
         let pending = self.pending_copy()?;
 
-        let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new_database);
+        let context = (&*gateway, &*backend, &txn);
+        let copy = database_copy::copy(context, pending, (original, records), &new_database, on_misplaced);
         let created_roles = guard.run(copy.boxed()).await?;
 
         self.commit().await?;
@@ -72,6 +85,7 @@ impl Session {
         mut backup: Box<dyn RecordSource>,
         database: String,
         name: String,
+        on_misplaced: OnMisplaced,
     ) -> SqlResult<Vec<String>> {
         if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
             let message = format!("the name of a database must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte");
@@ -99,7 +113,7 @@ impl Session {
         self.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
 
         let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Backup };
-        self.copy_database(&name, original, &mut *backup).boxed().await
+        self.copy_database_or(&name, original, &mut *backup, on_misplaced).boxed().await
     }
 }
 
@@ -113,11 +127,14 @@ impl SqlNode {
         backup: Box<dyn RecordSource>,
         database: String,
         name: String,
+        on_misplaced: OnMisplaced,
     ) -> BoxFuture<'_, SqlResult<Vec<String>>> {
         Box::pin(async move {
             let mut session = LocalSession::new(self.superuser_session(POSTGRES)?);
             let outcome = session
-                .call_session_method(move |session| session.restore_database(backup, database, name).boxed())
+                .call_session_method(move |session| {
+                    session.restore_database(backup, database, name, on_misplaced).boxed()
+                })
                 .await;
             session.close().await;
             outcome
