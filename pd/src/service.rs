@@ -331,10 +331,7 @@ impl Service {
                 let state = self.state.lock();
                 let status = |view| {
                     let mut placement = violations::placement_of(view, &state.cluster, &state.rules, now);
-                    let operator = state.operators.of_region(view.id());
-                    if operator.is_some_and(|operator| violations::is_outdated(&operator.plan, &state.cluster)) {
-                        placement.violations.push(proto::placement::OUTDATED_OPERATOR.to_owned());
-                    }
+                    placement.violations.extend(violations::of_operator(view, &state.cluster, &state.operators));
                     wire::RegionStatus { placement: Some(Box::new(placement)), ..view.into() }
                 };
                 let regions = state.cluster.regions(&range, r.limit as usize).into_iter().map(status).collect();

@@ -2,11 +2,15 @@
 
 use proto::{
     PeerRole, StoreId,
-    placement::{LabelSelector, MIXED_POLICIES, UNREPORTED},
+    placement::{LabelSelector, MIXED_POLICIES, OUTDATED_OPERATOR, UNREPORTED},
     wire::{RegionPlacement, StoreState},
 };
 
-use crate::{ClockReading, Cluster, Rules, cluster::RegionView, operator::Plan};
+use crate::{
+    ClockReading, Cluster, Rules,
+    cluster::RegionView,
+    operator::{Operators, Plan},
+};
 
 /// Returns the region's placement policy and the ways in which the region violates it. If the region spans several
 /// policies, that of its first key is used.
@@ -45,9 +49,15 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
     }
 }
 
+/// Returns the violation that the region's running operator is about to cause, if there is one.
+pub fn of_operator(view: &RegionView, cluster: &Cluster, operators: &Operators) -> Option<String> {
+    let operator = operators.of_region(view.id())?;
+    is_outdated(&operator.plan, cluster).then(|| OUTDATED_OPERATOR.to_owned())
+}
+
 /// Returns whether a running plan takes rows to a store that their constraints exclude, or may do so by a merge. The
 /// rules have then changed since it was made.
-pub fn is_outdated(plan: &Plan, cluster: &Cluster) -> bool {
+fn is_outdated(plan: &Plan, cluster: &Cluster) -> bool {
     let rules = cluster.placement_rules();
     let policy_of = |id| cluster.region(id).map(|view| &rules.policies()[rules.policy_at(&view.region.range.start)]);
     let Some(policy) = policy_of(plan.region) else { return false };

@@ -401,7 +401,8 @@ impl PlanScript {
         let line = |view: &RegionView| {
             let mark = |store| if view.is_led_by(store) { "*" } else { "" };
             let stores = Vec::from_iter(view.voters().map(|peer| format!("{}{}", peer.store, mark(peer.store))));
-            let found = violations::placement_of(view, &self.cluster, &self.rules, self.now).violations;
+            let mut found = violations::placement_of(view, &self.cluster, &self.rules, self.now).violations;
+            found.extend(violations::of_operator(view, &self.cluster, &self.operators));
             let verdict = if found.is_empty() { "in place".into() } else { found.join("; ") };
             format!("{} on {}: {verdict}\n", view.id(), stores.join(" "))
         };

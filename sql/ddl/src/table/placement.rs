@@ -8,6 +8,7 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
     snapshot::placement::{CONSTRAINTS, DEFAULT_REPLICAS, PlacementNotes, StorageConstraints, assign, system_policy},
+    store,
     summary::Feature,
 };
 use gateway::{
@@ -18,6 +19,7 @@ use proto::{
     placement::PlacementPolicy,
     wire::{Store, StoreState},
 };
+use table::statistics::object::objects_of;
 
 use crate::PendingDdl;
 
@@ -172,6 +174,7 @@ pub async fn note_moves(
     let tables = Vec::from_iter(changed.flat_map(|table| catalog.with_partitions(table.id)));
 
     let mut storage = StorageConstraints::new();
+    let mut constrained_ids = Vec::new();
     for table in tables.into_iter().filter(|table| has_shared_rows(table)) {
         let Some(old) = before.by_id(table.id) else { continue };
         let constraints = catalog.declared_constraints(table);
@@ -181,12 +184,43 @@ pub async fn note_moves(
             continue;
         }
         pending.moves.table_ids.insert(table.id);
+        if catalog.constraints_of(table).is_some() {
+            constrained_ids.push(table.id);
+        }
     }
 
     if !storage.is_empty() {
         let changed = catalog.with_placement_of(&gateway.known_catalog());
         gateway.check_rules_for(&changed, storage).await?;
     }
+    delete_shared_statistics(gateway, &catalog, constrained_ids).await
+}
+
+/// Deletes the statistics that have values of these tables, but lie with the system tables: those of their ancestors'
+/// columns, and the statistics objects of both. Like ANALYZE, it outlasts a rollback.
+async fn delete_shared_statistics(gateway: &Gateway, catalog: &CatalogSnapshot, mut ids: Vec<u32>) -> SqlResult<()> {
+    let mut keys = BTreeSet::new();
+    while let Some(id) = ids.pop() {
+        for object in objects_of(catalog, id) {
+            keys.insert(store::statistics_key(store::OBJECT_STATISTICS, catalog.relation_id(object.id).into()));
+        }
+
+        let Some(table) = catalog.by_id(id) else { continue };
+        for parent in table.family.parents.iter().filter_map(|parent| catalog.by_id(*parent)) {
+            if keys.insert(store::statistics_key(store::COLUMN_STATISTICS, parent.storage_id)) {
+                ids.push(parent.id);
+            }
+        }
+    }
+    if keys.is_empty() {
+        return Ok(());
+    }
+
+    let txn = gateway.client().begin().await?;
+    for key in keys {
+        txn.delete(key)?;
+    }
+    store::commit(&txn).await?;
     Ok(())
 }
 

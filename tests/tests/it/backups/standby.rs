@@ -130,7 +130,7 @@ impl Sites {
     }
 }
 
-async fn until_true(node: &Node, query: &str) {
+pub(super) async fn until_true(node: &Node, query: &str) {
     wait::until(query, READY_LIMIT, || async {
         let holds: Option<bool> = node.connect().await?.query_one(query, &[]).await?.get(0);
         ensure!(holds == Some(true), "not yet");

@@ -5,6 +5,7 @@ mod exact_times;
 mod health;
 mod long_rows;
 mod membership;
+pub(crate) mod placed_rows;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 pub(crate) mod placement;
 mod placement_rules;
