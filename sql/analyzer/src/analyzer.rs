@@ -32,6 +32,8 @@ pub struct Analyzer<'a> {
     pub(crate) untyped_parameters: Vec<(usize, Option<usize>)>,
     /// The columns of the publisher's rows, if the statement is one of a subscription.
     pub(crate) remote_columns: Option<Vec<pg::tree::Column>>,
+    /// Whether a finished expression has had a value of the type `tid`.
+    pub(crate) has_met_tid: bool,
     nesting: usize,
 }
 
@@ -125,6 +127,7 @@ impl<'a> Analyzer<'a> {
             source: Source::default(),
             untyped_parameters: Vec::new(),
             remote_columns: None,
+            has_met_tid: false,
             nesting: 0,
         };
         analyzer.source.path = analyzer.path_of(&session.schemas);

@@ -1,114 +1,210 @@
-//! The statements by which tools copy or change a table in parts. They take `ctid` for a row's position in a file, but
-//! in FlareDB it follows from the row's key, and lies far beyond the table's size.
+//! The statements by which tools copy or change a table in parts. They take `ctid` for a row's position in a file, so
+//! their comparisons, and the texts that they take apart, get the meaning that [`pg::row_locator`] describes.
 
 use pg::{
-    Result, Value, oid, oids,
-    parse::parsed::not_yet,
-    row_locator,
-    tree::{self, BoolOp, Expr, ExprKind, Query, SortGroup, Target},
+    oid, oids, row_locator,
+    tree::{self, BoolOp, Expr, ExprKind, Query, Relation, SortGroup, Target},
 };
 
 /// `pg_attribute.attnum` of `ctid`.
 const CTID: i16 = -1;
+/// The `pg_proc.oid` of `tidgt`.
+const TID_GT: u32 = 2790;
+/// The `pg_proc.oid` of `tidlt`.
+const TID_LT: u32 = 2791;
 /// The `pg_proc.oid` of `tidge`.
 const TID_GE: u32 = 2792;
 /// The `pg_proc.oid` of `tidle`.
 const TID_LE: u32 = 2793;
-/// The `pg_proc.oid` of `tidgt`, `tidlt`, `tidge` and `tidle`.
-const TID_INEQUALITIES: [u32; 4] = [2790, 2791, TID_GE, TID_LE];
+const TID_INEQUALITIES: [u32; 4] = [TID_GT, TID_LT, TID_GE, TID_LE];
 /// The `pg_proc.oid` of `tideq`.
 const TID_EQ: u32 = 1292;
 /// An ascending sort key of the type `tid`, with the oids of `<`, `tidlt` and `tideq`.
 const TID_ORDER: SortGroup =
-    SortGroup { target: 0, operator: 2799, sort: 2791, equal: TID_EQ, nulls_first: false, hashable: true };
+    SortGroup { target: 0, operator: 2799, sort: TID_LT, equal: TID_EQ, nulls_first: false, hashable: true };
+/// The beginnings of the names of the built-in functions that take their first argument apart.
+const PARSERS: [&str; 16] = [
+    "btrim",
+    "left",
+    "ltrim",
+    "overlay",
+    "point",
+    "position",
+    "regexp_",
+    "replace",
+    "right",
+    "rtrim",
+    "split_part",
+    "starts_with",
+    "string_to_",
+    "strpos",
+    "substr",
+    "translate",
+];
+/// The operators that match their first operand with a pattern.
+const MATCHERS: [&str; 8] = ["~", "~*", "!~", "!~*", "~~", "~~*", "!~~", "!~~*"];
 
 fn is_ctid(expr: &Expr) -> bool {
     expr.ty == oid::TID && matches!(&expr.kind, ExprKind::Var(var) if var.attnum == CTID)
 }
 
-/// If `condition` compares `ctid` by `function`, returns the other operand.
-fn ctid_bound(condition: &Expr, function: u32) -> Option<&Expr> {
-    let ExprKind::Func(call) = &condition.kind else { return None };
-    let [column, value] = &call.args[..] else { return None };
-    (call.oid == function && is_ctid(column)).then_some(value)
-}
-
-/// Returns whether a `tid` is a parameter, or the end of a page other than the highest one.
-fn may_be_page_end(tid: &Expr) -> bool {
-    match &tid.kind {
-        ExprKind::Const(Value::Int8(packed)) => *packed as u16 == u16::MAX && (*packed >> 16) < i64::from(u32::MAX),
-        other => matches!(other, ExprKind::Param(_)),
-    }
-}
-
-/// Fails with 0A000 if WHERE has `ctid BETWEEN` up to the end of a page. A tool that reads such ranges stops at the
-/// table's size, and would miss most rows. Tools that cut at the beginnings of pages leave their last range open.
-pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
-    let mut is_page_range = |expr: &Expr, _: usize| {
-        let ExprKind::Bool(BoolOp::And, parts) = &expr.kind else { return None };
-        let has_start = parts.iter().any(|part| ctid_bound(part, TID_GE).is_some());
-        (has_start && parts.iter().any(|part| ctid_bound(part, TID_LE).is_some_and(may_be_page_end))).then_some(())
-    };
-    if query.filter.as_ref().is_some_and(|filter| filter.find(0, &mut is_page_range).is_some()) {
-        let hint = "A row's ctid may lie beyond the table's size. Divide the table by its primary key.";
-        return Err(not_yet("a closed range of pages by ctid").with_hint(hint));
-    }
-    Ok(())
-}
-
-/// Makes a statement that writes or locks rows fail with 0A000 where it takes `ctid` for a position. A reader may leave
-/// its last range open and get all rows there, but a writer cannot be told from one that stops early.
-pub(super) fn guard_write(statement: &mut Query) -> Result<()> {
+/// Rewrites a statement that has values of the type `tid`.
+pub(super) fn adapt_to_locators(statement: &mut Query) {
     let mut reads_ctid = false;
-    let mut reads_page = false;
-    tree::visit_all(statement, &mut |_| {}, &mut |expr| {
+    let mut seeks_ctid = false;
+    let mut has_bounds = false;
+    tree::visit_exprs(statement, &mut |expr| {
+        let function = tree::called_function(expr).unwrap_or_default();
         reads_ctid |= is_ctid(expr);
-        reads_page |= expr.ty == oid::POINT && cast_operand(expr).and_then(cast_operand).is_some_and(is_ctid);
+        seeks_ctid |= function == TID_EQ && expr.children().into_iter().any(is_ctid);
+        has_bounds |= TID_INEQUALITIES.contains(&function);
     });
-    if !reads_ctid {
-        return Ok(());
-    }
-    if reads_page {
-        return Err(row_locator::page_error());
-    }
 
-    tree::try_visit_queries_mut(statement, &mut |query| {
-        query.exprs_mut().into_iter().for_each(guard_locators);
-        Ok(())
-    })
+    // Without bounds, a `tid` that is made from a text can only be meant to name a row, wherever it stands.
+    let rewriter = Rewriter { reads_ctid, guards_made_values: seeks_ctid && !has_bounds };
+    tree::visit_queries_mut(statement, &mut |query| {
+        let tid_columns = Vec::from_iter(query.relations.iter().map(columns_with_tid));
+        query.exprs_mut().into_iter().for_each(|expr| rewriter.rewrite(expr, &tid_columns));
+        add_range_tests(query);
+    });
+    add_ctid_order(statement);
 }
 
-fn cast_operand(expr: &Expr) -> Option<&Expr> {
-    if let ExprKind::CoerceViaIo(operand, _) = &expr.kind { Some(operand) } else { None }
+/// Returns for each column of a subquery whether it is computed from a `tid`. Returns nothing for other relations.
+fn columns_with_tid(relation: &Relation) -> Vec<bool> {
+    let Some(subquery) = &relation.subquery else { return Vec::new() };
+    let tid_columns = Vec::from_iter(subquery.relations.iter().map(columns_with_tid));
+    subquery.outputs().map(|target| has_tid(&target.expr, &tid_columns)).collect()
 }
 
-/// Guards each `tid` outside subqueries that is read from a text, or is an operand of a comparison.
-fn guard_locators(expr: &mut Expr) {
-    expr.children_mut().into_iter().for_each(guard_locators);
-    if expr.ty == oid::TID && matches!(expr.kind, ExprKind::Const(_) | ExprKind::CoerceViaIo(..)) {
-        *expr = row_locator::guarded(expr.take());
-        return;
+/// Returns whether `expr` is a `tid`, or a function or a cast of one. `tid_columns` has the [`columns_with_tid`] of its
+/// query's relations.
+fn has_tid(expr: &Expr, tid_columns: &[Vec<bool>]) -> bool {
+    match &expr.kind {
+        _ if expr.ty == oid::TID => true,
+        ExprKind::Var(var) if var.levels_up == 0 => {
+            let at = usize::try_from(var.attnum - 1).ok();
+            at.and_then(|at| tid_columns.get(var.relation)?.get(at)) == Some(&true)
+        }
+        ExprKind::Func(_) | ExprKind::CoerceViaIo(..) | ExprKind::Relabel(..) => {
+            expr.children().into_iter().any(|operand| has_tid(operand, tid_columns))
+        }
+        _ => false,
+    }
+}
+
+/// Returns the text that `expr` takes apart, if it does.
+fn parsed_text(expr: &mut Expr) -> Option<&mut Expr> {
+    let is_parser = |function: u32| {
+        let name = tree::function(function).map_or("", |function| function.name);
+        PARSERS.iter().any(|prefix| name.starts_with(prefix))
+            || tree::operator(function).is_some_and(|operator| MATCHERS.contains(&operator))
+    };
+    let operand = match &mut expr.kind {
+        ExprKind::CoerceViaIo(operand, _) if expr.ty == oid::POINT => &mut **operand,
+        ExprKind::Func(call) if is_parser(call.oid) => call.args.first_mut()?,
+        _ => return None,
+    };
+    matches!(operand.ty, oid::TEXT | oid::VARCHAR).then_some(operand)
+}
+
+struct Rewriter {
+    /// Whether the statement reads a table's `ctid`. If not, a column of the type `tid` keeps its operators, and so
+    /// its indexes.
+    reads_ctid: bool,
+    /// Whether each constant `tid`, and each that is read from a text, must be a locator.
+    guards_made_values: bool,
+}
+
+impl Rewriter {
+    /// Rewrites the nodes of `expr` outside subqueries.
+    fn rewrite(&self, expr: &mut Expr, tid_columns: &[Vec<bool>]) {
+        // The comparisons of the fields of rows must stay operators.
+        if let ExprKind::RowCompare(rows) = &mut expr.kind {
+            for field in &mut rows.ops {
+                field.children_mut().into_iter().for_each(|operand| self.rewrite(operand, tid_columns));
+                self.guard_operands(field);
+            }
+            return;
+        }
+
+        expr.children_mut().into_iter().for_each(|operand| self.rewrite(operand, tid_columns));
+        if let Some(text) = parsed_text(expr).filter(|text| has_tid(text, tid_columns)) {
+            *text = row_locator::on_first_page(text.take());
+        }
+
+        match &mut expr.kind {
+            ExprKind::Const(_) | ExprKind::CoerceViaIo(..) if expr.ty == oid::TID && self.guards_made_values => {
+                *expr = row_locator::guarded(expr.take());
+            }
+            ExprKind::Func(call) if TID_INEQUALITIES.contains(&call.oid) => {
+                let or_equal = matches!(call.oid, TID_LE | TID_GE);
+                if let [left, right] = &mut call.args[..]
+                    && self.may_compare_with_place([&*left, &*right])
+                {
+                    let (first, second) =
+                        if matches!(call.oid, TID_LT | TID_LE) { (left, right) } else { (right, left) };
+                    *expr = row_locator::comparison(first.take(), second.take(), or_equal);
+                }
+            }
+            _ => self.guard_operands(expr),
+        }
     }
 
-    let (function, operands) = match &mut expr.kind {
-        ExprKind::Func(call) => (call.oid, &mut call.args),
-        ExprKind::ScalarArrayOp { func, args, .. } => (*func, args),
-        _ => return,
-    };
-
-    // An equality of columns stays as it is, so that the planner finds the rows by key.
-    let needs_guard = |operand: &&mut Expr| match operand.kind {
-        ExprKind::Var(_) | ExprKind::SubColumn(_) if function == TID_EQ => false,
-        _ => (function == TID_EQ || TID_INEQUALITIES.contains(&function)) && !is_ctid(operand),
-    };
-    for operand in operands.iter_mut().filter(needs_guard) {
-        *operand = row_locator::guarded(operand.take());
+    /// Returns whether one of two values of the type `tid` may be a locator while the other is a place.
+    fn may_compare_with_place(&self, operands: [&Expr; 2]) -> bool {
+        !operands.into_iter().all(is_ctid)
+            && operands.iter().any(|operand| operand.as_const().is_none())
+            && (self.reads_ctid || operands.iter().all(|operand| operand.as_var().is_none()))
     }
+
+    /// If `expr` compares a column of the type `tid` with other values, makes it fail for those that are places.
+    fn guard_operands(&self, expr: &mut Expr) {
+        let (function, operands) = match &mut expr.kind {
+            ExprKind::Func(call) => (call.oid, &mut call.args),
+            ExprKind::ScalarArrayOp { func, args, .. } => (*func, args),
+            _ => return,
+        };
+        let compares_tids = function == TID_EQ || TID_INEQUALITIES.contains(&function);
+        if !(self.reads_ctid && compares_tids && operands.iter().any(|operand| operand.as_var().is_some())) {
+            return;
+        }
+
+        // An equality of columns stays as it is, so that the planner finds the rows by key.
+        let needs_guard = |operand: &&mut Expr| !matches!(operand.kind, ExprKind::Var(_) | ExprKind::SubColumn(_));
+        for operand in operands.iter_mut().filter(needs_guard) {
+            *operand = row_locator::guarded(operand.take());
+        }
+    }
+}
+
+/// Adds to WHERE, for each of its variable bounds on `ctid`, the test whether any row can satisfy it. That test does not
+/// read the table, so of a walk's ranges only the first costs a scan. The planner decides constant bounds.
+fn add_range_tests(query: &mut Query) {
+    fn collect(condition: &Expr, tests: &mut Vec<Expr>) {
+        if let ExprKind::Bool(BoolOp::And, parts) = &condition.kind {
+            parts.iter().for_each(|part| collect(part, tests));
+        }
+
+        let Some((first, second, or_equal)) = row_locator::as_comparison(condition) else { return };
+        let is_bound = |expr: &Expr| expr.as_const().is_none() && !tree::has_subquery(expr) && !tree::is_volatile(expr);
+        let locator = |value| Expr::new(ExprKind::Const(value), oid::TID);
+        if is_ctid(first) && is_bound(second) {
+            tests.push(row_locator::comparison(locator(row_locator::LEAST), second.clone(), or_equal));
+        } else if is_ctid(second) && is_bound(first) {
+            tests.push(row_locator::comparison(first.clone(), locator(row_locator::GREATEST), or_equal));
+        }
+    }
+
+    let mut conditions = Vec::new();
+    query.filter.iter().for_each(|filter| collect(filter, &mut conditions));
+    conditions.extend(query.filter.take());
+    query.filter = Expr::connect(BoolOp::And, conditions);
 }
 
 /// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,
 /// and tools resume an interrupted copy after the last `ctid` that they have received.
-pub(super) fn add_ctid_order(query: &mut Query) {
+fn add_ctid_order(query: &mut Query) {
     let is_plain_scan = matches!(&query.relations[..], [table] if oids::is_user_defined(table.oid))
         && query.write.is_none()
         && query.limit_clause.count.is_none()

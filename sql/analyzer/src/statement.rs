@@ -120,16 +120,12 @@ impl Analyzer<'_> {
 
         self.expand_query(&mut query)?;
         self.lay_out(&mut query)?;
-        let mut writes = false;
         tree::try_visit_queries_mut(&mut query, &mut |query| {
-            writes |= query.write.is_some() || !query.row_marks.is_empty();
-            query.exprs_mut().into_iter().try_for_each(|expr| self.fill_all_arguments(expr, true))?;
-            ctid_scans::check_page_ranges(query)
+            query.exprs_mut().into_iter().try_for_each(|expr| self.fill_all_arguments(expr, true))
         })?;
-        if writes {
-            ctid_scans::guard_write(&mut query)?;
+        if self.has_met_tid {
+            ctid_scans::adapt_to_locators(&mut query);
         }
-        ctid_scans::add_ctid_order(&mut query);
 
         let of_tables =
             if has_rows && authority.is_some() { self.table_functions(&query)? } else { Default::default() };
@@ -155,6 +151,7 @@ impl Analyzer<'_> {
     /// Puts the arguments of each call outside subqueries in order, and adds the defaults of the others. In a
     /// statement, calls also get the present casts to `text`. What a table stores must not depend on those.
     pub(crate) fn fill_all_arguments(&mut self, expr: &mut Expr, is_statement: bool) -> Result<()> {
+        self.has_met_tid |= expr.ty == pg::oid::TID;
         match expr.kind {
             ExprKind::Const(_) | ExprKind::Var(_) => return Ok(()),
             ExprKind::Func(_) | ExprKind::Window(_) => {

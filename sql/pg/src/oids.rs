@@ -66,10 +66,14 @@ pub const UNSTORED_TABLE_PARTS: u32 = INLINE_CODE + 100;
 pub const PROVISIONAL: Range<u32> = 2_981_000_000..OWN_FUNCTIONS;
 /// The number added to a built-in function's oid to get the oid of FlareDB's own version of that function.
 pub const OWN_FUNCTIONS: u32 = 3_000_000_000;
-/// The made-up oid of the function that checks a `tid` in a write (`functions::row_locator`).
+/// The made-up oid of the function that checks a `tid` by which a row is sought (`functions::row_locator`).
 pub(crate) const ROW_LOCATOR: u32 = 9963;
 /// The same for a `tid[]`.
 pub(crate) const ROW_LOCATORS: u32 = 9964;
+/// The made-up oid of the function that compares a `ctid` with a place on a page.
+pub(crate) const TID_PRECEDES: u32 = 9965;
+/// The made-up oid of the function that puts the text of a `ctid` on page 0.
+pub(crate) const TID_TEXT: u32 = 9966;
 /// The made-up types that stand for predefined collations: the first one plus the collation's oid.
 pub(crate) const COLLATION_TYPES: Range<u32> = 3_070_000_000..COLLATED_SORTS.start;
 /// The made-up sort functions that stand for collators: the first one plus the collator's id.

@@ -44,6 +44,6 @@ UPDATE hashed SET n = -n WHERE n = 14;
 SELECT n FROM stored JOIN hashed ON hashed.ctid = locator ORDER BY n;
 SELECT count(*), sum(n) FROM hashed;
 -- Clients such as DuckDB read the offset as a signed number of 16 bits.
-SELECT bool_and((ctid::text::point)[1] BETWEEN 1 AND 32767) FROM (SELECT ctid FROM large UNION ALL SELECT ctid FROM hashed) own;
+SELECT bool_and(substr(tidsend(ctid), 5) BETWEEN '\x0001' AND '\x7fff') FROM (SELECT ctid FROM large UNION ALL SELECT ctid FROM hashed) own;
 SET client_min_messages = warning;
 DROP SCHEMA locators CASCADE;

@@ -99,8 +99,13 @@ pub(crate) const UNNEST: u32 = 2331;
 const FUNCTIONS: &[(u32, Implementation)] = &[
     (MATCH_ARRAY, Implementation::MatchArray),
     (super::current_of::OID, Implementation::Session(|arguments, at| super::current_of::call(arguments, at.host))),
-    (crate::oids::ROW_LOCATOR, Implementation::Called(|_, arguments| super::row_locator::call(arguments))),
-    (crate::oids::ROW_LOCATORS, Implementation::Called(|_, arguments| super::row_locator::call(arguments))),
+    (crate::oids::ROW_LOCATOR, Implementation::Called(|_, arguments| super::row_locator::call_guard(arguments))),
+    (crate::oids::ROW_LOCATORS, Implementation::Called(|_, arguments| super::row_locator::call_guard(arguments))),
+    (crate::oids::TID_PRECEDES, Implementation::Called(|_, arguments| super::row_locator::call_precedes(arguments))),
+    (
+        crate::oids::TID_TEXT,
+        Implementation::Called(|_, arguments| Ok(super::row_locator::call_on_first_page(arguments))),
+    ),
     (3181, Implementation::Called(|_, rows| super::record_image::is_equal(rows, true))),
     (3182, Implementation::Called(|_, rows| super::record_image::is_equal(rows, false))),
     (3183, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_lt))),

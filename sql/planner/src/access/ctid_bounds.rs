@@ -1,16 +1,12 @@
 //! Decides bounds on `ctid` that hold for all rows or for none, so that a client which reads a table by ranges of
-//! blocks causes only one scan. [`table::codec::locator`] says why its ranges are of these two kinds.
+//! blocks causes only one scan. [`pg::row_locator`] says why its ranges are of these two kinds.
 
 use std::{borrow::Cow, rc::Rc};
 
-use pg::{eval::as_column, tree::Expr};
-use table::codec::locator;
+use pg::{Value, eval::as_column, row_locator, tree::Expr};
 
 use super::{Condition, TableRelation};
-use crate::{
-    plan::{ColumnId, ScanColumn},
-    predicate::{Predicate, Test},
-};
+use crate::plan::{ColumnId, ScanColumn};
 
 /// Returns `conditions` without the bounds on `ctid` that all rows of `relation` satisfy, or `None` if no row can
 /// satisfy one of the bounds.
@@ -36,12 +32,12 @@ pub(super) fn simplify_ctid_bounds<'a>(
 
 /// If `condition` is a bound on the column `ctid` with the same result for all rows, returns that result.
 fn constant_result(condition: &Expr, ctid: ColumnId) -> Option<bool> {
-    let predicate = Predicate::of(condition, &|expr| as_column(expr) == Some(ctid))?;
-    let Test::Compare(strategy, bound) = predicate.test else { return None };
-    if as_column(predicate.subject) != Some(ctid) || bound.ty != pg::oid::TID {
-        return None;
-    }
+    let (first, second, or_equal) = row_locator::as_comparison(condition)?;
+    let result_for = |row: &Value| {
+        let operand = |expr: &Expr| if as_column(expr) == Some(ctid) { Some(row) } else { expr.as_const() }.cloned();
+        row_locator::precedes(&operand(first)?, &operand(second)?, or_equal).ok()?.as_bool()
+    };
 
-    let are_rows_above = locator::compare_all(bound.as_const()?)?.is_gt();
-    (strategy.is_lower_bound() != strategy.is_upper_bound()).then(|| strategy.is_lower_bound() == are_rows_above)
+    let result = result_for(&row_locator::LEAST)?;
+    (result_for(&row_locator::GREATEST)? == result).then_some(result)
 }

@@ -11,11 +11,8 @@
 //! The hash is SHA-256 of the row's key and stored value, so a locator identifies one version of a row. Two rows with
 //! hashed keys may share a locator, so a statement that writes by `ctid` must check for that.
 //!
-//! Clients such as DuckDB cut a table into ranges of blocks by its size, and leave the last range open. A locator says
-//! nothing about a row's position, so each range that can hold a row costs a scan of the whole table. Therefore all
-//! locators lie beyond the size of a table: the last range has all rows, and the others are known to be empty.
-
-use std::cmp::Ordering;
+//! A locator says nothing about a row's position. All lie beyond the size of a table, which tells them from the places
+//! that clients compute from page numbers; see [`pg::row_locator`].
 
 use bytes::Bytes;
 use catalog::{
@@ -23,7 +20,10 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
 };
-use pg::{Value, row_locator::FIRST_BLOCK};
+use pg::{
+    Value,
+    row_locator::{END_BLOCK, FIRST_BLOCK, OFFSETS},
+};
 use sha2::{Digest, Sha256};
 
 use super::{TableCodec, toast};
@@ -34,12 +34,6 @@ const FORM_SIZE: u64 = 1 << 45;
 /// The number of hash bits in a `ctid` that embeds the row's integer key: 16 for a key below 2^29, and 8 for a key
 /// below 2^37. The hash tells versions of the row apart.
 const VERSION_BITS: [u32; 2] = [16, 8];
-/// The number of offsets per block in a `ctid`, which is a pair (block, offset). Offsets start at 1: PostgreSQL never
-/// uses offset 0, and clients use it as the boundary of `ctid` range scans. They end at 32,767, because clients such as
-/// DuckDB read them as signed numbers.
-const OFFSETS: u64 = i16::MAX as u64;
-/// The block number above those of all rows, with which clients end their last range.
-const END_BLOCK: u64 = u32::MAX as u64;
 
 /// A row's locator: the number behind its `ctid`, which identifies one version of the row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,15 +107,6 @@ impl Locator {
     }
 }
 
-/// Returns how the `ctid` of every stored row compares with the value `tid`, or `None` if that depends on the row.
-pub fn compare_all(tid: &Value) -> Option<Ordering> {
-    match tid {
-        Value::Int8(packed) if packed.cast_unsigned() <= FIRST_BLOCK << 16 => Some(Ordering::Greater),
-        Value::Int8(packed) if packed.cast_unsigned() >= END_BLOCK << 16 => Some(Ordering::Less),
-        _ => None,
-    }
-}
-
 /// Returns error 54000 for a `ctid` that is only a hash of its row, and so may match more than one row.
 pub fn ambiguous() -> SqlError {
     SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "ctid does not identify the rows of this table")
@@ -143,7 +128,7 @@ mod tests {
             let of = |codec: &TableCodec, value| Locator::of(&table, codec, &codec.key(&row).unwrap(), &[value]).unwrap();
             let locator = of(&codec, 0);
             prop_assert!((1..9).any(|value| of(&codec, value) != locator));
-            prop_assert_eq!(compare_all(&locator.value()), None);
+            prop_assert_eq!(pg::row_locator::precedes(&locator.value(), &Value::Int8(1 << 16), false).unwrap(), Value::Bool(true));
             let mut tid = pg::io::send(pg::oid::TID, &locator.value()).unwrap();
             prop_assert!(i16::from_be_bytes([tid[4], tid[5]]) > 0);
             prop_assert_eq!(Locator::decode(&tid), Some(locator));

@@ -13,7 +13,7 @@ use rupg_types::oid::{
 
 use crate::{
     collation::KEY_FUNCTION,
-    oids::{FLAREDB, INFORMATION_SCHEMA, INTERNAL, OWN_FUNCTIONS, ROW_LOCATOR, ROW_LOCATORS},
+    oids::{FLAREDB, INFORMATION_SCHEMA, INTERNAL, OWN_FUNCTIONS, ROW_LOCATOR, ROW_LOCATORS, TID_PRECEDES, TID_TEXT},
 };
 
 /// `pg_proc.oid` of `pg_column_size`.
@@ -88,6 +88,8 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
             ProcRow { volatile: b's', ..internal(9957, "current_of", &[TEXT, OID, BOOL], BYTEA) },
             ProcRow { strict: true, ..internal(ROW_LOCATOR, "row_locator", &[TID], TID) },
             ProcRow { strict: true, ..internal(ROW_LOCATORS, "row_locators", &[TID_ARRAY], TID_ARRAY) },
+            ProcRow { strict: true, ..internal(TID_PRECEDES, "tid_precedes", &[TID, TID, BOOL], BOOL) },
+            ProcRow { strict: true, ..internal(TID_TEXT, "tid_on_first_page", &[TEXT], TEXT) },
             ProcRow {
                 namespace: FLAREDB,
                 retset: true,
