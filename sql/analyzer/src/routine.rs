@@ -218,10 +218,6 @@ impl Analyzer<'_> {
 
     /// Builds the cast of `$1` that an assignment of PL/pgSQL applies, ready for `eval`.
     pub fn procedural_cast(&mut self, from: u32, to: u32, typmod: i32) -> Result<Expr> {
-        if matches!(from, oid::XID | oid::XID_ARRAY) && from != to {
-            return Err(pg::xmin_flow::xmin_conversion_error());
-        }
-
         let value = Expr::new(tree::ExprKind::Param(1), from);
         let refusal =
             |this: &Self| Error::new(SqlState::CANNOT_COERCE, format!("cannot cast to type {}", this.type_text(to)));

@@ -42,7 +42,7 @@ pub use state::PlanRequest;
 /// Plans a query or a write. Fails with 22012 or similar if constant folding fails, 0A000 for an unsupported construct,
 /// and 57014 after a cancel.
 pub fn plan(request: PlanRequest<'_>) -> SqlResult<plan::Plan> {
-    request.statement.check_xmin_uses(request.runtime, pg::xmin_flow::Caller::Client)?;
+    request.statement.follow_xmin(request.runtime, &[])?;
     request.runtime.activate();
     let mut state = state::PlannerState::new(request);
     let root = bind::plan_statement(&mut state, request.statement.query())?;

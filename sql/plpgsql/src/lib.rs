@@ -12,11 +12,13 @@
 //! A [`Program`] does not change after parsing, so all calls of a function share it. Each [`Sql`] has a number, under
 //! which the host caches its plan.
 
+mod flow;
 mod interpret;
 pub mod parse;
 mod program;
 mod report;
 
+pub use flow::Receiver;
 pub use interpret::{
     host::{Command, CommandKind, Constant, Host, Outcome},
     run,

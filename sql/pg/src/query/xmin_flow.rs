@@ -3,9 +3,9 @@
 //! A value is *tainted* if it is a table's `xmin`, or is computed from one and is no truth value, count or digest. The taint
 //! passes through subqueries, views, WITH queries, set operations, and the arguments and results of SQL functions.
 //!
-//! Beyond a statement, only the type carries it. So a tainted value may *leave* its statement, for a column, a setting
-//! or PL/pgSQL, only as an `xid`, and each `xid` that comes from there is tainted. A message or a JSON document may
-//! leave too, because it is no version number any more.
+//! The host of PL/pgSQL follows it through the variables of a function. A value that *leaves* for a column, a setting or
+//! another function cannot be followed. It may leave as an `xid` or a text, which serve to compare versions, but not as a
+//! number. An `xid` of unknown origin is tainted, but may just as well be a transaction id, and so has an `age`.
 
 use std::collections::BTreeMap;
 
@@ -28,56 +28,86 @@ type Taints = Vec<bool>;
 /// The functions whose result has their arguments as parts of a longer text.
 const EMBEDDING_FUNCTIONS: [&str; 6] = ["format", "concat", "concat_ws", "textcat", "anytextcat", "textanycat"];
 
-/// Who gets the result of a statement, and supplies its parameters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caller {
-    /// A client, or a statement whose own check covers this one.
-    Client,
-    /// A function in PL/pgSQL.
-    Procedural,
+/// The types in which `xmin` may leave. Their order is not that of transactions in PostgreSQL either.
+const TOKEN_TYPES: [u32; 10] = [
+    oid::XID,
+    oid::XID_ARRAY,
+    oid::TEXT,
+    oid::TEXT_ARRAY,
+    oid::VARCHAR,
+    oid::BPCHAR,
+    oid::BYTEA,
+    oid::JSON,
+    oid::JSONB,
+    oid::BOOL,
+];
+
+/// What is known of a value's origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Taint {
+    /// It does not come from `xmin`.
+    Clean,
+    /// It comes from an `xid` that may be `xmin` or a transaction id.
+    Unknown,
+    /// It comes from a table's `xmin`.
+    Xmin,
+}
+
+impl Taint {
+    /// Returns the taint of a value of which only the type is known.
+    pub fn of_type(ty: u32) -> Self {
+        if is_xid(ty) { Taint::Unknown } else { Taint::Clean }
+    }
 }
 
 impl Statement {
-    /// Fails with 0A000 if the statement orders values that come from a table's `xmin`, lets one leave in another type,
+    /// Fails with 0A000 if the statement orders values that come from a table's `xmin`, lets one leave as a number,
     /// or reads them and asks for transaction ids to compare them with. Fails with 54001 if its SQL functions nest too
     /// deeply to be called.
-    pub fn check_xmin_uses(&self, runtime: &Runtime<'_>, caller: Caller) -> Result<()> {
+    ///
+    /// `parameters` has the taints of the first parameters. Returns those of the result's columns, or nothing if the
+    /// statement has no value that could be tainted.
+    pub fn follow_xmin(&self, runtime: &Runtime<'_>, parameters: &[Taint]) -> Result<Vec<Taint>> {
         let is_in_sql = |oid: &u32| self.catalog.function(*oid).is_some_and(|function| function.language == oids::SQL);
-        let mut may_be_tainted = self.functions.iter().filter(|oid| oids::is_user_defined(**oid)).any(is_in_sql);
+        let mut may_be_tainted = parameters.iter().any(|taint| *taint != Taint::Clean)
+            || self.functions.iter().filter(|oid| oids::is_user_defined(**oid)).any(is_in_sql);
         tree::visit_all(&self.query, &mut |_| {}, &mut |expr| may_be_tainted |= is_xid(expr.ty));
         if !may_be_tainted {
-            return Ok(());
+            return Ok(Vec::new());
         }
 
         runtime.activate();
-        let is_procedural = caller == Caller::Procedural;
-        let parameters = Vec::from_iter(self.parameters.iter().map(|ty| is_procedural && is_xid(*ty)));
         let mut flow = TaintAnalysis {
             runtime,
             catalog: &*self.catalog,
             call_results: Default::default(),
             scope: Default::default(),
-            // `OLD.xmin` of a trigger is a parameter.
-            has_read_xmin: parameters.contains(&true),
+            has_read_xmin: false,
+            has_xmin_parameter: parameters.contains(&Taint::Xmin),
             refusal: None,
             stack_error: None,
         };
-
-        let result = flow.visit_statement(&self.query, parameters);
-        let returning = self.query.write.as_ref().map_or(Some(&self.query), |write| write.returning.as_deref());
-        if is_procedural && let Some(query) = returning {
-            flow.reject_leaving(outputs(query), &result);
+        let result = flow.visit_statement(&self.query, parameters.iter().map(|taint| *taint != Taint::Clean).collect());
+        let taint = flow.taint();
+        if let Some(error) = flow.stack_error.or(flow.refusal) {
+            return Err(error);
         }
-        flow.stack_error.or(flow.refusal).map_or(Ok(()), Err)
+
+        let returning = self.query.write.as_ref().map_or(Some(&self.query), |write| write.returning.as_deref());
+        let columns = returning.into_iter().flat_map(outputs).zip(result);
+        Ok(columns
+            .map(|(value, is_tainted)| if is_tainted && !is_document(value) { taint } else { Taint::Clean })
+            .collect())
     }
 }
 
-/// Returns the error 0A000 for a value of `xmin` that is stored or assigned in another type than `xid`.
-pub fn xmin_conversion_error() -> Error {
-    not_yet("keeping xmin in another type than xid").with_hint(
-        "xmin has no order. Keep it in a column or a variable of the type xid. Convert a transaction id in the query \
-         that reads it.",
-    )
+/// Fails with 0A000 if a value with this taint may not leave, in the type `ty`, for a place where it is not followed.
+pub fn check_leaving(taint: Taint, ty: u32) -> Result<()> {
+    if taint != Taint::Xmin || TOKEN_TYPES.contains(&tree::base_type(ty)) {
+        return Ok(());
+    }
+    Err(not_yet("storing xmin, or passing it to or from a function, in another type than xid or text")
+        .with_hint("xmin has no order. Use the type xid or text for the column, the argument or the result."))
 }
 
 fn comparison_error(feature: &str) -> Error {
@@ -107,8 +137,10 @@ struct TaintAnalysis<'a> {
     /// The results of the functions visited so far, by oid and arguments.
     call_results: BTreeMap<(u32, Taints), Taints>,
     scope: TaintScope,
-    /// Whether a tainted value may be `xmin` itself. A stored `xid` may just as well be a transaction id.
+    /// Whether the statement reads a table's `xmin`.
     has_read_xmin: bool,
+    /// Whether an earlier statement has read one for a parameter.
+    has_xmin_parameter: bool,
     /// The error for the first unsupported use.
     refusal: Option<Error>,
     /// The error of a call that was nested too deeply. No further function is visited after it.
@@ -135,13 +167,24 @@ fn outputs(query: &Query) -> impl Iterator<Item = &Expr> {
     query.outputs().map(|target| &target.expr)
 }
 
-/// Returns whether the tainted value of an expression may leave its statement.
-fn may_leave(expr: &Expr) -> bool {
+/// Returns whether a value is a message, a JSON document or a row, which is no version even if it contains one.
+fn is_document(expr: &Expr) -> bool {
     match &expr.strip_implicit().kind {
-        _ if is_xid(expr.ty) || matches!(expr.ty, oid::JSON | oid::JSONB) => true,
+        _ if matches!(expr.ty, oid::JSON | oid::JSONB) => true,
+        ExprKind::Row(..) => true,
         ExprKind::Func(call) => expr.ty == oid::TEXT && is_named(call.oid, &EMBEDDING_FUNCTIONS),
         _ => false,
     }
+}
+
+fn is_age(function: u32) -> bool {
+    tree::function(function).is_some_and(|function| function.body == "xid_age")
+}
+
+/// Returns the name of the function that `expr` itself calls, if that returns transaction ids.
+fn transaction_function(expr: &Expr) -> Option<&'static str> {
+    let function = tree::function(tree::called_function(expr)?)?;
+    TRANSACTION_FUNCTIONS.contains(&function.body).then_some(function.name)
 }
 
 /// Returns whether the analysis cannot see what a function does with its arguments, or where its result comes from.
@@ -157,7 +200,6 @@ fn orders_operands(expr: &Expr) -> bool {
         catalog::type_of(expr.ty).is_some_and(|row| matches!(row.kind, TypeKind::Range(_) | TypeKind::Multirange(_)))
     };
     match &expr.kind {
-        ExprKind::Func(call) if tree::function(call.oid).is_some_and(|function| function.body == "xid_age") => true,
         ExprKind::Func(call) => is_inequality(call.oid) || is_range(expr) || call.args.iter().any(is_range),
         ExprKind::ScalarArrayOp { func, .. } => is_inequality(*func),
         kind => matches!(kind, ExprKind::MinMax { .. }),
@@ -165,6 +207,22 @@ fn orders_operands(expr: &Expr) -> bool {
 }
 
 impl TaintAnalysis<'_> {
+    /// Returns the taint of the tainted values that have been visited.
+    fn taint(&self) -> Taint {
+        if self.has_read_xmin || self.has_xmin_parameter { Taint::Xmin } else { Taint::Unknown }
+    }
+
+    /// Notes a refusal if `condition`, which has a tainted operand, compares `xmin` with a transaction id.
+    fn reject_transaction_id(&mut self, condition: &Expr) {
+        let is_comparison = condition.ty == oid::BOOL && tree::called_function(condition).is_some();
+        if is_comparison
+            && self.taint() == Taint::Xmin
+            && let Some(name) = condition.find(0, &mut |expr, _| transaction_function(expr))
+        {
+            self.refusal.get_or_insert_with(|| comparison_error(&format!("xmin of a table together with {name}()")));
+        }
+    }
+
     fn reject_tainted_order(&mut self, is_tainted: bool) {
         if is_tainted {
             self.refusal.get_or_insert_with(|| comparison_error("the order of xmin"));
@@ -173,8 +231,10 @@ impl TaintAnalysis<'_> {
 
     /// Notes a refusal if one of `values` is tainted and may not leave the statement.
     fn reject_leaving<'e>(&mut self, values: impl Iterator<Item = &'e Expr>, taints: &[bool]) {
-        if values.zip(taints).any(|(value, is_tainted)| *is_tainted && !may_leave(value)) {
-            self.refusal.get_or_insert_with(xmin_conversion_error);
+        for (value, _) in values.zip(taints).filter(|(_, is_tainted)| **is_tainted) {
+            if let Err(error) = check_leaving(self.taint(), value.ty) {
+                self.refusal.get_or_insert(error);
+            }
         }
     }
 
@@ -343,11 +403,19 @@ impl TaintAnalysis<'_> {
         let operands = Vec::from_iter(expr.children().into_iter().map(|operand| self.visit_expr(operand)));
         let is_tainted = operands.contains(&true);
         self.reject_tainted_order(is_tainted && orders_operands(expr));
+        if is_tainted {
+            self.reject_transaction_id(expr);
+        }
 
         match &expr.kind {
+            ExprKind::Func(call) if is_tainted && is_age(call.oid) => {
+                self.reject_tainted_order(self.taint() == Taint::Xmin);
+                vec![false]
+            }
             ExprKind::Func(call) if is_opaque(call.oid) => {
                 self.reject_leaving(call.args.iter(), &operands);
-                vec![is_xid(expr.ty)]
+                let mut arguments = call.args.iter().zip(&operands);
+                vec![is_xid(expr.ty) || arguments.any(|(argument, is_tainted)| *is_tainted && argument.ty == expr.ty)]
             }
             ExprKind::Func(call) if is_tainted && is_named(call.oid, &["md5", "sha256"]) => vec![false],
             ExprKind::Row(..) | ExprKind::JoinRow(_) => operands,

@@ -22,6 +22,7 @@ use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
 use super::{
     parse::{self as parser, DeclaredTypes},
     query::ParameterizedQuery,
+    row_versions::VariableTaints,
     syntax::with_internal_query,
     types::RowShape,
 };
@@ -73,6 +74,8 @@ pub(super) struct CompiledFunction {
     pub output_row: Option<Rc<RowShape>>,
     /// The analysed forms of each SQL text, by its number, the last used first.
     pub queries: Vec<RefCell<Vec<Rc<ParameterizedQuery>>>>,
+    /// The variables that may hold a value of `xmin`.
+    pub variable_taints: RefCell<VariableTaints>,
     variant: FunctionSpecialization,
     /// `None` for the code of DO.
     definition: Option<Arc<Function>>,
@@ -200,6 +203,7 @@ impl CompiledFunction {
             outputs: Vec::new(),
             output_row: None,
             queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
+            variable_taints: RefCell::default(),
             variant: FunctionSpecialization::default(),
             definition: None,
             declared_types,

@@ -12,6 +12,7 @@ use pg::{
     oid, parse_within_memory,
     parsed::not_yet,
     quoted, tree,
+    xmin_flow::{Taint, check_leaving},
 };
 use plpgsql::{Sql, SqlMode};
 
@@ -142,6 +143,13 @@ pub(super) fn analyse_and_lock_tables(
         let analyzer = frame.analyzer(&view, &session).with_parameters(parameter_types_of(values));
         let is_dynamic = true;
         let query = AnalysedQuery::new(frame, parsed, analyzer, is_dynamic, |_| {})?;
+
+        // The statement is not a part of the function, so only types carry `xmin` to and from it.
+        let taints = query.follow_xmin(frame, &Vec::from_iter(values.iter().map(|typed| Taint::of_type(typed.oid))))?;
+        for (column, taint) in query.columns.iter().flat_map(|columns| &columns.fields).zip(taints) {
+            check_leaving(taint, column.oid)?;
+        }
+
         // If the catalog has changed during the wait for the locks, the query is analysed again.
         if query.try_lock_tables(frame)? {
             return Ok(query_row_source(Rc::new(query), values));

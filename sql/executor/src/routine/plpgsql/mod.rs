@@ -6,6 +6,7 @@
 //!   bind        turns the variables in a statement into parameters
 //!               element_reads: and the reads of their elements into further ones
 //!   query       analyses statements, and keeps them while they are valid
+//!               row_versions: and follows `xmin` through their variables
 //!   arithmetic  a shortcut for expressions over integers
 //!   dynamic     EXECUTE and utility statements
 //!   variables   reads and assigns variables;   values: holds them;   types: the fields of rows, and casts
@@ -21,6 +22,7 @@ mod host;
 mod parse;
 mod query;
 mod results;
+mod row_versions;
 mod rows;
 pub(super) mod syntax;
 mod types;

@@ -19,6 +19,7 @@ use pg::{
     oids::{self, SQL},
     overrides,
     tree::{self, Expr, ExprKind, Query},
+    xmin_flow::Taint,
 };
 use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
 
@@ -121,7 +122,6 @@ impl AnalysedQuery {
         };
 
         let prepare = |statement: Statement| {
-            statement.check_xmin_uses(&frame.expression_runtime(), pg::xmin_flow::Caller::Procedural)?;
             PreparedStatement::prepare(statement, parsed.text(), is_dynamic, &frame.expression_runtime())
                 .map_err(|error| error.with_position(None))
         };
@@ -138,6 +138,19 @@ impl AnalysedQuery {
             command_tag: tag,
             call_output_parameters: call_outputs,
         })
+    }
+
+    /// Checks the uses of `xmin`, given the taints of the parameters. Returns those of the result's columns, or nothing
+    /// if the query cannot have any.
+    pub(super) fn follow_xmin(&self, frame: &CallFrame<'_>, parameters: &[Taint]) -> Result<Vec<Taint>> {
+        let mut result = Vec::new();
+        for (index, statement) in self.statements().enumerate() {
+            let taints = statement.follow_xmin(&frame.expression_runtime(), parameters)?;
+            if self.result_statement_index == Some(index) {
+                result = taints;
+            }
+        }
+        Ok(result)
     }
 
     /// Returns the analysed statements.
@@ -537,7 +550,14 @@ impl FunctionCall<'_, '_> {
                 element_reads::hoist_subscripts_into_parameters(query, &mut binder.binding.borrow_mut());
             }
         })?;
-        let bound = ParameterizedQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
+        let binding = binder.binding.take();
+
+        let parameters = Vec::from_iter(binding.parameters.iter().map(|parameter| self.parameter_taint(parameter)));
+        let taints = query.follow_xmin(self.frame, &parameters)?;
+        if let Some(columns) = &query.columns {
+            self.follow_result(sql, columns, &taints)?;
+        }
+        let bound = ParameterizedQuery::new(self.frame, query, binding, sql.mode)?;
 
         // An assigned string constant is kept as text, to be read later as the target's type.
         let literal =
