@@ -14,7 +14,7 @@ use catalog::{
 use pg::Operation;
 use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage as Message, TupleData};
 use table::{
-    codec::{Pointers, TableCodec, row::StoredValue},
+    codec::{Pointers, TableCodec, row::StoredValue, toast::MAX_INLINE_FIELD_BYTES},
     expression::{DEFAULT_SETTINGS, Expression},
     read::long_values::column_flags,
     toast::has_pointers,
@@ -27,6 +27,8 @@ use crate::{
 
 /// The lowest oid of a type that is announced by a Type message. Those below are the same in every PostgreSQL server.
 const FIRST_ANNOUNCED_TYPE: u32 = 10_000;
+/// The `attstorage` of a column whose values PostgreSQL does not compress.
+const EXTERNAL_STORAGE: char = 'e';
 const OPERATIONS: [Operation; 4] = [Operation::Insert, Operation::Update, Operation::Delete, Operation::Truncate];
 
 /// Looks up publications by name. Fails with 42704 if one does not exist.
@@ -206,7 +208,7 @@ impl PublishedRelation {
     }
 
     /// Returns the positions of the long values that an UPDATE has kept. The new row marks them as unchanged, unless
-    /// the consumer needs them to find the row.
+    /// the consumer needs them to find the row, or PostgreSQL might keep them compressed within it and so send them.
     fn unchanged_columns(&self, change: &RowChange) -> SqlResult<Vec<usize>> {
         let (Some((_, old)), Some((_, new))) = (&change.old, &change.new) else { return Ok(Vec::new()) };
         let old_pointers = Pointers::of_row(old)?;
@@ -216,9 +218,14 @@ impl PublishedRelation {
 
         let new_pointers = Pointers::of_row(new)?;
         let is_unchanged = |column: &&SentColumn| {
-            let id = self.table.columns[column.position].id;
-            let is_kept = old_pointers.get(id).is_some_and(|pointer| new_pointers.get(id) == Some(pointer));
-            is_kept && (self.identity.is_full || !column.is_identity)
+            let descriptor = &self.table.columns[column.position];
+            let kept =
+                old_pointers.get(descriptor.id).filter(|pointer| new_pointers.get(descriptor.id) == Some(*pointer));
+            let Some(pointer) = kept else { return false };
+
+            let may_be_inline = pointer.stored_size as usize <= MAX_INLINE_FIELD_BYTES
+                && catalog::toast::storage(&self.table, descriptor) != EXTERNAL_STORAGE;
+            !may_be_inline && (self.identity.is_full || !column.is_identity)
         };
         Ok(self.columns.iter().filter(is_unchanged).map(|column| column.position).collect())
     }

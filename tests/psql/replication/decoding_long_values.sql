@@ -28,3 +28,14 @@ update d set v = repeat('e', 9000);
 truncate d;
 commit;
 select changes('p');
+-- A value that the statement assigns is sent, even if it is the same. So is one that PostgreSQL compresses into the row.
+create table e (id int primary key, n int, v text, small text);
+alter publication p add table e;
+select string_agg(md5(i::text), '') as long from generate_series(1, 400) i \gset
+insert into e values (1, 0, :'long', repeat('ab', 5000));
+update e set n = 1;
+update e set n = 2, v = :'long';
+update e set n = 3, v = :'long' where id = 1;
+insert into e values (1, 4, :'long') on conflict (id) do update set n = excluded.n, v = excluded.v;
+update e set n = 5 where length(v) > 0;
+select changes('p');

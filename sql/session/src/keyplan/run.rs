@@ -453,7 +453,7 @@ async fn run_update_or_delete(plan: &ModifyPlan, state: &ExecutionState<'_>) -> 
 /// Computes the change that the UPDATE or DELETE makes to each row.
 fn compute_row_changes(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<DecodedRow>) -> SqlResult<Vec<Change>> {
     let txn = state.reader.txn(plan.target.table.storage_id);
-    let change = |DecodedRow { key: old_key, datums: mut row, pointers: old_pointers }| {
+    let change = |DecodedRow { key: old_key, datums: mut row, pointers: mut old_pointers }| {
         let Some(assignments) = &plan.assignments else {
             return Ok(Change { old_key, old: Vec::new(), row, old_pointers });
         };
@@ -467,6 +467,7 @@ fn compute_row_changes(plan: &ModifyPlan, state: &ExecutionState<'_>, rows: Vec<
         for ((at, _), value) in assignments.iter().zip(values) {
             row[*at] = value;
         }
+        plan.target.renew_assigned_values(txn, &mut old_pointers, assignments.iter().map(|(at, _)| *at));
         Ok(Change { old_key, old, row, old_pointers })
     };
     rows.into_iter().map(change).collect()

@@ -237,7 +237,7 @@ impl TableCodec {
                 *kept_pointer.ok_or_else(|| SqlError::internal("a row was to share a long value with another"))?
             } else {
                 let bytes = column.field_bytes(&row[at])?;
-                if let Some(pointer) = old_pointer.filter(|pointer| pointer.is_for(&bytes)) {
+                if let Some(pointer) = old.reusable_for(column.id, &bytes) {
                     *pointer
                 } else {
                     let value = NewValue::new(new_id(), &bytes)?;

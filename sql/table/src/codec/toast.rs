@@ -192,7 +192,15 @@ pub fn unpack_chunk(chunk: &[u8], piece: &mut [u8]) -> SqlResult<()> {
 
 /// The pointers of one row version, each with its column's id. They include those of dropped columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pointers(Vec<(u32, Pointer)>);
+pub struct Pointers(Vec<ColumnPointer>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ColumnPointer {
+    column_id: u32,
+    pointer: Pointer,
+    /// Whether the row's next version keeps the pointer if it has an equal value.
+    is_reusable: bool,
+}
 
 impl Pointers {
     /// The pointers of a row that has no long value, or does not exist.
@@ -208,7 +216,9 @@ impl Pointers {
         let mut pointers = Vec::new();
         let mut fields = Fields::new(StoredValue::Lent(value))?;
         while let Some(field) = fields.next_raw_field()? {
-            pointers.extend(field.pointer.map(|pointer| (field.column_id, Pointer::decode(pointer))));
+            if let Some(pointer) = field.pointer.map(Pointer::decode) {
+                pointers.push(ColumnPointer { column_id: field.column_id, pointer, is_reusable: true });
+            }
         }
         Ok(Pointers(pointers))
     }
@@ -220,12 +230,25 @@ impl Pointers {
 
     /// Returns the pointer of the column with this id.
     pub fn get(&self, column_id: u32) -> Option<&Pointer> {
-        self.0.iter().find(|(id, _)| *id == column_id).map(|(_, pointer)| pointer)
+        self.0.iter().find(|entry| entry.column_id == column_id).map(|entry| &entry.pointer)
+    }
+
+    /// Returns the pointer that the row's next version keeps, if the column with this id has `value` there.
+    pub(super) fn reusable_for(&self, column_id: u32, value: &[u8]) -> Option<&Pointer> {
+        let entry = self.0.iter().find(|entry| entry.column_id == column_id && entry.is_reusable)?;
+        entry.pointer.is_for(value).then_some(&entry.pointer)
+    }
+
+    /// Makes the row's next version store the value of the column with this id anew, even if that is equal.
+    pub fn forbid_reuse(&mut self, column_id: u32) {
+        for entry in self.0.iter_mut().filter(|entry| entry.column_id == column_id) {
+            entry.is_reusable = false;
+        }
     }
 
     /// Returns all pointers, in the order of their columns' ids.
     pub fn iter(&self) -> impl Iterator<Item = &Pointer> {
-        self.0.iter().map(|(_, pointer)| pointer)
+        self.0.iter().map(|entry| &entry.pointer)
     }
 }
 

@@ -168,6 +168,15 @@ impl Target {
         TableRecorder::new(txn, self.table.id).is_some()
     }
 
+    /// If the table is published, makes an update store anew the long values at the `assigned` positions. Logical
+    /// decoding sends only those with a new pointer, and a consumer must get each value that a statement assigns.
+    #[inline]
+    pub fn renew_assigned_values(&self, txn: &Txn, old_pointers: &mut Pointers, assigned: impl Iterator<Item = usize>) {
+        if !old_pointers.is_empty() && self.is_recorded(txn) {
+            assigned.for_each(|at| old_pointers.forbid_reuse(self.table.columns[at].id));
+        }
+    }
+
     /// Returns the row lock mode of an UPDATE. As in PostgreSQL, it is weaker if no key value changes (manual, 13.3.2).
     pub fn update_lock(&self, changes: &[Change]) -> RowLockMode {
         if changes.iter().any(|change| self.changes_key(change)) {

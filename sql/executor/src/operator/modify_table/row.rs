@@ -131,7 +131,12 @@ impl<'a> ModifyTableContext<'a, '_> {
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_row_security(RowCheck::BeforeUpdate, &table, &old)?;
                 let change = match new {
-                    Some(row) => Change { old_key: key.clone(), old, old_pointers: self.old_pointers()?, row },
+                    Some(row) => Change {
+                        old_key: key.clone(),
+                        old,
+                        old_pointers: self.replaced_pointers(&table, assignments)?,
+                        row,
+                    },
                     None => self.evaluate_set_list(&table, key.clone(), old, assignments)?,
                 };
                 self.update(&table, change)?
@@ -238,7 +243,18 @@ impl<'a> ModifyTableContext<'a, '_> {
             let position = table.positions[*column];
             row[position] = values::datum(self.execution.eval(value)?, table.table().columns[position].column_type)?;
         }
-        Ok(Change { old_key, old, old_pointers: self.old_pointers()?, row })
+        Ok(Change { old_key, old, old_pointers: self.replaced_pointers(table, assignments)?, row })
+    }
+
+    /// Returns the pointers of the old row, for an update with this SET list.
+    fn replaced_pointers(&self, table: &ResultTable, assignments: &[(usize, Scalar)]) -> SqlResult<Pointers> {
+        let mut pointers = self.old_pointers()?;
+        if !pointers.is_empty() {
+            let txn = self.write_context.reader.txn(table.table().storage_id);
+            let assigned = assignments.iter().map(|(column, _)| table.positions[*column]);
+            table.target.renew_assigned_values(txn, &mut pointers, assigned);
+        }
+        Ok(pointers)
     }
 
     /// Returns the pointers to the long values of the row that is being updated or deleted.
