@@ -18,7 +18,7 @@ use table::codec::Xmin;
 
 use super::{
     rows::{format_key, int_datum, table_containing_key},
-    sessions::LockOwners,
+    sessions::{LockOwners, assigned_xid, shown_xid},
 };
 
 fn mode_name(lock: &RowLockStatus) -> &'static str {
@@ -171,22 +171,17 @@ pub(super) fn add_pg_transaction_locks(
 ) {
     let open_sessions =
         Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
-    let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);
     let id_of = |transaction: u64| {
         let assigned_id = open_sessions
             .iter()
             .find(|session| session.transaction == transaction)
-            .and_then(|session| assigned(session));
+            .and_then(|session| assigned_xid(session));
         let prepared_id = prepared.iter().find(|record| record.start_ts == transaction).map(|record| record.xid as u32);
         text(assigned_id.or(prepared_id).unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
     };
 
     let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_row_lock(lock));
-    let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));
-    let writes =
-        |table_use: &&TableUse| !table_use.waits && Modes::from_bits(table_use.modes as u8).cover(Mode::RowExclusive);
-    writers.extend(uses.iter().filter(writes).map(|table_use| table_use.transaction));
-
+    let writers = writing_transactions(locks, uses);
     let awaited =
         on_rows().filter(|lock| !lock.granted).filter_map(|lock| Some((lock.owner, *lock.waits_for.first()?)));
     let awaited = BTreeMap::from_iter(awaited);
@@ -205,13 +200,21 @@ pub(super) fn add_pg_transaction_locks(
         };
 
         push("virtualxid", text(transaction_label(session.transaction)), true);
-        if assigned(session).is_some() || writers.contains(&session.transaction) {
-            push("transactionid", id_of(session.transaction), true);
+        if let Some(xid) = shown_xid(session, &writers) {
+            push("transactionid", text(xid.to_string()), true);
         }
         if let Some(holder) = awaited.get(&session.transaction) {
             push("transactionid", id_of(*holder), false);
         }
     }
+}
+
+/// Returns the start timestamps of the transactions that have locked a row, or a table for writing.
+pub(super) fn writing_transactions(locks: &[(StoreId, RowLockStatus)], uses: &[TableUse]) -> BTreeSet<u64> {
+    let of_rows = locks.iter().filter(|(_, lock)| is_row_lock(lock)).map(|(_, lock)| lock.owner);
+    let writes =
+        |table_use: &&TableUse| !table_use.waits && Modes::from_bits(table_use.modes as u8).cover(Mode::RowExclusive);
+    of_rows.chain(uses.iter().filter(writes).map(|table_use| table_use.transaction)).collect()
 }
 
 /// Adds the row of `pg_locks` for an advisory lock or an awaited row lock. As in PostgreSQL, the row locks that a

@@ -15,6 +15,7 @@ use proto::{
     StoreId, Timestamp,
     wire::{AdmissionWait, Progress, RowLockStatus, SessionState, SessionStatus},
 };
+use table::codec::Xmin;
 
 use super::{View, rows::int_datum};
 
@@ -80,6 +81,18 @@ fn query_datum(session: &SessionStatus) -> Datum {
     text(String::from_utf8_lossy(&session.query))
 }
 
+/// Returns the `xid` of a session's transaction, if that has asked for its id.
+pub(super) fn assigned_xid(session: &SessionStatus) -> Option<u32> {
+    (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32)
+}
+
+/// Returns the `xid` under which a session's transaction is shown. One of `writers` that has not asked for its id has the
+/// `xmin` of its rows.
+pub(super) fn shown_xid(session: &SessionStatus, writers: &BTreeSet<u64>) -> Option<u32> {
+    let is_writer = session.transaction != 0 && writers.contains(&session.transaction);
+    assigned_xid(session).or(is_writer.then(|| Xmin::hashed(session.transaction).number()))
+}
+
 /// Adds the rows of `pg_stat_activity`. Without `pg_read_all_stats`, a user sees only the identifying columns of other
 /// roles' sessions.
 pub(super) fn add_activity_rows(
@@ -87,6 +100,7 @@ pub(super) fn add_activity_rows(
     catalog: &CatalogSnapshot,
     sessions: &[(StoreId, SessionStatus)],
     locks: &[(StoreId, RowLockStatus)],
+    writers: &BTreeSet<u64>,
 ) {
     let waiting: BTreeSet<u64> = locks.iter().filter(|(_, lock)| !lock.granted).map(|(_, lock)| lock.owner).collect();
     for (_, session) in sessions {
@@ -112,6 +126,7 @@ pub(super) fn add_activity_rows(
             ("usesysid", role.map_or(Datum::Null, Datum::Oid)),
             ("usename", text(&session.user)),
             ("application_name", text(&session.application_name)),
+            ("backend_xid", shown_xid(session, writers).map_or(Datum::Null, |xid| text(xid.to_string()))),
         ];
         let private = [
             ("xact_start", timestamp_datum(session.transaction_started_us)),

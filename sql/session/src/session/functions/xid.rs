@@ -2,7 +2,7 @@
 //!
 //! A transaction gets its id when it asks for it, or changes the schema in a block. The id is a new PD timestamp,
 //! so ids grow in real time on all nodes. The start timestamp is not used, because it may have been prefetched before
-//! the transaction began.
+//! the transaction began. A write alone costs no such request: `pg_current_xact_id_if_assigned()` makes it afterwards.
 
 use std::time::Duration;
 
@@ -54,6 +54,18 @@ impl Drop for PublishXidOnDrop<'_> {
 pub(crate) async fn current_xid(access: &mut TransactionAccess<'_>) -> SqlResult<u64> {
     access.txn().await?;
     assign_xid(access.gateway, access.backend).await
+}
+
+/// Returns whether the open transaction would have an id in PostgreSQL: it has asked for one, has written, or has locked
+/// a row.
+pub(crate) fn has_xid(access: &mut TransactionAccess<'_>) -> bool {
+    if access.backend.xid() != 0 {
+        return true;
+    }
+
+    let Some(open) = access.transaction.as_open_mut() else { return false };
+    let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
+    open.pending.is_some() || open.txn.as_ref().is_some_and(has_written)
 }
 
 /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
