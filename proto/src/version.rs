@@ -41,6 +41,8 @@ pub enum Feature {
     TableClaims,
     /// The extension `unaccent` with the rules of PostgreSQL 18.
     UnaccentRules,
+    /// A database that takes the cases of letters from its locale provider everywhere.
+    ProviderCases,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -54,6 +56,7 @@ impl Feature {
             | Feature::PortSecret
             | Feature::PastPrivilege
             | Feature::TableClaims
+            | Feature::ProviderCases
             | Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
         }
@@ -68,6 +71,7 @@ impl Feature {
             Feature::PastPrivilege => "the privilege to read the past",
             Feature::TableClaims => "keeping the past of single tables",
             Feature::UnaccentRules => "creating or updating the extension unaccent",
+            Feature::ProviderCases => "the cases of a locale provider",
             Feature::UpgradeTest => "the table that tests upgrades",
         }
     }

@@ -487,6 +487,9 @@ impl rupg_func::Session for Runtime<'_> {
         if name == crate::collation::LetterRules::SETTING {
             return self.catalog.default_collation().rules.ctype.setting_value().map(str::to_owned);
         }
+        if name == crate::collation::LexemeCases::SETTING {
+            return self.catalog.default_collation().rules.lexeme_cases.setting_value();
+        }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
             "timezone" => Some(now.as_ref().map_or(&self.session_snapshot.zone, |now| &now.zone).name().to_owned()),

@@ -210,6 +210,7 @@ impl LocaleOptions {
         let locale = DatabaseLocale {
             collate: collate.unwrap_or(inherited.collate),
             ctype: ctype.unwrap_or(inherited.ctype),
+            has_provider_cases: inherited.has_provider_cases && of_provider.is_some(),
             of_provider,
         };
         locale.check().map(|()| locale)

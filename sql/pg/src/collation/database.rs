@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::{Collation, CollationDefinition, DEFAULT, LetterRules, LocaleProvider};
+use super::{Collation, CollationDefinition, DEFAULT, LetterRules, LexemeCases, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 /// The locale of a database, as `pg_database` shows it.
@@ -14,12 +14,23 @@ pub struct DatabaseLocale {
     pub ctype: String,
     /// ICU_LOCALE or BUILTIN_LOCALE, which takes the place of both unless the provider is the C library.
     pub of_provider: Option<CollationDefinition>,
+    /// Whether `of_provider` also decides the case of letters in text search, `initcap` and `casefold`, as in
+    /// PostgreSQL 18. A database of cluster version 8 follows the C library there, and its keys hold those results.
+    pub has_provider_cases: bool,
 }
+
+/// The last part of the stored form of a locale with [`DatabaseLocale::has_provider_cases`].
+const PROVIDER_CASES: &str = "provider cases";
 
 impl Default for DatabaseLocale {
     /// The locale of a database that names none: texts are in byte order, and all letters have cases.
     fn default() -> Self {
-        DatabaseLocale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned(), of_provider: None }
+        DatabaseLocale {
+            collate: "C".to_owned(),
+            ctype: "C.UTF-8".to_owned(),
+            of_provider: None,
+            has_provider_cases: false,
+        }
     }
 }
 
@@ -31,8 +42,9 @@ impl DatabaseLocale {
         }
 
         let locale = self.of_provider.as_ref().map(|definition| definition.locale.as_str());
-        let provider = (self.provider() == LocaleProvider::Builtin).then_some(LocaleProvider::Builtin.name());
-        let parts = [self.collate.as_str(), self.ctype.as_str()].into_iter().chain(locale).chain(provider);
+        let cases = self.has_provider_cases.then_some(PROVIDER_CASES);
+        let provider = (self.provider() == LocaleProvider::Builtin || cases.is_some()).then(|| self.provider().name());
+        let parts = [self.collate.as_str(), self.ctype.as_str()].into_iter().chain(locale).chain(provider).chain(cases);
         parts.map(str::to_owned).collect()
     }
 
@@ -46,7 +58,8 @@ impl DatabaseLocale {
         let [collate, ctype, rest @ ..] = stored else { return Self::default() };
         let provider = rest.get(1).and_then(|name| LocaleProvider::named(name)).unwrap_or(LocaleProvider::Icu);
         let of_provider = rest.first().map(|locale| CollationDefinition::new(provider, locale));
-        DatabaseLocale { collate: collate.clone(), ctype: ctype.clone(), of_provider }
+        let has_provider_cases = rest.get(2).is_some_and(|part| part == PROVIDER_CASES);
+        DatabaseLocale { collate: collate.clone(), ctype: ctype.clone(), of_provider, has_provider_cases }
     }
 
     /// Returns the collation "default". The locale must have passed [`DatabaseLocale::check`].
@@ -55,10 +68,13 @@ impl DatabaseLocale {
         let ctype = LetterRules::of_locale(&classes);
         if let Some(definition) = &self.of_provider {
             let order = Collation::new(DEFAULT, definition)?;
-            return Ok(Collation { ctype, is_builtin: false, ..order });
+            if !self.has_provider_cases {
+                return Ok(Collation { ctype, lexeme_cases: LexemeCases::simple(ctype), is_builtin: false, ..order });
+            }
+            return Ok(Collation { ctype, lexeme_cases: LexemeCases::of_collation(order), ..order });
         }
         let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, &self.collate))?;
-        Ok(Collation { is_ascii: classes.has_ascii_ctype(), ctype, ..order })
+        Ok(Collation { is_ascii: classes.has_ascii_ctype(), ctype, lexeme_cases: LexemeCases::simple(ctype), ..order })
     }
 
     /// Fails with 42809 for an unknown name of the C library, with 22023 for an invalid one of ICU, and with 0A000 for

@@ -3,7 +3,7 @@
 
 use rupg_func::Session;
 
-use super::{Collation, CollationDefinition};
+use super::{Collation, CollationDefinition, Collator};
 
 /// How a locale of the C library classifies letters and changes their case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,10 +43,13 @@ impl LetterRules {
 
     /// Returns the rules of the LC_CTYPE of a session's database.
     pub(crate) fn of_session(session: &dyn Session) -> Self {
-        let name = session.setting(Self::SETTING);
+        Self::of_setting_value(session.setting(Self::SETTING).as_deref())
+    }
+
+    fn of_setting_value(value: Option<&str>) -> Self {
         [LetterRules::Ascii, LetterRules::Turkic]
             .into_iter()
-            .find(|candidate| candidate.setting_value() == name.as_deref())
+            .find(|candidate| candidate.setting_value() == value)
             .unwrap_or_default()
     }
 
@@ -81,5 +84,65 @@ impl LetterRules {
     /// Converts each letter of a text to lower case.
     pub(crate) fn fold(self, text: &str) -> String {
         text.chars().map(|letter| self.lower(letter)).collect()
+    }
+}
+
+/// How text search converts words to lower case. PostgreSQL 18 finds the words by LC_CTYPE, but converts them like
+/// `lower`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LexemeCases {
+    /// The rules for single letters.
+    pub(crate) letters: LetterRules,
+    /// Whether Unicode's full mapping applies, which differs for `İ` and for a `Σ` that ends a word.
+    is_full: bool,
+}
+
+impl LexemeCases {
+    /// The name under which [`Session::setting`] returns the database's [`LexemeCases::setting_value`].
+    pub(crate) const SETTING: &str = "\0lexeme_cases";
+    /// What that value begins with under the full mapping.
+    const FULL: &str = "full ";
+
+    /// Returns the cases that map each letter by itself.
+    pub(super) const fn simple(letters: LetterRules) -> Self {
+        LexemeCases { letters, is_full: false }
+    }
+
+    pub(super) fn of_collation(collation: Collation) -> Self {
+        let is_full = collation.collator.is_some_and(Collator::follows_unicode);
+        LexemeCases { letters: LetterRules::of_collation(collation), is_full }
+    }
+
+    /// Returns the cases of a session's database.
+    pub(crate) fn of_session(session: &dyn Session) -> Self {
+        let value = session.setting(Self::SETTING);
+        match value.as_deref().and_then(|value| value.strip_prefix(Self::FULL)) {
+            Some(letters) => LexemeCases { letters: LetterRules::of_setting_value(Some(letters)), is_full: true },
+            None => LexemeCases::simple(LetterRules::of_setting_value(value.as_deref())),
+        }
+    }
+
+    /// Returns the value of [`LexemeCases::SETTING`]; `None` for the default.
+    pub(crate) fn setting_value(self) -> Option<String> {
+        let letters = self.letters.setting_value();
+        if self.is_full { Some([Self::FULL, letters.unwrap_or_default()].concat()) } else { letters.map(str::to_owned) }
+    }
+
+    /// Converts the letters beyond ASCII to lower case. The others may be a part of a query's syntax.
+    pub(crate) fn lower_beyond_ascii(self, text: &str) -> String {
+        let mut lower = String::with_capacity(text.len());
+        for (at, letter) in text.char_indices() {
+            let ends_word = || {
+                text[..at].ends_with(char::is_alphabetic)
+                    && !text[at + letter.len_utf8()..].starts_with(char::is_alphabetic)
+            };
+            match letter {
+                _ if letter.is_ascii() => lower.push(letter),
+                'Σ' if self.is_full && ends_word() => lower.push('ς'),
+                _ if self.is_full && self.letters != LetterRules::Turkic => lower.extend(letter.to_lowercase()),
+                _ => lower.push(self.letters.lower(letter)),
+            }
+        }
+        lower
     }
 }

@@ -31,7 +31,7 @@ use crate::{
 
 pub use collator::{Collator, KEY_VERSION};
 pub use database::DatabaseLocale;
-pub use letters::LetterRules;
+pub use letters::{LetterRules, LexemeCases};
 pub use locale::{CollationDefinition, LocaleProvider};
 pub use predefined::{PredefinedCollation, predefined};
 
@@ -67,11 +67,13 @@ pub struct Collation {
     pub collator: Option<Collator>,
     /// Only ASCII letters have a case and a character class, as under "C".
     pub is_ascii: bool,
-    /// The provider is `builtin`. False for the collation of a database, whose bytewise texts skip the derivation of
-    /// collations.
+    /// The provider is `builtin`. For the collation of a database, it also needs
+    /// [`DatabaseLocale::has_provider_cases`].
     pub is_builtin: bool,
     /// For the collation of a database: the rules of its LC_CTYPE, which an ICU locale does not replace.
     pub ctype: LetterRules,
+    /// For the collation of a database: how text search converts words to lower case.
+    pub lexeme_cases: LexemeCases,
 }
 
 /// What the rupg library does not know about a column of a view.
@@ -86,14 +88,20 @@ pub struct ViewColumn {
 impl Default for Collation {
     /// The collation of a database without a locale.
     fn default() -> Self {
-        Collation { oid: DEFAULT, collator: None, is_ascii: false, is_builtin: false, ctype: LetterRules::Unicode }
+        Collation { oid: DEFAULT, is_ascii: false, ..Collation::BYTEWISE }
     }
 }
 
 impl Collation {
     /// The collation "C".
-    pub(crate) const BYTEWISE: Collation =
-        Collation { oid: C, collator: None, is_ascii: true, is_builtin: false, ctype: LetterRules::Unicode };
+    pub(crate) const BYTEWISE: Collation = Collation {
+        oid: C,
+        collator: None,
+        is_ascii: true,
+        is_builtin: false,
+        ctype: LetterRules::Unicode,
+        lexeme_cases: LexemeCases::simple(LetterRules::Unicode),
+    };
 
     /// Creates the collation with this oid. Fails with 22023 for an invalid locale, and with 0A000 for an option that
     /// the collator lacks.

@@ -1,4 +1,4 @@
-//! Text search under the database's `LC_CTYPE`. The rupg library's parser treats every non-ASCII character as a letter
+//! Text search under the database's locale. The rupg library's parser treats every non-ASCII character as a letter
 //! without case, which is right only for "C".
 //!
 //! So for other locales, texts are folded first: letters to lower case, and punctuation to a separator.
@@ -7,7 +7,7 @@ use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::{Record, Value, oid, unicode::zero_width};
 
-use crate::collation::LetterRules;
+use crate::collation::{LetterRules, LexemeCases};
 
 /// A character that separates words and has no meaning in a query, a URL or JSON.
 pub(crate) const SEPARATOR: char = '\x7f';
@@ -54,19 +54,19 @@ fn with_dotless_i(text: &str) -> String {
 }
 
 /// Converts a token of the parser to lower case, as [`call_with_folded_case`] does for a whole text.
-pub(crate) fn folded_token(token: &str, rules: LetterRules) -> String {
-    if rules == LetterRules::Turkic { LetterRules::Unicode.fold(&with_dotless_i(token)) } else { rules.fold(token) }
+pub(crate) fn folded_token(token: &str, cases: LexemeCases) -> String {
+    let token: &str = if cases.letters == LetterRules::Turkic { &with_dotless_i(token) } else { token };
+    cases.lower_beyond_ascii(token).to_ascii_lowercase()
 }
 
-fn fold(sign: char, input: TextSearchInput) -> char {
+/// Returns a letter as it is, and a separator for other characters beyond ASCII.
+fn separate(sign: char, input: TextSearchInput) -> char {
     // Match the C library's `iswalpha`: it treats the digits of non-Latin scripts as letters, but not fractions,
     // superscripts or circled numbers.
     let is_digit = || sign.is_numeric() && !matches!(sign, '\0'..='\u{ff}' | '\u{2000}'..='\u{33ff}');
     match sign {
         _ if sign.is_ascii() => sign,
-        _ if input == TextSearchInput::Word || sign.is_alphabetic() || is_digit() || zero_width(sign.into()) => {
-            lower(sign)
-        }
+        _ if input == TextSearchInput::Word || sign.is_alphabetic() || is_digit() || zero_width(sign.into()) => sign,
         '\u{a0}' | '\u{2007}' | '\u{202f}' => SEPARATOR,
         _ if sign.is_whitespace() && input == TextSearchInput::Text => ' ',
         _ => SEPARATOR,
@@ -75,7 +75,7 @@ fn fold(sign: char, input: TextSearchInput) -> char {
 
 /// Returns whether a character separates words although the rupg library's parser takes it for a letter.
 pub(crate) fn is_separator(sign: char, rules: LetterRules) -> bool {
-    rules != LetterRules::Ascii && fold(sign, TextSearchInput::Headline) == SEPARATOR
+    rules != LetterRules::Ascii && separate(sign, TextSearchInput::Headline) == SEPARATOR
 }
 
 /// Runs a text search function such as `to_tsvector` (see [`input_kind`]) in the rupg library, which treats all non-ASCII
@@ -96,7 +96,8 @@ pub(crate) fn call_with_folded_case(
 ) -> Result<Value> {
     let input = input_kind(function).ok_or_else(|| Error::internal(format!("function {function} takes no text")))?;
     let rules = LetterRules::of_session(call.session);
-    if rules == LetterRules::Ascii {
+    let cases = LexemeCases::of_session(call.session);
+    if rules == LetterRules::Ascii && cases.letters == LetterRules::Ascii {
         return body(arguments);
     }
 
@@ -107,11 +108,14 @@ pub(crate) fn call_with_folded_case(
         if *argument_type == oid::JSON {
             *text = without_unicode_escapes(text);
         }
-        if rules == LetterRules::Turkic {
+        if cases.letters == LetterRules::Turkic {
             *text = with_dotless_i(text);
         }
         if !text.is_ascii() {
-            *text = text.chars().map(|sign| fold(sign, input)).collect();
+            if rules != LetterRules::Ascii {
+                *text = text.chars().map(|sign| separate(sign, input)).collect();
+            }
+            *text = cases.lower_beyond_ascii(text);
             is_changed = true;
         }
     }

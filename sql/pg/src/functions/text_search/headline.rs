@@ -12,7 +12,7 @@ use rupg_types::{TSQUERY_OR, TsQueryMode, TsQueryPush, TypeError, Value, json_es
 
 use super::{SIMPLE, TextSearchCall, call_builtin, json_parts};
 use crate::{
-    collation::LetterRules,
+    collation::{LetterRules, LexemeCases},
     compat::text_search::{self, SEPARATOR},
 };
 
@@ -70,9 +70,10 @@ impl TextSearchCall<'_> {
 
     fn headline_of(&self, text: &str, query: &str, options: &str) -> Result<String> {
         let rules = LetterRules::of_session(self.call.session);
+        let cases = LexemeCases::of_session(self.call.session);
         let mut words = BTreeSet::new();
         for (kind, token) in self.tokens(text)? {
-            let lexeme = self.lexize(kind, &text_search::folded_token(&token, rules)).flatten();
+            let lexeme = self.lexize(kind, &text_search::folded_token(&token, cases)).flatten();
             words.extend(lexeme.map(|lexeme| (lexeme, token.to_ascii_lowercase())));
         }
 

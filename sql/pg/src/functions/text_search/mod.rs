@@ -18,7 +18,7 @@ use rupg_types::{
 
 use crate::{
     catalog,
-    collation::LetterRules,
+    collation::{LetterRules, LexemeCases},
     compat::{
         kernels::call_builtin,
         text_search::{self, TextSearchInput},
@@ -64,7 +64,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
 
     // In JSON, an escape may stand for a character beyond ASCII.
     let is_ascii = |value: &Value| value.as_str().is_none_or(|text| text.is_ascii() && !text.contains("\\u"));
-    let is_plain = LetterRules::of_session(call.session) != LetterRules::Turkic && arguments.iter().all(is_ascii);
+    let is_plain =
+        LexemeCases::of_session(call.session).letters != LetterRules::Turkic && arguments.iter().all(is_ascii);
     if (!is_headline || is_plain) && !configuration.mappings.values().flatten().any(|oid| filter_rules(*oid).is_some())
     {
         return text_search::call(function, call, arguments);
