@@ -18,7 +18,9 @@ use table::{
     write::locking::{RowLocking, concurrent_change, moved_away},
 };
 
-use crate::session::{host::SessionHost, protocol::portal::CursorHoldState, query::query_portal::ExecutorRowSource};
+use crate::session::{
+    Session, host::SessionHost, protocol::portal::CursorHoldState, query::query_portal::ExecutorRowSource,
+};
 
 fn invalid_cursor_state_error(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState("24000"), format!("cursor \"{cursor}\" {problem}"))
@@ -111,20 +113,55 @@ fn cursor_row_table_and_key<'c>(
 ) -> SqlResult<(&'c Table, Vec<u8>)> {
     let address =
         source.rows.address().ok_or_else(|| invalid_cursor_state_error(cursor, "is not positioned on a row"))?;
-    // The address is either the primary key of the cursor's only table, or a pair of table oid and storage key for each
-    // table.
-    let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
-        (Some(table), _) => (table_by_oid(table.id, catalog)?, encode_row_key(table, address)?),
-        (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_by_oid(*member, catalog)?, key.clone()),
-        _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
-    };
+    let (member, key) = source.decode_address(address, place, catalog)?;
     // The cursor's snapshot still sees this row, but it has been deleted since.
     if is_dead(&key) {
         return Err(concurrent_change());
     }
+    Ok((member, key_in_present_storage(member, &key)))
+}
 
-    // Take the key's prefix from the table, because ROLLBACK TO may have moved its rows to new storage.
-    Ok((member, [&member.rows().start[..PREFIX_LEN], key.get(PREFIX_LEN..).unwrap_or_default()].concat()))
+/// Gives a key the prefix of its table, because ROLLBACK TO may have moved the rows to new storage.
+fn key_in_present_storage(table: &Table, key: &[u8]) -> Vec<u8> {
+    [&table.rows().start[..PREFIX_LEN], key.get(PREFIX_LEN..).unwrap_or_default()].concat()
+}
+
+impl ExecutorRowSource {
+    /// Returns the table and the key of a row with the hidden columns `address`, for the cursor's table at `place`. They
+    /// are either the primary key of the cursor's only table, or a pair of table oid and storage key for each table.
+    fn decode_address<'c>(
+        &self,
+        address: &[Value],
+        place: usize,
+        catalog: &'c CatalogSnapshot,
+    ) -> SqlResult<(&'c Table, Vec<u8>)> {
+        match (self.query.cursor_key_table(), address.get(2 * place..)) {
+            (Some(table), _) => Ok((table_by_oid(table.id, catalog)?, encode_row_key(table, address)?)),
+            (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => {
+                Ok((table_by_oid(*member, catalog)?, key.clone()))
+            }
+            _ => Err(SqlError::internal("a cursor lacks its hidden columns")),
+        }
+    }
+
+    /// Returns whether the cursor locks the stored row with the hidden columns `address`, and its transaction has changed
+    /// that row since. PostgreSQL locks a row only at its FETCH, and then skips such a one.
+    pub(crate) fn is_superseded(&self, address: &[Value], session: &Session) -> SqlResult<bool> {
+        let locks_own_tables = !self.query.statement().query().row_marks.is_empty();
+        let Some((_, reader)) = self.scan.as_deref().filter(|_| locks_own_tables && !address.is_empty()) else {
+            return Ok(false);
+        };
+
+        let catalog = session.snapshot();
+        for place in 0..self.query.statement().cursor_tables().len() {
+            let (member, key) = self.decode_address(address, place, &catalog)?;
+            let change = reader.txn(member.storage_id).own_change(&key_in_present_storage(member, &key));
+            if change == Some(OwnChange::LaterStatement) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 /// Returns whether the transaction may have taken a cursor's row away from `key`: the key is now free, or may hold a

@@ -108,25 +108,30 @@ impl ExecutorRowSource {
         }
 
         let width = self.query.column_types.len();
-        let ExecutorRowSource { running, rows, .. } = self;
-        if *left < 0 && !rows.is_scrollable() {
+        if *left < 0 && !self.rows.is_scrollable() {
             return Err(forward_only());
         }
 
         // First return the rows that are already stored.
         let mut row = Vec::new();
-        while *left < 0 || (*left > 0 && rows.position() < rows.count()) {
-            rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
-            let is_on_row = rows.current(&mut row)?;
-            *left = if is_on_row { *left - left.signum() } else { 0 };
+        while *left < 0 || (*left > 0 && self.rows.position() < self.rows.count()) {
+            self.rows.move_to(self.rows.position().saturating_add_signed(left.signum()))?;
+            let is_on_row = self.rows.current(&mut row)?;
             // The values after the result's columns are the row's address, for WHERE CURRENT OF.
-            rows.set_address(row.drain(width.min(row.len())..));
+            let address_start = width.min(row.len());
+            if is_on_row && self.is_superseded(&row[address_start..], session)? {
+                continue;
+            }
+
+            *left = if is_on_row { *left - left.signum() } else { 0 };
+            self.rows.set_address(row.drain(address_start..));
             if is_on_row && !buffer.push(row.drain(..)) {
                 return Ok(());
             }
         }
 
         // Then let the query compute further rows.
+        let ExecutorRowSource { running, rows, .. } = self;
         if let Some(query) = running.as_mut().filter(|_| *left > 0) {
             let is_exhausted = query.fetch_rows(session, |executor, _| {
                 rows.pass(executor.row())?;
