@@ -3,6 +3,7 @@
 //! A database's record is visible from all databases. Its built-in schemas exist implicitly and need not be
 //! created ([`catalog::database`]).
 
+mod case_rules;
 pub mod database_copy;
 
 use analyzer::ddl::{DatabaseStatement, RoleName};
@@ -40,7 +41,9 @@ pub async fn run(
 
             let template = self::template(&pending.catalog, template.as_deref())?;
             let locale = locale.applied_to(pending.catalog.database_locale(template.id))?;
-            check_locale(&*gateway.database_catalog(template.id).await?, &locale)?;
+            let contents = gateway.database_catalog(template.id).await?;
+            check_locale(&contents, &locale)?;
+            let locale = case_rules::choose(gateway, &contents, locale).await?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));

@@ -99,6 +99,37 @@ async fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.stores").await, "3");
 }
 
+/// The keys of a database that the previous release can write hold the C library's cases, and so do those of its copies.
+#[tokio::test]
+async fn a_database_keeps_the_cases_of_the_cluster_version_that_created_it() {
+    const LOCALE: &str = "TEMPLATE template0 LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8' LOCALE 'C'";
+    let connect_to = async |cluster: &Cluster, database: &str| {
+        tests::cluster::connect(&format!("{} dbname={database}", cluster.nodes()[0].connection())).await.unwrap()
+    };
+    let mut cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "CREATE TABLE t (v int)").await;
+    rows(&client, &format!("CREATE DATABASE old {LOCALE}")).await;
+    rows(&connect_to(&cluster, "old").await, "CREATE TABLE words (word text)").await;
+
+    restart_as(&mut cluster, 0, &build_flag(OLDEST, LATEST)).await;
+    let node = &cluster.nodes()[0];
+    wait::until("the upgrade is finalized", READY_LIMIT, || async {
+        ensure!(node.ctl(&["cluster", "finalize-upgrade"])?["cluster_version"] == LATEST, "PD knows no new build yet");
+        Ok(())
+    })
+    .await;
+
+    let client = node.connect().await.unwrap();
+    rows(&client, "CREATE DATABASE copied TEMPLATE old").await;
+    rows(&client, &format!("CREATE DATABASE new {LOCALE}")).await;
+    for (database, expected) in [("old", "ς'Ä':1"), ("copied", "ς'Ä':1"), ("new", "σ'ä':1")] {
+        let client = connect_to(&cluster, database).await;
+        assert_eq!(rows(&client, "SELECT casefold('ς') || to_tsvector('simple', 'Ä')::text").await, expected);
+    }
+}
+
 /// A node of the previous release would compute other keys for text search.
 #[tokio::test]
 async fn unaccent_waits_for_the_cluster_version_of_its_rules() {
