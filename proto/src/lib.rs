@@ -27,6 +27,8 @@
 //! | **Placement group, home, copyset** | tables that are used together; the store that should lead them; the stores of their replicas |
 //! | **Merge: source, target** | one region taken over by its neighbour; the target keeps its id |
 //! | **Mark** | an entry at which every replica hashes its state, so that replicas can be compared |
+//! | **Quarantine** | a store's key ranges that differ from other replicas, and answer no read; also the files of a damaged store, set aside |
+//! | **Handover** | what a leader that resigns tells its successor, so that this need not wait: PD's last timestamp, or the end of a region's lock leases |
 //! | **Founder, founding record** | the nodes that made the cluster, and what they agreed on |
 //! | **Prewrite, commit, primary, lock** | as in Percolator; see `kv` |
 //! | **Spill** | a large transaction stores its writes as locks before its commit |

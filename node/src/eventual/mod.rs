@@ -253,15 +253,15 @@ impl EventualWriter {
                 continue;
             }
 
-            match arrival(&*snapshot, region.id, &stored_key, stamp) {
+            match write_visibility(&*snapshot, region.id, &stored_key, stamp) {
                 // A read of a damaged key fails too, whatever the queue has.
-                Ok(Arrival::Readable) | Err(_) => arrived.push(write),
-                Ok(Arrival::Locked) => {
+                Ok(WriteVisibility::Readable) | Err(_) => arrived.push(write),
+                Ok(WriteVisibility::Locked) => {
                     // The commit may have left this lock behind. The read of another flush resolves it.
                     self.queue.lock().flush_again(write);
                     self.accepted_writes.send_modify(|n| *n += 1);
                 }
-                Ok(Arrival::Missing) => _ = lagging_regions.insert(region.id),
+                Ok(WriteVisibility::Missing) => _ = lagging_regions.insert(region.id),
             }
         }
         arrived
@@ -286,27 +286,32 @@ impl EventualWriter {
     }
 }
 
-/// How far a flushed write has come in a replica.
-enum Arrival {
+/// What a read of a replica sees of a flushed write.
+enum WriteVisibility {
     Readable,
     Locked,
     Missing,
 }
 
 /// Looks for the write with `stamp`, or a later one, in this store's replica of `region`.
-fn arrival(snapshot: &dyn Snapshot, region: proto::RegionId, key: &[u8], stamp: Stamp) -> Result<Arrival, SpaceError> {
+fn write_visibility(
+    snapshot: &dyn Snapshot,
+    region: proto::RegionId,
+    key: &[u8],
+    stamp: Stamp,
+) -> Result<WriteVisibility, SpaceError> {
     // A replica that is installing a Raft snapshot may be behind afterwards.
     if !can_read_locally(snapshot, region, key).map_err(corruption_error)? {
-        return Ok(Arrival::Missing);
+        return Ok(WriteVisibility::Missing);
     }
 
     let reader = Reader::new(snapshot);
     let corrupt = |fault: MvccError| SpaceError::Kv(Error::Corrupt(fault.to_string()));
     let stored = reader.get(key, Timestamp::MAX).map_err(corrupt)?.map(decode).transpose()?;
     if stored.is_some_and(|stored| stored.stamp >= stamp) {
-        return Ok(Arrival::Readable);
+        return Ok(WriteVisibility::Readable);
     }
-    Ok(if reader.lock(key).map_err(corrupt)?.is_some() { Arrival::Locked } else { Arrival::Missing })
+    Ok(if reader.lock(key).map_err(corrupt)?.is_some() { WriteVisibility::Locked } else { WriteVisibility::Missing })
 }
 
 fn decode(record: Bytes) -> Result<StampedWrite, SpaceError> {

@@ -93,7 +93,8 @@ impl<'a, K: Eq + Hash> Schedule<'a, K> {
             let free_wave = self.free_waves.entry((entry.table, key)).or_default();
             *free_wave = (slot.wave + 1).max(*free_wave);
         }
-        if let (Kind::Update(_), Some(key)) = (&entry.kind, &entry.new_key)
+        if matches!(entry.kind, Kind::Update(_))
+            && let Some(key) = &entry.new_key
             && !entry.keeps_order
         {
             self.open_updates.insert((entry.table, key), (slot, position));

@@ -75,7 +75,8 @@ impl MergedPage {
 
     /// Takes in the `rows` that `step` has found in the range `scanned`.
     fn record(&mut self, step: Step, scanned: Option<KeyRange>, rows: PackedRows) {
-        let (Some(before), Some(scanned)) = (self.covered.take(), scanned) else { return };
+        let Some(before) = self.covered.take() else { return };
+        let Some(scanned) = scanned else { return };
         match step {
             Step::Source => {
                 let prefix = &before.start[..TABLE_PREFIX_LEN];

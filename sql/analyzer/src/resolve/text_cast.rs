@@ -90,9 +90,9 @@ impl Analyzer<'_> {
     }
 
     fn write_text_cast(&mut self, expr: &mut Expr) -> Result<()> {
-        let (Some((at, counterpart)), ExprKind::Func(call)) = (text_counterpart(expr), &mut expr.kind) else {
-            return Ok(());
-        };
+        let Some((at, counterpart)) = text_counterpart(expr) else { return Ok(()) };
+        let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
+
         let operand = &mut call.args[at];
         let cast = self.coerce(operand.clone(), oid::TEXT, -1, Coercion::Explicit, None)?;
         if let Some(cast) = cast.filter(|cast| cast.ty != operand.ty && matches!(cast.kind, ExprKind::Func(_))) {

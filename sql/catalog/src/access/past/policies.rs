@@ -98,8 +98,9 @@ impl PastReader<'_> {
             }
         }
 
-        let (Some(then), Some(today)) = (&then, &today) else { return Ok(then.or(today)) };
-        let both = conjunction(then.clone(), today.clone());
+        let Some(then) = then else { return Ok(today) };
+        let Some(today) = today else { return Ok(Some(then)) };
+        let both = conjunction(then, today);
         both.map(Some).ok_or_else(|| closed(&object, "It had other policies at that time."))
     }
 }
