@@ -1,7 +1,8 @@
 //! Limits a port's unauthenticated connections, in a way that a flood of them cannot lock other clients out.
 //!
 //! At the limit, a new connection is not refused. Instead, the IP address with the most unauthenticated connections
-//! loses one. Its oldest connection that has sent nothing is closed first.
+//! loses one. Its oldest connection that has sent nothing is closed first, unless that is in the younger half: each
+//! client is silent for a moment, and must outlast a flood that talks.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -11,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{FutureExt, future::BoxFuture};
 use kv::Clock;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
@@ -32,9 +34,24 @@ pub struct PreauthListener {
     connections: Arc<Mutex<PreauthConnections>>,
 }
 
-/// The unauthenticated connections of each IP address, each with a token that closes it. They are sorted in eviction
-/// order: those that have sent nothing come first, and older ones before newer ones.
-type PreauthConnections = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
+/// The unauthenticated connections of each IP address, by their ids. So older ones come first.
+type PreauthConnections = HashMap<IpAddr, BTreeMap<u64, PreauthConnection>>;
+
+#[derive(Debug)]
+struct PreauthConnection {
+    is_silent: bool,
+    eviction_token: CancellationToken,
+}
+
+/// Closes one of the connections of an IP address.
+fn evict_one(connections: &mut BTreeMap<u64, PreauthConnection>) {
+    let mut older_half = connections.iter().take(connections.len().div_ceil(2));
+    let victim = older_half.find(|(_, connection)| connection.is_silent).or(connections.first_key_value());
+    if let Some((&id, connection)) = victim {
+        connection.eviction_token.cancel();
+        connections.remove(&id);
+    }
+}
 
 /// The registration of one unauthenticated connection, which is released on drop.
 #[derive(Debug)]
@@ -73,15 +90,15 @@ impl PreauthListener {
             && let Some(busiest) = waiting
                 .values_mut()
                 .max_by_key(|permits| (permits.len(), std::cmp::Reverse(permits.keys().next().copied())))
-            && let Some((_, eviction_token)) = busiest.pop_first()
         {
-            eviction_token.cancel();
+            evict_one(busiest);
         }
 
         self.last_number += 1;
         let number = self.last_number;
         let eviction_token = CancellationToken::new();
-        waiting.entry(address.ip()).or_default().insert((false, number), eviction_token.clone());
+        let connection = PreauthConnection { is_silent: true, eviction_token: eviction_token.clone() };
+        waiting.entry(address.ip()).or_default().insert(number, connection);
         PreauthPermit { address, id: number, eviction_token, connections: self.connections.clone() }
     }
 }
@@ -102,22 +119,29 @@ impl PreauthPermit {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
 
-        if let Some(permits) = self.connections.lock().get_mut(&self.address.ip())
-            && let Some(eviction_token) = permits.remove(&(false, self.id))
-        {
-            permits.insert((true, self.id), eviction_token);
-        }
-
+        self.note_first_byte();
         stream.set_nodelay(true)?;
         Ok(first[0])
+    }
+
+    fn note_first_byte(&self) {
+        if let Some(permits) = self.connections.lock().get_mut(&self.address.ip())
+            && let Some(connection) = permits.get_mut(&self.id)
+        {
+            connection.is_silent = false;
+        }
+    }
+
+    /// Returns a future that is ready, at each poll, once the connection has been evicted.
+    pub fn evicted(&self) -> BoxFuture<'static, ()> {
+        self.eviction_token.clone().cancelled_owned().boxed()
     }
 
     /// Unregisters the connection, so that it can no longer be evicted.
     pub fn leave(&self) {
         let mut waiting = self.connections.lock();
         let Some(permits) = waiting.get_mut(&self.address.ip()) else { return };
-        permits.remove(&(false, self.id));
-        permits.remove(&(true, self.id));
+        permits.remove(&self.id);
         if permits.is_empty() {
             waiting.remove(&self.address.ip());
         }
@@ -151,5 +175,25 @@ mod tests {
 
         drop((other, flood));
         assert!(preauth.connections.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_client_outlasts_a_flood_that_is_silent_or_talks() {
+        for does_flood_talk in [false, true] {
+            let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 8);
+            let mut enter = |talks: bool| {
+                let permit = preauth.issue_permit(([127, 0, 0, 1], 1).into());
+                if talks {
+                    permit.note_first_byte();
+                }
+                permit
+            };
+            let _earlier = [does_flood_talk; 8].map(&mut enter);
+            let client = enter(!does_flood_talk);
+
+            let later_count = if does_flood_talk { 4 } else { 100 };
+            let _later = Vec::from_iter((0..later_count).map(|_| enter(does_flood_talk)));
+            assert!(!client.eviction_token.is_cancelled(), "{does_flood_talk}");
+        }
     }
 }

@@ -2,17 +2,20 @@
 //! secret ([`platform::port_secret`]).
 //! A node's connection may instead carry plain frames, ask to be relayed to another node ([`platform::relay`]),
 //! or bring a client's SQL session ([`sql_port::relay`]).
+//!
+//! A KV client shows the secret only in the header of each call. Until its first such call, its connection counts as
+//! unauthenticated: it has no slot, and newer connections may evict it. So whoever lacks the secret shuts nobody out.
 
 use std::{
     io,
     net::SocketAddr,
     os::fd::{AsFd, OwnedFd},
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
 
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use node::Node;
 use platform::{
     clock::Tasks,
@@ -42,7 +45,7 @@ use super::{frames, protection::Protection, services::handle_frame};
 /// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
 /// that clients cannot crowd out nodes, which need several connections to each other.
 const CONNECTIONS: usize = 2048;
-/// The maximum number of handshakes in progress.
+/// The maximum number of connections that have shown neither a certificate nor the secret.
 const PREAUTH_CONNECTIONS: usize = 512;
 
 /// The other end of a gRPC connection. Each of its requests has it as an extension.
@@ -51,15 +54,40 @@ pub struct Caller {
     pub subject: Subject,
     /// The address from which it has connected.
     pub address: SocketAddr,
-    /// Whether the connection has not proven the node's secret. Each of its calls must then carry it.
-    pub(super) owes_secret: bool,
+    /// Set if the connection has not proven the node's secret. Each of its calls must then carry it.
+    pub(super) bearer: Option<BearerConnection>,
 }
 
-impl Caller {
-    /// Returns the role that the connection has without a call.
-    fn proven_role(&self) -> CertificateRole {
-        if self.owes_secret { CertificateRole::Client } else { self.subject.role }
+/// The place of a connection whose calls must carry the node's secret.
+pub(super) struct BearerConnection {
+    permit: PreauthPermit,
+    client_slots: Arc<Semaphore>,
+    slot: OnceLock<OwnedSemaphorePermit>,
+}
+
+impl BearerConnection {
+    /// Counts the connection as a client's from now on, because one of its calls has the secret. Fails with
+    /// RESOURCE_EXHAUSTED if clients have too many.
+    pub(super) fn admit(&self) -> Result<(), Status> {
+        if self.slot.get().is_some() {
+            return Ok(());
+        }
+
+        let too_many = |_| Status::resource_exhausted(format!("clients have {CONNECTIONS} connections to this node"));
+        let slot = self.client_slots.clone().try_acquire_owned().map_err(too_many)?;
+        self.slot.get_or_init(|| slot);
+        self.permit.leave();
+        Ok(())
     }
+}
+
+/// A connection after its handshake.
+struct Handshake {
+    socket: Box<dyn Socket>,
+    subject: Subject,
+    protocol: Protocol,
+    /// Whether the node has a secret, and the connection has not proven it.
+    owes_secret: bool,
 }
 
 /// The extension of a request that must not be served, because its audit line could not be stored.
@@ -70,7 +98,31 @@ pub(super) struct MissingAuditLine;
 pub struct AuthenticatedConnection {
     socket: Box<dyn Socket>,
     caller: Arc<Caller>,
-    _slot: OwnedSemaphorePermit,
+    /// `None` for a [`BearerConnection`], which has its own.
+    _slot: Option<OwnedSemaphorePermit>,
+    /// Only a [`BearerConnection`] can be evicted.
+    evicted: Option<BoxFuture<'static, ()>>,
+}
+
+impl AuthenticatedConnection {
+    fn proven(socket: Box<dyn Socket>, subject: Subject, address: SocketAddr, slot: OwnedSemaphorePermit) -> Self {
+        let caller = Arc::new(Caller { subject, address, bearer: None });
+        AuthenticatedConnection { socket, caller, _slot: Some(slot), evicted: None }
+    }
+
+    fn of_bearer(socket: Box<dyn Socket>, subject: Subject, bearer: BearerConnection) -> Self {
+        let evicted = Some(bearer.permit.evicted());
+        let caller = Arc::new(Caller { subject, address: bearer.permit.address, bearer: Some(bearer) });
+        AuthenticatedConnection { socket, caller, _slot: None, evicted }
+    }
+
+    /// Fails if the connection has been evicted. Otherwise the task is woken when that happens.
+    fn check_eviction(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.evicted.as_mut().is_some_and(|evicted| evicted.poll_unpin(cx).is_ready()) {
+            return Err(io::Error::other("too many connections have not shown the secret"));
+        }
+        Ok(())
+    }
 }
 
 /// What a connection carries, according to its first bytes.
@@ -131,16 +183,23 @@ pub fn admitted(
                     timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, &protection, &node)).await?
                 })
                 .await;
-            let (socket, caller, protocol) = identified
+            let Handshake { socket, subject, protocol, owes_secret } = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
 
-            let slot = slots[caller.proven_role() as usize].clone().try_acquire_owned().ok()?;
+            if owes_secret {
+                let client_slots = slots[CertificateRole::Client as usize].clone();
+                let bearer = BearerConnection { permit, client_slots, slot: OnceLock::new() };
+                let connection = AuthenticatedConnection::of_bearer(socket, subject, bearer);
+                return matches!(protocol, Protocol::Grpc).then_some(Ok(connection));
+            }
+
+            let slot = slots[subject.role as usize].clone().try_acquire_owned().ok()?;
             match protocol {
                 Protocol::Grpc => {
-                    return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot }));
+                    return Some(Ok(AuthenticatedConnection::proven(socket, subject, permit.address, slot)));
                 }
-                _ if caller.proven_role() != CertificateRole::Node => {}
+                _ if subject.role != CertificateRole::Node => {}
                 Protocol::Relay => tasks.run("relay", serve_relay(socket, callees, node, slot)),
                 Protocol::Frames => tasks.run("frames of a node", serve_frames(socket, node, slot)),
                 // Sessions keep no slot, or they could crowd out Raft. `--max-connections` limits them.
@@ -166,14 +225,13 @@ async fn serve_relay(socket: Box<dyn Socket>, callees: Callees, node: Arc<Node>,
     }
 }
 
-/// Returns the connection after its handshake, the caller, and the protocol.
-/// Tells a node that asks for it which store it has reached.
+/// Performs the handshakes of a new connection. Tells a node that asks for it which store it has reached.
 async fn authenticate(
     mut stream: TcpStream,
     permit: &PreauthPermit,
     protection: &Protection,
     node: &Node,
-) -> io::Result<(Box<dyn Socket>, Caller, Protocol)> {
+) -> io::Result<Handshake> {
     let owes_secret = !admit_connection(&mut stream, permit, protection).await?;
 
     let first_byte = permit.first_byte(&stream).await?;
@@ -198,11 +256,10 @@ async fn authenticate(
         Protocol::Session(_) => handshake(sql_port::socket::Socket::new(stream), protection).await?,
         _ => handshake(stream, protection).await?,
     };
-    let caller = Caller { subject, address: permit.address, owes_secret };
-    if first_byte == peer_check::MARKER && caller.proven_role() == CertificateRole::Node {
+    if first_byte == peer_check::MARKER && !owes_secret && subject.role == CertificateRole::Node {
         peer_check::introduce(&mut socket, node.running_store()).await?;
     }
-    Ok((socket, caller, protocol))
+    Ok(Handshake { socket, subject, protocol, owes_secret })
 }
 
 /// Returns whether the connection needs no secret from now on. Fails if the caller gives a wrong proof.
@@ -239,12 +296,14 @@ impl Connected for AuthenticatedConnection {
 
 impl AsyncRead for AuthenticatedConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.check_eviction(cx)?;
         Pin::new(&mut self.socket).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for AuthenticatedConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_eviction(cx)?;
         Pin::new(&mut self.socket).poll_write(cx, data)
     }
     fn poll_write_vectored(
@@ -252,6 +311,7 @@ impl AsyncWrite for AuthenticatedConnection {
         cx: &mut Context<'_>,
         data: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_eviction(cx)?;
         Pin::new(&mut self.socket).poll_write_vectored(cx, data)
     }
     fn is_write_vectored(&self) -> bool {

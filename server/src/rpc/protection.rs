@@ -58,9 +58,13 @@ pub(crate) fn callees(settings: &NodeSettings) -> Callees {
 impl Interceptor for Protection {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let Protection::Secret(secret, _) = self else { return Ok(request) };
-        let is_proven = request.extensions().get::<Arc<Caller>>().is_some_and(|caller| !caller.owes_secret);
+        let caller =
+            request.extensions().get::<Arc<Caller>>().ok_or_else(|| Status::internal("a call has no caller"))?;
+        let Some(bearer) = &caller.bearer else { return Ok(request) };
+
         let authorization = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
-        if is_proven || authorization.is_some_and(|value| secret.opens_all(value)) {
+        if authorization.is_some_and(|value| secret.opens_all(value)) {
+            bearer.admit()?;
             return Ok(request);
         }
 

@@ -1,25 +1,30 @@
 //! A node without certificates demands its secret on the gRPC port, and a token for its metrics.
 
 use std::{
+    collections::VecDeque,
     fs,
     os::unix::{fs::PermissionsExt, process::CommandExt},
     path::Path,
     process::Command,
     sync::Arc,
+    time::Duration,
 };
 
+use hyper_util::rt::TokioIo;
 use platform::{
     channels::Channels,
     port_secret::Callees,
     relay::{self, Routes},
-    stubs::admin_client::AdminClient,
+    stubs::{admin_client::AdminClient, public_kv_client::PublicKvClient},
 };
-use proto::wire::ClusterStatusRequest;
+use proto::wire::{ClusterStatusRequest, ListNamespacesRequest};
 use tests::cluster::{binary, output};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    time::timeout,
 };
+use tonic::transport::Endpoint;
 
 use super::{Process, START};
 
@@ -90,6 +95,45 @@ async fn every_service_demands_the_secret_of_this_start() {
         assert_eq!(http_status(&node, path, header), status, "{path} {header}");
     }
     ctl(&node.address("grpc"), &["cluster", "wait-ready"]).unwrap();
+}
+
+#[tokio::test]
+async fn connections_without_the_secret_shut_no_client_out() {
+    /// The preface of HTTP/2, with empty settings.
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let dir = tempfile::tempdir().unwrap();
+    let node = Process::start(dir.path(), START).await;
+    let address = node.address("grpc");
+    let secret = bearer(dir.path(), "SECRET");
+
+    // This client has one connection, and cannot open another.
+    let mut socket = Some(TokioIo::new(TcpStream::connect(&address).await.unwrap()));
+    let only_socket = tower::service_fn(move |_| std::future::ready(socket.take().ok_or("the connection has ended")));
+    let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_with_connector(only_socket).await;
+    let mut client = PublicKvClient::new(channel.unwrap());
+    let mut list_namespaces = async || {
+        let mut request = tonic::Request::new(ListNamespacesRequest {});
+        request.metadata_mut().insert("authorization", secret.split_once(": ").unwrap().1.parse().unwrap());
+        client.list_namespaces(request).await.unwrap();
+    };
+    list_namespaces().await;
+
+    // These are more than clients may have. The node closes the oldest, and never one that has shown the secret.
+    let mut strangers = VecDeque::new();
+    for _ in 0..2100 {
+        let mut stranger = TcpStream::connect(&address).await.unwrap();
+        stranger.write_all(PREFACE).await.unwrap();
+        stranger.read_u8().await.expect("the node sends its settings");
+        strangers.push_back(stranger);
+
+        if strangers.len() > 520 {
+            let mut oldest = strangers.pop_front().unwrap();
+            let end = timeout(Duration::from_secs(10), oldest.read_to_end(&mut Vec::new())).await;
+            assert!(end.is_ok(), "a connection without the secret stays open");
+        }
+    }
+    list_namespaces().await;
+    assert_status(&mut grpc_call(&node, "flaredb.v1.PublicKv/ListNamespaces", &secret), ADMITTED);
 }
 
 #[tokio::test]
