@@ -13,12 +13,14 @@ use std::{
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser, parser::ValueSource};
-use toml::{Spanned, Value};
+use toml::{Spanned, Table, Value};
 
-use crate::Cli;
+use crate::{Cli, paths};
 
 /// The flag that names the config file.
 const CONFIG: &str = "config";
+/// The only key whose value may be a table.
+const LABELS: &str = "labels";
 /// Flags that say the same thing in different ways. One of them on the command line replaces all of them in the file.
 const ALTERNATIVES: [&str; 2] = ["encryption-key-file", "encryption-key-command"];
 
@@ -27,19 +29,21 @@ const ALTERNATIVES: [&str; 2] = ["encryption-key-file", "encryption-key-command"
 pub fn parse(mut arguments: Vec<OsString>) -> anyhow::Result<Cli> {
     let command = Cli::command();
     let matches = command.clone().get_matches_from(&arguments);
-    if let (Some(start), Some(given)) = (command.find_subcommand("start"), matches.subcommand_matches("start")) {
-        check_paths(start, given)?;
-        if let Some(path) = given.get_one::<PathBuf>(CONFIG) {
-            let flags = read_file(path, start, given).with_context(|| format!("config file {}", path.display()))?;
-            arguments.extend(flags.into_iter().map(OsString::from));
-        }
+    paths::check_all(&command, &matches)?;
+
+    if let Some(start) = command.find_subcommand("start")
+        && let Some(given) = matches.subcommand_matches("start")
+        && let Some(path) = given.get_one::<PathBuf>(CONFIG)
+    {
+        let flags = read_file(path, start, given).with_context(|| format!("config file {}", path.display()))?;
+        arguments.extend(flags.into_iter().map(OsString::from));
     }
     Ok(Cli::parse_from(arguments))
 }
 
 /// Returns the flags of the config file at `path`, except for those that the command line has `given`.
 fn read_file(path: &Path, start: &Command, given: &ArgMatches) -> anyhow::Result<Vec<String>> {
-    let text = fs::read_to_string(path)?;
+    let text = platform::text::decode(&fs::read(path)?)?;
     let entries: BTreeMap<Spanned<String>, Value> =
         toml::from_str(&text).map_err(|error| syntax_error(&text, error))?;
     let is_given = |key: &str| {
@@ -83,7 +87,7 @@ fn has_type<T: 'static>(flag: &Arg) -> bool {
 
 /// Returns the arguments that one entry of the file stands for. Fails if the flag would refuse them.
 fn flags_of(start: &Command, key: &str, value: &Value) -> anyhow::Result<Vec<String>> {
-    ensure!(!value.is_table(), "the file has no sections: all keys stand at its top level");
+    ensure!(!value.is_table() || key == LABELS, "the file has no sections: all keys stand at its top level");
     let Some(flag) = find_flag(start, key) else {
         let respelled = key.trim_start_matches('-').to_lowercase().replace('_', "-");
         ensure!(find_flag(start, &respelled).is_none(), "the key is written {respelled}");
@@ -91,12 +95,13 @@ fn flags_of(start: &Command, key: &str, value: &Value) -> anyhow::Result<Vec<Str
     };
 
     let values = match value {
-        Value::Array(values) if matches!(flag.get_action(), ArgAction::Append) => &values[..],
-        _ => std::slice::from_ref(value),
+        Value::Array(values) if matches!(flag.get_action(), ArgAction::Append) => values.clone(),
+        Value::Table(table) => labels_of(table)?,
+        _ => vec![value.clone()],
     };
     let takes_text = has_type::<String>(flag) || has_type::<PathBuf>(flag);
     let mut flags = Vec::new();
-    for value in values {
+    for value in &values {
         flags.push(match value {
             Value::String(text) => format!("--{key}={text}"),
             Value::Integer(_) | Value::Float(_) | Value::Boolean(_) if !takes_text => format!("--{key}={value}"),
@@ -110,22 +115,21 @@ fn flags_of(start: &Command, key: &str, value: &Value) -> anyhow::Result<Vec<Str
         let reason = message.split("\n\n").next().unwrap_or_default();
         anyhow!("{}", reason.trim_start_matches("error: "))
     })?;
-    check_paths(start, &matches)?;
+    paths::check_all(start, &matches)?;
     Ok(flags)
 }
 
-/// Fails for a path that was written for a shell to expand, or with stray blanks. It would name another directory than
-/// the one that is meant.
-fn check_paths(start: &Command, matches: &ArgMatches) -> anyhow::Result<()> {
-    for flag in start.get_arguments().filter(|flag| has_type::<PathBuf>(flag)) {
-        let name = flag.get_long().unwrap_or_default();
-        for path in matches.get_many::<PathBuf>(flag.get_id().as_str()).into_iter().flatten() {
-            let text = path.to_string_lossy();
-            ensure!(!text.starts_with(['~', '$']), "--{name} {text}: ~ and $ are not expanded; write the whole path");
-            ensure!(text.trim() == text, "--{name} {text:?} begins or ends with a blank");
-        }
+/// Returns the `KEY=VALUE` of `--labels` for each entry of a table.
+fn labels_of(table: &Table) -> anyhow::Result<Vec<Value>> {
+    let mut labels = Vec::new();
+    for (key, value) in table {
+        let Value::String(text) = value else {
+            bail!("{key}: expected text in quotes, and found: {}", value.type_str())
+        };
+        ensure!(!text.contains(','), "{key}: a label has one value");
+        labels.push(Value::String(format!("{key}={text}")));
     }
-    Ok(())
+    Ok(labels)
 }
 
 #[cfg(test)]
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     /// Returns the parsed command, or the error, for a config file and further flags.
-    fn parse_with(file: &str, flags: &[&str]) -> String {
+    fn parse_with(file: impl AsRef<[u8]>, flags: &[&str]) -> String {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("flaredb.toml");
         fs::write(&path, file).unwrap();
@@ -155,7 +159,7 @@ mod tests {
                 |value: &&str| start.clone().try_get_matches_from(["start", &format!("--{name}={value}")]).is_ok();
             let value = ["20", "true", "1GiB", "json", "zone=a"].into_iter().find(is_taken).expect(name);
 
-            let from_file = parse_with(&format!("{name} = '{value}'"), &[]);
+            let from_file = parse_with(format!("{name} = '{value}'"), &[]);
             assert_eq!(from_file, parse_with("", &[&format!("--{name}={value}")]), "{name}");
             assert_ne!(from_file, parse_with("", &[]), "{name}");
         }
@@ -170,13 +174,37 @@ mod tests {
 
     #[test]
     fn values_are_read_in_each_way_of_writing_them() {
-        let expected = parse_with("", &["--labels=zone=a,rack=1", "--cpus=0.5", "--insecure", "--gc-retention=1h"]);
+        let expected = parse_with("", &["--labels=rack=1,zone=a", "--cpus=0.5", "--insecure", "--gc-retention=1h"]);
         for file in [
-            "labels = ['zone=a', 'rack=1']\ncpus = 0.5\ninsecure = true\ngc-retention = 3_600",
-            "labels = ['zone=a,rack=1']\ncpus = '0.5'\ninsecure = 'true'\ngc-retention = '60 min'",
-            "\u{feff}labels = 'zone=a, rack = 1'\r\ncpus = 5e-1\r\ninsecure = true\r\ngc-retention = '3600'\r\n",
+            "labels = ['rack=1', 'zone=a']\ncpus = 0.5\ninsecure = true\ngc-retention = 3_600",
+            "labels = ['rack=1,zone=a']\ncpus = '0.5'\ninsecure = 'true'\ngc-retention = '60 min'",
+            "labels = { rack = '1', zone = 'a' }\ncpus = 0.5\ninsecure = true\ngc-retention = '1h'",
+            "cpus = 0.5\ninsecure = true\ngc-retention = '1h'\n[labels]\nrack = '1'\nzone = 'a'",
+            "\u{feff}labels = 'rack = 1, zone=a'\r\ncpus = 5e-1\r\ninsecure = true\r\ngc-retention = '3600'\r\n",
         ] {
             assert_eq!(parse_with(file, &[]), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn another_encoding_is_read_by_its_byte_order_mark_or_named() {
+        let file = "log = 'info'\r\ndata-dir = 'données'\r\n";
+        let marked = format!("\u{feff}{file}");
+        for unit_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(unit_bytes));
+            assert_eq!(parse_with(&utf16, &[]), parse_with(file, &[]));
+            assert!(parse_with(&utf16[2..20], &[]).contains("UTF-16"));
+        }
+
+        let latin1 = Vec::from_iter(file.chars().map(|letter| letter as u8));
+        assert!(parse_with(latin1, &[]).contains("line 2 is not UTF-8"));
+    }
+
+    #[test]
+    fn the_paths_of_other_commands_are_checked_too() {
+        for line in ["flaredb cert create-ca --certs-dir=~/certs", "flaredb debug bundle --out=$NAME.tar.zst"] {
+            let error = parse(line.split(' ').map(OsString::from).collect()).unwrap_err();
+            assert!(format!("{error:#}").contains("not expanded"), "{error:#}");
         }
     }
 
@@ -192,6 +220,11 @@ mod tests {
             ("cpus = '500m'", "cpus", "number of cores"),
             ("data-dir = '~/flaredb'", "data-dir", "not expanded"),
             ("audit-log = '$HOME/audit'", "audit-log", "not expanded"),
+            ("data-dir = 'x/${HOME}'", "data-dir", "not expanded"),
+            ("audit-log = '-'", "audit-log", "standard stream"),
+            ("labels = { colour = 'red' }", "labels", "the keys are"),
+            ("labels = { rack = 1.10 }", "labels", "rack: expected text in quotes"),
+            ("labels = { zone = 'a,rack=1' }", "labels", "one value"),
             ("data-dir = 'd '", "data-dir", "blank"),
             ("data-dir = true", "data-dir", "text in quotes"),
             ("data_dir = 'd'", "data_dir", "written data-dir"),
@@ -203,7 +236,7 @@ mod tests {
             ("log-format = 'xml'", "log-format", "text, json"),
             ("[server]", "server", "no sections"),
         ] {
-            let error = parse_with(&format!("# a node\nlog = 'info'\n{entry}"), &[]);
+            let error = parse_with(format!("# a node\nlog = 'info'\n{entry}"), &[]);
             assert!(error.contains(&format!("line 3, key {key}: ")) && error.contains(cause), "{error}");
         }
     }

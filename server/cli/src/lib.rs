@@ -16,6 +16,7 @@ mod banner;
 mod demo;
 mod generate;
 mod logging;
+mod paths;
 mod start;
 
 use clap::{Parser, Subcommand};

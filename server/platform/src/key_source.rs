@@ -99,8 +99,7 @@ fn run_command(command: &str, timeout: Duration) -> anyhow::Result<Zeroizing<Vec
 
 fn parse_keys(bytes: &[u8]) -> anyhow::Result<MasterKeys> {
     ensure!(bytes.len() <= MAX_TEXT_BYTES, "it has more than {MAX_TEXT_BYTES} bytes");
-    let text = crate::text::decode(bytes);
-    ensure!(!text.contains(char::REPLACEMENT_CHARACTER), "it is binary, or text in another encoding than UTF-8");
+    let text = crate::text::decode(bytes)?;
 
     let mut keys = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -150,6 +149,7 @@ mod tests {
             (format!("{current}\n{}", &previous[1..]).into_bytes(), "line 2: there are 63 digits"),
             (format!("0x{current}").into_bytes(), "line 1: character 2 is no hexadecimal digit"),
             (vec![0xab; 32], "binary"),
+            (utf16[2..130].to_vec(), "UTF-16"),
             (b"\n".to_vec(), "empty"),
         ] {
             let error = format!("{:#}", parse_keys(&bytes).err().unwrap());

@@ -4,6 +4,7 @@
 //!   server ──► tools ──► platform    clock, background   real time, tasks, threads for bulk work
 //!      └───────────────────▲         data_dir            the locked data directory
 //!                                    key_source          master keys, from a file or a command
+//!                                    text                the text of a file that a person has saved
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //!                                    socket, relay       a socket to a node: direct, or through a third node
@@ -32,7 +33,7 @@ pub mod relay;
 pub mod socket;
 pub mod tcp;
 pub mod telemetry;
-mod text;
+pub mod text;
 pub mod tls;
 
 /// The generated gRPC clients and servers. They use the message types of `proto::wire`.

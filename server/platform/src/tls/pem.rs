@@ -1,6 +1,6 @@
 //! Reads certificates and private keys from PEM files (RFC 7468), as editors, shells and `cat` leave them.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, PrivateKeyDer,
@@ -13,7 +13,12 @@ use super::TlsError;
 /// Returns the text of a PEM file, with each boundary at the start of a line. A parser skips any other in silence.
 pub fn read(path: &Path) -> Result<Zeroizing<String>, TlsError> {
     let bytes = Zeroizing::new(fs::read(path).map_err(|error| TlsError::File(path.to_owned(), error))?);
-    let text = crate::text::decode(&bytes);
+    let text = crate::text::decode_lossy(&bytes);
+    // A part in UTF-16, as PowerShell appends it, would be skipped. A file that is binary as a whole is named below.
+    if text.contains("-----BEGIN ") || !text.contains(char::REPLACEMENT_CHARACTER) {
+        let not_text = |error| TlsError::File(path.to_owned(), io::Error::other(error));
+        crate::text::check_no_nul(text.trim_end_matches('\0')).map_err(not_text)?;
+    }
 
     let mut lines = Zeroizing::new(String::with_capacity(2 * text.len()));
     // Files that were joined keep their byte order marks, and may have lacked their last line break.
@@ -97,12 +102,15 @@ mod tests {
     fn a_refusal_names_its_cause() {
         let made = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
         let key = made.signing_key.serialize_pem();
+        let utf16 = Vec::from_iter(key.encode_utf16().flat_map(u16::to_le_bytes));
         for (bytes, cause) in [
             (key.replace("PRIVATE", "ENCRYPTED PRIVATE").into_bytes(), "passphrase"),
             (key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1).into_bytes(), "passphrase"),
             (key.as_bytes()[..80].to_vec(), "cut short"),
             (key.replacen('\n', "\n?", 1).into_bytes(), "base64"),
             (made.signing_key.serialize_der(), "DER"),
+            (utf16.clone(), "UTF-16"),
+            ([made.cert.pem().as_bytes(), b"\xff\xfe", &utf16].concat(), "UTF-16"),
             (made.cert.pem().into_bytes(), "CERTIFICATE"),
         ] {
             let error = private_key(file(bytes).path()).unwrap_err().to_string();
