@@ -9,7 +9,7 @@
 use std::{collections::HashMap, error::Error, time::Duration};
 
 use gateway::login::provider::{DISCOVERY_PATH, is_protected_url};
-use kv::{Clock, Instant, MonotonicClock};
+use kv::{Clock, Instant};
 use parking_lot::Mutex;
 use platform::clock::{SystemClock, Tasks, on_thread};
 use serde_json::Value;
@@ -34,9 +34,10 @@ type FetchError = Box<dyn Error + Send + Sync>;
 
 /// The keys of the issuers that login rules have named, by the issuer's URL.
 #[derive(Default)]
-pub(super) struct Issuers {
+pub(super) struct Issuers<C = SystemClock> {
     key_sets: Mutex<HashMap<String, watch::Sender<KeySet>>>,
     tasks: Tasks,
+    clock: C,
 }
 
 #[derive(Default)]
@@ -97,15 +98,16 @@ impl KeySet {
     }
 }
 
-impl Issuers {
+impl<C: Clock + Clone> Issuers<C> {
     /// Returns the keys of `issuer` that may have signed a token with `key_id`.
     pub async fn keys(&self, issuer: &str, key_id: Option<&str>) -> Result<Vec<PublicKey>, Failure> {
         let key_set = self.key_set(issuer);
-        if key_set.send_if_modified(|set| set.claim_fetch(key_id, SystemClock.now())) {
-            self.tasks.run("fetch of an issuer's keys", refresh(issuer.to_owned(), key_set.clone()));
+        if key_set.send_if_modified(|set| set.claim_fetch(key_id, self.clock.now())) {
+            self.tasks
+                .run("fetch of an issuer's keys", refresh(issuer.to_owned(), key_set.clone(), self.clock.clone()));
         }
 
-        if !key_set.borrow().suffices(key_id, SystemClock.now()) {
+        if !key_set.borrow().suffices(key_id, self.clock.now()) {
             // The fetch has a time limit, and this function holds a sender.
             let _ = key_set.subscribe().wait_for(|set| !set.is_fetching).await;
         }
@@ -119,7 +121,7 @@ impl Issuers {
 }
 
 /// Runs the fetch that the caller has claimed, and then those of its timer.
-async fn refresh(issuer: String, key_set: watch::Sender<KeySet>) {
+async fn refresh(issuer: String, key_set: watch::Sender<KeySet>, clock: impl Clock) {
     loop {
         let fetched = match timeout(FETCH_TIMEOUT, fetch_keys(&issuer)).await {
             Ok(fetched) => fetched.map_err(|error| format!("cannot fetch the keys of {issuer}: {error:?}")),
@@ -128,11 +130,11 @@ async fn refresh(issuer: String, key_set: watch::Sender<KeySet>) {
         if let Err(reason) = &fetched {
             tracing::warn!(reason = reason.as_str(), "an issuer's keys were not refreshed");
         }
-        let ended_at = SystemClock.now();
+        let ended_at = clock.now();
         key_set.send_modify(|set| set.end_fetch(fetched, ended_at));
 
-        SystemClock.sleep(REFRESH_AFTER).await;
-        if !key_set.send_if_modified(|set| set.claim_refresh(ended_at, SystemClock.now())) {
+        clock.sleep(REFRESH_AFTER).await;
+        if !key_set.send_if_modified(|set| set.claim_refresh(ended_at, clock.now())) {
             return;
         }
     }
@@ -171,9 +173,69 @@ async fn fetch_json(client: &reqwest::Client, url: &str) -> Result<Value, FetchE
 
 #[cfg(test)]
 mod tests {
+    use futures::{FutureExt, future::BoxFuture};
+    use kv::MonotonicClock;
     use serde_json::json;
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+        net::TcpListener,
+    };
 
     use super::*;
+
+    /// A clock that only the test moves.
+    #[derive(Clone, Default)]
+    struct ManualClock(watch::Sender<Instant>);
+
+    impl MonotonicClock for ManualClock {
+        fn now(&self) -> Instant {
+            *self.0.borrow()
+        }
+    }
+
+    impl Clock for ManualClock {
+        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+            let end = self.now() + duration;
+            let mut times = self.0.subscribe();
+            async move { while *times.borrow_and_update() < end && times.changed().await.is_ok() {} }.boxed()
+        }
+
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+    }
+
+    /// Answers the two requests of one fetch, with a key of this id.
+    async fn serve_fetch(listener: &TcpListener, issuer: &str, key_id: &str) {
+        let discovery = json!({ "issuer": issuer, "jwks_uri": format!("{issuer}/keys") });
+        let keys = json!({ "keys": [{ "kty": "RSA", "kid": key_id, "n": "AQAB", "e": "AQAB" }] });
+        for document in [discovery, keys] {
+            let (socket, _) = timeout(Duration::from_secs(30), listener.accept()).await.expect("a fetch").unwrap();
+            let mut lines = BufReader::new(socket).lines();
+            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+
+            let answer = format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{document}");
+            lines.into_inner().write_all(answer.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_timer_drops_a_withdrawn_key_without_a_login() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let issuers = Issuers::<ManualClock>::default();
+        let count_keys = async |id: &str| issuers.keys(&issuer, Some(id)).await.ok().map(|keys| keys.len());
+        let (count, ()) = tokio::join!(count_keys("first"), serve_fetch(&listener, &issuer, "first"));
+        assert_eq!(count, Some(1));
+
+        for (withdrawn, new) in [("first", "second"), ("second", "third")] {
+            issuers.clock.0.send_modify(|now| *now = *now + Duration::from_secs(4 * 60));
+            serve_fetch(&listener, &issuer, new).await;
+
+            assert_eq!(count_keys(new).await, Some(1));
+            assert_eq!(count_keys(withdrawn).await, Some(0));
+        }
+    }
 
     #[test]
     fn fetches_are_limited_and_known_keys_outlast_a_failed_one() {

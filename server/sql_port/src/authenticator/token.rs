@@ -138,6 +138,11 @@ fn check_lifetime(claims: &Value, now_us: u64) -> Result<(), Failure> {
 
 fn identity(claims: &Value, claim: &str) -> Result<String, Failure> {
     let verified = &claims["email_verified"];
+    if claim == "email" && verified.is_null() {
+        let reason =
+            "the token lacks email_verified, as those of Entra ID do: give the rule another claim, such as claim=oid";
+        return Err(Failure::Rejected(reason.to_owned()));
+    }
     if claim == "email" && verified.as_bool() != Some(true) && verified.as_str() != Some("true") {
         return Err(Failure::Rejected("the issuer has not verified the token's email address".to_owned()));
     }

@@ -218,6 +218,27 @@ def check_directory_roots(checks, node):
     checks.holds("a new root counts at once, beside a bad file", by_password(node, "listed", "pencil"))
 
 
+def check_entra_claims(checks, node, issuer):
+    """Entra ID's tokens have `xms_edov` in place of `email_verified`."""
+    object_id = "5f0c9a1e-7b52-4c83-9d10-3e6a8b2f4c77"
+    oauth = f"all oauth issuer={issuer.url} scope=openid audience={AUDIENCE} token_as_password=1 map=staff"
+    rules = f"""
+        hostssl all postgres all scram-sha-256
+        hostssl all by_email {oauth} claim=email
+        hostssl all by_oid {oauth} claim=oid"""
+    maps = f"staff ann@example.com by_email\nstaff {object_id} by_oid"
+    settings = [f"ALTER SYSTEM SET ident = '{maps}'", f"ALTER SYSTEM SET hba = '{rules}'"]
+    node.query("CREATE USER by_email; CREATE USER by_oid", *settings)
+
+    token = issuer.token("pairwise", oid=object_id, email="ann@example.com", xms_edov=True)
+    checks.holds("claim=oid admits a token of Entra ID", by_password(node, "by_oid", token))
+    checks.holds("claim=email does not", not by_password(node, "by_email", token))
+    checks.holds("the refusal names claim=oid", node.audit_lines(event="refusal", user="by_email", reason="claim=oid"))
+
+    stranger = issuer.token(object_id, oid="another", email="ann@example.com", xms_edov=True)
+    checks.holds("another object id is refused", not by_password(node, "by_oid", stranger))
+
+
 def main():
     checks = Checks()
     with contextlib.ExitStack() as stack:
@@ -234,6 +255,7 @@ def main():
         check_rotation(checks, node, issuer, other_key)
         check_token_needs_tls(checks, folder, issuer)
         checks.holds("the logins that have waited are refused", not any(login.result() for login in waiting))
+        check_entra_claims(checks, node, issuer)
         check_directory_roots(checks, node)
     checks.end()
 
