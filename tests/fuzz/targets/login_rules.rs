@@ -1,15 +1,25 @@
-//! Fuzzes the parsing of login rules and password verifiers, which a login reads from the catalog.
+//! Fuzzes the parsing of login rules, user maps and password verifiers, which a login reads from the catalog.
 #![no_main]
 
 #[path = "../../../sql/gateway/src/login/provider.rs"]
 mod provider;
 #[path = "../../../sql/gateway/src/login/rules.rs"]
 mod rules;
+#[path = "../../../sql/gateway/src/login/user_maps.rs"]
+mod user_maps;
 #[path = "../../../sql/gateway/src/login/verifier.rs"]
 mod verifier;
+#[path = "../../../sql/gateway/src/login/words.rs"]
+mod words;
 
 libfuzzer_sys::fuzz_target!(|input: &str| {
     let _ = input.parse::<verifier::Verifier>();
+    let _ = user_maps::parse(input);
+    for line in input.lines() {
+        let _ = rules::check_new_line(line);
+        let _ = user_maps::check_new_line(line);
+    }
+
     let address = [10, 0, 0, 1].into();
     let request = rules::LoginRequest { user: "ann", database: "shop", address, tls: true, certificate: None };
     for rule in rules::parse(input).unwrap_or_default() {
