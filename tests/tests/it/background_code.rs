@@ -1,11 +1,13 @@
 //! The role as which a user's code runs in the background: the rows of `docs/reference/background-code.md` that need a
-//! node. The others are in `tests/psql/privileges/maintenance_roles.sql` and `tests/compat/subscription.py`.
+//! node. That page names the tests of each row.
 
 use std::time::Duration;
 
 use anyhow::ensure;
+use regex::Regex;
 use tests::{
     cluster::{Cluster, output, refusal, rows},
+    source::{self, SourceFile},
     wait,
 };
 use tokio_postgres::Client;
@@ -154,4 +156,67 @@ async fn a_distributed_query_calls_functions_as_its_user() {
     rows(&client, ARM).await;
     rows(&client, "SET flaredb.columnar = force; SET flaredb.distribute = force; SET ROLE app").await;
     assert_eq!(error_message(&client, "SELECT sum(spy(a + b)) FROM t").await, "runs as app");
+}
+
+#[tokio::test]
+async fn each_pass_of_a_concurrent_rebuild_runs_as_the_owner() {
+    let (_cluster, client) = start(1).await;
+    // The new body changes each entry, so the rebuild repairs them and compares again. It fails at a chosen call.
+    let setup = "
+        SET ROLE app; CREATE SEQUENCE calls; CREATE TABLE one AS SELECT 1 AS a; CREATE INDEX by_spy ON one (spy(a));
+        CREATE OR REPLACE FUNCTION spy(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+            IF nextval('public.calls') = current_setting('spy.failing_call')::int THEN
+                RAISE 'runs as %', current_user;
+            END IF;
+            RETURN $1 + current_setting('spy.failing_call')::int;
+        END$$;
+        RESET ROLE";
+    rows(&client, setup).await;
+
+    let mut failing_call = 1;
+    loop {
+        rows(&client, &format!("SELECT setval('calls', 1, false); SET spy.failing_call = {failing_call}")).await;
+        let Err(error) = client.batch_execute("REINDEX INDEX CONCURRENTLY by_spy").await else { break };
+        assert_eq!(error.as_db_error().unwrap().message(), "runs as app", "call {failing_call}");
+        failing_call += 1;
+    }
+    assert!(failing_call > 3, "two comparisons and a repair call the function");
+}
+
+/// Returns what is wrong with a cell that names files of tests, each followed by its tests unless it is a script.
+fn check_named_tests(cell: &str, files: &[SourceFile]) -> anyhow::Result<()> {
+    let find = |name: &str| files.iter().find(|file| file.path.ends_with(&format!("/{name}")));
+    let mut last_file = None;
+    let mut test_count = 0;
+    for span in cell.split('`').skip(1).step_by(2) {
+        if let Some(script) = span.strip_suffix(".sql") {
+            ensure!(find(span).is_some() && find(&format!("{script}.out")).is_some(), "{span} is no tested script");
+            test_count += 1;
+        } else if span.contains('.') {
+            last_file = find(span);
+            ensure!(last_file.is_some(), "there is no file {span}");
+        } else {
+            let test = Regex::new(&format!(r"(?m)^(#\[(tokio::)?test\]\n(async )?fn|@(flaredb_)?case\ndef) {span}\("))?;
+            ensure!(last_file.is_some_and(|file| test.is_match(&file.text)), "there is no test {span}");
+            test_count += 1;
+        }
+    }
+    ensure!(test_count > 0, "it names no test");
+    Ok(())
+}
+
+#[test]
+fn each_row_of_the_book_names_its_tests() {
+    let files = source::files();
+    let page = files.iter().find(|file| file.path == "docs/reference/background-code.md").unwrap();
+    let table_rows =
+        Vec::from_iter(page.text.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| test |")));
+    assert!(!table_rows.is_empty());
+    for row in table_rows {
+        check_named_tests(row.split(" | ").nth(2).unwrap_or_default(), &files).expect(row);
+    }
+
+    for cell in ["", "`background_code.rs`", "`background_code.rs`: `start`", "`gone.rs`: `owner`", "`gone.sql`"] {
+        assert!(check_named_tests(cell, &files).is_err(), "{cell}");
+    }
 }
