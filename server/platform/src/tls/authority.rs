@@ -10,7 +10,7 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
-use super::certificate::CertificateRole;
+use super::{certificate::CertificateRole, refusals::unusable_key};
 use crate::clock::SystemClock;
 
 /// How far a new certificate's validity is backdated, for machines whose clocks are behind.
@@ -54,9 +54,14 @@ impl CertificateAndKey {
         hosts: &[String],
         validity: Duration,
     ) -> anyhow::Result<CertificateAndKey> {
-        let signer = KeyPair::from_pem(&self.key)?;
-        let (_, parsed) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
-        let fits = parsed.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
+        let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
+        let authority = pem.parse_x509()?;
+        let is_pkcs8 = self.key.contains("BEGIN PRIVATE KEY");
+        anyhow::ensure!(is_pkcs8, "the CA's key is not in the format PKCS #8; `openssl pkey -in ca.key` prints it so");
+
+        let signer =
+            KeyPair::from_pem(&self.key).map_err(|_| anyhow::anyhow!("ca.key: {}", unusable_key(&authority)))?;
+        let fits = authority.public_key().subject_public_key.data == signer.public_key_raw();
         anyhow::ensure!(fits, "the CA's key does not belong to the first certificate of ca.crt");
 
         let mut params = params(name, hosts, validity)?;

@@ -6,6 +6,7 @@
 pub mod authority;
 pub mod certificate;
 pub mod pem;
+mod refusals;
 
 use std::{
     fs, io,
@@ -14,6 +15,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use anyhow::{Context, anyhow, ensure};
 use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -114,7 +116,7 @@ pub enum TlsError {
     EncryptedKey(PathBuf),
     /// The certificate and its private key do not match, or use an unsupported algorithm.
     #[error("certificate {0} and key {1}: {2}")]
-    Pair(PathBuf, PathBuf, rustls::Error),
+    Pair(PathBuf, PathBuf, anyhow::Error),
 }
 
 impl Tls {
@@ -193,8 +195,12 @@ impl LoadedConfig {
         use tokio_rustls::rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
         let LoadedConfig { chain, roots, .. } = self;
         certificate::check_is_node(chain)?;
-        if x509_parser::parse_x509_certificate(&chain[0]).is_ok_and(|(_, own)| own.version() != X509Version::V3) {
+        let (_, own) = x509_parser::parse_x509_certificate(&chain[0]).map_err(io::Error::other)?;
+        if own.version() != X509Version::V3 {
             return Err(io::Error::other("it is of X.509 version 1, and a node needs version 3 with a subjectAltName"));
+        }
+        if own.is_ca() {
+            return Err(io::Error::other("it is that of a CA, and a node needs one without CA:TRUE"));
         }
 
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
@@ -203,7 +209,7 @@ impl LoadedConfig {
         verifier
             .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
             .map(drop)
-            .map_err(io::Error::other)
+            .map_err(|error| io::Error::other(refusals::unverified_node(&error)))
     }
 }
 
@@ -233,13 +239,13 @@ pub fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     provider: &CryptoProvider,
-) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
-    let key = provider.key_provider.load_private_key(key)?;
+) -> anyhow::Result<Arc<SingleCertAndKey>> {
     let own = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
-    let (_, own) = own.ok_or(rustls::CertificateError::BadEncoding)?;
-    if key.public_key().is_some_and(|public| public.as_ref() != own.public_key().raw) {
-        return Err(rustls::Error::General("the key is not that of the file's first certificate".to_owned()));
-    }
+    let (_, own) = own.context("the file's first certificate is damaged")?;
+    let key = provider.key_provider.load_private_key(key).map_err(|_| anyhow!(refusals::unusable_key(&own)))?;
+
+    let is_its_key = key.public_key().is_none_or(|public| public.as_ref() == own.public_key().raw);
+    ensure!(is_its_key, "the key is not that of the file's first certificate");
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
@@ -261,8 +267,9 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     }
     let roots = Arc::new(roots);
 
-    let unfit = |error| TlsError::Pair(certificate.clone(), key.clone(), error);
-    let identity = certified_key(chain.clone(), secret, &provider).map_err(unfit)?;
+    let unfit_pair = |error| TlsError::Pair(certificate.clone(), key.clone(), error);
+    let identity = certified_key(chain.clone(), secret, &provider).map_err(unfit_pair)?;
+    let unfit = |error: rustls::Error| unfit_pair(error.into());
     let server =
         ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(unfit)?;
     let mut server = server.with_client_cert_verifier(verifier).with_cert_resolver(identity.clone());

@@ -1,4 +1,4 @@
-//! Certificates, keys and passwords as people's tools save them.
+//! Certificates, keys, passwords, login rules and extension files as people's tools save them.
 
 use std::{fs, path::Path, process::Command};
 
@@ -38,6 +38,71 @@ async fn openssls_plain_certificate_is_served_and_an_encrypted_key_is_named() {
     let node = Process::start(dir.path(), &format!("{start}=s.key")).await;
     rows(&node.connect().await.unwrap(), "ALTER ROLE postgres PASSWORD 'pencil'").await;
     log_in(&node, "pencil", "sslmode=require&channel_binding=require").unwrap();
+}
+
+#[tokio::test]
+async fn an_unsupported_key_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    for (new_key, kind) in [
+        ("rsa:1024", "RSA with 1024 bits"),
+        ("ec -pkeyopt ec_paramgen_curve:P-521", "ECDSA with P-521"),
+        ("ec -pkeyopt ec_paramgen_curve:secp256k1", "the curve 1.3.132.0.10"),
+        ("ed448", "Ed448"),
+    ] {
+        let script = format!(
+            "openssl req -x509 -newkey {new_key} -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+            echo subjectAltName=IP:127.0.0.1 >extensions
+            openssl req -new -newkey ed25519 -nodes -subj /OU=node -keyout node.key -out node.csr
+            openssl x509 -req -in node.csr -CA ca.crt -CAkey ca.key -CAcreateserial -extfile extensions -out node.crt"
+        );
+        shell(dir.path(), &script).unwrap();
+
+        let served = format!("{START} --sql-tls-cert=ca.crt --sql-tls-key=ca.key");
+        assert_refused(dir.path(), &served, &["ca.key", kind, "supported are"]).await;
+        assert_refused(dir.path(), "cert --certs-dir=. create-client ann", &["ca.key", kind]).await;
+        assert_refused(dir.path(), &format!("{START} --certs-dir=."), &["node.crt", "A CA's key must be"]).await;
+    }
+}
+
+/// Runs the first block of shell commands on a page of the book in `dir`, with `node` as the server of psql.
+fn follow_book(page: &str, dir: &Path, node: &Process) -> anyhow::Result<String> {
+    let text = fs::read_to_string(tests::source::root().join("docs").join(page)).unwrap();
+    let block = text.split("```").find_map(|block| block.strip_prefix("sh\n")).unwrap();
+    let address = node.address("sql");
+    let (host, port) = address.split_once(':').unwrap();
+    shell(
+        dir,
+        &format!("export PGHOST={host} PGPORT={port} PGUSER=postgres PGDATABASE=postgres PSQLRC=/dev/null\n{block}"),
+    )
+}
+
+#[tokio::test]
+async fn the_book_loads_a_whole_file_or_none_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Process::start(dir.path(), START).await;
+    let session = node.connect().await.unwrap();
+    fs::write(dir.path().join("pgmq.control"), "default_version = 1").unwrap();
+
+    for (page, file, first, second) in [
+        ("develop/sql-extensions.md", "pgmq--1.sql", "CREATE TABLE a ();", "CREATE TABLE b AS SELECT 'é';"),
+        ("operate/logins.md", "pg_hba.conf", "host all postgres all trust", "host all é all reject"),
+    ] {
+        let load = |bytes: &[u8]| {
+            fs::write(dir.path().join(file), bytes).unwrap();
+            follow_book(page, dir.path(), &node).map_err(|error| error.to_string())
+        };
+        let text = format!("{first}\r\n{second}\r\n");
+        let latin1 = Vec::from_iter(text.chars().map(|letter| letter as u8));
+        assert!(load(&latin1).unwrap_err().contains("UTF8"), "{file}");
+
+        let with_nul = load(format!("{first}\n\0{second}").as_bytes()).unwrap_err();
+        assert!(with_nul.contains("0x00") || with_nul.contains("NUL"), "{file}: {with_nul}");
+        load(format!("\u{feff}{text}").as_bytes()).unwrap();
+    }
+
+    rows(&session, "CREATE EXTENSION pgmq").await;
+    assert_eq!(rows(&session, "TABLE b").await, "é");
+    assert_eq!(rows(&session, "SELECT user_name FROM pg_hba_file_rules ORDER BY line_number").await, "{postgres}\n{é}");
 }
 
 #[tokio::test]
