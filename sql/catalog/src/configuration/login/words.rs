@@ -103,6 +103,14 @@ pub(super) fn check_line(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
         )));
     }
 
+    let is_control = |letter: &char| letter.is_control() && !letter.is_whitespace();
+    if let Some(letter) = words().flat_map(|word| word.text.chars()).find(is_control) {
+        return Err(BadRule::Invalid(format!(
+            "U+{:04X} is a control character, or stands for a NUL: the file is damaged, or in UTF-16",
+            u32::from(letter)
+        )));
+    }
+
     let is_directive = |word: &Word| matches!(word.text.as_str(), "include" | "include_if_exists" | "include_dir");
     let includes_file = fields.len() == 2 && words().next().is_some_and(is_directive);
     if includes_file || words().any(|word| word.keyword().strip_prefix('@').is_some_and(|file| !file.is_empty())) {
