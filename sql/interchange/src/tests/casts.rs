@@ -194,6 +194,30 @@ fn the_quirks_of_old_writers_are_not_called_damage() {
 }
 
 #[test]
+fn a_repeated_group_without_an_annotation_is_a_list() {
+    let schema = "message m { optional group x { repeated group phone { required int64 number; } } }";
+    let mut file = Vec::new();
+    let schema = Arc::new(parse_message_type(schema).unwrap());
+    let mut writer = SerializedFileWriter::new(&mut file, schema, Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    let numbers = column.typed::<parquet::data_type::Int64Type>();
+    numbers.write_batch(&[5, 1, 2], Some(&[0, 1, 2, 2, 2][..]), Some(&[0, 0, 0, 0, 1][..])).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    writer.close().unwrap();
+
+    // The writers of such files also leave the total of the rows, here 4, at 0.
+    let total = file.windows(5).position(|bytes| bytes == b"\x00\x16\x08\x19\x1c").unwrap() + 2;
+    file[total] = 0;
+
+    let lines = lines_of(&file, builtin(oid::JSONB)).unwrap().replace(' ', "");
+    let expected =
+        [r"\N", r#"{"phone":[]}"#, r#"{"phone":[{"number":5}]}"#, r#"{"phone":[{"number":1},{"number":2}]}"#];
+    assert_eq!(Vec::from_iter(lines.lines()), expected);
+}
+
+#[test]
 fn a_partition_named_null_is_ambiguous_only_if_duckdb_has_written_it() {
     let partitions = [Partition { column: "k".into(), value: Some("NULL".into()), is_in_url: false }];
     for (creator, refusal) in [("DuckDB version v1.1.0", Some("22P04")), ("parquet-mr", None)] {
