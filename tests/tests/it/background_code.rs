@@ -107,6 +107,20 @@ async fn checks_run_as_the_weaker_owner_of_a_partition_and_its_parent() {
 }
 
 #[tokio::test]
+async fn a_check_finds_no_fault_in_functions_that_run_queries() {
+    let (cluster, client) = start(1).await;
+    let replace = "CREATE OR REPLACE FUNCTION spy(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+                       RETURN (SELECT max(g) FROM generate_series(1, $1) g WHERE NOT EXISTS (TABLE public.log));
+                   EXCEPTION WHEN division_by_zero THEN RETURN NULL;
+                   END$$";
+    rows(&client, replace).await;
+    output(cluster.nodes()[0].command("ctl").arg("check")).unwrap();
+
+    rows(&client, ARM).await;
+    assert_eq!(rows(&client, "SELECT bool_and(detail LIKE '%runs as app%') FROM flaredb.check_table('t')").await, "t");
+}
+
+#[tokio::test]
 async fn analyses_without_a_session_can_neither_read_nor_write() {
     let (_cluster, client) = start(1).await;
     let setup = "

@@ -14,6 +14,7 @@ use catalog::{
 };
 use ddl::integrity::{self, Fault, MAX_FAULTS};
 use futures::{FutureExt, future::BoxFuture};
+use gateway::thread;
 use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
 use system::access::privileges;
 
@@ -154,7 +155,14 @@ impl SqlNode {
             for database in databases {
                 let mut session = self.superuser_session(&database)?;
                 let types = catalog::user_types::TypeScope::new(session.backend().database.id);
-                types.run(session.check_database_integrity(&request.table, &mut response).boxed()).await?;
+                let table = request.table.clone();
+                let check = async move {
+                    // The function of an index or a check may run queries, and those block.
+                    thread::enter().await?;
+                    session.check_database_integrity(&table, &mut response).await?;
+                    SqlResult::Ok(response)
+                };
+                response = thread::drive(types.run(check.boxed())).await?;
             }
             Ok(response)
         })
