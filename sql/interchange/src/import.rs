@@ -151,6 +151,8 @@ async fn list_folder(location: &Location) -> SqlResult<(Vec<ObjectMeta>, Vec<Str
             FileRole::Rows | FileRole::Unknown | FileRole::Hidden => skipped.push(path.to_owned()),
         }
     }
+
+    location.check_distinct(&data_files)?;
     Ok((data_files, skipped))
 }
 

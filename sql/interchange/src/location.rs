@@ -3,7 +3,7 @@
 //! Only plain puts, gets, copies and full listings are used. Some S3-compatible stores ignore conditions on a put, and
 //! list in any order.
 
-use std::{fmt::Display, fs, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, fmt::Display, fs, path::PathBuf, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::TryStreamExt;
@@ -106,6 +106,25 @@ impl Location {
                     let message = format!("the file \"{}\" {fault}", path.display());
                     return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with 22P04 if links make two of `files` the same file on this node.
+    pub fn check_distinct(&self, files: &[ObjectMeta]) -> SqlResult<()> {
+        if self.directory.is_none() {
+            return Ok(());
+        }
+
+        let file_system = LocalFileSystem::new();
+        let mut names = BTreeMap::new();
+        for ObjectMeta { location: name, .. } in files {
+            let path = file_system.path_to_filesystem(name).map_err(io_error)?;
+            if let Some(other) = names.insert(path.canonicalize().map_err(io_error)?, name) {
+                let message = format!("a link makes \"{other}\" and \"{name}\" the same file");
+                return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+                    .with_hint("Its rows would be loaded twice. Remove the link, or begin its name with _."));
             }
         }
         Ok(())

@@ -572,10 +572,11 @@ impl Formatter {
                 self.time(micros)
             }
             TypeClass::Time => return Err(out_of_range("time")),
-            TypeClass::String => {
+            TypeClass::String | TypeClass::JsonMember => {
+                let settings = if class == TypeClass::String { &self.session_settings } else { &self.default_settings };
                 let interval_type = PgType::Other(pg::oid::INTERVAL).plain();
                 let interval = text::parse(&literal.into(), interval_type, &self.default_settings)?;
-                text::format(&interval, interval_type, &self.session_settings, &mut self.out);
+                text::format(&interval, interval_type, settings, &mut self.out);
             }
             _ => self.put(literal),
         }

@@ -85,6 +85,7 @@ impl FileReader {
         catch_panic(|| {
             let file = FileCursor::new(file);
             let metadata = with_arrow_types(read_metadata(&file)?)?;
+            check_range_index(&metadata, names)?;
             let mut sources = match_columns(metadata.schema(), partitions, names, may_skip_columns)?;
             check_null_partitions(metadata.metadata().file_metadata(), &sources)?;
             let roots = Vec::from_iter(sources.iter().filter_map(|source| match source {
@@ -154,6 +155,26 @@ fn check_null_partitions(file: &FileMetaData, sources: &[ColumnSource]) -> SqlRe
             let message = format!("DuckDB's partition \"{column}=NULL\" may stand for NULL or for a text");
             return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
                 .with_hint("Write the files with WRITE_PARTITION_COLUMNS true."));
+        }
+    }
+    Ok(())
+}
+
+/// Fails with 22P04 if one of `names` is an index of consecutive numbers, which pandas only describes in the footer.
+/// The parts of a partitioned frame all have the same description, so the numbers cannot be told from it.
+fn check_range_index(metadata: &ArrowReaderMetadata, names: &[&str]) -> SqlResult<()> {
+    let mut entries = metadata.metadata().file_metadata().key_value_metadata().into_iter().flatten();
+    let text = entries.find(|entry| entry.key == "pandas").and_then(|entry| entry.value.as_deref());
+    let Some(frame) = text.and_then(|text| text.parse::<serde_json::Value>().ok()) else { return Ok(()) };
+
+    for index in frame["index_columns"].as_array().into_iter().flatten() {
+        if let Some(name) = index["name"].as_str()
+            && names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
+            && !metadata.schema().fields().iter().any(|field| field.name().eq_ignore_ascii_case(name))
+        {
+            let message = format!("\"{name}\" is the index of a pandas frame, and the Parquet file lacks its values");
+            return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+                .with_hint("Write the file with to_parquet(index=True), or after reset_index()."));
         }
     }
     Ok(())

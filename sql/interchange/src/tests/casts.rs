@@ -86,6 +86,7 @@ fn values_arrive_as_their_casts_bring_them() {
         (batch_of(Time32MillisecondArray::from(vec![3_723_400])), oid::TEXT, "01:02:03.4"),
         (batch_of(DurationSecondArray::from(vec![90])), oid::TEXT, "00:01:30"),
         (batch_of(DurationSecondArray::from(vec![90])), oid::TIME, "00:01:30"),
+        (batch_of(StructArray::from(batch_of(DurationSecondArray::from(vec![5])))), oid::JSONB, r#"{"x": "00:00:05"}"#),
         (batch_of(BooleanArray::from(vec![true])), oid::INT4, "1"),
         (with_extension(Int8Array::from(vec![2]), "arrow.bool8"), oid::BOOL, "t"),
         (batch_of(decimal(-200)), oid::INT4, "-2"),
@@ -215,6 +216,18 @@ fn a_repeated_group_without_an_annotation_is_a_list() {
     let expected =
         [r"\N", r#"{"phone":[]}"#, r#"{"phone":[{"number":5}]}"#, r#"{"phone":[{"number":1},{"number":2}]}"#];
     assert_eq!(Vec::from_iter(lines.lines()), expected);
+}
+
+#[test]
+fn an_index_that_pandas_has_not_stored_is_named() {
+    let frame = r#"{"index_columns": [{"kind": "range", "name": "id", "start": 101, "stop": 102, "step": 1}]}"#;
+    let entries = vec![KeyValue::new("pandas".into(), frame.to_owned())];
+    let properties = WriterProperties::builder().set_key_value_metadata(Some(entries)).build();
+    let file = file_with(&batch_of(Int64Array::from(vec![7])), properties);
+
+    let refusal = FileReader::open(received(&file), &[], &["id", "x"], false).err().unwrap();
+    assert!(refusal.message.contains("\"id\" is the index"), "{refusal:?}");
+    assert_eq!(lines_of(&file, builtin(oid::INT8)).unwrap(), "7\n");
 }
 
 #[test]

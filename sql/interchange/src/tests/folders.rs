@@ -122,6 +122,17 @@ async fn a_missing_file_is_noticed_below_the_folder_too() {
     assert!(load(&exports, "", &["x"]).await.unwrap_err().message.contains("is damaged"));
 }
 
+#[tokio::test]
+async fn a_link_loads_no_file_twice() {
+    let folder = folder_of(&["2026/a b%.parquet"]);
+    let elsewhere = folder_of(&["b.parquet"]);
+    std::os::unix::fs::symlink(elsewhere.path(), folder.path().join("2025")).unwrap();
+    assert_eq!(load(&folder, "", &["x"]).await.unwrap(), "0\n0\n");
+
+    std::os::unix::fs::symlink("2026", folder.path().join("latest")).unwrap();
+    assert!(load(&folder, "", &["x"]).await.unwrap_err().message.contains("latest/a b%.parquet\" the same file"));
+}
+
 #[test]
 fn an_instant_in_a_path_has_the_local_time_of_the_session() {
     let text = |value, oid| partition_text(value, Target::of(oid), &FormatSettings::default());
