@@ -19,6 +19,7 @@ mod follow;
 mod long_keys;
 mod long_values;
 mod older_source;
+mod password_file;
 mod report;
 mod schema;
 mod script;
@@ -60,7 +61,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Flags of `flaredb migrate`.
 #[derive(Args, Debug)]
 pub struct MigrateOptions {
-    /// The PostgreSQL database to move, as a connection string or URI. PGPASSWORD and libpq's other variables apply.
+    /// The PostgreSQL database to move, as a connection string or URI. ~/.pgpass, PGPASSWORD and libpq's other
+    /// variables apply.
     #[arg(long, value_name = "DSN")]
     from: String,
     /// The cluster, as HOST:PORT or a connection string for a superuser. Its database defaults to the source's name,

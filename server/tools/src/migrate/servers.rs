@@ -10,6 +10,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use sha2::{Digest, Sha256};
 use tokio_postgres::Client;
 
+use super::password_file::add_password;
 use crate::postgres_client::ConnectionString;
 
 /// The oldest major version of PostgreSQL that a subscription can follow.
@@ -35,11 +36,12 @@ const SOURCE_OPTIONS: &str =
     "-c statement_timeout=0 -c row_security=off -c lc_monetary=C -c standard_conforming_strings=on";
 
 /// libpq's environment variables, and the options whose defaults they set.
-const ENVIRONMENT: [(&str, &str); 10] = [
+const ENVIRONMENT: [(&str, &str); 11] = [
     ("PGHOST", "host"),
     ("PGPORT", "port"),
     ("PGUSER", "user"),
     ("PGPASSWORD", "password"),
+    ("PGPASSFILE", "passfile"),
     ("PGDATABASE", "dbname"),
     ("PGOPTIONS", "options"),
     ("PGSSLMODE", "sslmode"),
@@ -131,6 +133,7 @@ pub(super) struct SourceDatabase {
 impl SourceDatabase {
     pub async fn connect(dsn: &str) -> anyhow::Result<SourceDatabase> {
         let mut connection = source_connection(dsn).context("--from")?;
+        add_password(&mut connection);
         let client = connection.connect().await.context("connecting to the source")?;
         ensure!(!is_flaredb(&client).await?, "--from names a FlareDB cluster; to copy one, use a backup");
 
@@ -154,6 +157,7 @@ impl SourceDatabase {
         let mut connection = source_connection(dsn).context("--nodes-from")?;
         connection.set("dbname", self.database.clone());
         set_default(&mut connection, "user", self.connection.get("user").unwrap_or_default());
+        add_password(&mut connection);
         Ok(connection)
     }
 
@@ -202,10 +206,12 @@ impl ClusterConnection {
         let dsn = if is_address { format!("postgresql://{dsn}") } else { dsn.to_owned() };
         let mut connection = ConnectionString::parse(&dsn).context("--to")?;
 
-        add_defaults(&mut connection, |keyword| keyword == "password");
+        add_defaults(&mut connection, |keyword| matches!(keyword, "password" | "passfile"));
         set_default(&mut connection, "user", "postgres");
         set_default(&mut connection, "port", "5433");
-        let database = connection.remove("dbname").unwrap_or_else(|| default_database.to_owned());
+        set_default(&mut connection, "dbname", default_database);
+        add_password(&mut connection);
+        let database = connection.remove("dbname").unwrap_or_default();
         connection.set("dbname", "postgres");
 
         let client = connection.connect().await.context("connecting to the cluster")?;

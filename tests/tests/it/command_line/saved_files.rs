@@ -106,6 +106,29 @@ async fn the_book_loads_a_whole_file_or_none_of_it() {
 }
 
 #[tokio::test]
+async fn migrate_reads_the_password_file_as_psql_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Process::start(dir.path(), START).await;
+    rows(&node.connect().await.unwrap(), r"ALTER ROLE postgres PASSWORD 'pen:c\il'").await;
+    let address = node.address("sql");
+    let lines = format!("{address}:other:*:wrong\r\n{address}:postgres:postgres:pen\\:c\\\\il\r\n");
+    fs::write(dir.path().join(".pgpass"), lines).unwrap();
+
+    let source = format!("postgresql://postgres@{address}/postgres");
+    let run = |mode: &str, command: &str| {
+        shell(dir.path(), &format!("chmod {mode} .pgpass; unset PGPASSWORD PGPASSFILE; HOME=$PWD {command}"))
+    };
+    run("600", &format!("psql -Xw -c SELECT {source}")).unwrap();
+
+    // The command sees what the source is only after its login.
+    let migrate = format!("$FLAREDB migrate --check --from {source} --to {address}");
+    for (mode, message) in [("600", "names a FlareDB cluster"), ("644", "chmod 600")] {
+        let error = run(mode, &migrate).unwrap_err().to_string();
+        assert!(error.contains(message), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn psql_logs_in_with_the_password_that_was_set() {
     let dir = tempfile::tempdir().unwrap();
     let node = Process::start(dir.path(), START).await;
