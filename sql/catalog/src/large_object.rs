@@ -20,7 +20,7 @@ use proto::{
 pub use crate::role::large_object::Metadata;
 use crate::{
     CatalogSnapshot,
-    access::{Class, default_acl, past::Fate},
+    access::{Class, default_acl, past::LastVersion},
     envelope::{record_of, versioned},
     error::{SqlError, SqlResult, SqlState},
     role::acl::{Acl, Privileges},
@@ -70,26 +70,26 @@ impl Metadata {
 
 /// Finds out what has become of the large object with this metadata `key`, which was `then` at `then_ts`. `present` is a
 /// new transaction. The caller must keep `then_ts` readable.
-pub async fn fate(
+pub async fn last_version(
     present: &Txn,
     client: &kv::Client,
     key: &[u8],
     then: &Metadata,
     then_ts: Timestamp,
-) -> SqlResult<Fate> {
+) -> SqlResult<LastVersion> {
     let version_in = |stored: Option<Bytes>| -> SqlResult<Option<Metadata>> {
         let found = stored.map(|stored| record_of::<Metadata>(&stored)).transpose()?;
         Ok(found.filter(|found| found.is_same_object(then)))
     };
     if let Some(today) = version_in(present.get(key).await?)? {
-        return Ok(Fate::Kept(today));
+        return Ok(LastVersion::Live(today));
     }
 
     let (_, storage_id, ..) =
         proto::keyspace::split_prefix(key).ok_or_else(|| store::corrupt("a large object's key"))?;
     let noted = present.get(&last_state_key(storage_id, number_from_key_end(key, 0)?, then)).await?;
     if let Some(last) = version_in(noted)? {
-        return Ok(Fate::Deleted(last));
+        return Ok(LastVersion::Deleted(last));
     }
 
     // Any other deletion leaves no note, so the last version is searched by bisection.
@@ -106,7 +106,7 @@ pub async fn fate(
             None => gone_ts = middle,
         }
     }
-    Ok(Fate::Deleted(last))
+    Ok(LastVersion::Deleted(last))
 }
 
 /// The large objects of one database, as a KV transaction sees them.

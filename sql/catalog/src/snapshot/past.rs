@@ -14,13 +14,13 @@ pub(crate) struct ThenAndToday {
     pub today: Arc<CatalogSnapshot>,
     /// The owners that objects had when they were dropped, by the objects' oids.
     pub last_owners: BTreeMap<u32, u32>,
-    /// The footprints that were needed so far, by the ids of their objects.
-    pub footprints: Memo<Footprint>,
+    /// The read sets that were needed so far, by the ids of their objects.
+    pub read_sets: Memo<ReadSet>,
 }
 
 /// What a definition reads.
 #[derive(Clone, Debug)]
-pub(crate) struct Footprint {
+pub(crate) struct ReadSet {
     /// How many times it reads a relation. A view that runs as its owner counts once, and answers for itself.
     pub read_count: u32,
     /// The ids of the tables, sequences and views that it may read.

@@ -8,19 +8,19 @@ use crate::{
 
 /// What has become of a large object. Another object that has got its oid does not count.
 #[derive(Clone, Debug)]
-pub enum Fate {
+pub enum LastVersion {
     /// It still exists, like this.
-    Kept(Metadata),
+    Live(Metadata),
     /// It was deleted, and this was its last state.
     Deleted(Metadata),
 }
 
 impl PastReader<'_> {
     /// Returns whether the current user has all of these privileges on the past version `then` of a large object.
-    pub fn allows_large_object(&self, then: &Metadata, fate: &Fate, privileges: Privileges) -> bool {
+    pub fn allows_large_object(&self, then: &Metadata, last_version: &LastVersion, privileges: Privileges) -> bool {
         let user = self.catalog.user();
         let allows = |metadata: &Metadata, catalog: &CatalogSnapshot| metadata.grants(catalog, user, privileges);
-        let (Fate::Kept(last) | Fate::Deleted(last)) = fate;
+        let (LastVersion::Live(last) | LastVersion::Deleted(last)) = last_version;
 
         if self.today.acts_as(self.reader, last.owner) {
             return user == self.reader || allows(last, self.today);
@@ -28,6 +28,9 @@ impl PastReader<'_> {
         if self.is_privileged() {
             return allows(last, self.today);
         }
-        matches!(fate, Fate::Kept(_)) && allows(last, self.today) && allows(then, self.then) && self.was_admitted()
+        matches!(last_version, LastVersion::Live(_))
+            && allows(last, self.today)
+            && allows(then, self.then)
+            && self.was_admitted()
     }
 }

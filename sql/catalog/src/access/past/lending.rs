@@ -31,16 +31,16 @@ impl PastReader<'_> {
             return Ok(());
         }
 
-        let footprint = self.footprint(definition);
-        if footprint.decides_by_other_rows() {
+        let read_set = self.read_set(definition);
+        if read_set.decides_by_other_rows() {
             return Err(closed(lender, "It may decide what it shows by other rows, or by the clock."));
         }
-        if !footprint.is_unchanged {
+        if !read_set.is_unchanged {
             return Err(closed(lender, "It, or something that it uses, had another definition at that time."));
         }
 
         // Today the lender shows no rows of a table that has left its parent, whatever its owner may read.
-        let mut tables = footprint.relations.iter().filter_map(|id| self.catalog.by_id(*id));
+        let mut tables = read_set.relations.iter().filter_map(|id| self.catalog.by_id(*id));
         if !tables.all(|table| self.may_read_former_children(self.reader, table)) {
             return Err(closed(lender, "A table that it reads had other partitions or children at that time."));
         }
@@ -147,7 +147,7 @@ impl PastReader<'_> {
     pub(super) fn relations_read_by(&self, lender: &Securable) -> Vec<u32> {
         match lender.class {
             Class::View => self.relations_named_by(lender).collect(),
-            _ => Vec::from_iter(self.footprint(lender.oid).relations),
+            _ => Vec::from_iter(self.read_set(lender.oid).relations),
         }
     }
 

@@ -14,23 +14,23 @@
 //! the owner of a view, even a superuser, never passes its own on to the view's users.
 //!
 //! Privileges are also kept in rows, such as a table of memberships. Those rows are read at the past time too, where
-//! today's revocations are missing. So a definition counts only if its `footprint` shows that it reads no other rows.
+//! today's revocations are missing. So a definition counts only if its `read_set` shows that it reads no other rows.
 //! Nor may it read the clock, which would show rows that were deleted before their time had come.
 //!
 //! A [`branch`] has one catalog, in which the rule cannot be applied again. It stores the rule's answers as its ACLs.
 
 pub mod branch;
 mod exported;
-mod footprint;
 mod large_objects;
 mod lending;
 mod policies;
 mod privileges;
+mod read_set;
 mod types;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use self::{exported::snapshot_seal, large_objects::Fate};
+pub use self::{exported::snapshot_seal, large_objects::LastVersion};
 use super::Securable;
 use crate::{
     CatalogSnapshot, Roles,
@@ -66,7 +66,7 @@ impl PastCatalog {
         policies::add_todays_conditions(&mut visible, today);
 
         let today = Arc::new(today.clone());
-        let past = ThenAndToday { then, today, last_owners, footprints: Memo::new() };
+        let past = ThenAndToday { then, today, last_owners, read_sets: Memo::new() };
         visible.past = Some(Arc::new(past));
         PastCatalog { visible: Arc::new(visible) }
     }

@@ -90,10 +90,10 @@ impl PastReader<'_> {
         }
         if !self.is_privileged() && !self.owns(&object) {
             let mut all = conditions_of(&then).into_iter().chain(conditions_of(&today));
-            if all.any(|id| self.footprint(id).decides_by_other_rows()) {
+            if all.any(|id| self.read_set(id).decides_by_other_rows()) {
                 return Err(closed(&object, "One of its policies may decide by other rows, or by the clock."));
             }
-            if !conditions_of(&today).iter().all(|id| self.footprint(*id).is_unchanged) {
+            if !conditions_of(&today).iter().all(|id| self.read_set(*id).is_unchanged) {
                 return Err(closed(&object, "One of its policies had another definition at that time."));
             }
         }

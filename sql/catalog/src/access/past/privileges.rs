@@ -125,7 +125,7 @@ impl PastReader<'_> {
         let mut row_types = self.catalog.parts_of_type(old.column_type.pg_type.oid()).into_iter();
 
         has_same_source
-            && callees.all(|id| self.footprint(id).is_unchanged)
+            && callees.all(|id| self.read_set(id).is_unchanged)
             && row_types.all(|id| self.has_all_fields(id))
     }
 

@@ -406,8 +406,8 @@ impl DatabaseCopy<'_> {
     async fn copy_metadata(&mut self, key: &[u8], stored: &[u8]) -> SqlResult<Bytes> {
         let mut metadata: Metadata = record::record_of(stored)?;
         if let SourceKind::Branch(ts) = self.source.kind {
-            let fate = large_object::fate(self.txn, self.gateway.client(), key, &metadata, ts).await?;
-            metadata = self.source.catalog.large_object_in_branch(metadata, fate);
+            let last_version = large_object::last_version(self.txn, self.gateway.client(), key, &metadata, ts).await?;
+            metadata = self.source.catalog.large_object_in_branch(metadata, last_version);
         }
 
         let missing = self.roles.missing(|role| metadata.mentions(role));

@@ -232,8 +232,9 @@ async fn metadata_if_permitted(
             let read_ts = access.txn().await?.read_ts().await?;
             let key = large_object::metadata_key(access.backend.database.large_objects, oid);
             let client = access.gateway.client();
-            let fate = large_object::fate(&client.begin().await?, client, &key, &metadata, read_ts).boxed().await?;
-            past.allows_large_object(&metadata, &fate, privileges)
+            let last_version =
+                large_object::last_version(&client.begin().await?, client, &key, &metadata, read_ts).boxed().await?;
+            past.allows_large_object(&metadata, &last_version, privileges)
         }
         None => metadata.grants(&catalog, catalog.user(), privileges),
     };

@@ -12,7 +12,7 @@
 //! today's grants, and a dropped object gets its last ones. But no later grant opens what was dropped or redefined.
 //! Only a role that may read all of that past can decide so.
 
-mod audience;
+mod acl_filter;
 mod writes;
 
 use std::{
@@ -23,11 +23,11 @@ use std::{
 use pg::{ObjectKind, oids::is_user_defined};
 
 use self::{
-    audience::Audience,
-    writes::{Reaction, reactions_of, reactions_to_writes},
+    acl_filter::AclFilter,
+    writes::{RuleOrTrigger, fired_by_writes, rules_and_triggers_of},
 };
 use super::{
-    Fate, PastCatalog, PastReader,
+    LastVersion, PastCatalog, PastReader,
     policies::{conditions, filter_in},
     privileges::READING,
 };
@@ -73,7 +73,7 @@ pub enum Purpose {
 pub struct LastProtection {
     record: Arc<Protection>,
     has_row_security: bool,
-    reactions: Vec<Reaction>,
+    reactions: Vec<RuleOrTrigger>,
 }
 
 impl LastProtection {
@@ -83,7 +83,7 @@ impl LastProtection {
         Some(LastProtection {
             record,
             has_row_security: catalog.by_id(oid).is_some_and(|table| table.family.row_security),
-            reactions: reactions_of(catalog, oid),
+            reactions: rules_and_triggers_of(catalog, oid),
         })
     }
 }
@@ -118,11 +118,11 @@ impl Original {
 
         let protection = self.today.protection(&database);
         let todays_acl = effective_acl(&database, &protection);
-        let audience = Audience { then: &self.then, today: &self.today };
+        let filter = AclFilter { then: &self.then, today: &self.today };
         let mut acl = if self.shows_past() {
-            audience.narrow(&todays_acl, last_owner, &|role| self.allowed_on_database(role))
+            filter.narrow(&todays_acl, last_owner, &|role| self.allowed_on_database(role))
         } else {
-            audience.without_dropped_roles(&todays_acl, last_owner)
+            filter.without_dropped_roles(&todays_acl, last_owner)
         };
 
         let is_default = protection.acl.is_none() && acl == todays_acl;
@@ -321,10 +321,10 @@ impl Branch<'_> {
         };
 
         let former = std::mem::replace(&mut protection.owner, owner);
-        let audience = Audience { then, today };
+        let filter = AclFilter { then, today };
         for acl in protection.acls_mut() {
             acl.transfer(former, owner);
-            *acl = audience.without_dropped_roles(acl, owner);
+            *acl = filter.without_dropped_roles(acl, owner);
         }
         let columns = self.past.columns_with_privileges(object);
         protection.columns.retain(|id, acl| !acl.items.is_empty() && columns.iter().any(|(column, _)| column == id));
@@ -369,7 +369,7 @@ impl Branch<'_> {
         let is_lender = object.class == Class::View || past.is_security_definer(object);
         let mut needed_then = if past.is_kept(PUBLIC, object, None) && !is_lender { 0 } else { READING };
         let mut closed: Privileges = 0;
-        for (reaction, privileges) in reactions_to_writes(self.past, object.oid) {
+        for (reaction, privileges) in fired_by_writes(self.past, object.oid) {
             needed_then |= privileges;
             if !self.last_protection(reaction.relation).is_some_and(|last| last.reactions.contains(&reaction)) {
                 closed |= privileges;
@@ -410,9 +410,9 @@ impl Branch<'_> {
     /// Returns the draft's record of an object without the grants that the rule of the past denies.
     fn with_allowed_grants(&self, object: &Securable) -> Protection {
         let mut protection = Protection::clone(&self.draft.protection(object));
-        let audience = Audience { then: &self.original.then, today: &self.original.today };
+        let filter = AclFilter { then: &self.original.then, today: &self.original.today };
         let owner = protection.owner;
-        let reactions = reactions_to_writes(self.past, object.oid);
+        let reactions = fired_by_writes(self.past, object.oid);
         let allowed = |role: u32, column: Option<u32>| {
             let past = self.reader(role);
             self.allowed(past, object, column) & !self.closed_writes(past, &reactions)
@@ -423,7 +423,7 @@ impl Branch<'_> {
             all_privileges(object.class) & acl::SELECT != 0 || self.reader(PUBLIC).is_security_definer(object);
         let of_public = if has_rows { 0 } else { allowed(PUBLIC, None) };
         let whole = effective_acl(object, &protection);
-        let narrowed = audience.narrow_beside(of_public, &whole, owner, &|role| allowed(role, None));
+        let narrowed = filter.narrow_beside(of_public, &whole, owner, &|role| allowed(role, None));
 
         // A role that may no longer read the whole relation keeps the columns that it may read.
         let may_select = |grantee: u32| narrowed.held(&[grantee], PUBLIC).privileges & acl::SELECT != 0;
@@ -437,9 +437,7 @@ impl Branch<'_> {
                 for item in &lost {
                     granted.add(AclItem { privileges: acl::SELECT, options: 0, grantor: owner, ..**item });
                 }
-                protection
-                    .columns
-                    .insert(column, audience.narrow(&granted, owner, &|role| allowed(role, Some(column))));
+                protection.columns.insert(column, filter.narrow(&granted, owner, &|role| allowed(role, Some(column))));
             }
             protection.columns.retain(|_, acl| !acl.items.is_empty());
         }
@@ -462,13 +460,13 @@ impl Branch<'_> {
     }
 
     /// Returns the privileges by which the reader would set off one of the `reactions` that shows more than the past.
-    fn closed_writes(&self, past: PastReader<'_>, reactions: &[(Reaction, Privileges)]) -> Privileges {
+    fn closed_writes(&self, past: PastReader<'_>, reactions: &[(RuleOrTrigger, Privileges)]) -> Privileges {
         let closed = reactions.iter().filter(|(reaction, _)| !self.reaction_shows_no_more(past, reaction));
         closed.fold(0, |all, (_, privileges)| all | *privileges)
     }
 
     /// Like [`Self::shows_no_more`], for a rule or a trigger. A rule reads as the owner of its relation.
-    fn reaction_shows_no_more(&self, past: PastReader<'_>, reaction: &Reaction) -> bool {
+    fn reaction_shows_no_more(&self, past: PastReader<'_>, reaction: &RuleOrTrigger) -> bool {
         if past.is_privileged() {
             return true;
         }
@@ -478,13 +476,13 @@ impl Branch<'_> {
         }
 
         // DISABLE RULE leaves the definition as it is.
-        let fires_today = reactions_of(&self.original.today, reaction.relation).contains(reaction);
+        let fires_today = rules_and_triggers_of(&self.original.today, reaction.relation).contains(reaction);
         if !(fires_today || past.owns(&lender)) || past.check_lends_by(&lender, reaction.id).is_err() {
             return false;
         }
 
         let owner = self.draft.protection(&lender).owner;
-        let mut relations = past.footprint(reaction.id).relations.into_iter().filter_map(|id| self.past.securable(id));
+        let mut relations = past.read_set(reaction.id).relations.into_iter().filter_map(|id| self.past.securable(id));
         relations.all(|relation| {
             self.shows_no_more_columns(past, (owner, true), &relation) && self.shows_no_more(past, owner, &relation, 1)
         })
@@ -540,12 +538,14 @@ impl Branch<'_> {
 
 impl CatalogSnapshot {
     /// Returns a large object's metadata for the branch that has this [catalog](BranchRights::catalog), from its version
-    /// of the branch's time and its `fate`.
-    pub fn large_object_in_branch(&self, then: Metadata, fate: Fate) -> Metadata {
-        let (today, [past, present]) = match (fate, self.then_and_today()) {
-            (Fate::Kept(today), Some(catalogs)) => (today, catalogs),
-            (Fate::Deleted(last), Some(_)) => return Metadata { owner: last.owner, acl: None, ..then },
-            (Fate::Kept(last) | Fate::Deleted(last), None) => return Metadata { length: then.length, ..last },
+    /// of the branch's time and its `last_version`.
+    pub fn large_object_in_branch(&self, then: Metadata, last_version: LastVersion) -> Metadata {
+        let (today, [past, present]) = match (last_version, self.then_and_today()) {
+            (LastVersion::Live(today), Some(catalogs)) => (today, catalogs),
+            (LastVersion::Deleted(last), Some(_)) => return Metadata { owner: last.owner, acl: None, ..then },
+            (LastVersion::Live(last) | LastVersion::Deleted(last), None) => {
+                return Metadata { length: then.length, ..last };
+            }
         };
 
         let allowed = |role: u32| {
@@ -555,8 +555,8 @@ impl CatalogSnapshot {
             };
             [acl::SELECT, acl::UPDATE].into_iter().filter(is_allowed).sum()
         };
-        let audience = Audience { then: past, today: present };
-        let acl = today.acl.as_ref().map(|acl| audience.narrow(acl, today.owner, &allowed));
+        let filter = AclFilter { then: past, today: present };
+        let acl = today.acl.as_ref().map(|acl| filter.narrow(acl, today.owner, &allowed));
         Metadata { owner: today.owner, acl, ..then }
     }
 }

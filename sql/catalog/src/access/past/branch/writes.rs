@@ -16,7 +16,7 @@ const WRITING: Privileges = acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNC
 
 /// A rule, or a trigger with a SECURITY DEFINER function. Two are equal if they do the same.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Reaction {
+pub(super) struct RuleOrTrigger {
     pub id: u32,
     /// The oid of its table or view.
     pub relation: u32,
@@ -29,7 +29,7 @@ pub(super) struct Reaction {
 }
 
 /// Returns the reactions that were created on the table or view with this oid.
-pub(super) fn reactions_of(catalog: &CatalogSnapshot, relation: u32) -> Vec<Reaction> {
+pub(super) fn rules_and_triggers_of(catalog: &CatalogSnapshot, relation: u32) -> Vec<RuleOrTrigger> {
     let statements = |id: u32| catalog.object(id).map(|object| object.statements.clone()).unwrap_or_default();
     let is_function = |id: &u32| catalog.object(*id).is_some_and(|object| object.kind == ObjectKind::Function);
     let mut reactions = Vec::new();
@@ -38,7 +38,7 @@ pub(super) fn reactions_of(catalog: &CatalogSnapshot, relation: u32) -> Vec<Reac
         let named = catalog.object(rule.oid).into_iter().flat_map(|object| object.referenced_ids());
         let mut code = statements(rule.oid);
         code.extend(named.filter(is_function).flat_map(statements));
-        reactions.push(Reaction { id: rule.oid, relation, function: None, settings: String::new(), code });
+        reactions.push(RuleOrTrigger { id: rule.oid, relation, function: None, settings: String::new(), code });
     }
 
     for trigger in Catalog::triggers(catalog, relation) {
@@ -49,13 +49,13 @@ pub(super) fn reactions_of(catalog: &CatalogSnapshot, relation: u32) -> Vec<Reac
         let condition = trigger.condition.as_ref().map(|condition| condition.text());
         let settings = format!("{events:?} {condition:?} {:?}", trigger.arguments);
         let code = statements(trigger.function);
-        reactions.push(Reaction { id: trigger.oid, relation, function: Some(trigger.function), settings, code });
+        reactions.push(RuleOrTrigger { id: trigger.oid, relation, function: Some(trigger.function), settings, code });
     }
     reactions
 }
 
 /// Returns the reactions that a write to a relation may set off, each with the privileges for such a write.
-pub(super) fn reactions_to_writes(catalog: &CatalogSnapshot, relation: u32) -> Vec<(Reaction, Privileges)> {
+pub(super) fn fired_by_writes(catalog: &CatalogSnapshot, relation: u32) -> Vec<(RuleOrTrigger, Privileges)> {
     if catalog.of_kind(ObjectKind::Rule).chain(catalog.of_kind(ObjectKind::Trigger)).next().is_none() {
         return Vec::new();
     }
@@ -70,7 +70,7 @@ pub(super) fn reactions_to_writes(catalog: &CatalogSnapshot, relation: u32) -> V
 
     let mut reactions = Vec::new();
     for (holder, privileges) in holders {
-        reactions.extend(reactions_of(catalog, holder).into_iter().map(|reaction| (reaction, privileges)));
+        reactions.extend(rules_and_triggers_of(catalog, holder).into_iter().map(|reaction| (reaction, privileges)));
     }
     reactions
 }

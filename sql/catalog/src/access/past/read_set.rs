@@ -17,7 +17,7 @@ use pg::{
 };
 
 use super::PastReader;
-pub(super) use crate::snapshot::past::Footprint;
+pub(super) use crate::snapshot::past::ReadSet;
 use crate::{CatalogSnapshot, Object};
 
 /// The built-in functions that read no stored rows, although they are volatile or ask the session.
@@ -42,16 +42,16 @@ const TIMELESS_KEYWORDS: [SQLValueFunctionOp; 6] = [
 /// How deeply calls are followed. It bounds the stack.
 const MAX_CALL_DEPTH: usize = 32;
 
-impl Footprint {
-    const EMPTY: Footprint = Footprint { read_count: 0, relations: BTreeSet::new(), is_unchanged: true };
-    const UNKNOWN: Footprint = Footprint { read_count: u32::MAX, relations: BTreeSet::new(), is_unchanged: false };
+impl ReadSet {
+    const EMPTY: ReadSet = ReadSet { read_count: 0, relations: BTreeSet::new(), is_unchanged: true };
+    const UNKNOWN: ReadSet = ReadSet { read_count: u32::MAX, relations: BTreeSet::new(), is_unchanged: false };
 
     /// Returns whether anything but a row itself and the session may decide whether the row is shown.
     pub fn decides_by_other_rows(&self) -> bool {
         self.read_count > 1
     }
 
-    fn add(&mut self, other: Footprint) {
+    fn add(&mut self, other: ReadSet) {
         self.read_count = self.read_count.saturating_add(other.read_count);
         self.relations.extend(other.relations);
         self.is_unchanged &= other.is_unchanged;
@@ -161,35 +161,35 @@ fn objects_named(catalog: &CatalogSnapshot, (schema, name): &Name, is_callee: bo
 struct Walk<'a> {
     past: PastReader<'a>,
     /// The objects that were entered. One that is not finished yet calls itself, and is unknown.
-    entered: BTreeMap<u32, Footprint>,
+    entered: BTreeMap<u32, ReadSet>,
     depth: usize,
 }
 
 impl Walk<'_> {
-    fn of_object(&mut self, id: u32) -> Footprint {
+    fn of_object(&mut self, id: u32) -> ReadSet {
         if let Some(known) = self.entered.get(&id) {
             return known.clone();
         }
         let catalog = self.past.catalog;
-        let Some(object) = catalog.object(id) else { return Footprint::EMPTY };
+        let Some(object) = catalog.object(id) else { return ReadSet::EMPTY };
         if self.depth == MAX_CALL_DEPTH {
-            return Footprint::UNKNOWN;
+            return ReadSet::UNKNOWN;
         }
 
-        self.entered.insert(id, Footprint::UNKNOWN);
+        self.entered.insert(id, ReadSet::UNKNOWN);
         self.depth += 1;
-        let mut footprint = self.of_definition(object);
-        footprint.is_unchanged &= self.past.has_same_definition(id);
+        let mut read_set = self.of_definition(object);
+        read_set.is_unchanged &= self.past.has_same_definition(id);
         self.depth -= 1;
 
-        self.entered.insert(id, footprint.clone());
-        footprint
+        self.entered.insert(id, read_set.clone());
+        read_set
     }
 
-    fn of_definition(&mut self, object: &Object) -> Footprint {
+    fn of_definition(&mut self, object: &Object) -> ReadSet {
         let catalog = self.past.catalog;
-        let Some(mut names) = self.names_in(object) else { return Footprint::UNKNOWN };
-        let mut footprint = Footprint::EMPTY;
+        let Some(mut names) = self.names_in(object) else { return ReadSet::UNKNOWN };
+        let mut read_set = ReadSet::EMPTY;
 
         // The recorded dependencies add what has no name in the text, such as a cast or an aggregate's functions.
         let is_callee = |id: &u32| {
@@ -200,27 +200,27 @@ impl Walk<'_> {
         for name in &names.callees {
             let may_be_builtin = name.0.as_deref().is_none_or(|schema| schema == crate::name::PG_CATALOG);
             if may_be_builtin && is_reading_builtin(&name.1) {
-                return Footprint::UNKNOWN;
+                return ReadSet::UNKNOWN;
             }
-            callees.extend(self.resolve(name, true, &mut footprint));
+            callees.extend(self.resolve(name, true, &mut read_set));
         }
         for id in callees {
-            footprint.add(self.of_object(id));
+            read_set.add(self.of_object(id));
         }
 
         for name in &names.relations {
-            let relations = self.resolve(name, false, &mut footprint);
+            let relations = self.resolve(name, false, &mut read_set);
             // The first mention of a WITH query reads nothing beyond that query.
             let common_table = names.common_tables.iter().position(|common| name.0.is_none() && *common == name.1);
             match common_table.filter(|_| relations.is_empty()) {
                 Some(at) => drop(names.common_tables.swap_remove(at)),
-                None => footprint.add(self.of_relations(relations)),
+                None => read_set.add(self.of_relations(relations)),
             }
         }
 
-        let has_same_types = self.has_same_types(object, &names, &footprint.relations);
-        footprint.is_unchanged &= has_same_types;
-        footprint
+        let has_same_types = self.has_same_types(object, &names, &read_set.relations);
+        read_set.is_unchanged &= has_same_types;
+        read_set
     }
 
     /// Returns whether the types that a definition may name, and the enums in its `relations`, mean the same today.
@@ -241,25 +241,25 @@ impl Walk<'_> {
             && relations.iter().chain(&object.tables).all(|id| self.past.has_same_labels(*id))
     }
 
-    /// Returns the footprint of one mention of a relation, which is one of `candidates` or a system relation.
-    fn of_relations(&mut self, candidates: Vec<u32>) -> Footprint {
-        let mut footprint = Footprint::EMPTY;
+    /// Returns the read set of one mention of a relation, which is one of `candidates` or a system relation.
+    fn of_relations(&mut self, candidates: Vec<u32>) -> ReadSet {
+        let mut read_set = ReadSet::EMPTY;
         for id in candidates {
             // Such a view reads with the privileges of whoever uses it.
             let view = self.past.catalog.object(id).and_then(|_| Catalog::relation(self.past.catalog, id));
             if view.is_some_and(|view| view.has_option("security_invoker")) {
-                footprint.add(self.of_object(id));
+                read_set.add(self.of_object(id));
             }
-            footprint.relations.insert(id);
+            read_set.relations.insert(id);
         }
-        footprint.read_count = footprint.read_count.max(1);
-        footprint
+        read_set.read_count = read_set.read_count.max(1);
+        read_set
     }
 
-    /// Returns the ids of the objects that a name may mean, and notes in `footprint` if they are others today.
-    fn resolve(&self, name: &Name, is_callee: bool, footprint: &mut Footprint) -> Vec<u32> {
+    /// Returns the ids of the objects that a name may mean, and notes in `read_set` if they are others today.
+    fn resolve(&self, name: &Name, is_callee: bool, read_set: &mut ReadSet) -> Vec<u32> {
         let found = objects_named(self.past.catalog, name, is_callee);
-        footprint.is_unchanged &= found == objects_named(self.past.today, name, is_callee);
+        read_set.is_unchanged &= found == objects_named(self.past.today, name, is_callee);
         found.into_iter().map(|(id, _)| id).collect()
     }
 
@@ -305,9 +305,9 @@ impl Walk<'_> {
 
 impl PastReader<'_> {
     /// Returns what the past's view, condition, rule or function with this id reads.
-    pub(super) fn footprint(&self, id: u32) -> Footprint {
+    pub(super) fn read_set(&self, id: u32) -> ReadSet {
         // A session's temporary objects may change what a name means.
-        let cache = self.changes.filter(|_| !self.catalog.is_layered()).map(|past| &past.footprints);
+        let cache = self.changes.filter(|_| !self.catalog.is_layered()).map(|past| &past.read_sets);
         let walk = || Walk { past: *self, entered: BTreeMap::new(), depth: 0 }.of_object(id);
         cache.map_or_else(walk, |cache| cache.get_or_derive(id, walk))
     }

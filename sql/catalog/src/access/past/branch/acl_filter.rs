@@ -14,13 +14,13 @@ use crate::{
 /// Returns the privileges that a role may have at most.
 type Allowed<'a> = &'a dyn Fn(u32) -> Privileges;
 
-/// Tells whom a grant reaches.
-pub(super) struct Audience<'a> {
+/// Filters ACLs by the memberships of two times.
+pub(super) struct AclFilter<'a> {
     pub then: &'a CatalogSnapshot,
     pub today: &'a CatalogSnapshot,
 }
 
-impl Audience<'_> {
+impl AclFilter<'_> {
     /// Returns `acl` without the grants to roles that were dropped. The `owner` takes over the grants by such roles.
     pub fn without_dropped_roles(&self, acl: &Acl, owner: u32) -> Acl {
         let exists = |role: u32| role == PUBLIC || role == owner || self.today.roles().by_oid(role).is_some();
