@@ -56,6 +56,58 @@ pub struct Database {
     /// For a branch that has all its rows: a timestamp after the last of them was copied. Otherwise 0.
     #[prost(uint64, tag = "10")]
     pub filled_ts: u64,
+    /// For a branch of an earlier time: the latest of the databases that it continues, the oldest first. They have the
+    /// same oids. The last one is the database whose privileges it has got.
+    #[prost(message, repeated, tag = "11")]
+    pub predecessors: Vec<Predecessor>,
+    /// For such a branch, unless it is a rewind: how it becomes one.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub pending_rewind: Option<Box<PendingRewind>>,
+}
+
+/// A database whose place a branch has taken, or may take.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Predecessor {
+    /// Its [`Database::id`].
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// Its [`Database::unique_id`], which is also the storage id of its large objects.
+    #[prost(uint64, tag = "2")]
+    pub unique_id: u64,
+}
+
+/// What a branch of the past needs to become a rewind later, when the past of its template may have expired.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PendingRewind {
+    /// The names of the template, at the branch's time and when the branch was made.
+    #[prost(string, repeated, tag = "1")]
+    pub names: Vec<String>,
+    /// The last owners of the template and of all that has values in it.
+    #[prost(uint32, repeated, tag = "2")]
+    pub owners: Vec<u32>,
+    /// Names the objects that lack grants in a rewind too. Empty if there are none.
+    #[prost(string, tag = "3")]
+    pub narrowed: String,
+    /// The audit settings that make up for grants which the branch lacks so far.
+    #[prost(message, repeated, tag = "4")]
+    pub interim_settings: Vec<InterimSetting>,
+}
+
+/// A setting of a branch that a rewind takes back, unless it has been changed meanwhile.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct InterimSetting {
+    /// The oid of the role that it is for; `None`: any role.
+    #[prost(uint32, optional, tag = "1")]
+    pub role: Option<u32>,
+    /// The setting's name.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Its value in the branch.
+    #[prost(string, tag = "3")]
+    pub value: String,
+    /// Its value after the rewind; `None` if it is then unset.
+    #[prost(string, optional, tag = "4")]
+    pub rewound: Option<String>,
 }
 
 /// The snapshot that a branch is filled from.
@@ -111,6 +163,16 @@ impl Database {
     /// Returns a number that no other database has ever had. Unlike the oid, it is not used again.
     pub fn unique_id(&self) -> u64 {
         self.large_objects
+    }
+
+    /// Returns how a branch that may take this database's place names it.
+    pub fn as_predecessor(&self) -> Predecessor {
+        Predecessor { id: self.id, unique_id: self.unique_id() }
+    }
+
+    /// Returns whether this database is a rewind of `other`, or of a rewind of it.
+    pub fn continues(&self, other: &Database) -> bool {
+        self.pending_rewind.is_none() && self.predecessors.contains(&other.as_predecessor())
     }
 
     /// Returns the record as another cluster stores it. There, a branch that is still being filled has no rows.

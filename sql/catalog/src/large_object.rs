@@ -109,6 +109,27 @@ pub async fn last_version(
     Ok(LastVersion::Deleted(last))
 }
 
+/// Like [`last_version`], for a `branch`, which may get its privileges from a rewind of its template. If that rewind
+/// lacks the object, no grant on it is known to be in force.
+pub async fn last_version_for_branch(
+    (present, client): (&Txn, &kv::Client),
+    branch: &crate::Database,
+    key: &[u8],
+    (then, then_ts): (&Metadata, Timestamp),
+) -> SqlResult<LastVersion> {
+    let in_template = last_version(present, client, key, then, then_ts).await?;
+    let oid = number_from_key_end(key, 0)?;
+    let newest_key = branch.predecessors.last().map(|newest| metadata_key(newest.unique_id, oid));
+    let Some(newest_key) = newest_key.filter(|newest_key| newest_key[..] != *key) else { return Ok(in_template) };
+
+    let newest = present.get(&newest_key).await?.map(|stored| record_of::<Metadata>(&stored)).transpose()?;
+    if let Some(today) = newest.filter(|today| today.is_same_object(then)) {
+        return Ok(LastVersion::Live(today));
+    }
+    let (LastVersion::Live(last) | LastVersion::Deleted(last)) = in_template;
+    Ok(LastVersion::Deleted(Metadata { acl: None, ..last }))
+}
+
 /// The large objects of one database, as a KV transaction sees them.
 #[derive(Clone)]
 pub struct LargeObjects {
@@ -312,7 +333,8 @@ impl LargeObjects {
     /// Gives `metadata` a new owner, who also replaces the old one in the ACL. The caller stores it.
     pub fn transfer(&self, metadata: &mut Metadata, to: u32) {
         let old = std::mem::replace(&mut metadata.owner, to);
-        metadata.acl.iter_mut().for_each(|acl| acl.transfer(old, to));
+        let rewound = metadata.rewound.iter_mut().flat_map(|grants| &mut grants.acl);
+        metadata.acl.iter_mut().chain(rewound).for_each(|acl| acl.transfer(old, to));
         metadata.transferred_ts = self.txn.start_ts().0;
     }
 

@@ -1,5 +1,5 @@
-//! Bugs that tests inject on purpose, to verify that the simulator detects them. Without the Cargo feature
-//! `planted-bugs`, every check for such a bug is a constant `false`.
+//! Bugs that tests inject on purpose, to verify that the simulator and the seeded tests detect them. Without the
+//! Cargo feature `planted-bugs`, every check for such a bug is a constant `false`.
 
 /// A bug that tests inject into the SQL layer on purpose. Each breaks one correctness rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +55,13 @@ pub enum Planted {
     LoseMovedRow,
     /// Injected bug: an UPDATE modifies a row twice if a join returns the row twice.
     UpdateTwice,
+    /// Injected bug: the past of a table shows the rows of a partition or child that has left it since.
+    ForgetFormerChildren,
+    /// Injected bug: a view, function or policy counts as unchanged in the past although the columns or fields that it
+    /// uses were renamed, or have got another type.
+    IgnoreChangedFields,
+    /// Injected bug: in a branch of the past, a trigger runs as another role for everybody who can set it off.
+    UnguardedTriggers,
 }
 
 /// The bug that a test has injected into a node's SQL layer, if any.

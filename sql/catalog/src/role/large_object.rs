@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::acl::Acl;
+use super::{acl::Acl, protection::Grants};
 
 /// What is stored about a large object besides its data and its comment.
 #[derive(Clone, PartialEq, Message)]
@@ -23,4 +23,7 @@ pub struct Metadata {
     /// The start of the last transaction that has given the object to another owner; 0 if none has.
     #[prost(uint64, tag = "5")]
     pub transferred_ts: u64,
+    /// See [`super::protection::Protection::rewound`].
+    #[prost(message, optional, boxed, tag = "6")]
+    pub rewound: Option<Box<Grants>>,
 }

@@ -114,6 +114,28 @@ pub struct Protection {
     /// For a schema or a database: the default privileges of new objects in it.
     #[prost(message, repeated, tag = "6")]
     pub defaults: Vec<DefaultAcl>,
+    /// For a function or a table in a branch of the past: whether a trigger, or a foreign key's action, that uses it as
+    /// another role checks the privileges of whoever has set it off.
+    #[prost(bool, tag = "7")]
+    pub is_guarded: bool,
+    /// In a branch of the past: the grants that the object gets when the branch takes its template's name, if those
+    /// differ. They follow GRANT and REVOKE, but give no privilege yet, and do not keep a role from being dropped.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub rewound: Option<Box<Grants>>,
+}
+
+/// The fields of a [`Protection`] in which a rewind differs from another branch of the past.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Grants {
+    /// See [`Protection::acl`].
+    #[prost(message, optional, tag = "1")]
+    pub acl: Option<Acl>,
+    /// See [`Protection::columns`].
+    #[prost(btree_map = "uint32, message", tag = "2")]
+    pub columns: BTreeMap<u32, Acl>,
+    /// See [`Protection::is_guarded`].
+    #[prost(bool, tag = "3")]
+    pub is_guarded: bool,
 }
 
 impl Protection {
@@ -143,9 +165,29 @@ impl Protection {
         self.acl.iter().chain(self.columns.values())
     }
 
-    /// Like [`Self::acls`], for changing them.
+    /// Like [`Self::acls`], for changing them. It includes those of [`Self::rewound`].
     pub fn acls_mut(&mut self) -> impl Iterator<Item = &mut Acl> {
-        self.acl.iter_mut().chain(self.columns.values_mut())
+        let rewound = self.rewound.as_deref_mut().into_iter();
+        let rewound = rewound.flat_map(|grants| grants.acl.iter_mut().chain(grants.columns.values_mut()));
+        self.acl.iter_mut().chain(self.columns.values_mut()).chain(rewound)
+    }
+
+    /// Returns the grants that are in force.
+    pub fn grants(&self) -> Grants {
+        Grants { acl: self.acl.clone(), columns: self.columns.clone(), is_guarded: self.is_guarded }
+    }
+
+    /// Returns the record as a rewind will make it; `None` if that changes nothing.
+    pub fn after_rewind(&self) -> Option<Protection> {
+        let Grants { acl, columns, is_guarded } = self.rewound.as_deref()?.clone();
+        Some(Protection { acl, columns, is_guarded, rewound: None, ..self.clone() })
+    }
+
+    /// Notes the grants of `rewound` as those that a rewind will give.
+    pub fn set_rewound(&mut self, rewound: &Protection) {
+        let mut grants = rewound.grants();
+        grants.columns.retain(|_, acl| !acl.items.is_empty());
+        self.rewound = (grants != self.grants()).then(|| Box::new(grants));
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::{CatalogSnapshot, memo::Memo};
+use crate::planted::PlantedSlot;
 
 /// The two catalogs that decide who may read a past.
 #[derive(Debug)]
@@ -16,6 +17,7 @@ pub(crate) struct ThenAndToday {
     pub last_owners: BTreeMap<u32, u32>,
     /// The read sets that were needed so far, by the ids of their objects.
     pub read_sets: Memo<ReadSet>,
+    pub plant: PlantedSlot,
 }
 
 /// What a definition reads.

@@ -165,7 +165,12 @@ pub fn run(
 
     for object in objects.iter().flatten() {
         let mut protection = Protection::clone(&pending.catalog.protection(object));
+        let rewound = protection.after_rewind();
         execution.apply_to_object(object, &privileges, &mut protection)?;
+        if let Some(mut rewound) = rewound {
+            GrantExecution::new(execution.catalog, change)?.apply_to_object(object, &privileges, &mut rewound)?;
+            protection.set_rewound(&rewound);
+        }
         pending.protect(object, protection);
     }
 
@@ -221,6 +226,10 @@ pub fn on_large_object(
         execution.select_best_grantor(&acl, owner, requested.unwrap_or(all), requested.is_none(), &text);
     execution.apply(&mut acl, owner, grantor, allowed)?;
     metadata.acl = Some(acl);
+    if let Some(rewound) = &mut metadata.rewound {
+        let acl = rewound.acl.get_or_insert_with(|| default_acl(Class::LargeObject, owner));
+        execution.apply(acl, owner, grantor, allowed)?;
+    }
     Ok(execution.warnings)
 }
 

@@ -5,6 +5,7 @@
 
 mod case_rules;
 pub mod database_copy;
+pub mod rewind;
 
 use analyzer::ddl::{DatabaseStatement, RoleName};
 use catalog::{

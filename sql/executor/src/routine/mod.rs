@@ -39,6 +39,7 @@ pub fn install() {
 
 /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
 pub fn call_event_trigger(runtime: &Runtime<'_>, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
+    runtime.host().check_trigger_call(function)?;
     let function = look_up_function(runtime, function)?;
     let may_commit = false;
     let scope = runtime.call_scope().for_function(function.volatility == Volatility::Volatile, may_commit);
@@ -254,6 +255,7 @@ impl Functions for UserFunctionExecutor {
         if function.language != PLPGSQL {
             return trigger_functions::call(runtime, call);
         }
+        runtime.host().check_trigger_call(function.oid)?;
 
         let may_commit = false;
         let mut scope = call_scope.for_function(function.volatility == Volatility::Volatile, may_commit);

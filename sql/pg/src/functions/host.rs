@@ -156,6 +156,10 @@ pub trait Host {
     fn note_call(&self, _function: u32) -> Result<()> {
         Ok(())
     }
+    /// Called before a trigger or an event trigger runs a user's function. Fails with 42501 if it must not.
+    fn check_trigger_call(&self, _function: u32) -> Result<()> {
+        Ok(())
+    }
     /// Called before the body of a user's function runs. Returns whether `track_functions` counts the call, which then
     /// ends with [`Host::end_tracked_call`].
     fn begin_tracked_call(&self, _is_sql: bool) -> bool {

@@ -36,6 +36,7 @@ use crate::{
     CatalogSnapshot, Roles,
     descriptor::TEMPORARY,
     error::SqlError,
+    planted::{Planted, PlantedSlot},
     role::{POSTGRES_OID, READ_PAST, acl},
     snapshot::{memo::Memo, past::ThenAndToday},
 };
@@ -52,11 +53,21 @@ impl PastCatalog {
     }
 
     /// Creates the past from the catalog that was `stored` at its time, and the [`crate::store::dropped::last_owners`].
-    pub fn new(stored: CatalogSnapshot, last_owners: BTreeMap<u32, u32>, present: &CatalogSnapshot) -> Self {
-        Self::between(Arc::new(stored), present, last_owners)
+    pub fn new(
+        stored: CatalogSnapshot,
+        last_owners: BTreeMap<u32, u32>,
+        present: &CatalogSnapshot,
+        plant: PlantedSlot,
+    ) -> Self {
+        Self::between(Arc::new(stored), present, last_owners, plant)
     }
 
-    fn between(then: Arc<CatalogSnapshot>, today: &CatalogSnapshot, last_owners: BTreeMap<u32, u32>) -> Self {
+    fn between(
+        then: Arc<CatalogSnapshot>,
+        today: &CatalogSnapshot,
+        last_owners: BTreeMap<u32, u32>,
+        plant: PlantedSlot,
+    ) -> Self {
         let mut visible = CatalogSnapshot::clone(&then);
         visible.copy_cluster_part(today);
         visible.version = today.version;
@@ -66,7 +77,7 @@ impl PastCatalog {
         policies::add_todays_conditions(&mut visible, today);
 
         let today = Arc::new(today.clone());
-        let past = ThenAndToday { then, today, last_owners, read_sets: Memo::new() };
+        let past = ThenAndToday { then, today, last_owners, read_sets: Memo::new(), plant };
         visible.past = Some(Arc::new(past));
         PastCatalog { visible: Arc::new(visible) }
     }
@@ -86,7 +97,8 @@ impl PastCatalog {
 
         let known_owners = earlier.protected_in_database().into_iter();
         last_owners.extend(known_owners.map(|(object, protection)| (object.oid, protection.owner)));
-        *self = Self::between(Arc::clone(then), present, last_owners);
+        let plant = self.visible.past.as_ref().map(|past| past.plant).unwrap_or_default();
+        *self = Self::between(Arc::clone(then), present, last_owners, plant);
     }
 }
 
@@ -130,6 +142,10 @@ impl CatalogSnapshot {
 }
 
 impl PastReader<'_> {
+    fn has_planted(&self, bug: Planted) -> bool {
+        self.changes.is_some_and(|changes| changes.plant.has(bug))
+    }
+
     fn is_privileged(&self) -> bool {
         self.today.has_past_privilege(self.reader)
     }
@@ -160,11 +176,16 @@ impl PastReader<'_> {
     /// Returns whether a session of the same user could have been in this database, as the reader, at that time.
     fn was_admitted(&self) -> bool {
         let user = self.catalog.searched().actor.session_user;
-        let existed = self.then.roles().by_oid(user).is_some();
-        let could_connect =
-            existed && self.then.granted(user, &self.then.own_database()).privileges & acl::CONNECT != 0;
+        let could_connect = has_same_name(self.then, self.today, user)
+            && self.then.granted(user, &self.then.own_database()).privileges & acl::CONNECT != 0;
         (could_connect && self.then.can_set_role(user, self.reader)) || self.today.has_past_privilege(user)
     }
+}
+
+/// Returns whether a role existed then, under today's name. Policies and views compare rows with that name.
+fn has_same_name(then: &CatalogSnapshot, today: &CatalogSnapshot, role: u32) -> bool {
+    let [old, new] = [then, today].map(|catalog| catalog.roles().by_oid(role).map(|role| &role.name));
+    old == new
 }
 
 /// Returns whether an object is temporary. Its session sees it as it is today.

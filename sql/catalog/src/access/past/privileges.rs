@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use pg::ObjectKind;
 
-use super::{PastReader, closed, is_temporary};
+use super::{PastReader, closed, has_same_name, is_temporary};
 use crate::{
     CatalogSnapshot, ColumnDescriptor, TableDescriptor,
     access::{Class, Securable, all_privileges},
     error::SqlError,
+    planted::Planted,
     role::acl::{self, Privileges},
 };
 
@@ -75,7 +76,8 @@ impl PastReader<'_> {
         if is_privileged {
             return today.map_or_else(by_todays_roles, |today| today & (!lost | by_todays_roles()));
         }
-        if object.is_private_catalog() || !may_name(self.then, object) || !self.was_admitted() {
+        let were_same_roles = [role, self.reader].iter().all(|role| has_same_name(self.then, self.today, *role));
+        if object.is_private_catalog() || !may_name(self.then, object) || !were_same_roles || !self.was_admitted() {
             return 0;
         }
         then & today.unwrap_or(0) & !lost
@@ -119,7 +121,13 @@ impl PastReader<'_> {
     }
 
     fn is_column_kept(&self, old: &ColumnDescriptor, successor: &TableDescriptor) -> bool {
-        let has_same_source = successor.visible().any(|(_, new)| new.id == old.id && new.generated == old.generated);
+        // A database and the one that has replaced it may have given the same number to different columns.
+        let is_one_database = self.then.database_id() == self.today.database_id();
+        let is_same = |new: &ColumnDescriptor| new.id == old.id && (is_one_database || new.name == old.name);
+        let has_same_source = successor
+            .visible()
+            .any(|(_, new)| is_same(new) && new.column_type == old.column_type && new.generated == old.generated);
+
         let mut callees =
             old.generated.iter().filter(|_| old.is_virtual).flat_map(|expression| pg::aliases::ids(expression));
         let mut row_types = self.catalog.parts_of_type(old.column_type.pg_type.oid()).into_iter();
@@ -129,19 +137,10 @@ impl PastReader<'_> {
             && row_types.all(|id| self.has_all_fields(id))
     }
 
-    /// Returns whether the table or composite type with this id still has all the fields that it had then.
-    fn has_all_fields(&self, id: u32) -> bool {
-        let fields = |catalog: &CatalogSnapshot| {
-            let columns = catalog.securable(id).map(|relation| catalog.columns_of(&relation));
-            BTreeSet::from_iter(columns.into_iter().flatten().map(|(number, _)| number))
-        };
-        fields(self.catalog).is_subset(&fields(self.today))
-    }
-
     /// Returns whether `role` may read today those partitions and children that have left `table` and still exist. To
     /// drop one is to delete the table's rows.
     pub(super) fn may_read_former_children(&self, role: u32, table: &TableDescriptor) -> bool {
-        if table.family.children.is_empty() {
+        if table.family.children.is_empty() || self.has_planted(Planted::ForgetFormerChildren) {
             return true;
         }
 

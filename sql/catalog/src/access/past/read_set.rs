@@ -223,7 +223,7 @@ impl Walk<'_> {
         read_set
     }
 
-    /// Returns whether the types that a definition may name, and the enums in its `relations`, mean the same today.
+    /// Returns whether the types that a definition may name, and its `relations`, mean the same today.
     fn has_same_types(&self, object: &Object, names: &Names, relations: &BTreeSet<u32>) -> bool {
         if self.past.changes.is_none() {
             return true;
@@ -237,8 +237,11 @@ impl Walk<'_> {
                 || names.callees.iter().any(|(_, name)| *name == candidate.name)
         };
         let mut named = self.past.catalog.of_kind(ObjectKind::Type).filter(is_named);
+
+        // A function's body is bound at each call, so a new column may take the place of a parameter.
+        let is_rebound = |id: u32| object.kind == ObjectKind::Function && self.past.has_new_fields(id);
         named.all(|named| self.past.is_same_type(named.id))
-            && relations.iter().chain(&object.tables).all(|id| self.past.has_same_labels(*id))
+            && relations.iter().chain(&object.tables).all(|id| self.past.has_same_shape(*id) && !is_rebound(*id))
     }
 
     /// Returns the read set of one mention of a relation, which is one of `candidates` or a system relation.

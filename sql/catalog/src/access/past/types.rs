@@ -1,9 +1,13 @@
-//! Whether the types that a definition uses still mean what they meant. Their changes leave its text as it is.
+//! Whether the tables and types that a definition uses still mean what they meant. Their changes may leave its text as
+//! it is, while a name in it comes to stand for another column, field or label.
 
-use pg::{ObjectKind, catalog::Type};
+use pg::{
+    Catalog, ObjectKind,
+    catalog::{Attribute, Type},
+};
 
 use super::PastReader;
-use crate::CatalogSnapshot;
+use crate::{CatalogSnapshot, planted::Planted};
 
 /// Returns the oids and texts of the labels of the enum with this id; `None` if the catalog lacks such a type.
 fn labels(catalog: &CatalogSnapshot, id: u32) -> Option<Vec<(u32, String)>> {
@@ -20,25 +24,59 @@ fn constraints(catalog: &CatalogSnapshot, id: u32) -> Option<Vec<Option<String>>
     Some(checks.map(|check| check.map(|check| check.text().to_owned())).collect())
 }
 
+/// Returns the columns of the table, or the fields of the composite type, with this id.
+fn fields(catalog: &CatalogSnapshot, id: u32) -> Vec<Field> {
+    let relation = Catalog::relation(catalog, id);
+    let columns = relation.iter().flat_map(|relation| &relation.columns);
+    let field = |column: &Attribute| Field {
+        number: column.number,
+        name: column.name.clone(),
+        type_and_collation: (column.ty, column.typmod, column.collation),
+    };
+    columns.map(field).collect()
+}
+
+#[derive(PartialEq, Eq)]
+struct Field {
+    number: i16,
+    name: String,
+    type_and_collation: (u32, i32, u32),
+}
+
 impl PastReader<'_> {
-    /// Returns whether no label was renamed in the enums that a table or type is built from. Others may be new.
-    pub(super) fn has_same_labels(&self, id: u32) -> bool {
-        let mut types = self.catalog.parts_of_type(id).into_iter().filter(|id| self.catalog.object(*id).is_some());
-        types.all(|id| match (labels(self.catalog, id), labels(self.today, id)) {
-            (Some(old), Some(new)) => old.iter().all(|label| new.contains(label)),
-            _ => true,
+    /// Returns whether each column, field and label in a table or type, and in its parts, has its name and type today.
+    /// Others may be new.
+    pub(super) fn has_same_shape(&self, id: u32) -> bool {
+        self.catalog.parts_of_type(id).into_iter().all(|part| {
+            let todays_fields = fields(self.today, part);
+            let has_fields = fields(self.catalog, part).iter().all(|old| todays_fields.contains(old));
+            self.has_same_labels(part) && (has_fields || self.has_planted(Planted::IgnoreChangedFields))
         })
     }
 
-    /// Returns whether a type still exists, with its labels and with the constraints of its domains.
+    fn has_same_labels(&self, id: u32) -> bool {
+        let Some(old) = self.catalog.object(id).and_then(|_| labels(self.catalog, id)) else { return true };
+        labels(self.today, id).is_none_or(|new| old.iter().all(|label| new.contains(label)))
+    }
+
+    /// Returns whether a table or composite type has today a field that it lacked then.
+    pub(super) fn has_new_fields(&self, id: u32) -> bool {
+        fields(self.today, id).len() > fields(self.catalog, id).len()
+    }
+
+    /// Returns whether a value of a table's or composite type still has all its fields, under whatever names.
+    pub(super) fn has_all_fields(&self, id: u32) -> bool {
+        let todays_fields = fields(self.today, id);
+        fields(self.catalog, id).iter().all(|old| todays_fields.iter().any(|new| new.number == old.number))
+    }
+
+    /// Returns whether a type still exists, with its shape and with the constraints of its domains.
     pub(super) fn is_same_type(&self, id: u32) -> bool {
         let has_same_checks = |id: u32| {
             let Some(part) = self.catalog.object(id).filter(|part| part.kind == ObjectKind::Type) else { return true };
             constraints(self.catalog, id) == constraints(self.today, id)
                 && part.objects.iter().all(|callee| self.has_same_definition(*callee))
         };
-        self.today.has(id)
-            && self.has_same_labels(id)
-            && self.catalog.parts_of_type(id).into_iter().all(has_same_checks)
+        self.today.has(id) && self.has_same_shape(id) && self.catalog.parts_of_type(id).into_iter().all(has_same_checks)
     }
 }

@@ -188,6 +188,15 @@ impl pg::Host for SessionHost<'_> {
         }
     }
 
+    fn check_trigger_call(&self, function: u32) -> pg::Result<()> {
+        if !self.catalog_seen_by_functions().is_guarded(function) {
+            return Ok(());
+        }
+        let session = self.session.borrow();
+        let writer = session.view().outer_role();
+        session.snapshot().check_guarded_trigger(function, writer).map_err(outside)
+    }
+
     fn begin_tracked_call(&self, is_sql: bool) -> bool {
         let Ok(mut session) = self.session.try_borrow_mut() else { return false };
         let Session { transaction, settings, gateway, .. } = &mut **session;

@@ -3,6 +3,8 @@
 //! The template is the database that had the name at that time, or else has it today. It is read at that snapshot, so it
 //! may be busy, renamed or dropped. [`Session::protect_branch`] decides who may read what in the branch. The database's own owner,
 //! privileges and settings are always today's ([`TemplateProperties`]).
+//!
+//! If a rewind has taken the template's name since, today's privileges are those of that rewind.
 
 use std::sync::Arc;
 
@@ -28,7 +30,7 @@ use kv::Txn;
 use proto::Timestamp;
 use syntax::AsOfTime;
 
-use super::{UtilityStatement, command::SchemaStatement, database::check_may_copy};
+use super::{UtilityStatement, branch_rights::Template, command::SchemaStatement, database::check_may_copy};
 use crate::session::{LocalSession, Session, node::SqlNode, protocol::portal::RunningStatement};
 
 const TAG: &str = "CREATE DATABASE";
@@ -70,31 +72,31 @@ impl UtilityStatement for CreateBranch {
             let gateway = Arc::clone(&session.gateway);
             let present = session.snapshot();
             let reading = read_template(&gateway, &present, &records, template.as_deref());
-            let (catalog, last_catalog, database) = session.guard().run(reading.boxed()).await?;
+            let (template, database) = session.guard().run(reading.boxed()).await?;
 
-            let properties = TemplateProperties::new(&last_catalog, &database);
+            let properties = TemplateProperties::new(template.today(), &template.record_today);
             properties.complete(&mut create, &present);
             session.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
             properties.pass_on(session.pending_copy()?, &name)?;
 
-            let catalog = session.protect_branch(&create, &self.time, catalog, last_catalog).boxed().await?;
+            session.warn_of_namesake(&present, &template.record_today, &database.name);
+            let catalog = session.protect_branch(&create, &self.time, template).boxed().await?;
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
             session.copy_database(&name, original, &mut records).boxed().await?;
-            session.warn_of_namesake(&present, &database);
             session.warn_of_short_room(&name).boxed().await;
             Ok(RunningStatement::new_completed(TAG))
         })
     }
 }
 
-/// Returns the catalog of the template `name` at the snapshot of `past`, its last catalog, and its record at that
-/// snapshot. Fails with 3D000 if there was no such database, and with 55000 if it is a branch that lacks rows.
+/// Returns the template `name`, and its record at the snapshot of `past`.
+/// Fails with 3D000 if there was no such database, and with 55000 if it is a branch that lacks rows.
 async fn read_template(
     gateway: &Gateway,
     present: &CatalogSnapshot,
     past: &Txn,
     name: Option<&str>,
-) -> SqlResult<(CatalogSnapshot, CatalogSnapshot, Database)> {
+) -> SqlResult<(Template, Database)> {
     let cluster = store::load_past(past, &present.empty_database(catalog::database::NONE)).await?;
     if cluster.version == 0 {
         let message = "the time of AS OF SYSTEM TIME lies before the creation of this cluster";
@@ -106,19 +108,26 @@ async fn read_template(
 
     let last_catalog = last_catalog_of(gateway, &template).await?;
     let last_record = last_catalog.database_by_id(template.id).unwrap_or(&template);
-    let last_owner = last_catalog.protection(&Securable::database(last_record)).owner;
-    check_may_copy(present, last_record, last_owner)?;
+    let rewind = database::template(present, name).ok().filter(|named| named.continues(&template));
+    let successor = match &rewind {
+        Some(rewind) => Some(last_catalog_of(gateway, rewind).await?),
+        None => None,
+    };
+
+    let record_today = rewind.unwrap_or_else(|| last_record.clone());
+    let owner = successor.as_ref().unwrap_or(&last_catalog).protection(&Securable::database(&record_today)).owner;
+    check_may_copy(present, &record_today, owner)?;
     if template.origin.is_some() {
         let is_dropped = present.database_by_id(template.id).is_none();
         let hint = "It was dropped before it had all its rows. Make a new branch of its template.";
         let explain = |error: SqlError| if is_dropped { error.with_hint(hint) } else { error };
         last_record.check_filled("branch from").map_err(explain)?;
     }
-    Ok((catalog, last_catalog, template))
+    Ok((Template { then: catalog, last: last_catalog, successor, record_today }, template))
 }
 
 /// Returns the template's record in the past `cluster`. Fails with 55000 if `name` has passed from one living database
-/// to another, as after a rewind: the branch would not have the privileges of the one that the user sees under it.
+/// to another that is no rewind of it: the branch would not have the privileges of the one that the user sees under it.
 fn find_template(cluster: &CatalogSnapshot, present: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Database> {
     let named_then = database::template(cluster, name);
     let Ok(named_today) = database::template(present, name) else { return named_then };
@@ -129,6 +138,7 @@ fn find_template(cluster: &CatalogSnapshot, present: &CatalogSnapshot, name: Opt
 
     if let Some(renamed) = same_database_in(present, &template)
         && renamed.id != named_today.id
+        && !named_today.continues(&template)
     {
         let message = format!("database \"{}\" was another database at that time", named_today.name);
         let hint = format!("That one is now \"{}\". Name it, to get its past with its own privileges.", renamed.name);
@@ -169,10 +179,10 @@ impl SqlNode {
 }
 
 impl Session {
-    /// Warns if the template was dropped, and another database has its name.
-    fn warn_of_namesake(&mut self, present: &CatalogSnapshot, template: &Database) {
-        if same_database_in(present, template).is_none() && present.database(&template.name).is_ok() {
-            let message = format!("the template is the dropped database \"{}\", not today's", template.name);
+    /// Warns if the template was dropped, and an unrelated database has the `name` that it had at the branch's time.
+    fn warn_of_namesake(&mut self, present: &CatalogSnapshot, template: &Database, name: &str) {
+        if same_database_in(present, template).is_none() && present.database(name).is_ok() {
+            let message = format!("the template is the dropped database \"{name}\", not today's");
             let warning = SqlError::notice(Severity::Warning, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_detail("The branch has the privileges and settings that it had when it was dropped.");
             self.outbox.add_notice(warning);

@@ -7,115 +7,219 @@ use std::{
 
 use analyzer::ddl::DatabaseStatement;
 use catalog::{
-    CatalogSnapshot, Roles,
+    CatalogSnapshot, Database, Roles,
     access::{
         Securable,
         past::branch::{LastProtection, Original, Purpose},
     },
+    database::{InterimSetting, PendingRewind, Predecessor},
     error::{Severity, SqlError, SqlResult, SqlState},
-    role::protection::Protection,
+    planted::PlantedSlot,
+    role::SettingDefault,
     store::{self, dropped},
 };
+use ddl::database::rewind;
 use futures::FutureExt;
 use proto::Timestamp;
 use syntax::{AsOfTime, PastTime};
 
 use crate::session::{Session, audit::AuditedBranch};
 
-/// How many objects a warning names.
+/// How many objects a notice names.
 const MAX_NAMED_OBJECTS: usize = 20;
+/// How many rewinds in a row a database remembers. Its record is a part of every catalog.
+const MAX_PREDECESSORS: usize = 16;
+
+/// The database that a branch is made of.
+pub(super) struct Template {
+    /// Its catalog at the branch's time.
+    pub then: CatalogSnapshot,
+    /// Its newest catalog, or the one just before it was dropped.
+    pub last: CatalogSnapshot,
+    /// The catalog of the rewind that has taken its name, if there is one.
+    pub successor: Option<CatalogSnapshot>,
+    /// The record of the database of [`Self::today`].
+    pub record_today: Database,
+}
+
+impl Template {
+    /// Returns the catalog whose privileges and settings count as today's.
+    pub fn today(&self) -> &CatalogSnapshot {
+        self.successor.as_ref().unwrap_or(&self.last)
+    }
+
+    /// Returns the databases that a rewind of this template continues, the oldest first.
+    fn predecessors(&self) -> Vec<Predecessor> {
+        let today = &self.record_today;
+        let mut all = if today.pending_rewind.is_none() { today.predecessors.clone() } else { Vec::new() };
+        all.push(today.as_predecessor());
+        all
+    }
+
+    /// Reads what has become of the objects that today's catalog lacks. Of several databases in a row that have had an
+    /// object, the newest one counts.
+    async fn read_original(&self, client: &kv::Client, purpose: Purpose, plant: PlantedSlot) -> SqlResult<Original> {
+        let mut last_owners = BTreeMap::new();
+        let mut protections = BTreeMap::new();
+        let mut databases = if purpose == Purpose::Present { Vec::new() } else { self.predecessors() };
+        let template_at = databases.iter().rposition(|database| database.id == self.then.database_id());
+
+        for Predecessor { id, .. } in databases.split_off(template_at.unwrap_or(0)) {
+            let txn = client.begin().await?;
+            last_owners.extend(dropped::last_owners(&txn, id).await?);
+            protections.extend(self.read_last_protections(client, &txn, id).await?);
+
+            // The template has kept what was created after the time of its successor.
+            if id == self.then.database_id() && self.successor.is_some() {
+                for (object, record) in self.last.protected_in_database() {
+                    last_owners.insert(object.oid, record.owner);
+                    protections.extend(LastProtection::of(&self.last, object.oid).map(|last| (object.oid, last)));
+                }
+            }
+        }
+
+        let today = self.today().clone();
+        Ok(Original { then: self.then.clone(), today, last_owners, dropped: protections, purpose, plant })
+    }
+
+    /// Reads how the objects that were dropped in `database` since the branch's time were protected just before.
+    async fn read_last_protections(
+        &self,
+        client: &kv::Client,
+        present: &kv::Txn,
+        database: u32,
+    ) -> SqlResult<BTreeMap<u32, LastProtection>> {
+        let is_template = database == self.then.database_id();
+        let newest = if is_template { &self.last } else { self.today() };
+        let mut oids_by_time = BTreeMap::<u64, BTreeSet<u32>>::new();
+        let mut add = |_, note: dropped::DroppedNote| {
+            let object = note.object.filter(|object| object.database == database);
+            if let Some(object) = object.filter(|object| self.then.has(object.oid) && !newest.has(object.oid)) {
+                oids_by_time.entry(note.seen_ts).or_default().insert(object.oid);
+            }
+        };
+        dropped::visit(present, &mut add).await?;
+
+        // An object may have several notes, such as one of a TRUNCATE. The latest one is that of its drop.
+        let similar = if is_template { self.then.clone() } else { self.then.empty_database(database) };
+        let mut protections = BTreeMap::new();
+        for (seen_ts, oids) in oids_by_time.into_iter().rev() {
+            let oids = Vec::from_iter(oids.into_iter().filter(|oid| !protections.contains_key(oid)));
+            if !oids.is_empty() {
+                let catalog = store::load_past(&client.begin_at(Timestamp(seen_ts)), &similar).await?;
+                protections.extend(oids.into_iter().filter_map(|oid| Some((oid, LastProtection::of(&catalog, oid)?))));
+            }
+        }
+        Ok(protections)
+    }
+}
 
 impl Session {
-    /// Sets the ACL and the audit of the branch that `create` has just made at `time`, in the open transaction. Takes the
-    /// original's catalog of that time and its last one, and returns the catalog to copy.
+    /// Sets the ACL and the audit of the branch that `create` has just made at `time`, in the open transaction. Returns
+    /// the catalog to copy.
     ///
     /// Fails with 42501 if the user may not make this branch.
     pub(super) async fn protect_branch(
         &mut self,
         create: &DatabaseStatement,
         time: &AsOfTime,
-        then: CatalogSnapshot,
-        last: CatalogSnapshot,
+        template: Template,
     ) -> SqlResult<CatalogSnapshot> {
         let DatabaseStatement::Create { name, is_rewind, .. } = create else {
             return Err(SqlError::internal("a branch is made by another statement"));
         };
         let present = self.snapshot();
         let client = self.gateway.client().clone();
+        let plant = self.gateway.plant();
 
         let purpose = match time.parse(&self.settings.format)? {
             PastTime::Ago(0) => Purpose::Present,
-            _ if *is_rewind => {
-                Purpose::Rewind(self.guard().run(last_protections(&client, &then, &last).boxed()).await?)
-            }
+            _ if *is_rewind => Purpose::Rewind,
             _ => Purpose::Past,
         };
-        let reading = async { dropped::last_owners(&client.begin().await?, then.database_id()).await };
-        let last_owners = self.guard().run(reading.boxed()).await?;
-        let mut today = last.clone();
-        today.set_roles(Arc::clone(present.roles()));
-        let original = Original { then, today, last_owners, purpose };
+        let mut original = self.guard().run(template.read_original(&client, purpose, plant).boxed()).await?;
+        original.today.set_roles(Arc::clone(present.roles()));
 
-        let branch = Securable::database(&present.database(name)?);
-        let protection = present.protection(&branch);
-        let rights = original.rights(present.user(), protection.owner)?;
-        let mut roles = Roles::clone(present.roles());
-        AuditedBranch { then: &original.then, today: &last, catalog: &rights.catalog, id: branch.oid }
-            .add_settings(&mut roles, present.configuration());
+        let names = vec![template.then.own_database().name, template.record_today.name.clone()];
+        if purpose == Purpose::Past && names.contains(name) && present.may_rewind(present.user(), &original.owners()) {
+            original.purpose = Purpose::Rewind;
+        }
+
+        let mut branch = present.database(name)?;
+        let securable = Securable::database(&branch);
+        let owner = present.protection(&securable).owner;
+        original.check_maker(present.user(), owner)?;
+        let mut rights = original.rights(owner);
+        let notice = narrowing_notice(name, &rights.narrowed, original.purpose, &template.record_today.name);
+
+        let audited = |catalog: &CatalogSnapshot| {
+            let mut roles = Roles::clone(present.roles());
+            AuditedBranch { then: &template.then, today: template.today(), catalog, id: securable.oid }
+                .add_settings(&mut roles, present.configuration());
+            roles
+        };
+        let roles = audited(&rights.catalog);
+
+        if original.purpose == Purpose::Past {
+            original.purpose = Purpose::Rewind;
+            let rewound = original.rights(owner);
+            rights.prepare_rewind(&rewound);
+            branch.pending_rewind = Some(Box::new(PendingRewind {
+                names,
+                owners: original.owners(),
+                narrowed: describe(&rewound.narrowed),
+                interim_settings: interim_settings(&roles, &audited(&rewound.catalog), branch.id),
+            }));
+        }
+        if purpose != Purpose::Present {
+            let mut predecessors = template.predecessors();
+            branch.predecessors = predecessors.split_off(predecessors.len().saturating_sub(MAX_PREDECESSORS));
+        }
 
         let pending = self.pending_copy()?;
-        pending.protect(&branch, Protection { acl: rights.database_acl, ..Protection::clone(&protection) });
+        pending.protect(&securable, rights.database);
+        pending.put_database(branch);
         if roles.has_changed_since(present.roles()) {
             pending.put_roles(roles);
         }
 
-        if !rights.narrowed.is_empty() {
-            self.outbox.add_notice(narrowing_warning(name, &rights.narrowed, *is_rewind));
+        if let Some(notice) = notice {
+            self.outbox.add_notice(notice);
         }
         Ok(rights.catalog)
     }
 }
 
-/// Reads how the objects of `then` that `today` lacks were protected just before they were dropped.
-async fn last_protections(
-    client: &kv::Client,
-    then: &CatalogSnapshot,
-    today: &CatalogSnapshot,
-) -> SqlResult<BTreeMap<u32, LastProtection>> {
-    let mut oids_by_time = BTreeMap::<u64, BTreeSet<u32>>::new();
-    let mut add = |_, note: dropped::DroppedNote| {
-        let object = note.object.filter(|object| object.database == then.database_id());
-        if let Some(object) = object.filter(|object| then.has(object.oid) && !today.has(object.oid)) {
-            oids_by_time.entry(note.seen_ts).or_default().insert(object.oid);
-        }
+/// Returns the settings of a database in `roles` that differ from those in `rewound`.
+fn interim_settings(roles: &Roles, rewound: &Roles, database: u32) -> Vec<InterimSetting> {
+    let interim = |set: &SettingDefault| {
+        let later = rewound.defaults(set.role, set.database).iter().find(|later| later.name == set.name);
+        let rewound = later.map(|later| later.value.clone());
+        InterimSetting { role: set.role, name: set.name.clone(), value: set.value.clone(), rewound }
     };
-    dropped::visit(&client.begin().await?, &mut add).await?;
-
-    // An object may have several notes, such as one of a TRUNCATE. The latest one is that of its drop.
-    let mut protections = BTreeMap::new();
-    for (seen_ts, oids) in oids_by_time.into_iter().rev() {
-        let oids = Vec::from_iter(oids.into_iter().filter(|oid| !protections.contains_key(oid)));
-        if !oids.is_empty() {
-            let catalog = store::load_past(&client.begin_at(Timestamp(seen_ts)), then).await?;
-            protections.extend(oids.into_iter().filter_map(|oid| Some((oid, LastProtection::of(&catalog, oid)?))));
-        }
-    }
-    Ok(protections)
+    roles.defaults_in(database).map(interim).filter(|set| set.rewound.as_ref() != Some(&set.value)).collect()
 }
 
-fn narrowing_warning(branch: &str, objects: &[Securable], is_rewind: bool) -> SqlError {
+fn describe(objects: &[Securable]) -> String {
     let describe = |object: &Securable| format!("{} {}", object.class.noun(), object.name);
     let mut names = Vec::from_iter(objects.iter().take(MAX_NAMED_OBJECTS).map(describe)).join(", ");
     if objects.len() > MAX_NAMED_OBJECTS {
         names += &format!(" and {} more", objects.len() - MAX_NAMED_OBJECTS);
     }
+    names
+}
 
-    let hint = if is_rewind {
-        "Their grants, policies or owners may not fit the definitions of that time. Check them, and grant again."
-    } else {
-        "No role reads more in a branch than AS OF SYSTEM TIME shows it. To undo a mistake, add REWIND true."
-    };
-    SqlError::notice(Severity::Warning, SqlState::WARNING, format!("the branch \"{branch}\" lacks some privileges"))
-        .with_detail(format!("Grants were left out on {names}."))
-        .with_hint(hint)
+/// Returns the notice that names the `narrowed` objects, if there are any.
+fn narrowing_notice(branch: &str, narrowed: &[Securable], purpose: Purpose, template: &str) -> Option<SqlError> {
+    if narrowed.is_empty() {
+        return None;
+    }
+    if purpose == Purpose::Rewind {
+        return Some(rewind::narrowing_warning(branch, &describe(narrowed)));
+    }
+
+    let message = format!("the branch \"{branch}\" shows no role more than AS OF SYSTEM TIME does");
+    let hint = format!("It gets the privileges of \"{template}\" when it is renamed to that, or with REWIND true.");
+    let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
+    Some(notice.with_detail(format!("Grants were left out on {}.", describe(narrowed))).with_hint(hint))
 }

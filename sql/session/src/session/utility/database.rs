@@ -1,6 +1,6 @@
 //! Statements about databases. CREATE and DROP DATABASE cannot run in a transaction block.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use analyzer::ddl::DatabaseStatement;
 use catalog::{
@@ -10,14 +10,16 @@ use catalog::{
     store::prepared::PreparedRecord,
 };
 use ddl::{
+    PendingDdl,
     access::authorize,
     database::{
         self,
         database_copy::{SourceDatabase, SourceKind},
+        rewind,
     },
     replication::subscription,
 };
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use proto::wire::SignalRequest;
 
 use super::{UtilityStatement, command::SchemaStatement};
@@ -86,6 +88,24 @@ impl UtilityStatement for DatabaseStatement {
 }
 
 impl Session {
+    /// Adds the changes of a statement about a database to `pending`. Returns notices for the client.
+    pub(super) async fn apply_database_statement(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: &DatabaseStatement,
+    ) -> SqlResult<Vec<SqlError>> {
+        let gateway = Arc::clone(&self.gateway);
+        let mut notices = database::run(&gateway, pending, statement).await?;
+
+        if let DatabaseStatement::Rename { to, .. } = statement
+            && let Some(branch) = rewind::due(&pending.catalog, to)
+        {
+            let txn = self.transaction().txn().await?;
+            notices.extend(rewind::run(&gateway, txn, pending, branch).boxed().await?);
+        }
+        Ok(notices)
+    }
+
     /// Runs and commits CREATE DATABASE, which copies a template. Fails with 55006 if other sessions use the template,
     /// and with 42501 if it is neither marked as a template nor owned by the user.
     async fn create_database(

@@ -277,6 +277,7 @@ impl ConstraintEnforcer<'_> {
             }
         }
 
+        self.state.catalog.check_guarded_action(action.child)?;
         let parent = self.parent(action.key)?;
         let text = Arc::<str>::from(action.to_sql(&self.state.catalog, parent)?);
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);

@@ -4,15 +4,18 @@
 //! those by which no role reads more than AS OF SYSTEM TIME would show it. That holds whoever makes the branch: a
 //! superuser's exemption is not passed on to its users. Later grants in the branch are its owners' decision.
 //!
-//! A grant to write counts as one to read if it sets off a rule or a SECURITY DEFINER trigger: see `writes`.
+//! A grant to write counts as one to read if it sets off a rule (`writes`). Triggers are checked when they fire
+//! (`guards`).
 //!
 //! No ACL binds the members of `pg_read_all_data`, so they get no CONNECT on a branch of the past.
 //!
-//! A *rewind* is meant to take its original's place, so the past becomes the present for everybody. It keeps
-//! today's grants, and a dropped object gets its last ones. But no later grant opens what was dropped or redefined.
-//! Only a role that may read all of that past can decide so.
+//! A *rewind* takes its original's place, so the past becomes the present for everybody. It keeps today's grants, and
+//! a dropped object gets its last ones. But no later grant opens what was dropped or redefined. Only a role that may
+//! read all of that past can decide so: with the option REWIND, or by giving a branch its original's name (`rewind`).
 
 mod acl_filter;
+mod guards;
+mod rewind;
 mod writes;
 
 use std::{
@@ -24,10 +27,10 @@ use pg::{ObjectKind, oids::is_user_defined};
 
 use self::{
     acl_filter::AclFilter,
-    writes::{RuleOrTrigger, fired_by_writes, rules_and_triggers_of},
+    writes::{RuleOrTrigger, Writer, fired_by_writes, rules_and_triggers_of},
 };
 use super::{
-    LastVersion, PastCatalog, PastReader,
+    LastVersion, PastCatalog, PastReader, has_same_name,
     policies::{conditions, filter_in},
     privileges::READING,
 };
@@ -35,11 +38,12 @@ use crate::{
     CatalogSnapshot, TableDescriptor,
     access::{Class, Securable, all_privileges, default_acl, denied},
     error::SqlResult,
-    role::large_object::Metadata,
+    planted::{Planted, PlantedSlot},
     role::{
         DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA,
         acl::{self, Acl, AclItem, PUBLIC, Privileges},
-        protection::{Policy, Protection},
+        large_object::Metadata,
+        protection::{Grants, Policy, Protection},
     },
 };
 
@@ -50,22 +54,28 @@ const MAX_LENDER_DEPTH: usize = 32;
 pub struct Original {
     /// Its catalog at the branch's time.
     pub then: CatalogSnapshot,
-    /// Its newest catalog, or the last one if it was dropped. The roles are today's in any case.
+    /// Its newest catalog, or the last one if it was dropped, or that of the rewind which has replaced it. The roles
+    /// are today's in any case.
     pub today: CatalogSnapshot,
     /// See [`crate::store::dropped::last_owners`].
     pub last_owners: BTreeMap<u32, u32>,
+    /// How the objects that `today` lacks were protected last, by their oids.
+    pub dropped: BTreeMap<u32, LastProtection>,
     /// What the branch is for.
     pub purpose: Purpose,
+    /// The bug that a test has planted, if any.
+    pub plant: PlantedSlot,
 }
 
 /// What a branch is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// A copy of the database as it is now.
     Present,
     /// A look at an earlier time.
     Past,
-    /// A return to an earlier time. It has the records of the dropped objects, by their oids.
-    Rewind(BTreeMap<u32, LastProtection>),
+    /// A return to an earlier time.
+    Rewind,
 }
 
 /// How an object is protected today, or was just before it was dropped.
@@ -73,7 +83,7 @@ pub enum Purpose {
 pub struct LastProtection {
     record: Arc<Protection>,
     has_row_security: bool,
-    reactions: Vec<RuleOrTrigger>,
+    rules_and_triggers: Vec<RuleOrTrigger>,
 }
 
 impl LastProtection {
@@ -83,7 +93,7 @@ impl LastProtection {
         Some(LastProtection {
             record,
             has_row_security: catalog.by_id(oid).is_some_and(|table| table.family.row_security),
-            reactions: rules_and_triggers_of(catalog, oid),
+            rules_and_triggers: rules_and_triggers_of(catalog, oid),
         })
     }
 }
@@ -92,23 +102,20 @@ impl LastProtection {
 pub struct BranchRights {
     /// The catalog to copy, with the roles of the branch's time.
     pub catalog: CatalogSnapshot,
-    /// The ACL of the new database; `None` for the default one.
-    pub database_acl: Option<Acl>,
+    /// The owner and the ACL of the new database.
+    pub database: Protection,
     /// The objects on which some role has lost a privilege that it has today, or had on a dropped object.
     pub narrowed: Vec<Securable>,
 }
 
 impl Original {
-    /// Returns the rights in a branch that `maker` creates for `owner`. Fails with 42501 if one of them would get at
-    /// data that is closed to that role.
-    pub fn rights(&self, maker: u32, owner: u32) -> SqlResult<BranchRights> {
+    /// Returns the rights in a branch whose database belongs to `owner`.
+    pub fn rights(&self, owner: u32) -> BranchRights {
         let database = self.today.own_database();
-        self.check_maker(maker, owner)?;
-
         let mut narrowed = Vec::new();
         let mut catalog = match self.purpose {
             Purpose::Present => self.then.clone(),
-            Purpose::Past | Purpose::Rewind(_) => self.past_catalog(&mut narrowed),
+            Purpose::Past | Purpose::Rewind => self.past_catalog(&mut narrowed),
         };
         let last_owner = self.today.protection(&database).owner;
         if last_owner != owner {
@@ -130,7 +137,8 @@ impl Original {
             narrowed.insert(0, database);
         }
         acl.transfer(last_owner, owner);
-        Ok(BranchRights { catalog, database_acl: (!is_default).then_some(acl), narrowed })
+        let database = Protection { owner, acl: (!is_default).then_some(acl), ..Protection::default() };
+        BranchRights { catalog, database, narrowed }
     }
 
     /// Returns whether the rule of the past binds the branch's users.
@@ -138,7 +146,8 @@ impl Original {
         matches!(self.purpose, Purpose::Past)
     }
 
-    fn check_maker(&self, maker: u32, owner: u32) -> SqlResult<()> {
+    /// Fails with 42501 if by making the branch for `owner`, that role or `maker` would get at data that is closed to it.
+    pub fn check_maker(&self, maker: u32, owner: u32) -> SqlResult<()> {
         let database = self.today.own_database();
         let refusal = || denied(format!("permission denied to copy database \"{}\"", database.name));
 
@@ -147,7 +156,7 @@ impl Original {
             let detail = format!("As a member of pg_read_all_data, role \"{name}\" would read all of its past.");
             return Err(refusal().with_detail(detail).with_hint("Branch the present, or grant pg_read_past."));
         }
-        if matches!(self.purpose, Purpose::Rewind(_)) && !self.may_rewind(maker) {
+        if self.purpose == Purpose::Rewind && !self.today.may_rewind(maker, &self.owners()) {
             return Err(
                 refusal().with_detail("REWIND is for the owner of all its objects, and for members of pg_read_past.")
             );
@@ -173,25 +182,37 @@ impl Original {
             all_privileges(Class::Database)
         } else if !self.shows_past() || self.today.has_past_privilege(role) {
             granted(&self.today)
-        } else if role != PUBLIC && self.then.roles().by_oid(role).is_none() {
+        } else if !has_same_name(&self.then, &self.today, role) {
             0
         } else {
             granted(&self.then) & granted(&self.today)
         }
     }
 
-    /// Returns whether `role` is the last owner of all that the database had, or holds the privilege for the past.
-    fn may_rewind(&self, role: u32) -> bool {
-        let past = PastCatalog::new(self.then.clone(), self.last_owners.clone(), &self.today).visible;
-        let reader = self.reader(&past, role);
-        let is_own =
-            |object: &Securable| object.is_builtin() || reader.is_part_of_server(object) || reader.owns(object);
-        let has_values = |object: &Securable| all_privileges(object.class) & (acl::SELECT | acl::EXECUTE) != 0;
-        let owns_database = self.today.acts_as(role, self.today.protection(&self.today.own_database()).owner);
+    /// Returns the last owners of the database, and of all that it had with values.
+    pub fn owners(&self) -> Vec<u32> {
+        let past = self.past();
+        let reader = self.reader(&past, PUBLIC);
+        let has_values = |object: &Securable| {
+            all_privileges(object.class) & READING != 0 && !object.is_builtin() && !reader.is_part_of_server(object)
+        };
 
-        reader.is_privileged()
-            || (owns_database
-                && securables(&past, &self.today).into_iter().filter(has_values).all(|object| is_own(&object)))
+        let objects = securables(&past, &self.today).into_iter().filter(has_values);
+        let mut owners = BTreeSet::from_iter(objects.map(|object| reader.last_owner(&object)));
+        owners.remove(&DATABASE_OWNER);
+        owners.insert(self.today.protection(&self.today.own_database()).owner);
+        Vec::from_iter(owners)
+    }
+
+    /// Returns the catalog that AS OF SYSTEM TIME would see.
+    fn past(&self) -> Arc<CatalogSnapshot> {
+        let mut today = self.today.clone();
+        if today.database_id() != self.then.database_id() {
+            // The past looks up its database's owner and default privileges by its own id.
+            let successor = today.protection(&today.own_database());
+            today.put_protection(self.then.protection_key(&self.then.own_database()), Some(successor));
+        }
+        PastCatalog::new(self.then.clone(), self.last_owners.clone(), &today, self.plant).visible
     }
 
     /// Returns the rule of the past for `reader`. Who may log in and become the reader is judged elsewhere.
@@ -202,9 +223,10 @@ impl Original {
 
     /// Returns the catalog of a branch of an earlier time, and adds the objects that have lost grants to `narrowed`.
     fn past_catalog(&self, narrowed: &mut Vec<Securable>) -> CatalogSnapshot {
-        let past = PastCatalog::new(self.then.clone(), self.last_owners.clone(), &self.today).visible;
+        let past = self.past();
         let objects = securables(&past, &self.today);
-        let mut branch = Branch { past: &past, draft: CatalogSnapshot::clone(&past), original: self };
+        let used_by_actions = guards::used_by_actions(&past);
+        let mut branch = Branch { past: &past, draft: CatalogSnapshot::clone(&past), original: self, used_by_actions };
         // Grants are judged under the policies of the branch, so those come first.
         let misfits = BTreeSet::from_iter(objects.iter().filter_map(|object| branch.take_last_protection(object)));
         branch.remove_unused_conditions();
@@ -213,12 +235,14 @@ impl Original {
         for object in &objects {
             let drafted = branch.draft.protection(object);
             let protection = match self.purpose {
-                Purpose::Rewind(_) if misfits.contains(&object.oid) => owner_only(object, &drafted),
-                Purpose::Rewind(_) => branch.with_grants_for_rewind(object),
+                Purpose::Rewind if misfits.contains(&object.oid) => owner_only(object, &drafted),
+                Purpose::Rewind => branch.with_grants_for_rewind(object),
                 Purpose::Present | Purpose::Past => branch.with_allowed_grants(object),
             };
-            if protection != *drafted {
+            if !protection.acls().eq(drafted.acls()) {
                 narrowed.push(object.clone());
+            }
+            if protection != *drafted {
                 catalog.put_protection(catalog.protection_key(object), Some(Arc::new(protection)));
             }
         }
@@ -283,6 +307,8 @@ struct Branch<'a> {
     past: &'a CatalogSnapshot,
     /// The branch with its final owners and policies, and with the grants that may be kept at most.
     draft: CatalogSnapshot,
+    /// See [`guards::used_by_actions`].
+    used_by_actions: BTreeSet<u32>,
 }
 
 impl Branch<'_> {
@@ -290,12 +316,9 @@ impl Branch<'_> {
         self.original.reader(self.past, role)
     }
 
-    /// Returns how an object is protected today. A rewind also knows how a dropped one was.
+    /// Returns how an object is protected today, or was last.
     fn last_protection(&self, oid: u32) -> Option<LastProtection> {
-        LastProtection::of(&self.original.today, oid).or_else(|| match &self.original.purpose {
-            Purpose::Rewind(dropped) => dropped.get(&oid).cloned(),
-            Purpose::Present | Purpose::Past => None,
-        })
+        LastProtection::of(&self.original.today, oid).or_else(|| self.original.dropped.get(&oid).cloned())
     }
 
     /// Gives an object its last owner, grants and policies, as far as they are known. Returns its oid if they do not
@@ -306,6 +329,7 @@ impl Branch<'_> {
         let last = self.last_protection(object.oid);
         let is_secured = last.as_ref().is_some_and(|last| last.has_row_security);
         let mut protection = Protection::clone(last.as_ref().map_or(&old, |last| &last.record));
+        protection.rewound = None;
 
         // A definition must never run as a role that has not owned it.
         let past = self.reader(PUBLIC);
@@ -362,16 +386,16 @@ impl Branch<'_> {
 
     /// Returns the draft's record of an object without the later grants to read it, if those were meant for something
     /// else: it shows other values than today, or may do so on behalf of its owner. The same holds for grants to
-    /// write that set off a reaction, and none of those stays if the reaction has changed.
+    /// write that set off a rule or trigger as another role, and none of those stays if that has changed.
     fn with_grants_for_rewind(&self, object: &Securable) -> Protection {
         let mut protection = Protection::clone(&self.draft.protection(object));
         let past = self.reader(PUBLIC);
         let is_lender = object.class == Class::View || past.is_security_definer(object);
         let mut needed_then = if past.is_kept(PUBLIC, object, None) && !is_lender { 0 } else { READING };
         let mut closed: Privileges = 0;
-        for (reaction, privileges) in fired_by_writes(self.past, object.oid) {
+        for (code, privileges) in fired_by_writes(self.past, object.oid, Writer::User) {
             needed_then |= privileges;
-            if !self.last_protection(reaction.relation).is_some_and(|last| last.reactions.contains(&reaction)) {
+            if !self.last_protection(code.relation).is_some_and(|last| last.rules_and_triggers.contains(&code)) {
                 closed |= privileges;
             }
         }
@@ -412,10 +436,11 @@ impl Branch<'_> {
         let mut protection = Protection::clone(&self.draft.protection(object));
         let filter = AclFilter { then: &self.original.then, today: &self.original.today };
         let owner = protection.owner;
-        let reactions = fired_by_writes(self.past, object.oid);
+        let mut rules = fired_by_writes(self.past, object.oid, Writer::User);
+        rules.retain(|(code, _)| code.function.is_none());
         let allowed = |role: u32, column: Option<u32>| {
             let past = self.reader(role);
-            self.allowed(past, object, column) & !self.closed_writes(past, &reactions)
+            self.allowed(past, object, column) & !self.closed_writes(past, &rules)
         };
 
         // What runs as its caller shows no rows of its own, so the callers need not be looked at one by one.
@@ -445,44 +470,54 @@ impl Branch<'_> {
         if narrowed != whole {
             protection.acl = Some(narrowed);
         }
+        protection.is_guarded |= self.needs_guard(object);
         protection
+    }
+
+    fn needs_guard(&self, object: &Securable) -> bool {
+        let may_run_as_other =
+            self.used_by_actions.contains(&object.oid) || self.reader(PUBLIC).is_security_definer(object);
+        may_run_as_other && !self.original.plant.has(Planted::UnguardedTriggers)
     }
 
     /// Returns the privileges that the reader may have in the branch on an object, or on one of its columns.
     fn allowed(&self, past: PastReader<'_>, object: &Securable, column: Option<u32>) -> Privileges {
-        if !self.shows_no_more(past, past.reader, object, 0) {
+        let is_run_by_action = object.class == Class::Function && self.used_by_actions.contains(&object.oid);
+        if !self.shows_no_more(past, past.reader, object, 0) || (is_run_by_action && past.check_lends(object).is_err())
+        {
             return 0;
         }
-        match column {
+
+        // REFRESH reads as the owner of the materialized view.
+        let may_refresh = object.class != Class::MaterializedView || past.is_privileged() || past.owns(object);
+        let held = match column {
             Some(column) => past.held_on_column(past.reader, object, column),
             None => past.held(past.reader, object),
-        }
+        };
+        if may_refresh { held } else { held & !acl::MAINTAIN }
     }
 
-    /// Returns the privileges by which the reader would set off one of the `reactions` that shows more than the past.
-    fn closed_writes(&self, past: PastReader<'_>, reactions: &[(RuleOrTrigger, Privileges)]) -> Privileges {
-        let closed = reactions.iter().filter(|(reaction, _)| !self.reaction_shows_no_more(past, reaction));
+    /// Returns the privileges by which the reader would set off one of the `rules` that shows more than the past.
+    fn closed_writes(&self, past: PastReader<'_>, rules: &[(RuleOrTrigger, Privileges)]) -> Privileges {
+        let closed = rules.iter().filter(|(rule, _)| !self.rule_shows_no_more(past, rule));
         closed.fold(0, |all, (_, privileges)| all | *privileges)
     }
 
-    /// Like [`Self::shows_no_more`], for a rule or a trigger. A rule reads as the owner of its relation.
-    fn reaction_shows_no_more(&self, past: PastReader<'_>, reaction: &RuleOrTrigger) -> bool {
+    /// Like [`Self::shows_no_more`], for a rule, which reads as the owner of its relation.
+    fn rule_shows_no_more(&self, past: PastReader<'_>, rule: &RuleOrTrigger) -> bool {
         if past.is_privileged() {
             return true;
         }
-        let Some(lender) = self.past.securable(reaction.function.unwrap_or(reaction.relation)) else { return false };
-        if reaction.function.is_some() {
-            return self.shows_no_more(past, past.reader, &lender, 0);
-        }
+        let Some(lender) = self.past.securable(rule.relation) else { return false };
 
         // DISABLE RULE leaves the definition as it is.
-        let fires_today = rules_and_triggers_of(&self.original.today, reaction.relation).contains(reaction);
-        if !(fires_today || past.owns(&lender)) || past.check_lends_by(&lender, reaction.id).is_err() {
+        let fires_today = rules_and_triggers_of(&self.original.today, rule.relation).contains(rule);
+        if !(fires_today || past.owns(&lender)) || past.check_lends_by(&lender, rule.id).is_err() {
             return false;
         }
 
         let owner = self.draft.protection(&lender).owner;
-        let mut relations = past.read_set(reaction.id).relations.into_iter().filter_map(|id| self.past.securable(id));
+        let mut relations = past.read_set(rule.id).relations.into_iter().filter_map(|id| self.past.securable(id));
         relations.all(|relation| {
             self.shows_no_more_columns(past, (owner, true), &relation) && self.shows_no_more(past, owner, &relation, 1)
         })
@@ -540,23 +575,23 @@ impl CatalogSnapshot {
     /// Returns a large object's metadata for the branch that has this [catalog](BranchRights::catalog), from its version
     /// of the branch's time and its `last_version`.
     pub fn large_object_in_branch(&self, then: Metadata, last_version: LastVersion) -> Metadata {
-        let (today, [past, present]) = match (last_version, self.then_and_today()) {
-            (LastVersion::Live(today), Some(catalogs)) => (today, catalogs),
-            (LastVersion::Deleted(last), Some(_)) => return Metadata { owner: last.owner, acl: None, ..then },
-            (LastVersion::Live(last) | LastVersion::Deleted(last), None) => {
-                return Metadata { length: then.length, ..last };
-            }
+        let is_live = matches!(last_version, LastVersion::Live(_));
+        let (LastVersion::Live(last) | LastVersion::Deleted(last)) = last_version;
+        let Some([past, present]) = self.then_and_today() else {
+            return Metadata { length: then.length, rewound: None, ..last };
         };
 
         let allowed = |role: u32| {
             let is_allowed = |privilege: &Privileges| {
-                today.grants(present, role, *privilege)
+                last.grants(present, role, *privilege)
                     && (then.grants(past, role, *privilege) || present.has_past_privilege(role))
             };
             [acl::SELECT, acl::UPDATE].into_iter().filter(is_allowed).sum()
         };
         let filter = AclFilter { then: past, today: present };
-        let acl = today.acl.as_ref().map(|acl| filter.narrow(acl, today.owner, &allowed));
-        Metadata { owner: today.owner, acl, ..then }
+        let acl = last.acl.as_ref().filter(|_| is_live).map(|acl| filter.narrow(acl, last.owner, &allowed));
+
+        let rewound = (acl != last.acl).then(|| Box::new(Grants { acl: last.acl, ..Grants::default() }));
+        Metadata { owner: last.owner, acl, rewound, ..then }
     }
 }
