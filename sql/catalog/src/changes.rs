@@ -57,7 +57,8 @@ pub struct CatalogChanges {
     pub configuration: Option<ConfigurationChange>,
     /// The databases that the transaction has created, altered or dropped, by id.
     pub databases: BTreeMap<u32, DatabaseChange>,
-    /// The contents of the databases that the transaction has created as copies, by id.
+    /// The contents of the databases that the transaction has created as copies, and the changes of privileges in
+    /// those that it has rewound, by id.
     pub other_databases: BTreeMap<u32, CatalogChanges>,
     /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,

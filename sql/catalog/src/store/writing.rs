@@ -83,6 +83,12 @@ pub async fn write(
         }
     }
 
+    for (database, contents) in &changes.other_databases {
+        if commit.old.database_by_id(*database).is_some() {
+            commit.alter_database(&client.begin().await?, *database, contents).await?;
+        }
+    }
+
     let mut further_keys = commit.keys();
     further_keys.retain(|key| !locked_keys.remove(key));
     for keys in Vec::from_iter(further_keys).chunks(BATCH_KEYS) {
@@ -142,7 +148,8 @@ impl CatalogCommit {
             commit.entries.push(DatabaseEntry::new(old.database_id(), &records, &tables));
         }
 
-        for (database, contents) in &changes.other_databases {
+        for (database, contents) in changes.other_databases.iter().filter(|(id, _)| old.database_by_id(**id).is_none())
+        {
             let empty = new.empty_database(*database);
             commit.add_database_records(&empty, &contents.applied_to(&empty), contents);
             commit.entries.push(DatabaseEntry::whole(*database));
@@ -246,6 +253,19 @@ impl CatalogCommit {
                 self.add_cluster_record(record_key(ROLE_MENTIONS, role, old.database_id()), value);
             }
         }
+    }
+
+    /// Changes the privileges in another database, which `reader` sees in their newest state. Fails with 40001 if
+    /// another transaction has changed them.
+    async fn alter_database(&mut self, reader: &Txn, database: u32, changes: &CatalogChanges) -> SqlResult<()> {
+        let old = loading::load(reader, database).await?;
+        if changes.protections.iter().any(|(key, change)| old.protections().get(key) != change.before.as_ref()) {
+            return Err(concurrent_change_error("the privileges of the object"));
+        }
+
+        self.add_database_records(&old, &changes.applied_to(&old), changes);
+        self.entries.push(DatabaseEntry::whole(database));
+        Ok(())
     }
 
     /// Deletes all records of a database, which `reader` sees in their newest state. Fails with 40001 if it has got a

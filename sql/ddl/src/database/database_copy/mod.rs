@@ -406,7 +406,9 @@ impl DatabaseCopy<'_> {
     async fn copy_metadata(&mut self, key: &[u8], stored: &[u8]) -> SqlResult<Bytes> {
         let mut metadata: Metadata = record::record_of(stored)?;
         if let SourceKind::Branch(ts) = self.source.kind {
-            let last_version = large_object::last_version(self.txn, self.gateway.client(), key, &metadata, ts).await?;
+            let present = (self.txn, self.gateway.client());
+            let last_version =
+                large_object::last_version_for_branch(present, self.new_database, key, (&metadata, ts)).await?;
             metadata = self.source.catalog.large_object_in_branch(metadata, last_version);
         }
 

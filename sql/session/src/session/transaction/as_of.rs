@@ -228,6 +228,7 @@ impl TransactionAccess<'_> {
         let catalog = self.catalog;
         let client = self.gateway.client();
         let database = self.backend.database.id;
+        let plant = self.gateway.plant();
 
         let load = async {
             let read_ts = txn.read_ts().await?;
@@ -249,7 +250,7 @@ impl TransactionAccess<'_> {
             if has_drops {
                 last_owners = dropped::last_owners(&client.begin().await?, database).await?;
             }
-            Ok(PastCatalog::new(stored, last_owners, &present))
+            Ok(PastCatalog::new(stored, last_owners, &present, plant))
         };
         self.guard().run(Box::pin(load)).await
     }

@@ -17,7 +17,6 @@ use ddl::{
     access::{authorize, owner, policy, role},
     comment,
     constraint::{DdlTransaction, foreign_key},
-    database,
     drop::Request,
     locks,
     object::{self, domain, script_extension, sequence, stored_type::AlterStoredType},
@@ -385,7 +384,9 @@ impl Session {
             SchemaStatement::Role(statement) => {
                 apply_role_statement(&mut self.transaction(), pending, statement).await?
             }
-            SchemaStatement::Database(statement) => ("DATABASE", database::run(&gateway, pending, statement).await?),
+            SchemaStatement::Database(statement) => {
+                ("DATABASE", self.apply_database_statement(pending, statement).await?)
+            }
             SchemaStatement::Materialized(change) => {
                 ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
             }
