@@ -138,3 +138,37 @@ async fn unaccent_waits_for_the_cluster_version_of_its_rules() {
     let client = cluster.nodes()[0].connect().await.unwrap();
     assert_eq!(refusal(&client, "CREATE EXTENSION unaccent").await, "55000");
 }
+
+/// A node of the previous release knows no role `pg_read_past`, and neither makes nor checks the seal of a snapshot.
+#[tokio::test]
+async fn the_privilege_for_the_past_waits_for_its_cluster_version() {
+    const MENTIONS: [&str; 4] = [
+        "GRANT pg_read_past TO reader",
+        "GRANT SELECT ON t TO pg_read_past",
+        "CREATE POLICY p ON t TO pg_read_past USING (true)",
+        "ALTER TABLE t OWNER TO pg_read_past",
+    ];
+    let mut cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
+    cluster.wait_ready().await;
+    let setup = "CREATE TABLE t (k serial PRIMARY KEY, v int); CREATE ROLE reader";
+    rows(&cluster.nodes()[0].connect().await.unwrap(), setup).await;
+
+    restart_as(&mut cluster, 0, &build_flag(OLDEST, LATEST)).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    for sql in MENTIONS {
+        assert_eq!(refusal(&client, sql).await, "55000", "{sql}");
+    }
+    let is_unsealed = "SELECT (pg_export_snapshot() LIKE '%-1')::text";
+    assert_eq!(rows(&client, is_unsealed).await, "true");
+
+    wait::until("the upgrade is finalized", READY_LIMIT, || async {
+        let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
+        ensure!(answer["cluster_version"] == LATEST, "PD knows no new build yet");
+        Ok(())
+    })
+    .await;
+    for sql in MENTIONS {
+        rows(&client, sql).await;
+    }
+    assert_eq!(rows(&client, is_unsealed).await, "false");
+}

@@ -68,9 +68,12 @@ async fn a_rewound_database_keeps_the_properties_of_today() {
         create table public.x ()";
     play(&local, &mut login("app").unwrap(), work).await;
 
-    // That time is in the past of the damaged database, whose privileges need not be today's any more.
+    // That time is in the past of the damaged database. Only its rewind can stand for it, not any other namesake.
     let again = format!(
-        "create database again template shop as of system time {then} => !55000
+        "create database twice template shop as of system time {then}
+        drop database shop with (force)
+        create database shop
+        create database again template shop as of system time {then} => !55000
         create database again template shop_damaged as of system time {then}"
     );
     play(&local, &mut admin, &again).await;

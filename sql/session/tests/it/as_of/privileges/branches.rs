@@ -168,3 +168,68 @@ async fn only_a_rewind_keeps_the_writers_of_an_unchanged_definer_trigger() {
         )
         .await;
 }
+
+#[tokio::test]
+async fn a_tables_owner_cannot_fire_the_definer_trigger_of_another_role() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table s as select 'SECRET' as v; create table t (v text); alter table t owner to bob
+            create function fill() returns trigger security definer language plpgsql as $$ begin \
+                new.v = (table s); return new; end $$
+            create trigger fill before insert on t for each row execute function fill()
+            mark
+            drop table s
+            create database b template shop AS OF THEN
+            create database c template b
+            bob@b: grant all on t to bob
+            insert into t values ('') returning v => !42501
+            delete from t
+            bob@c: insert into t values ('') returning v => !42501
+            postgres@b: insert into t values ('') returning v => SECRET
+            grant execute on function fill to bob
+            bob@b: insert into t values ('') returning v => SECRET",
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_foreign_keys_action_hands_out_nothing() {
+    for code in [
+        "create function copy() returns trigger language plpgsql as $$ begin insert into log table s; return old; end $$
+        create trigger copy before delete on child for each row execute function copy()",
+        "create rule copy as on delete to child do also insert into log table s",
+    ] {
+        let script = format!(
+            "postgres: create table s as select 'SECRET' as v; create table log (v text); grant select on log to public
+            create table parent (k int primary key); create table child (k int references parent on delete cascade)
+            insert into parent values (1); insert into child values (1)
+            alter table parent owner to bob; grant delete on parent to eve
+            {code}
+            mark
+            drop table s cascade; drop function if exists copy cascade
+            create database b template shop AS OF THEN
+            create database c template shop rewind true AS OF THEN
+            bob@b: delete from parent => !42501
+            eve@b: delete from parent => !42501
+            eve@c: delete from parent => !42501
+            postgres@b: delete from parent; table log => SECRET"
+        );
+        World::new().await.play(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn only_its_owner_refreshes_a_materialized_view_from_the_past() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table s as select 'SECRET' as v; create view w as table s
+            create materialized view m as table w with no data; grant select, maintain on m to bob
+            mark
+            create or replace view w as select '' as v
+            create database b template shop AS OF THEN
+            bob@b: refresh materialized view m => !42501",
+        )
+        .await;
+}

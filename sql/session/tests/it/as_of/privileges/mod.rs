@@ -3,6 +3,7 @@
 mod audit;
 mod branches;
 mod histories;
+mod rewind;
 
 use std::{sync::Arc, time::Duration};
 
@@ -172,7 +173,7 @@ async fn a_later_grant_opens_no_dropped_partition() {
 }
 
 /// Each case has a set-up, a change, and a query that would show the secret to bob.
-const SECRETS: [[&str; 3]; 21] = [
+const SECRETS: [[&str; 3]; 24] = [
     [
         "create function f() returns setof s security definer language sql as 'table s'; revoke all on function f from public",
         "alter table s drop v; grant execute on function f to bob",
@@ -267,6 +268,18 @@ const SECRETS: [[&str; 3]; 21] = [
         "alter domain shown add check (value <> 'SECRET')",
         "table w",
     ],
+    [
+        "create type pair as (a text, b text); create table p as select (v, '')::pair as pair from s
+        create function f() returns text security definer language sql as 'select (pair).a from p'",
+        "alter type pair rename attribute a to hidden; alter type pair rename attribute b to a",
+        "select f()",
+    ],
+    [
+        "create function f() returns text security definer language sql as 'select v from s'",
+        "alter table s rename v to hidden; alter table s add v text",
+        "select f()",
+    ],
+    ["grant select on s to bob", "alter table s alter v type varchar(1) using left(v, 1)", "select v from s"],
 ];
 
 #[tokio::test]
@@ -435,6 +448,22 @@ async fn a_new_role_does_not_read_the_past_of_public() {
         .await;
     assert!(log_in(&world.node, "bob", "b").is_ok());
     assert!(log_in(&world.node, "newcomer", "b").is_err());
+}
+
+#[tokio::test]
+async fn a_renamed_role_does_not_read_the_past_of_its_name() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create table t as select 'carol'::name as usr; grant select on t to public
+            alter table t enable row level security; create policy own on t using (usr = current_user)
+            mark
+            delete from t; alter role eve rename to carol
+            create database b template shop AS OF THEN
+            carol: select usr from t AS OF THEN => !42501",
+        )
+        .await;
+    assert!(log_in(&world.node, "carol", "b").is_err());
 }
 
 #[tokio::test]
