@@ -267,9 +267,15 @@ impl Input {
 
             let line = lines.next_line();
             let inner = lines.inner();
+            let lacks_header = self.header == Header::Match && lines.has_ended();
             self.line_number += u64::from(line != Ok(None));
             self.line_text = match line {
                 Ok(Some(line)) => line,
+                // As in PostgreSQL, the header of an empty input is an empty line, which matches no columns.
+                Ok(None) if lacks_header && self.decoder.failure.is_none() => {
+                    self.line_number += 1;
+                    Bytes::new()
+                }
                 Ok(None) => {
                     let Some(error) = self.decoder.failure.take() else { return Ok(false) };
                     self.line_number += 1;

@@ -87,6 +87,11 @@ impl Lines {
         }
     }
 
+    /// Returns whether no chunk can bring another line.
+    pub fn has_ended(&self) -> bool {
+        self.is_input_finished || self.has_seen_end_marker
+    }
+
     /// Returns the number of quoted line breaks in the line returned last.
     pub fn inner(&self) -> u64 {
         self.quoted_line_breaks

@@ -103,6 +103,11 @@ fn csv_has_quotes_and_lines_within_them() {
     assert_eq!(rows, [[Datum::Int4(1), Datum::Null, Datum::text("")]]);
     assert_eq!(csv("", b"1,\"a\n").unwrap_err().message, "unterminated CSV quoted field");
     assert_eq!(csv(", HEADER match", b"a,b,c\n1,2,3\n").unwrap().len(), 1);
+    assert_eq!(
+        csv(", HEADER match", b"").unwrap_err().message,
+        "wrong number of fields in header line: got 1, expected 3"
+    );
+    assert!(csv(", HEADER", b"").unwrap().is_empty());
     let wrong = csv(", HEADER match", b"a,c,b\n").unwrap_err();
     assert_eq!(wrong.message, "column name mismatch in header line field 2: got \"c\", expected \"b\"");
 }
