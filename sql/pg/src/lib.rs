@@ -96,7 +96,7 @@ pub use parse::{
     cursor::{CursorMotion, DeclareCursor, Fetch},
     explain, inner,
     inner::{Explain, Inner, Prepare},
-    maintenance,
+    login_pattern, maintenance,
     memory::{check_room_to_parse, install_room_check, parse_within_memory},
     parsed,
     parsed::{Kind, ParsedStatement, TableName, first_parameter, parse, quoted},

@@ -1,15 +1,20 @@
 //! Fuzzes the parsing of login rules, user maps and password verifiers, which a login reads from the catalog.
 #![no_main]
 
-#[path = "../../../sql/gateway/src/login/provider.rs"]
+// The user maps need one module of that crate.
+extern crate self as pg;
+
+#[path = "../../../sql/pg/src/parse/login_pattern.rs"]
+mod login_pattern;
+#[path = "../../../sql/catalog/src/configuration/login/provider.rs"]
 mod provider;
-#[path = "../../../sql/gateway/src/login/rules.rs"]
+#[path = "../../../sql/catalog/src/configuration/login/rules.rs"]
 mod rules;
-#[path = "../../../sql/gateway/src/login/user_maps.rs"]
+#[path = "../../../sql/catalog/src/configuration/login/user_maps.rs"]
 mod user_maps;
 #[path = "../../../sql/gateway/src/login/verifier.rs"]
 mod verifier;
-#[path = "../../../sql/gateway/src/login/words.rs"]
+#[path = "../../../sql/catalog/src/configuration/login/words.rs"]
 mod words;
 
 libfuzzer_sys::fuzz_target!(|input: &str| {

@@ -8,6 +8,7 @@ pub mod cursor;
 pub mod explain;
 pub mod inner;
 
+pub mod login_pattern;
 pub mod maintenance;
 pub(crate) mod memory;
 pub mod nesting;

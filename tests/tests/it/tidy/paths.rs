@@ -35,6 +35,19 @@ fn documents_name_no_stale_paths() {
     none("paths that do not exist", findings);
 }
 
+/// No build of the workspace compiles the fuzzers.
+#[test]
+fn the_fuzzers_include_files_that_exist() {
+    let mut findings = Vec::new();
+    for target in source::rust_files().iter().filter(|file| file.path.starts_with("tests/fuzz/targets/")) {
+        let included = target.text.lines().filter_map(|line| line.strip_prefix("#[path = \"")?.strip_suffix("\"]"));
+        for path in included.filter(|path| !source::root().join("tests/fuzz/targets").join(path).exists()) {
+            findings.push(format!("{}: {path}", target.path));
+        }
+    }
+    none("files that do not exist", findings);
+}
+
 struct Repository<'a> {
     files: &'a [SourceFile],
     modules: Vec<Module<'a>>,

@@ -1,6 +1,7 @@
 //! User maps, in the format of `pg_ident.conf` (manual, 20.2). They say which external identity may log in as which
 //! role. Pure logic, without I/O.
 
+use pg::login_pattern;
 use regex::{Regex, bytes};
 
 use super::{
@@ -152,9 +153,10 @@ impl AllowedIdentities {
             IdentityPattern::Exact(name) => name == identity,
             IdentityPattern::Matching(regex) => is_match(regex, identity),
             IdentityPattern::Capturing { regex, template, user } => {
-                let group = compile_for(regex, identity).and_then(|regex| regex.captures(identity.as_bytes())?.get(1));
-                let group = group.and_then(|group| identity.get(group.range()));
-                group.is_some_and(|group| template.replacen(FIRST_GROUP, group, 1) == *user)
+                // The first search takes linear time, and refuses a pattern that is nested too deeply for the second.
+                is_match(regex, identity)
+                    && login_pattern::first_group(regex, identity)
+                        .is_some_and(|group| template.replacen(FIRST_GROUP, &group, 1) == *user)
             }
         })
     }
@@ -191,6 +193,20 @@ mod tests {
         ] {
             let allowed = AllowedIdentities::mapped(&mappings, "people", user, |role| (role, user) == ("staff", "ann"));
             assert_eq!(allowed.contains(identity), is_allowed, "{identity} as {user}");
+        }
+    }
+
+    #[test]
+    fn a_group_captures_what_it_captures_in_postgresql() {
+        for (pattern, identity, role, other) in [
+            ("^(bob|bob@example)(.*)$", "bob@example.com", "bob@example", "bob"),
+            ("^(a|ab)", "ab", "ab", "a"),
+            ("^(.*?)@.*$", "ann@a@b", "ann", "ann@a"),
+            (r"(?i)^(.*)@shop\.com$", "Zoë@SHOP.com", "Zoë", "zoë"),
+        ] {
+            let mappings = parse(&format!("m /{pattern} \\1")).unwrap();
+            let is_allowed = |user| AllowedIdentities::mapped(&mappings, "m", user, |_| false).contains(identity);
+            assert!(is_allowed(role) && !is_allowed(other), "{pattern}");
         }
     }
 
