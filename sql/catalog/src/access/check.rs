@@ -123,6 +123,9 @@ impl CatalogSnapshot {
         if roles.contains(&MAINTAIN_ALL) {
             held_privileges.privileges |= acl::MAINTAIN;
         }
+        if protection.is_guarded && object.class == Class::Database && self.is_barred(role, &protection) {
+            held_privileges.privileges &= !acl::CONNECT;
+        }
 
         HeldPrivileges { privileges: held_privileges.privileges & all, options: held_privileges.options & all }
     }

@@ -76,7 +76,9 @@ impl PastReader<'_> {
         if is_privileged {
             return today.map_or_else(by_todays_roles, |today| today & (!lost | by_todays_roles()));
         }
-        let were_same_roles = [role, self.reader].iter().all(|role| has_same_name(self.then, self.today, *role));
+        let is_renamed =
+            |role: u32| self.then.roles().by_oid(role).is_some() && !has_same_name(self.then, self.today, role);
+        let were_same_roles = !is_renamed(role) && !is_renamed(self.reader);
         if object.is_private_catalog() || !may_name(self.then, object) || !were_same_roles || !self.was_admitted() {
             return 0;
         }
@@ -157,6 +159,16 @@ impl PastReader<'_> {
         let is_revoked = |successor| self.today.granted(role, &successor).privileges & READING == 0;
         if self.successor(object).is_some_and(is_revoked) {
             return object.refusal();
+        }
+
+        if let Some((table, successor)) = self.catalog.by_id(object.oid).zip(self.today.by_id(object.oid))
+            && let Some((_, column)) = table.visible().find(|(_, old)| !self.is_column_kept(old, successor))
+        {
+            let name = &column.name;
+            return closed(
+                object,
+                format!("Its column \"{name}\" was dropped or redefined since. Others may be readable."),
+            );
         }
         closed(object, "Reading the past needs the same privilege on the same object at that time and today.")
     }

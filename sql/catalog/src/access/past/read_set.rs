@@ -26,6 +26,9 @@ const ROWLESS_FUNCTIONS: [&str; 5] = ["current_setting", "format_type", "gen_ran
 /// The stable built-in functions that read the clock.
 const CLOCK_FUNCTIONS: [&str; 4] = ["age", "now", "statement_timestamp", "transaction_timestamp"];
 
+/// The built-in functions that read all labels of an enum, to which others may have been added.
+const LABEL_FUNCTIONS: [&str; 3] = ["enum_first", "enum_last", "enum_range"];
+
 /// The built-in functions that get a type by its name, so that they may use any.
 const TYPE_TESTS: [&str; 2] = ["pg_input_error_info", "pg_input_is_valid"];
 
@@ -123,6 +126,7 @@ fn judges_rows_singly(query: &SelectStmt) -> bool {
 fn is_reading_builtin(name: &str) -> bool {
     let is_rowless = |function: &Function| match function.volatility {
         _ if function.kind != FunctionKind::Function || CLOCK_FUNCTIONS.contains(&name) => false,
+        _ if LABEL_FUNCTIONS.contains(&name) => false,
         Volatility::Immutable => true,
         Volatility::Stable => !pg::overrides::is_sessions(name) && !name.contains("_to_xml"),
         Volatility::Volatile => false,
@@ -236,11 +240,17 @@ impl Walk<'_> {
                 || names.types.contains(&candidate.name)
                 || names.callees.iter().any(|(_, name)| *name == candidate.name)
         };
-        let mut named = self.past.catalog.of_kind(ObjectKind::Type).filter(is_named);
+        let named_in = |catalog: &CatalogSnapshot| {
+            let named = catalog.of_kind(ObjectKind::Type).filter(is_named);
+            Vec::from_iter(named.map(|named| (named.id, named.schema.clone(), named.name.clone())))
+        };
+        let named = named_in(self.past.catalog);
 
         // A function's body is bound at each call, so a new column may take the place of a parameter.
         let is_rebound = |id: u32| object.kind == ObjectKind::Function && self.past.has_new_fields(id);
-        named.all(|named| self.past.is_same_type(named.id))
+        named == named_in(self.past.today)
+            && named.iter().all(|(id, ..)| self.past.is_same_type(*id))
+            && self.past.has_same_conversions()
             && relations.iter().chain(&object.tables).all(|id| self.past.has_same_shape(*id) && !is_rebound(*id))
     }
 

@@ -9,6 +9,10 @@ use pg::{
 use super::PastReader;
 use crate::{CatalogSnapshot, planted::Planted};
 
+/// The kinds of objects that SQL uses without a name in its text, or by a name in a string.
+const IMPLICIT_KINDS: [ObjectKind; 4] =
+    [ObjectKind::Cast, ObjectKind::Collation, ObjectKind::TextSearchConfiguration, ObjectKind::TextSearchDictionary];
+
 /// Returns the oids and texts of the labels of the enum with this id; `None` if the catalog lacks such a type.
 fn labels(catalog: &CatalogSnapshot, id: u32) -> Option<Vec<(u32, String)>> {
     let definition = catalog.definition_of(id).ok()?;
@@ -52,6 +56,11 @@ impl PastReader<'_> {
             let has_fields = fields(self.catalog, part).iter().all(|old| todays_fields.contains(old));
             self.has_same_labels(part) && (has_fields || self.has_planted(Planted::IgnoreChangedFields))
         })
+    }
+
+    /// Returns whether the database has the casts, collations and means of text search that it had then.
+    pub(super) fn has_same_conversions(&self) -> bool {
+        IMPLICIT_KINDS.into_iter().all(|kind| self.then.of_kind(kind).eq(self.today.of_kind(kind)))
     }
 
     fn has_same_labels(&self, id: u32) -> bool {

@@ -165,7 +165,9 @@ impl RelationAccess {
             records.any(|protection| self.is_granted_to(roles, relation, (holder, &protection), catalog))
                 || (!roles.is_empty() && has_dropped_part(holder, catalog))
         };
-        let mut ancestors = catalog.upwards(self.oid()).skip(1).map(|table| Securable::table(table));
+        let today = catalog.then_and_today().map(|[_, today]| today);
+        let ancestors = [catalog].into_iter().chain(today).flat_map(|time| time.upwards(self.oid()).skip(1));
+        let mut ancestors = ancestors.map(|table| Securable::table(table));
         if is_granted(relation) || ancestors.any(|ancestor| is_granted(&ancestor)) {
             return vec![entry_about(relation)];
         }

@@ -80,7 +80,7 @@ impl UtilityStatement for CreateBranch {
             properties.pass_on(session.pending_copy()?, &name)?;
 
             session.warn_of_namesake(&present, &template.record_today, &database.name);
-            let catalog = session.protect_branch(&create, &self.time, template).boxed().await?;
+            let catalog = session.protect_branch(&create, (&*self.time, ts), template).boxed().await?;
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
             session.copy_database(&name, original, &mut records).boxed().await?;
             session.warn_of_short_room(&name).boxed().await;

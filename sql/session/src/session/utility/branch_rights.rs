@@ -10,7 +10,7 @@ use catalog::{
     CatalogSnapshot, Database, Roles,
     access::{
         Securable,
-        past::branch::{LastProtection, Original, Purpose},
+        past::branch::{Drops, Original, Purpose, lost_columns},
     },
     database::{InterimSetting, PendingRewind, Predecessor},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -56,73 +56,131 @@ impl Template {
         all
     }
 
-    /// Reads what has become of the objects that today's catalog lacks. Of several databases in a row that have had an
-    /// object, the newest one counts.
-    async fn read_original(&self, client: &kv::Client, purpose: Purpose, plant: PlantedSlot) -> SqlResult<Original> {
+    /// Reads what has become of all that today's catalog lacks since `ts`, the branch's time. Of several databases in a
+    /// row that have had an object, the newest one counts.
+    async fn read_original(
+        &self,
+        client: &kv::Client,
+        ts: Timestamp,
+        purpose: Purpose,
+        plant: PlantedSlot,
+    ) -> SqlResult<Original> {
         let mut last_owners = BTreeMap::new();
-        let mut protections = BTreeMap::new();
+        let mut drops = Drops::default();
         let mut databases = if purpose == Purpose::Present { Vec::new() } else { self.predecessors() };
         let template_at = databases.iter().rposition(|database| database.id == self.then.database_id());
 
         for Predecessor { id, .. } in databases.split_off(template_at.unwrap_or(0)) {
-            let txn = client.begin().await?;
-            last_owners.extend(dropped::last_owners(&txn, id).await?);
-            protections.extend(self.read_last_protections(client, &txn, id).await?);
-
-            // The template has kept what was created after the time of its successor.
-            if id == self.then.database_id() && self.successor.is_some() {
-                for (object, record) in self.last.protected_in_database() {
-                    last_owners.insert(object.oid, record.owner);
-                    protections.extend(LastProtection::of(&self.last, object.oid).map(|last| (object.oid, last)));
-                }
+            let present = client.begin().await?;
+            last_owners.extend(dropped::last_owners(&present, id).await?);
+            self.read_dropped_objects(client, &present, id, &mut drops).await?;
+            if id != self.then.database_id() {
+                continue;
             }
+            self.read_dropped_columns(client, ts, present.read_ts().await?, &mut drops).await?;
+
+            // The template has kept what its successor has dropped, or has never had.
+            let Some(successor) = &self.successor else { continue };
+            let mut kept = BTreeSet::new();
+            for (object, record) in self.last.protected_in_database() {
+                last_owners.insert(object.oid, record.owner);
+                kept.insert(object.oid);
+            }
+            drops.add_protections(&self.last, &kept);
+            drops.add_restrictions(&self.last, &lost_columns(&self.last, successor));
         }
 
         let today = self.today().clone();
-        Ok(Original { then: self.then.clone(), today, last_owners, dropped: protections, purpose, plant })
+        Ok(Original { then: self.then.clone(), today, last_owners, drops, purpose, plant })
     }
 
-    /// Reads how the objects that were dropped in `database` since the branch's time were protected just before.
-    async fn read_last_protections(
+    /// Adds to `drops` the objects of the branch's time that were dropped in `database`.
+    async fn read_dropped_objects(
         &self,
         client: &kv::Client,
         present: &kv::Txn,
         database: u32,
-    ) -> SqlResult<BTreeMap<u32, LastProtection>> {
+        drops: &mut Drops,
+    ) -> SqlResult<()> {
         let is_template = database == self.then.database_id();
         let newest = if is_template { &self.last } else { self.today() };
-        let mut oids_by_time = BTreeMap::<u64, BTreeSet<u32>>::new();
+        let is_gone = |oid: u32| self.then.has(oid) && !newest.has(oid) && !self.today().has(oid);
+
+        // An object may have several notes, such as one of a TRUNCATE. The latest one is that of its drop.
+        let mut drop_times = BTreeMap::<u32, u64>::new();
         let mut add = |_, note: dropped::DroppedNote| {
             let object = note.object.filter(|object| object.database == database);
-            if let Some(object) = object.filter(|object| self.then.has(object.oid) && !newest.has(object.oid)) {
-                oids_by_time.entry(note.seen_ts).or_default().insert(object.oid);
+            if let Some(object) = object.filter(|object| is_gone(object.oid)) {
+                let latest = drop_times.entry(object.oid).or_default();
+                *latest = note.seen_ts.max(*latest);
             }
         };
         dropped::visit(present, &mut add).await?;
 
-        // An object may have several notes, such as one of a TRUNCATE. The latest one is that of its drop.
-        let similar = if is_template { self.then.clone() } else { self.then.empty_database(database) };
-        let mut protections = BTreeMap::new();
-        for (seen_ts, oids) in oids_by_time.into_iter().rev() {
-            let oids = Vec::from_iter(oids.into_iter().filter(|oid| !protections.contains_key(oid)));
-            if !oids.is_empty() {
-                let catalog = store::load_past(&client.begin_at(Timestamp(seen_ts)), &similar).await?;
-                protections.extend(oids.into_iter().filter_map(|oid| Some((oid, LastProtection::of(&catalog, oid)?))));
-            }
+        let mut oids_by_time = BTreeMap::<u64, BTreeSet<u32>>::new();
+        for (oid, seen_ts) in drop_times {
+            oids_by_time.entry(seen_ts).or_default().insert(oid);
         }
-        Ok(protections)
+
+        let similar = if is_template { self.then.clone() } else { self.then.empty_database(database) };
+        for (seen_ts, oids) in oids_by_time {
+            let before = store::load_past(&client.begin_at(Timestamp(seen_ts)), &similar).await?;
+            drops.add_objects(&before, &oids);
+        }
+        Ok(())
+    }
+
+    /// Adds to `drops` the columns that the template has lost between the branch's time and `now`. Such a drop leaves no
+    /// note, so the catalog before it is searched by bisection.
+    async fn read_dropped_columns(
+        &self,
+        client: &kv::Client,
+        then: Timestamp,
+        now: Timestamp,
+        drops: &mut Drops,
+    ) -> SqlResult<()> {
+        let mut lost = &lost_columns(&self.then, &self.last) & &lost_columns(&self.then, self.today());
+        lost.retain(|(relation, column)| self.last.has(*relation) || drops.had_lost(*relation, *column));
+        let mut before = self.then.clone();
+        let mut before_ts = then.0;
+
+        while !lost.is_empty() {
+            // Find the earliest of the remaining drops.
+            let mut after = self.last.clone();
+            let mut after_ts = now.0;
+            while before.version + 1 < after.version && before_ts + 1 < after_ts {
+                let middle_ts = before_ts.midpoint(after_ts);
+                let middle = store::catch_up(&client.begin_at(Timestamp(middle_ts)), &before).await?;
+                if middle.version >= after.version {
+                    after_ts = middle_ts;
+                } else if lost_columns(&before, &middle).is_disjoint(&lost) {
+                    (before, before_ts) = (middle, middle_ts);
+                } else {
+                    (after, after_ts) = (middle, middle_ts);
+                }
+            }
+
+            let taken = &lost_columns(&before, &after) & &lost;
+            if taken.is_empty() {
+                return Err(SqlError::internal("the drop of a column was not found"));
+            }
+            drops.add_columns(&before, &taken);
+            lost = &lost - &taken;
+            (before, before_ts) = (after, after_ts);
+        }
+        Ok(())
     }
 }
 
 impl Session {
-    /// Sets the ACL and the audit of the branch that `create` has just made at `time`, in the open transaction. Returns
+    /// Sets the ACL and the audit of the branch that `create` has just made at a time, in the open transaction. Returns
     /// the catalog to copy.
     ///
     /// Fails with 42501 if the user may not make this branch.
     pub(super) async fn protect_branch(
         &mut self,
         create: &DatabaseStatement,
-        time: &AsOfTime,
+        (time, ts): (&AsOfTime, Timestamp),
         template: Template,
     ) -> SqlResult<CatalogSnapshot> {
         let DatabaseStatement::Create { name, is_rewind, .. } = create else {
@@ -137,7 +195,7 @@ impl Session {
             _ if *is_rewind => Purpose::Rewind,
             _ => Purpose::Past,
         };
-        let mut original = self.guard().run(template.read_original(&client, purpose, plant).boxed()).await?;
+        let mut original = self.guard().run(template.read_original(&client, ts, purpose, plant).boxed()).await?;
         original.today.set_roles(Arc::clone(present.roles()));
 
         let names = vec![template.then.own_database().name, template.record_today.name.clone()];

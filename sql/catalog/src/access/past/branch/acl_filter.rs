@@ -1,5 +1,5 @@
-//! Cuts an ACL down to what each role is allowed. A grant reaches all members of its grantee, so a grant to a group
-//! that has gained a member becomes one to each earlier member.
+//! Cuts an ACL down to what each role is allowed. A grant reaches all members of its grantee, so it is left out if one
+//! of them is not allowed. The others get no grants of their own in its place, which would outlast their memberships.
 
 use std::collections::BTreeSet;
 
@@ -40,33 +40,20 @@ impl AclFilter<'_> {
     pub fn narrow_beside(&self, of_all: Privileges, acl: &Acl, owner: u32, allowed: Allowed<'_>) -> Acl {
         let mut narrowed = Acl::default();
         for item in &self.without_dropped_roles(acl, owner).items {
-            if item.grantee == owner || item.privileges & !of_all == 0 {
-                narrowed.add(*item);
-                continue;
-            }
-
-            let kept = item.privileges & self.grantable_to(item.grantee, allowed);
+            let is_allowed = item.grantee == owner || item.privileges & !of_all == 0;
+            let kept =
+                item.privileges & if is_allowed { Privileges::MAX } else { self.grantable_to(item.grantee, allowed) };
             narrowed.add(AclItem { privileges: kept, options: item.options & kept, ..*item });
-            if kept == item.privileges {
-                continue;
-            }
-
-            let needs_grant = |member: &u32| {
-                let is_exempt = self.today.roles().is_superuser(*member) || *member == owner;
-                !is_exempt && self.inherits(*member, item.grantee)
-            };
-            for member in self.members(item.grantee).into_iter().filter(needs_grant) {
-                let privileges = item.privileges & !kept & self.grantable_to(member, allowed);
-                narrowed.add(AclItem { grantee: member, privileges, options: 0, ..*item });
-            }
         }
 
-        // A grantor may have lost the option by which it granted.
-        if narrowed == *acl {
-            return narrowed;
-        }
+        // The owner takes over a grant whose grantor has lost the option for it.
+        let options = |acl: &Acl, role: u32| acl.held(&self.today.roles_of(role, true), owner).options;
         let mut regranted = Acl::default();
-        narrowed.items.into_iter().for_each(|item| regranted.add(AclItem { grantor: owner, ..item }));
+        for item in &narrowed.items {
+            let lost = options(acl, item.grantor) & !options(&narrowed, item.grantor);
+            let grantor = if lost & item.privileges == 0 { item.grantor } else { owner };
+            regranted.add(AclItem { grantor, ..*item });
+        }
         regranted
     }
 

@@ -6,6 +6,9 @@
 //! - A trigger that runs as another role needs EXECUTE on its function.
 //! - A foreign key's action that may set off a rule needs the right to write the table that it changes.
 //!
+//! No ACL binds the members of `pg_read_all_data` and `pg_write_all_data` either. They cannot connect, whenever they
+//! have become members.
+//!
 //! Only what has come from the past is guarded. What the branch's users create later behaves as in any database.
 
 use std::collections::BTreeSet;
@@ -15,7 +18,11 @@ use crate::{
     CatalogSnapshot, TableDescriptor,
     access::{Class, Securable},
     error::SqlResult,
-    role::acl::{self, Privileges},
+    role::{
+        READ_ALL_DATA, WRITE_ALL_DATA,
+        acl::{self, Privileges},
+        protection::Protection,
+    },
 };
 
 /// Returns the oids of the functions and tables through which a foreign key's action runs triggers and rules.
@@ -29,6 +36,19 @@ pub(super) fn used_by_actions(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
 }
 
 impl CatalogSnapshot {
+    /// Returns whether `role` would get at parts of a branch that the rule of the past closes, whatever their ACLs.
+    pub(super) fn passes_all_acls(&self, role: u32) -> bool {
+        [READ_ALL_DATA, WRITE_ALL_DATA].iter().any(|all| self.is_member(role, *all)) && !self.has_past_privilege(role)
+    }
+
+    /// Returns whether a guarded `database` refuses a role that its ACL admits.
+    pub(in crate::access) fn is_barred(&self, role: u32, database: &Protection) -> bool {
+        let mut items = database.acl.iter().flat_map(|acl| &acl.items);
+        let is_named =
+            role == database.owner || items.any(|item| item.grantee == role && item.privileges & acl::CONNECT != 0);
+        self.passes_all_acls(role) || (database.barred.contains(&role) && !is_named && !self.has_past_privilege(role))
+    }
+
     /// Returns whether the function or table with this oid is guarded.
     pub fn is_guarded(&self, oid: u32) -> bool {
         self.protections().get(&(self.database_id(), oid)).is_some_and(|record| record.is_guarded)

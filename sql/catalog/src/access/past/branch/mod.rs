@@ -4,16 +4,15 @@
 //! those by which no role reads more than AS OF SYSTEM TIME would show it. That holds whoever makes the branch: a
 //! superuser's exemption is not passed on to its users. Later grants in the branch are its owners' decision.
 //!
-//! A grant to write counts as one to read if it sets off a rule (`writes`). Triggers are checked when they fire
-//! (`guards`).
-//!
-//! No ACL binds the members of `pg_read_all_data`, so they get no CONNECT on a branch of the past.
+//! A grant to write counts as one to read if it sets off a rule (`writes`). What no ACL can close, such as a trigger, is
+//! checked when it is used (`guards`).
 //!
 //! A *rewind* takes its original's place, so the past becomes the present for everybody. It keeps today's grants, and
-//! a dropped object gets its last ones. But no later grant opens what was dropped or redefined. Only a role that may
+//! a dropped object gets its last ones (`drops`). But no later grant opens what was dropped or redefined. Only a role that may
 //! read all of that past can decide so: with the option REWIND, or by giving a branch its original's name (`rewind`).
 
 mod acl_filter;
+mod drops;
 mod guards;
 mod rewind;
 mod writes;
@@ -25,6 +24,7 @@ use std::{
 
 use pg::{ObjectKind, oids::is_user_defined};
 
+pub use self::drops::{Drops, LastProtection, lost_columns};
 use self::{
     acl_filter::AclFilter,
     writes::{RuleOrTrigger, Writer, fired_by_writes, rules_and_triggers_of},
@@ -59,8 +59,8 @@ pub struct Original {
     pub today: CatalogSnapshot,
     /// See [`crate::store::dropped::last_owners`].
     pub last_owners: BTreeMap<u32, u32>,
-    /// How the objects that `today` lacks were protected last, by their oids.
-    pub dropped: BTreeMap<u32, LastProtection>,
+    /// How what `today` lacks was protected last.
+    pub drops: Drops,
     /// What the branch is for.
     pub purpose: Purpose,
     /// The bug that a test has planted, if any.
@@ -76,26 +76,6 @@ pub enum Purpose {
     Past,
     /// A return to an earlier time.
     Rewind,
-}
-
-/// How an object is protected today, or was just before it was dropped.
-#[derive(Clone)]
-pub struct LastProtection {
-    record: Arc<Protection>,
-    has_row_security: bool,
-    rules_and_triggers: Vec<RuleOrTrigger>,
-}
-
-impl LastProtection {
-    /// Returns how `catalog` protects the object with this oid; `None` if it lacks the object.
-    pub fn of(catalog: &CatalogSnapshot, oid: u32) -> Option<Self> {
-        let record = catalog.protection(&catalog.securable(oid)?);
-        Some(LastProtection {
-            record,
-            has_row_security: catalog.by_id(oid).is_some_and(|table| table.family.row_security),
-            rules_and_triggers: rules_and_triggers_of(catalog, oid),
-        })
-    }
 }
 
 /// What a new branch gets.
@@ -123,22 +103,49 @@ impl Original {
             replace_database_owner(&mut catalog, heir);
         }
 
-        let protection = self.today.protection(&database);
-        let todays_acl = effective_acl(&database, &protection);
-        let filter = AclFilter { then: &self.then, today: &self.today };
-        let mut acl = if self.shows_past() {
-            filter.narrow(&todays_acl, last_owner, &|role| self.allowed_on_database(role))
-        } else {
-            filter.without_dropped_roles(&todays_acl, last_owner)
-        };
-
-        let is_default = protection.acl.is_none() && acl == todays_acl;
-        if self.shows_past() && !covers(&acl, &todays_acl) {
+        let (mut protection, is_narrowed) = self.database_protection();
+        if is_narrowed {
             narrowed.insert(0, database);
         }
-        acl.transfer(last_owner, owner);
-        let database = Protection { owner, acl: (!is_default).then_some(acl), ..Protection::default() };
-        BranchRights { catalog, database, narrowed }
+        protection.owner = owner;
+        protection.acls_mut().for_each(|acl| acl.transfer(last_owner, owner));
+        BranchRights { catalog, database: protection, narrowed }
+    }
+
+    /// Returns the record of the branch itself under the original's owner, and whether some role loses privileges.
+    fn database_protection(&self) -> (Protection, bool) {
+        let database = self.today.own_database();
+        let last = self.today.protection(&database);
+        let filter = AclFilter { then: &self.then, today: &self.today };
+        let mut protection = Protection {
+            owner: last.owner,
+            acl: last.acl.as_ref().map(|acl| filter.without_dropped_roles(acl, last.owner)),
+            is_guarded: last.is_guarded || self.shows_past(),
+            barred: last.barred.clone(),
+            ..Protection::default()
+        };
+        if !self.shows_past() {
+            return (protection, false);
+        }
+
+        // PUBLIC and the groups keep their grants. Those of their members who had no CONNECT then are barred.
+        let todays_acl = effective_acl(&database, &protection);
+        let mut acl = Acl::default();
+        for item in &todays_acl.items {
+            let allowed = self.allowed_on_database(item.grantee);
+            acl.add(AclItem { privileges: item.privileges & allowed, options: item.options & allowed, ..*item });
+        }
+        let is_cut = acl != todays_acl;
+        if is_cut {
+            protection.acl = Some(acl);
+        }
+
+        let loses_connect = |role: &u32| {
+            self.today.granted(*role, &database).privileges & !self.allowed_on_database(*role) & acl::CONNECT != 0
+        };
+        protection.barred.extend(self.today.roles().stored().map(|role| role.oid).filter(loses_connect));
+        let is_narrowed = is_cut || protection.barred != last.barred;
+        (protection, is_narrowed)
     }
 
     /// Returns whether the rule of the past binds the branch's users.
@@ -151,15 +158,22 @@ impl Original {
         let database = self.today.own_database();
         let refusal = || denied(format!("permission denied to copy database \"{}\"", database.name));
 
-        if let Some(role) = [maker, owner].into_iter().find(|role| self.passes_all_acls(*role)) {
+        if let Some(role) =
+            [maker, owner].into_iter().find(|role| self.shows_past() && self.today.passes_all_acls(*role))
+        {
             let name = self.today.roles().name_of(role);
-            let detail = format!("As a member of pg_read_all_data, role \"{name}\" would read all of its past.");
+            let detail = format!(
+                "Role \"{name}\" has pg_read_all_data or pg_write_all_data, which no grant on the past can bind."
+            );
             return Err(refusal().with_detail(detail).with_hint("Branch the present, or grant pg_read_past."));
         }
-        if self.purpose == Purpose::Rewind && !self.today.may_rewind(maker, &self.owners()) {
-            return Err(
-                refusal().with_detail("REWIND is for the owner of all its objects, and for members of pg_read_past.")
-            );
+        if self.purpose == Purpose::Rewind
+            && let Some(other) = self.owners().into_iter().find(|other| !self.today.may_rewind(maker, &[*other]))
+        {
+            let name = self.today.roles().name_of(other);
+            let detail = format!("Role \"{name}\" owns it, or one of its tables, views, sequences or functions.");
+            let hint = "REWIND is for the owner of all of them, and for members of pg_read_past.";
+            return Err(refusal().with_detail(detail).with_hint(hint));
         }
         if self.allowed_on_database(maker) & acl::CONNECT == 0 {
             return Err(refusal().with_detail("A branch needs the CONNECT privilege, at its time and today."));
@@ -167,18 +181,11 @@ impl Original {
         Ok(())
     }
 
-    /// Returns whether `role` would read parts of the branch that the rule of the past closes, whatever their ACLs.
-    fn passes_all_acls(&self, role: u32) -> bool {
-        self.shows_past() && self.today.is_member(role, READ_ALL_DATA) && !self.today.has_past_privilege(role)
-    }
-
     fn allowed_on_database(&self, role: u32) -> Privileges {
         let granted = |catalog: &CatalogSnapshot| catalog.granted(role, &catalog.own_database()).privileges;
         let owner = self.today.protection(&self.today.own_database()).owner;
 
-        if self.passes_all_acls(role) {
-            0
-        } else if self.today.acts_as(role, owner) {
+        if self.today.acts_as(role, owner) {
             all_privileges(Class::Database)
         } else if !self.shows_past() || self.today.has_past_privilege(role) {
             granted(&self.today)
@@ -194,7 +201,9 @@ impl Original {
         let past = self.past();
         let reader = self.reader(&past, PUBLIC);
         let has_values = |object: &Securable| {
-            all_privileges(object.class) & READING != 0 && !object.is_builtin() && !reader.is_part_of_server(object)
+            let is_of_extension = past.object(object.oid).is_some_and(|object| object.extension.is_some());
+            let is_users = !object.is_builtin() && !reader.is_part_of_server(object) && !is_of_extension;
+            is_users && all_privileges(object.class) & READING != 0
         };
 
         let objects = securables(&past, &self.today).into_iter().filter(has_values);
@@ -277,11 +286,6 @@ fn effective_acl(object: &Securable, protection: &Protection) -> Acl {
     protection.acl.clone().unwrap_or_else(|| default_acl(object.class, protection.owner))
 }
 
-/// Returns whether `acl` gives each grantee of `other` at least the same privileges.
-fn covers(acl: &Acl, other: &Acl) -> bool {
-    other.items.iter().all(|item| item.privileges & !acl.held(&[item.grantee], PUBLIC).privileges == 0)
-}
-
 /// Gives to `owner` what `pg_database_owner` has, which would otherwise pass to the branch's owner. Schemas do pass, so
 /// that this owner can create objects.
 fn replace_database_owner(catalog: &mut CatalogSnapshot, owner: u32) {
@@ -318,7 +322,7 @@ impl Branch<'_> {
 
     /// Returns how an object is protected today, or was last.
     fn last_protection(&self, oid: u32) -> Option<LastProtection> {
-        LastProtection::of(&self.original.today, oid).or_else(|| self.original.dropped.get(&oid).cloned())
+        LastProtection::of(&self.original.today, oid).or_else(|| self.original.drops.objects.get(&oid).cloned())
     }
 
     /// Gives an object its last owner, grants and policies, as far as they are known. Returns its oid if they do not
@@ -330,6 +334,7 @@ impl Branch<'_> {
         let is_secured = last.as_ref().is_some_and(|last| last.has_row_security);
         let mut protection = Protection::clone(last.as_ref().map_or(&old, |last| &last.record));
         protection.rewound = None;
+        self.original.drops.restore_parts(object.oid, &mut protection);
 
         // A definition must never run as a role that has not owned it.
         let past = self.reader(PUBLIC);
@@ -386,18 +391,14 @@ impl Branch<'_> {
 
     /// Returns the draft's record of an object without the later grants to read it, if those were meant for something
     /// else: it shows other values than today, or may do so on behalf of its owner. The same holds for grants to
-    /// write that set off a rule or trigger as another role, and none of those stays if that has changed.
+    /// write that set off a rule or trigger as another role.
     fn with_grants_for_rewind(&self, object: &Securable) -> Protection {
         let mut protection = Protection::clone(&self.draft.protection(object));
         let past = self.reader(PUBLIC);
         let is_lender = object.class == Class::View || past.is_security_definer(object);
         let mut needed_then = if past.is_kept(PUBLIC, object, None) && !is_lender { 0 } else { READING };
-        let mut closed: Privileges = 0;
-        for (code, privileges) in fired_by_writes(self.past, object.oid, Writer::User) {
+        for (_, privileges) in fired_by_writes(self.past, object.oid, Writer::User) {
             needed_then |= privileges;
-            if !self.last_protection(code.relation).is_some_and(|last| last.rules_and_triggers.contains(&code)) {
-                closed |= privileges;
-            }
         }
         if needed_then == 0 {
             return protection;
@@ -412,8 +413,7 @@ impl Branch<'_> {
                     Some(column) => then.granted_on_column(item.grantee, object, column),
                     None => then.granted(item.grantee, object),
                 };
-                let of_others = (!needed_then | held_then.privileges) & !closed;
-                let allowed = if item.grantee == owner { Privileges::MAX } else { of_others };
+                let allowed = if item.grantee == owner { Privileges::MAX } else { !needed_then | held_then.privileges };
                 kept.add(AclItem { privileges: item.privileges & allowed, options: item.options & allowed, ..*item });
             }
             kept

@@ -14,7 +14,7 @@ use crate::{
 /// The privileges whose use sets off rules and triggers.
 const WRITING: Privileges = acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE;
 
-/// A rule, or a trigger with a user's function. Two are equal if they do the same.
+/// A rule, or a trigger with a user's function. Two rules are equal if they do the same.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct RuleOrTrigger {
     pub id: u32,
@@ -24,9 +24,7 @@ pub(super) struct RuleOrTrigger {
     pub function: Option<u32>,
     /// Whether it runs as its owner for any writer, and not only for a foreign key's action.
     runs_as_owner: bool,
-    /// When a trigger fires, and with which arguments. Its statements would change with the name of its table.
-    settings: String,
-    /// The statements of a rule and of the functions that it names, or those of a trigger's function.
+    /// The statements of a rule, and of the functions that it names.
     code: Vec<String>,
 }
 
@@ -40,8 +38,7 @@ pub(super) fn rules_and_triggers_of(catalog: &CatalogSnapshot, relation: u32) ->
         let named = catalog.object(rule.oid).into_iter().flat_map(|object| object.referenced_ids());
         let mut code = statements(rule.oid);
         code.extend(named.filter(is_function).flat_map(statements));
-        let settings = String::new();
-        all.push(RuleOrTrigger { id: rule.oid, relation, function: None, runs_as_owner: true, settings, code });
+        all.push(RuleOrTrigger { id: rule.oid, relation, function: None, runs_as_owner: true, code });
     }
 
     for trigger in Catalog::triggers(catalog, relation) {
@@ -51,15 +48,12 @@ pub(super) fn rules_and_triggers_of(catalog: &CatalogSnapshot, relation: u32) ->
             continue;
         }
 
-        let events = (trigger.flags, trigger.enabled, trigger.enabled_in_partitions, &trigger.columns);
-        let condition = trigger.condition.as_ref().map(|condition| condition.text());
         all.push(RuleOrTrigger {
             id: trigger.oid,
             relation,
             function: Some(trigger.function),
             runs_as_owner: function.is_none_or(|row| row.options.is_security_definer),
-            settings: format!("{events:?} {condition:?} {:?}", trigger.arguments),
-            code: statements(trigger.function),
+            code: Vec::new(),
         });
     }
     all

@@ -83,3 +83,15 @@ async fn a_branch_that_lacks_a_grant_of_the_audit_role_logs_all_reads() {
         bob@c: table t";
     assert_eq!(read_lines(&mut world, script).await, ["SESSION public.t"]);
 }
+
+#[tokio::test]
+async fn a_table_is_audited_by_the_parent_that_it_has_got_since() {
+    let mut world = World::new().await;
+    world.play(SETUP).await;
+    let script = "postgres: alter database shop set pgaudit.role = auditor
+        create table whole (like t) partition by list (k); grant select on whole to auditor
+        mark
+        alter table whole attach partition t default
+        bob: select k from t AS OF THEN";
+    assert_eq!(read_lines(&mut world, script).await, ["OBJECT public.t"]);
+}

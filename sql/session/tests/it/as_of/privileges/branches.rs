@@ -17,7 +17,7 @@ async fn a_superusers_branch_reopens_nothing() {
             grant select on kept, revoked, dropped, narrowed, members, docs, whole, simple to staff
             mark
             revoke select on revoked from staff; drop table dropped; alter table narrowed drop gone; delete from members
-            grant select on granted to staff; grant staff to late
+            grant select on granted to staff
             create database b template shop AS OF THEN
             bob@b: table kept => 1
             table simple => 5
@@ -28,8 +28,10 @@ async fn a_superusers_branch_reopens_nothing() {
             table dropped => !42501
             table granted => !42501
             table docs => !42501
-            late@b: table kept => !42501
-            postgres@b: table dropped => 3",
+            postgres@b: table dropped => 3
+            postgres: grant staff to late
+            create database c template shop AS OF THEN
+            late@c: table kept => !42501",
         )
         .await;
 }
@@ -134,7 +136,7 @@ async fn a_dropped_rule_hands_out_nothing() {
             insert into w values (1) => !42501
             select count(*) from rc => 0
             insert into kept values (1)
-            bob@c: insert into rc values (1) => !42501
+            bob@c: insert into rc values (1)
             insert into kept values (1)
             eve@c: insert into rc values (1) => !42501",
         )
@@ -142,7 +144,7 @@ async fn a_dropped_rule_hands_out_nothing() {
 }
 
 #[tokio::test]
-async fn only_a_rewind_keeps_the_writers_of_an_unchanged_definer_trigger() {
+async fn only_a_rewind_keeps_the_earlier_writers_of_a_definer_trigger() {
     let mut world = World::new().await;
     world
         .play(
@@ -163,7 +165,7 @@ async fn only_a_rewind_keeps_the_writers_of_an_unchanged_definer_trigger() {
             select count(*) from rd => 0
             bob@c: insert into rd values ('')
             insert into dropped values ('')
-            insert into disabled values ('') => !42501
+            insert into disabled values ('')
             eve@c: insert into rd values ('') => !42501",
         )
         .await;
@@ -204,15 +206,15 @@ async fn a_foreign_keys_action_hands_out_nothing() {
             "postgres: create table s as select 'SECRET' as v; create table log (v text); grant select on log to public
             create table parent (k int primary key); create table child (k int references parent on delete cascade)
             insert into parent values (1); insert into child values (1)
-            alter table parent owner to bob; grant delete on parent to eve
+            alter table parent owner to bob; grant delete on parent to eve; create role late login
             {code}
             mark
-            drop table s cascade; drop function if exists copy cascade
+            drop table s cascade; drop function if exists copy cascade; grant delete on parent to late
             create database b template shop AS OF THEN
             create database c template shop rewind true AS OF THEN
             bob@b: delete from parent => !42501
             eve@b: delete from parent => !42501
-            eve@c: delete from parent => !42501
+            late@c: delete from parent => !42501
             postgres@b: delete from parent; table log => SECRET"
         );
         World::new().await.play(&script).await;
@@ -232,4 +234,29 @@ async fn only_its_owner_refreshes_a_materialized_view_from_the_past() {
             bob@b: refresh materialized view m => !42501",
         )
         .await;
+}
+
+#[tokio::test]
+async fn no_role_gets_a_grant_of_its_own_in_place_of_a_groups() {
+    let mut world = World::new().await;
+    world
+        .play(
+            "postgres: create role staff; create role stranger login; create role middle; grant staff to bob
+            create table t as select 1 as k; grant select on t to staff; grant select on t to middle with grant option
+            set role middle; grant select on t to stranger; reset role
+            mark
+            grant staff to eve; create role late login
+            create database b template shop AS OF THEN
+            revoke staff from bob
+            bob@b: table t => !42501
+            postgres@b: revoke select on t from middle cascade
+            stranger@b: table t => !42501
+            postgres: revoke select on t from middle cascade; drop role stranger",
+        )
+        .await;
+    assert!(log_in(&world.node, "late", "b").is_err());
+
+    world.play("grant connect on database b to late; grant pg_read_all_data to bob").await;
+    assert!(log_in(&world.node, "late", "b").is_ok());
+    assert!(log_in(&world.node, "bob", "b").is_err());
 }

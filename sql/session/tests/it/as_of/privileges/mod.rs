@@ -173,7 +173,7 @@ async fn a_later_grant_opens_no_dropped_partition() {
 }
 
 /// Each case has a set-up, a change, and a query that would show the secret to bob.
-const SECRETS: [[&str; 3]; 24] = [
+const SECRETS: [[&str; 3]; 32] = [
     [
         "create function f() returns setof s security definer language sql as 'table s'; revoke all on function f from public",
         "alter table s drop v; grant execute on function f to bob",
@@ -278,6 +278,54 @@ const SECRETS: [[&str; 3]; 24] = [
         "create function f() returns text security definer language sql as 'select v from s'",
         "alter table s rename v to hidden; alter table s add v text",
         "select f()",
+    ],
+    [
+        "create view w as select to_jsonb(s) - 'k' from s; grant select on w to bob",
+        "alter table s rename k to z; alter table s rename v to k",
+        "table w",
+    ],
+    [
+        "create function f(ok bool) returns text security definer language sql as 'select v from s where ok'",
+        "alter table s add ok bool default false",
+        "select f(true)",
+    ],
+    [
+        "create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false)
+        alter table s alter v type text collate ci, enable row level security; grant select on s to bob
+        create policy p on s using (v = 'secret')",
+        "drop policy p on s; alter table s alter v type text collate \"C\"; create policy p on s using (v = 'secret')",
+        "select v from s",
+    ],
+    [
+        "alter table s add x name default 'bob', add y name default 'eve', enable row level security; grant select on s to bob
+        create function is_own(r s) returns bool language sql as 'select r.x = current_user'
+        create policy p on s using (is_own(s))",
+        "alter table s rename x to z; alter table s rename y to x",
+        "select v from s",
+    ],
+    [
+        "create domain d as varchar(100)
+        create function f() returns text security definer language sql as 'select v::d::text from s'",
+        "alter domain d rename to old; create domain d as varchar(1)",
+        "select f()",
+    ],
+    [
+        "create function whole(s) returns text return $1.v; create cast (s as text) with function whole(s)
+        create function f() returns text security definer language sql as 'select s::text from s'",
+        "drop cast (s as text); create function masked(s) returns text return ''; create cast (s as text) with function masked(s)",
+        "select f()",
+    ],
+    [
+        "create text search configuration words (copy = simple)
+        create view w as select to_tsvector('words', v) from s; grant select on w to bob",
+        "alter text search configuration words drop mapping for asciiword",
+        "table w",
+    ],
+    [
+        "create type level as enum ('low'); alter table s add l level default 'low', enable row level security
+        create policy p on s using (l = enum_first(null::level)); grant select on s to bob",
+        "alter type level add value 'none' before 'low'",
+        "select v from s",
     ],
     ["grant select on s to bob", "alter table s alter v type varchar(1) using left(v, 1)", "select v from s"],
 ];

@@ -119,3 +119,63 @@ async fn a_second_rewind_has_the_privileges_of_the_first() {
         assert!(log_in(&world.node, "late", "shop").is_err());
     }
 }
+
+#[tokio::test]
+async fn a_policy_comes_back_with_what_its_drop_has_cascaded_from() {
+    let mistakes = [
+        "alter table doc drop tenant cascade",
+        "drop function auth.tenant cascade",
+        "drop schema auth cascade",
+        "drop table members cascade",
+        "alter table members drop usr cascade\nalter table doc drop tenant cascade\ndrop table doc",
+    ];
+    for mistake in mistakes {
+        let script = format!(
+            "postgres: create schema auth; create function auth.tenant() returns int return 1
+            create table members as select 'bob'::name as usr; create table doc (tenant int, body text)
+            insert into doc values (1, 'mine'), (2, 'other'); grant select on doc, members to bob, eve
+            alter table doc enable row level security
+            create policy of_members on doc using (current_user in (select usr from members))
+            create policy revoked on doc using (tenant = auth.tenant() or exists (table members))
+            create policy of_tenant on doc as restrictive using (tenant = auth.tenant())
+            mark
+            drop policy revoked on doc
+            {mistake}
+            create table later ()
+            create database direct template shop rewind true AS OF THEN
+            create database rewound template shop AS OF THEN
+            {SWAP}
+            bob@direct: select body from doc => mine
+            bob: select body from doc => mine
+            eve: select body from doc => ()"
+        );
+        World::new().await.play(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_column_comes_back_with_its_last_grants() {
+    let script = "postgres: create table t as select 1 as a, 2 as b, 3 as c; grant select (a, b) on t to bob, eve
+        mark
+        revoke select (a) on t from eve
+        alter table t drop a
+        revoke select (b) on t from bob
+        alter table t drop b
+        create database direct template shop rewind true AS OF THEN
+        bob@direct: select a from t => 1
+        select b from t => !42501
+        eve@direct: select a from t => !42501
+        select b from t => 2";
+    World::new().await.play(script).await;
+}
+
+#[tokio::test]
+async fn the_views_of_an_extension_are_no_obstacle_to_the_owner() {
+    let script = "postgres: create extension pg_stat_statements; alter database shop owner to bob
+        bob: create table t (k int); grant select on t to eve
+        mark
+        drop table t
+        create database direct template shop rewind true AS OF THEN
+        eve@direct: table t => ()";
+    World::new().await.play(script).await;
+}

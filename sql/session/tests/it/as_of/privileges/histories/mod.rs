@@ -148,13 +148,17 @@ impl History {
             }
         }
 
-        // An ordinary table that gives the same answer at both times gives it for the past too.
+        Ok(())
+    }
+
+    /// Checks that an ordinary table which gives the same answer at both times gives it for the past too.
+    fn check_answered(&self, user: &str, got: &Seen, [then, today]: [&Moment; 2]) -> Result<(), String> {
         let has_plain_tables = self.topics.iter().all(|topic| topic.name != "names");
         for probe in COMMON.probes[..2].iter().map(|probe| ("none", *probe)) {
             let [before, now] = [then, today].map(|moment| &moment.seen[user][&probe]);
             let is_ordinary = has_plain_tables && !then.has_row_security && !today.has_row_security;
             if is_ordinary && before == now && !got[&probe].is_superset(before) {
-                return Err(format!("{probe:?} is refused to {user} {place} {}", then.clause));
+                return Err(format!("{probe:?} is refused to {user} {}", then.clause));
             }
         }
         Ok(())
@@ -165,6 +169,7 @@ impl History {
             let begin = format!("begin {}", then.clause);
             let got = observe(&self.node, (user, "shop"), &begin, &self.probes).await.unwrap();
             self.judge(user, &got, [then, today], "in a transaction").await?;
+            self.check_answered(user, &got, [then, today])?;
 
             tally.closed += (&all_of(&then.seen[user]) - &all_of(&today.seen[user])).len();
             tally.from_past += all_of(&got).len();
