@@ -75,6 +75,7 @@ async fn new_constraints_hold_when_their_statement_ends() {
         CREATE STATISTICS pairs ON id, v FROM t; INSERT INTO t SELECT i % 9, 'x' FROM generate_series(0, 8) i";
     rows(&client, setup).await;
     rows(&client, "ALTER TABLE t ALTER v TYPE text USING v || ''; ANALYZE t").await;
+    let earlier = rows(&client, "SELECT clock_timestamp()").await;
     let lists = "SELECT count(most_common_vals) + count(n_distinct) > 0 FROM pg_stats_ext";
     assert_eq!(rows(&client, lists).await, "t");
 
@@ -97,6 +98,9 @@ async fn new_constraints_hold_when_their_statement_ends() {
     let first_storage = proto::keyspace::table_prefix(proto::keyspace::SQL_KEYSPACE, proto::keyspace::FIRST_USER_TABLE);
     let found = cluster.nodes()[0].ctl(&["region", "list", "--key", &hex::encode(first_storage)]).expect("a region");
     assert_eq!(zones_where(&client, &format!("region_id = {}", found[0]["id"])).await, "a");
+
+    rows(&client, &format!("CREATE DATABASE past TEMPLATE postgres AS OF SYSTEM TIME '{earlier}'")).await;
+    assert_eq!(zones_of(&connect_to(&cluster, "past").await, "t").await, "a", "a branch of an earlier time");
 
     // A database has no policy of its own.
     assert_eq!(refusal(&client, "ALTER DATABASE postgres SET constraints = 'zone=a'").await, "42704");

@@ -31,7 +31,9 @@ use catalog::{
     error::{SqlError, SqlResult},
     large_object::{self, Metadata},
     role::protection::{Protection, ProtectionChange},
+    snapshot::placement::CONSTRAINTS,
     store::{self, COLUMN_STATISTICS, OBJECT_STATISTICS, PARTITIONED_ROWS, SAMPLES, SUMMARIES, statistics_key},
+    summary::Feature,
 };
 use gateway::{
     Gateway,
@@ -148,7 +150,10 @@ pub async fn copy(
     job.copy_protections().await?;
     match original.kind {
         SourceKind::Template => {}
-        SourceKind::Branch(ts) => job.choose_origins(ts).await?,
+        SourceKind::Branch(ts) => {
+            job.take_present_constraints().await?;
+            job.choose_origins(ts).await?;
+        }
         SourceKind::Backup => {
             job.copy_properties();
             job.set_foreign_values_aside().await?;
@@ -249,6 +254,23 @@ impl DatabaseCopy<'_> {
         for (old, value_id) in sequences.into_iter().zip(first_sequence..) {
             let new = SequenceDescriptor { value_id, published: false, ..SequenceDescriptor::clone(old) };
             self.sequences.push((Arc::clone(old), Arc::new(new)));
+        }
+        Ok(())
+    }
+
+    /// Gives the tables of a branch the placement constraints that their originals have got since its time.
+    async fn take_present_constraints(&mut self) -> SqlResult<()> {
+        let template = self.source.database.id;
+        if !self.gateway.known_catalog().database_has(template, Feature::Placement) {
+            return Ok(());
+        }
+
+        let present = self.gateway.database_catalog(template).await?;
+        for table in &mut self.tables {
+            let constraints = present.by_id(table.old.id).and_then(|now| present.declared_constraints(now));
+            if constraints.is_some() && constraints != self.source.catalog.declared_constraints(&table.old) {
+                Arc::make_mut(&mut table.new).set_placement(CONSTRAINTS, constraints)?;
+            }
         }
         Ok(())
     }
