@@ -325,8 +325,6 @@ pub(super) const FETCH_CONSISTENCY_SETTING: &str = "stats_fetch_consistency";
 pub(super) const COMPUTE_QUERY_ID_SETTING: &str = "compute_query_id";
 /// The setting whose assignment calls `setseed`.
 pub(super) const SEED_SETTING: &str = "seed";
-/// The setting that limits the prepared transactions of the cluster. Only ALTER SYSTEM changes it.
-pub(super) const MAX_PREPARED_XACTS_SETTING: &str = "max_prepared_transactions";
 /// A setting that old dumps turn off.
 const WITH_OIDS_SETTING: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.

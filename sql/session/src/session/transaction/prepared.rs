@@ -14,6 +14,7 @@ use catalog::{
 };
 use gateway::prepared::PrepareError;
 use kv::Txn;
+use proto::settings::Setting;
 use table::write::recorder::ChangeRecorder;
 
 use super::{OpenTransaction, in_implicit_block};
@@ -21,7 +22,6 @@ use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::record_origin_progress_in_txn, xid},
     protocol::portal::CursorHoldState,
-    settings::MAX_PREPARED_XACTS_SETTING,
 };
 
 const PREPARE_TAG: &str = "PREPARE TRANSACTION";
@@ -200,7 +200,7 @@ impl Session {
             let message = format!("transaction identifier \"{gid}\" is too long");
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        match self.settings.show(MAX_PREPARED_XACTS_SETTING)?.parse::<u32>() {
+        match u32::try_from(catalog.cluster_settings().value(Setting::MaxPreparedTransactions)) {
             Ok(limit) if limit > 0 => Ok(limit),
             _ => Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "prepared transactions are disabled")
                 .with_hint("Raise max_prepared_transactions with ALTER SYSTEM.")),
