@@ -476,6 +476,20 @@ def deferred_code(pair):
     pair.expect("TABLE log", [("t INSERT late",)] * 2)
 
 
+@case
+def truncate_after_deferred_trigger(pair):
+    """Only the subscriber has the trigger, so the publisher's transaction may truncate the table."""
+    pair.both("CREATE TABLE t (id int PRIMARY KEY)")
+    add_log(pair, "emptier")
+    deferred = "CONSTRAINT TRIGGER {name} AFTER INSERT ON {table} INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION "
+    pair.target.execute(f"ALTER TABLE t OWNER TO emptier; {always('t', deferred + 'note()')}")
+    # PostgreSQL fires a deferred trigger only for an owner who may become the subscription's.
+    pair.subscribe(options="WITH (copy_data = false)" if pair.is_flaredb else "WITH (copy_data = false, run_as_owner)")
+    pair.source.execute("INSERT INTO t VALUES (1); TRUNCATE t; INSERT INTO t VALUES (2)")
+    pair.expect("TABLE t", [(2,)])
+    pair.expect("TABLE log", [("t INSERT emptier" if pair.is_flaredb else "t INSERT postgres",)] * 2)
+
+
 @flaredb_case
 def partition_owners(pair):
     """PostgreSQL would run the triggers of all partitions as the owner of the partitioned table."""

@@ -229,18 +229,23 @@ impl Applier {
     ) -> SqlResult<()> {
         let catalog = session.snapshot();
         let mut names = Vec::new();
+        let mut emptied_ids = Vec::new();
         for remote in relations {
             let table = replication::subscription::local_table(&catalog, &remote.schema, &remote.name)?;
             if self.table_start_lsns.get(&table.id).is_some_and(|first| *first <= lsn) {
                 mapping::check_privileges(&catalog, table, Operation::Truncate, catalog.user())?;
                 let only = if table.family.partitioned_by.is_some() { "" } else { "ONLY " };
                 names.push(format!("{only}{}.{}", identifier(&table.schema), identifier(&table.name)));
+                emptied_ids.extend(catalog.with_partitions(table.id).into_iter().map(|member| member.id));
             }
         }
 
         if names.is_empty() {
             return Ok(());
         }
+
+        // TRUNCATE refuses a table with deferred triggers, which the publisher need not have.
+        gateway::thread::block_on(session.fire_deferred_triggers_of(&emptied_ids, LABEL))??;
         let sql = format!("TRUNCATE {}{}", names.join(", "), if restarts_identity { " RESTART IDENTITY" } else { "" });
         gateway::thread::block_on(session.run_utility(&sql))?.map(drop)
     }

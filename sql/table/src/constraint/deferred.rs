@@ -108,9 +108,25 @@ impl DeferredEvents {
         let (due, waiting) =
             pending.partition(|((constraint, _), events)| all || !self.current.defers(*constraint, events.deferral));
         self.current.pending = waiting;
+        self.queue_of(&due, spill)
+    }
 
+    /// Removes and returns the trigger events of these tables, or `None` if there are none.
+    pub fn take_triggers_of(&mut self, tables: &[u32], spill: &SpillSpace) -> SqlResult<Option<EventQueue>> {
+        let pending = std::mem::take(&mut self.current.pending).into_iter();
+        let (due, waiting) =
+            pending.partition(|((_, table), events)| events.source == Source::Trigger && tables.contains(table));
+        self.current.pending = waiting;
+        self.queue_of(&due, spill)
+    }
+
+    fn queue_of(
+        &mut self,
+        due: &BTreeMap<(u32, u32), PendingEvents>,
+        spill: &SpillSpace,
+    ) -> SqlResult<Option<EventQueue>> {
         let mut queue = EventQueue::new(spill);
-        self.for_each(&due, |event| queue.push(&Event { deferral: Deferral::Never, ..event }))?;
+        self.for_each(due, |event| queue.push(&Event { deferral: Deferral::Never, ..event }))?;
         Ok((!queue.is_empty()).then_some(queue))
     }
 

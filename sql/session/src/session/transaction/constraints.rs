@@ -8,7 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
 use crate::session::{
@@ -73,6 +73,22 @@ impl Session {
             let Some(queue) = state.deferred.lock().take_due(all, &state.spill)? else { return Ok(()) };
             self.run_deferred(sql, queue).boxed().await?;
         }
+    }
+
+    /// Fires the deferred triggers of these tables now, so that they can be truncated.
+    pub fn fire_deferred_triggers_of<'a>(
+        &'a mut self,
+        tables: &'a [u32],
+        sql: &'a str,
+    ) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            while self.transaction.as_open_mut().is_some_and(|open| !open.deferred.lock().is_empty()) {
+                let state = self.transaction().constraint_state(sql)?;
+                let Some(queue) = state.deferred.lock().take_triggers_of(tables, &state.spill)? else { break };
+                self.run_deferred(sql, queue).boxed().await?;
+            }
+            Ok(())
+        })
     }
 
     /// Runs the checks and triggers in `queue`, except those that are deferred until later.
