@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use gateway::{
     audit_log::{AUDIT_LOG, note_write_failure},
@@ -16,7 +16,13 @@ use gateway::{
 };
 use platform::telemetry;
 use server::diagnostics::RecentLog;
-use tracing_subscriber::{EnvFilter, Layer, filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
+use tracing_subscriber::{
+    EnvFilter, Layer,
+    filter::{LevelFilter, Targets},
+    fmt,
+    layer::SubscriberExt,
+    util::SubscriberInitExt,
+};
 
 /// Flags of every command that runs a node.
 #[derive(Args, Clone, Debug)]
@@ -74,13 +80,23 @@ impl Write for AuditWriter {
     }
 }
 
-/// Parses the value of `--log`. The library would take a misspelt level for a module, and turn all other lines off.
+/// Parses the value of `--log`. The library would take a misspelt level or separator for a part of a module's name,
+/// and turn all other lines off.
 fn parse_filter(text: &str) -> anyhow::Result<EnvFilter> {
-    for word in text.split(',').filter(|directive| !directive.contains('=')) {
-        let is_level = word.parse::<tracing::level_filters::LevelFilter>().is_ok();
-        anyhow::ensure!(is_level, "{word:?} is no level: write error, warn, info, debug, trace, or MODULE=LEVEL");
+    let directives = Vec::from_iter(text.split(',').map(str::trim).filter(|directive| !directive.is_empty()));
+    ensure!(!directives.is_empty(), "it is empty: write a level, such as info or off");
+
+    for directive in &directives {
+        let (target, level) = directive.rsplit_once('=').unwrap_or(("", directive));
+        let is_level = !level.is_empty() && level.parse::<LevelFilter>().is_ok();
+        ensure!(is_level, "{level:?} is no level: write error, warn, info, debug, trace, or MODULE=LEVEL");
+
+        // A span may follow the module, in brackets.
+        let module = target.split('[').next().unwrap_or_default();
+        let is_module = module.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-:.".contains(letter));
+        ensure!(is_module, "{module:?} is no module: write MODULE=LEVEL, with commas between the parts of a filter");
     }
-    Ok(EnvFilter::try_new(text)?)
+    Ok(EnvFilter::try_new(directives.join(","))?)
 }
 
 /// Installs the global logger. It fails if called twice in a process.
@@ -118,6 +134,16 @@ mod tests {
     #[test]
     fn a_misspelt_level_is_refused() {
         assert!(parse_filter("warn,raftstore=debug").is_ok());
-        assert!(parse_filter("warning").unwrap_err().to_string().contains("no level"));
+        assert!(parse_filter(" warn, kv::client=debug,").is_ok());
+        for (filter, cause) in [
+            ("warning", "no level"),
+            ("raftstore=", "no level"),
+            ("info raftstore=debug", "commas"),
+            ("info;raftstore=debug", "commas"),
+            ("kv=info raftstore=debug", "commas"),
+            ("", "empty"),
+        ] {
+            assert!(parse_filter(filter).unwrap_err().to_string().contains(cause), "{filter}");
+        }
     }
 }

@@ -104,8 +104,9 @@ fn parse_keys(bytes: &[u8]) -> anyhow::Result<MasterKeys> {
     let mut keys = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         // Files that were joined keep their byte order marks.
-        for digits in line.trim_start_matches('\u{feff}').split_whitespace() {
-            keys.push(parse_key(digits).with_context(|| format!("line {number}"))?);
+        for (index, digits) in line.trim_start_matches('\u{feff}').split_whitespace().enumerate() {
+            let place = if index == 0 { "" } else { ", behind its key" };
+            keys.push(parse_key(digits).with_context(|| format!("line {number}{place}"))?);
         }
     }
 
@@ -148,6 +149,7 @@ mod tests {
         for (bytes, cause) in [
             (format!("{current}\n{}", &previous[1..]).into_bytes(), "line 2: there are 63 digits"),
             (format!("0x{current}").into_bytes(), "line 1: character 2 is no hexadecimal digit"),
+            (format!("{current} # 2026").into_bytes(), "line 1, behind its key: "),
             (vec![0xab; 32], "binary"),
             (utf16[2..130].to_vec(), "UTF-16"),
             (b"\n".to_vec(), "empty"),

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt::Display, fs, path::PathBuf, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use futures::TryStreamExt;
+use futures::StreamExt;
 use object_store::{
     ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder,
     gcp::GoogleCloudStorageBuilder, local::LocalFileSystem, path::Path,
@@ -41,6 +41,12 @@ fn bad_url(reason: impl Display) -> SqlError {
 
 pub(crate) fn io_error(error: impl Display) -> SqlError {
     SqlError::new(SqlState::IO_ERROR, error.to_string())
+}
+
+/// Returns whether a listing has met the file in which macOS keeps a folder's icon. The library refuses its name.
+fn is_folder_icon(error: &object_store::Error) -> bool {
+    let object_store::Error::InvalidPath { source } = error else { return false };
+    matches!(source, object_store::path::Error::BadSegment { path, .. } if path.ends_with("/Icon\r"))
 }
 
 /// A file or folder in a bucket or on this node.
@@ -78,7 +84,14 @@ impl Location {
 
     /// Returns the files in this folder and below it, sorted by path.
     pub async fn list(&self) -> SqlResult<Vec<ObjectMeta>> {
-        let mut files: Vec<ObjectMeta> = self.store.list(Some(&self.path)).try_collect().await.map_err(io_error)?;
+        let mut listing = self.store.list(Some(&self.path));
+        let mut files = Vec::new();
+        while let Some(file) = listing.next().await {
+            if !file.as_ref().is_err_and(is_folder_icon) {
+                files.push(file.map_err(io_error)?);
+            }
+        }
+
         // Some tools mark a folder with an empty object of the same name.
         files.retain(|file| file.location != self.path);
         files.sort_by(|a, b| a.location.cmp(&b.location));

@@ -55,12 +55,16 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 
 fn unreadable(path: &Path, wanted: &'static str, text: &str, error: &Error) -> TlsError {
     let label = text.lines().find_map(|line| Some(line.strip_prefix("-----BEGIN ")?.split_once('-')?.0));
+    let is_on_one_line = text.lines().any(|line| line.starts_with("-----BEGIN ") && line.contains("-----END "));
     let cause = match (error, label) {
         (Error::NoItemsFound, Some(label)) => format!("it begins with {label:?}"),
         (Error::NoItemsFound, None) if text.contains(char::REPLACEMENT_CHARACTER) => {
             "it is binary, and PEM is expected; openssl converts DER and PKCS #12".to_owned()
         }
         (Error::NoItemsFound, None) => "PEM is expected, and no line begins with -----BEGIN".to_owned(),
+        (Error::MissingSectionEnd { .. } | Error::IllegalSectionStart { .. }, _) if is_on_one_line => {
+            "-----BEGIN and -----END are on one line, so its line breaks are lost".to_owned()
+        }
         (Error::MissingSectionEnd { .. }, _) => "a line -----END is missing; is the file cut short?".to_owned(),
         (Error::IllegalSectionStart { .. }, _) => "a line -----BEGIN does not end with five dashes".to_owned(),
         _ => "the text between -----BEGIN and -----END is not base64".to_owned(),
@@ -111,6 +115,8 @@ mod tests {
             (made.signing_key.serialize_der(), "DER"),
             (utf16.clone(), "UTF-16"),
             ([made.cert.pem().as_bytes(), b"\xff\xfe", &utf16].concat(), "UTF-16"),
+            (key.replace('\n', " ").into_bytes(), "line breaks"),
+            (key.replace('\n', "\\n").into_bytes(), "line breaks"),
             (made.cert.pem().into_bytes(), "CERTIFICATE"),
         ] {
             let error = private_key(file(bytes).path()).unwrap_err().to_string();

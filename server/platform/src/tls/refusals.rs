@@ -45,7 +45,10 @@ fn key_kind(certificate: &X509Certificate<'_>) -> String {
 /// Explains why no key could be loaded for `certificate`.
 pub(super) fn unusable_key(certificate: &X509Certificate<'_>) -> String {
     let kind = key_kind(certificate);
-    format!("the key is damaged or of an unsupported kind: the certificate's is {kind}; supported are {KEY_KINDS}")
+    format!(
+        "the key is damaged or of an unsupported kind: the certificate's is {kind}; supported are {KEY_KINDS}. \
+         The file of an ECDSA key must name its curve, and have the public key too"
+    )
 }
 
 /// Explains why a node's certificate could not be verified with `ca.crt`.

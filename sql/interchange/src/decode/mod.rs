@@ -203,7 +203,13 @@ struct Formatter {
 
 /// Returns the value of a partition for a column of the type `target`. An instant, such as `2026-03-03 23:00:00Z`, is
 /// written in the session's zone for a type that keeps only its local part, because that type would drop the offset.
-pub fn partition_text(value: &str, target: Target, settings: &FormatSettings) -> String {
+///
+/// Fails with 42804 for a number and an `interval`: pyarrow writes a duration so, without its unit.
+pub fn partition_text(value: &str, target: Target, settings: &FormatSettings) -> SqlResult<String> {
+    if target.class == TypeClass::Interval && value.parse::<i64>().is_ok() {
+        return Err(target.mismatch(&DataType::Int64));
+    }
+
     let keeps_local_part = matches!(target.class, TypeClass::Date | TypeClass::Timestamp | TypeClass::Time);
     let has_offset = value.split_once(':').is_some_and(|(_, rest)| rest.contains(['Z', '+', '-']));
     if keeps_local_part
@@ -213,9 +219,9 @@ pub fn partition_text(value: &str, target: Target, settings: &FormatSettings) ->
         let local_settings = FormatSettings { time_zone: settings.time_zone.clone(), ..FormatSettings::default() };
         let mut local = String::new();
         text::format(&instant, PgType::TimestampTz.plain(), &local_settings, &mut local);
-        return local;
+        return Ok(local);
     }
-    value.to_owned()
+    Ok(value.to_owned())
 }
 
 fn in_column(error: SqlError, field: &Field) -> SqlError {

@@ -212,7 +212,7 @@ impl Iterator for FileReader {
 
 /// Parses the footer, and verifies the checksum of a file that FlareDB has written.
 fn read_metadata(file: &FileCursor) -> SqlResult<ParquetMetaData> {
-    let no_footer = || damage("It does not end with a Parquet footer.");
+    let no_footer = || damage(why_no_footer(file));
     let end = file.len().checked_sub(8).ok_or_else(no_footer)?;
     let length = match file.get_bytes(end, 8).map_err(damage)?[..] {
         [a, b, c, d, b'P', b'A', b'R', b'1'] => u64::from(u32::from_le_bytes([a, b, c, d])),
@@ -241,6 +241,20 @@ fn read_metadata(file: &FileCursor) -> SqlResult<ParquetMetaData> {
         return Err(SqlError::unsupported("a Parquet file that is compressed with Brotli or LZO"));
     }
     Ok(metadata)
+}
+
+/// Says what a file without a footer is, as far as its first bytes tell.
+fn why_no_footer(file: &FileCursor) -> &'static str {
+    let start = file.get_bytes(0, file.len().min(6) as usize).unwrap_or_default();
+    match start[..] {
+        [] => "It is empty.",
+        [b'P', b'A', b'R', b'1', ..] => "It does not end with a Parquet footer, so it may be cut short.",
+        [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [b'P', b'K', 3, 4, ..] => {
+            "It is compressed as a whole, with gzip, zstd or zip. Unpack it first."
+        }
+        [b'A', b'R', b'R', b'O', b'W', b'1'] => "It is a file of Arrow or Feather.",
+        _ => "It neither begins nor ends as Parquet does. Text and CSV need their own FORMAT.",
+    }
 }
 
 /// Adds the library's Arrow types to a footer. Fails with 0A000 if it has none for a column, such as for the 128-bit

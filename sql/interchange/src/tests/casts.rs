@@ -231,6 +231,16 @@ fn an_index_that_pandas_has_not_stored_is_named() {
 }
 
 #[test]
+fn a_file_of_another_format_is_named() {
+    for (file, cause) in
+        [(&b""[..], "empty"), (b"\x1f\x8b\x08\0", "gzip"), (b"ARROW1\0\0", "Feather"), (b"a,b\n1,2\n", "CSV")]
+    {
+        let error = format!("{:?}", lines_of(file, builtin(oid::INT8)).unwrap_err());
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn a_partition_named_null_is_ambiguous_only_if_duckdb_has_written_it() {
     let partitions = [Partition { column: "k".into(), value: Some("NULL".into()), is_in_url: false }];
     for (creator, refusal) in [("DuckDB version v1.1.0", Some("22P04")), ("parquet-mr", None)] {

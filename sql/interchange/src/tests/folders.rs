@@ -45,7 +45,7 @@ async fn load(folder: &TempDir, below: &str, names: &[&str]) -> SqlResult<String
 async fn all_parquet_files_are_read_and_markers_are_not() {
     let data = ["000000_0", "a.parquet", "b.PARQUET", "c.snappy.parquet", "d.parquet.gzip", "e/f.parq"];
     let markers = ["_SUCCESS", "_metadata", ".a.parquet.crc", "e/.DS_Store", "__MACOSX/._a.parquet", "e_$folder$"];
-    let folder = folder_of(&[data, markers].concat());
+    let folder = folder_of(&[&data[..], &markers, &["Icon\r"]].concat());
     assert_eq!(load(&folder, "", &["x"]).await.unwrap(), "0\n1\n2\n3\n4\n5\n");
     assert!(open(&folder, "").await.unwrap().notice().is_none());
 }
@@ -134,8 +134,15 @@ async fn a_link_loads_no_file_twice() {
 }
 
 #[test]
-fn an_instant_in_a_path_has_the_local_time_of_the_session() {
+fn a_number_in_a_path_is_no_duration() {
     let text = |value, oid| partition_text(value, Target::of(oid), &FormatSettings::default());
+    assert_eq!(text("5000000", pg::oid::INTERVAL).unwrap_err().sqlstate.0, "42804");
+    assert_eq!(text("00:00:05", pg::oid::INTERVAL).unwrap(), "00:00:05");
+}
+
+#[test]
+fn an_instant_in_a_path_has_the_local_time_of_the_session() {
+    let text = |value, oid| partition_text(value, Target::of(oid), &FormatSettings::default()).unwrap();
     assert_eq!(text("2026-03-04 00:00:00+01:00", pg::oid::DATE), "2026-03-03 23:00:00+00");
     assert_eq!(text("2026-03-04 00:00:00+01:00", pg::oid::TEXT), "2026-03-04 00:00:00+01:00");
     assert_eq!(text("2026-03-04 00:00:00", pg::oid::DATE), "2026-03-04 00:00:00");

@@ -60,8 +60,21 @@ fn parse_names(list: &str) -> Vec<String> {
 }
 
 impl ControlFile {
-    /// Parses a new control file with the name `file`. Fails with 42601, or with 22023 for a bad Boolean value.
+    /// Parses a new control file with the name `file`. Fails with 42601, with 22023 for a bad Boolean value or list,
+    /// or with 42704 for an unknown encoding.
     pub fn parse(file: &str, text: &str) -> SqlResult<Self> {
+        // Stored files are not held to these checks.
+        for (name, value) in control_syntax::parameters(file, text, BareValues::Tokens)? {
+            let is_list = matches!(name, "requires" | "no_relocate");
+            if is_list && value.contains(',') && value.split(',').any(|word| word.trim().is_empty()) {
+                let message = format!("parameter \"{name}\" must be a list of extension names");
+                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            if name == "encoding" && matches!(pg::Encoding::named(&value), Ok(None)) {
+                let message = format!("\"{value}\" is not a valid encoding name");
+                return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+            }
+        }
         ControlFile::without_parameters().overridden_by(file, text, BareValues::Tokens)
     }
 
@@ -241,7 +254,15 @@ mod tests {
         assert_eq!(control.requires, ["a", "B"]);
         assert!(!control.superuser);
 
-        for text in ["comment = 'open", "comment", "colour = red", "trusted = maybe", "relocatable = on\nschema = s"] {
+        for text in [
+            "comment = 'open",
+            "comment",
+            "colour = red",
+            "trusted = maybe",
+            "relocatable = on\nschema = s",
+            "requires = 'a,'",
+            "encoding = foo",
+        ] {
             assert!(ControlFile::parse("a.control", text).is_err(), "{text}");
         }
     }

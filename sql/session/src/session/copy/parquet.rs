@@ -74,7 +74,8 @@ impl CopyIn {
         let mut partitions = partitions.to_vec();
         for Partition { column, value, .. } in &mut partitions {
             if let Some(at) = names.iter().position(|name| name.eq_ignore_ascii_case(column)) {
-                *value = value.as_deref().map(|value| partition_text(value, targets[at], &self.format_settings));
+                let text = value.as_deref().map(|value| partition_text(value, targets[at], &self.format_settings));
+                *value = text.transpose()?;
             }
         }
 

@@ -95,7 +95,10 @@ impl Evaluator for SessionEvaluator<'_> {
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.
         if session.name_resolution.schema_changes != schema_changes {
-            return Err(SqlError::unsupported("a schema change by a function that another schema change calls"));
+            return Err(SqlError::unsupported("a schema change by a function that another schema change calls")
+                .with_hint(
+                    "SET and RESET of the search path or the role count as one. Use the function's clause SET.",
+                ));
         }
         Ok(value)
     }
