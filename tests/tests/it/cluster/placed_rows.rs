@@ -110,15 +110,20 @@ async fn new_constraints_hold_when_their_statement_ends() {
 
 #[tokio::test]
 async fn a_statement_fails_if_its_rows_do_not_move() {
-    let (mut cluster, client) = start_in_two_zones().await;
+    let (mut cluster, _) = start_in_two_zones().await;
+    let client = cluster.nodes()[EXCLUDED].connect().await.expect("the cluster is ready");
     let setup = "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE part (LIKE t);
         CREATE TABLE p (LIKE t) PARTITION BY RANGE (id) WITH (constraints = 'zone=a');
         CREATE TABLE kept (LIKE t) WITH (constraints = 'zone=a')";
     rows(&client, setup).await;
     rows(&client, &format!("INSERT INTO kept VALUES (1, {SECRET})")).await;
 
-    // A silent store still counts, but takes no replica.
-    cluster.kill(2);
+    // The one store that the table could move to falls silent. It still counts, but takes no replica.
+    let holders = format!("SELECT s.address FROM {REGIONS} WHERE 't' = ANY (string_to_array(table_names, ','))");
+    let holders = rows(&client, &holders).await;
+    let lacks_table = |node: &Node| !holders.lines().any(|address| address == node.address());
+    let spare = cluster.nodes().iter().position(lacks_table).expect("three of four stores have the table");
+    cluster.kill(spare);
     let set = "ALTER TABLE t SET (constraints = 'zone=a')";
     wait_for(&client, "SELECT count(*) FROM flaredb.stores WHERE state = 'up'", "3").await;
     rows(&client, "SET statement_timeout = '15s'").await;
@@ -139,7 +144,7 @@ async fn a_statement_fails_if_its_rows_do_not_move() {
     wait_for(&client, lacking, "zone=a").await;
     assert_secret_is_kept(&cluster, "a repair");
 
-    cluster.start(2);
+    cluster.start(spare);
     wait_for(&client, "SELECT count(*) FROM flaredb.stores WHERE state = 'up'", "4").await;
     rows(&client, set).await;
     assert_eq!(zones_of(&client, "t").await, "a");
