@@ -24,7 +24,7 @@ use table::statistics::object::objects_of;
 use crate::PendingDdl;
 
 /// Checks the placement policies that a statement has changed since `before`. Fails with 22023 for a policy that the
-/// stores cannot satisfy, and 54000 for too many rules.
+/// stores cannot satisfy, 54000 for too many rules, and 0A000 for constraints of a temporary table.
 ///
 /// A new table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
@@ -39,6 +39,13 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     let changed = Vec::from_iter(below.filter(|table| table.has_placement() || gets_constraints(table)));
     if changed.is_empty() && !is_new_default {
         return Ok(());
+    }
+
+    // Temporary tables share the regions of their blocks of storage.
+    let is_constrained = |table: &Table| pending.catalog.constraints_of(table).is_some_and(|text| !text.is_empty());
+    if changed.iter().any(|table| table.is_temporary() && is_constrained(table)) {
+        return Err(SqlError::unsupported("the parameter \"constraints\" of a temporary table")
+            .with_hint("Temporary tables follow the constraints of the cluster. Use an ordinary table."));
     }
 
     let committed = gateway.known_catalog();

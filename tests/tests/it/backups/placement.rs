@@ -95,6 +95,12 @@ async fn a_standby_places_regions_before_their_rows() {
     wait_for(&client, "SELECT to_regclass('last') IS NULL", "f").await;
     let constraints = format!("SELECT constraints FROM flaredb.regions WHERE region_id = {}", found[0]["id"]);
     assert_eq!(rows(&client, &constraints).await, "zone=a", "the dropped rows keep their constraints");
+
+    rows(&old, "ALTER SYSTEM SET constraints = 'zone=a'").await;
+    rows(&old, &secret_table("plain", "")).await;
+    wait_for(&client, "SELECT to_regclass('plain') IS NULL", "f").await;
+    assert_eq!(zones_where(&client, "true").await, "a");
+    assert_secret_is_kept(&standby, "the cluster's constraints");
 }
 
 fn assert_lacks_stores(command: &mut Command) {

@@ -163,8 +163,8 @@ async fn what_is_made_of_constrained_rows_stays_with_them() {
         format!("INSERT INTO p SELECT n, {SECRET} FROM generate_series(1, 2000) n"),
         format!("INSERT INTO p SELECT 0, {long_value}"),
         "CREATE INDEX ON p (left(v, 32)); ANALYZE p".to_owned(),
-        "CREATE MATERIALIZED VIEW m AS SELECT * FROM p WHERE id < 9 WITH NO DATA".to_owned(),
-        "ALTER MATERIALIZED VIEW m SET (constraints = 'zone=a')".to_owned(),
+        "CREATE TABLE few WITH (constraints = 'zone=a') AS SELECT * FROM p WHERE id < 9; DROP TABLE few".to_owned(),
+        "CREATE MATERIALIZED VIEW m WITH (constraints = 'zone=a') AS SELECT * FROM p WHERE id < 9".to_owned(),
         "REFRESH MATERIALIZED VIEW m; CREATE UNIQUE INDEX ON m (id); UPDATE p SET v = v || 'x' WHERE id = 1".to_owned(),
         "REFRESH MATERIALIZED VIEW CONCURRENTLY m".to_owned(),
     ];
@@ -175,6 +175,7 @@ async fn what_is_made_of_constrained_rows_stays_with_them() {
         }
     }
     assert_eq!([zones_of(&client, "t").await, zones_of(&client, "m").await], ["a", "a"]);
+    assert_eq!(refusal(&client, "CREATE TEMP TABLE scratch (v text) WITH (constraints = 'zone=a')").await, "0A000");
     rows(&client, "DROP MATERIALIZED VIEW m").await;
     drop(client);
 
