@@ -134,7 +134,7 @@ impl Gateway {
             }
             placement_notes::write(self.client(), &storage).await?;
 
-            let goal = Goal { cluster: None, storage_ids: storage.into_keys().collect() };
+            let goal = Goal { cluster: None, storage_ids: storage.into_keys().collect(), holds_locks: true };
             self.await_placement(goal, on_misplaced).await
         }
         .boxed()
@@ -153,7 +153,8 @@ impl Gateway {
             }
 
             placement_notes::write_incoming(self.client(), &changes).await?;
-            let goal = Goal { cluster: changes.cluster, storage_ids: changes.storage.into_keys().collect() };
+            let storage_ids = changes.storage.into_keys().collect();
+            let goal = Goal { cluster: changes.cluster, storage_ids, holds_locks: false };
             self.await_placement(goal, on_misplaced).await
         }
         .boxed()

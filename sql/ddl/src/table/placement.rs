@@ -11,10 +11,7 @@ use catalog::{
     store,
     summary::Feature,
 };
-use gateway::{
-    Gateway,
-    placement::{Goal, OnMisplaced},
-};
+use gateway::{Gateway, placement::Goal};
 use proto::{
     placement::PlacementPolicy,
     wire::{Store, StoreState},
@@ -85,7 +82,8 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
 }
 
-fn has_shared_rows(table: &TableDescriptor) -> bool {
+/// Returns whether a table has rows of its own that other sessions can read.
+pub(crate) fn has_shared_rows(table: &TableDescriptor) -> bool {
     table.family.partitioned_by.is_none() && !table.is_temporary()
 }
 
@@ -161,7 +159,7 @@ impl PendingMoves {
                 storage_ids.insert(table.storage_id);
             }
         }
-        (cluster.is_some() || !storage_ids.is_empty()).then_some(Goal { cluster, storage_ids })
+        (cluster.is_some() || !storage_ids.is_empty()).then_some(Goal { cluster, storage_ids, holds_locks: false })
     }
 }
 
@@ -229,31 +227,6 @@ async fn delete_shared_statistics(gateway: &Gateway, catalog: &CatalogSnapshot, 
     }
     store::commit(&txn).await?;
     Ok(())
-}
-
-/// Places the copies of a database's tables, each with the storage id into which its rows are loaded first, and lists
-/// that storage as unpublished. `original` is the catalog that is copied. Fails with 55000 if the stores are lacking.
-pub(crate) async fn place_copies(
-    gateway: &Gateway,
-    pending: &mut PendingDdl,
-    original: &CatalogSnapshot,
-    copies: &[(Table, u64)],
-    on_misplaced: OnMisplaced,
-) -> SqlResult<()> {
-    // The original's cluster may have other constraints than this one has now.
-    let of_cluster = pending.catalog.cluster_constraints();
-    let is_own = |constraints: &&str| *constraints != of_cluster;
-    let mut storage = StorageConstraints::new();
-    let mut loaded = Vec::new();
-    for (table, loaded_storage_id) in copies.iter().filter(|(table, _)| has_shared_rows(table)) {
-        let Some(constraints) = original.declared_constraints(table).filter(is_own) else { continue };
-        storage.insert(*loaded_storage_id, constraints.to_owned());
-        storage.insert(table.storage_id, constraints.to_owned());
-        loaded.push(*loaded_storage_id);
-    }
-
-    pending.unpublished.extend(loaded);
-    gateway.place_storage_or(storage, on_misplaced).await
 }
 
 /// Deletes storage and its notes when the wait for its placement fails or is cancelled.

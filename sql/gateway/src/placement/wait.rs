@@ -3,7 +3,10 @@
 //! PD takes no region out of its constraints, so the keys are visited once, in order. The wait may be as long as the
 //! data is large. It ends early if the stores are lacking, or if PD has stopped moving replicas.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -20,6 +23,8 @@ use crate::config::GatewayConfig;
 
 /// How long the wait goes on while PD moves no replica into its constraints.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How long the moves of one region count as progress. PD repeats for ever a move that times out.
+const REGION_MOVE_LIMIT: Duration = Duration::from_secs(600);
 /// The pause before PD is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of regions in one of PD's answers.
@@ -32,6 +37,8 @@ pub struct Goal {
     pub cluster: Option<String>,
     /// The storage to wait for, with its statistics.
     pub storage_ids: BTreeSet<u64>,
+    /// Whether the caller holds locks. It then does not queue behind the moves of other regions.
+    pub holds_locks: bool,
 }
 
 /// What happens if rows cannot be brought within their constraints.
@@ -71,6 +78,7 @@ pub(super) async fn until_placed(config: &GatewayConfig, goal: &Goal, on_misplac
     let mut remaining = awaited_keys(goal);
     let mut members = stores(&**pd).await?;
     let mut deadline = clock.now() + PATIENCE;
+    let mut moving_since = BTreeMap::new();
 
     while let Some(awaited) = remaining.pop() {
         let regions = pd.regions(&awaited.range, REGIONS_PER_PAGE).await?;
@@ -81,7 +89,11 @@ pub(super) async fn until_placed(config: &GatewayConfig, goal: &Goal, on_misplac
         if !has_progress {
             clock.sleep(POLL_INTERVAL).await;
             members = stores(&**pd).await?;
-            has_progress = pd.operators(false).await?.iter().any(|operator| operator.rule == CONSTRAINTS_RULE);
+            let operators = if goal.holds_locks { Vec::new() } else { pd.operators(false).await? };
+            for operator in operators.iter().filter(|operator| operator.rule == CONSTRAINTS_RULE) {
+                let since = *moving_since.entry(operator.region_id).or_insert(clock.now());
+                has_progress |= clock.now().since(since) < REGION_MOVE_LIMIT;
+            }
         }
 
         match on_misplaced {

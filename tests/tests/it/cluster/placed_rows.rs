@@ -135,6 +135,10 @@ async fn a_statement_fails_if_its_rows_do_not_move() {
 
     wait_for(&client, "SELECT count(*) FROM flaredb.stores WHERE state = 'down'", "1").await;
     assert_eq!(refusal(&client, set).await, "55000", "the statement waits again");
+    let trigger = "CREATE FUNCTION noted() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
+        CREATE EVENT TRIGGER noted ON ddl_command_end EXECUTE FUNCTION noted()";
+    rows(&client, trigger).await;
+    assert_eq!(refusal(&client, set).await, "55000", "also with an event trigger");
     rows(&client, &format!("BEGIN; {set}; COMMIT")).await;
     assert_eq!(refusal(&client, "ALTER TABLE p ATTACH PARTITION part DEFAULT").await, "22023");
     assert_eq!(refusal(&client, "TRUNCATE kept").await, "55000");
@@ -186,6 +190,35 @@ async fn what_is_made_of_constrained_rows_stays_with_them() {
         rows(&copy, "UPDATE t SET v = v || 'y'").await;
         assert_secret_is_kept(&cluster, name);
     }
+}
+
+#[tokio::test]
+async fn a_branch_gets_the_last_constraints_of_its_tables() {
+    let cluster = Cluster::launch_in_zones(&["a"]);
+    cluster.wait_ready().await;
+    let client = connect_to(&cluster, "postgres").await;
+    let setup =
+        "CREATE TABLE p (id int) PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF p FOR VALUES FROM (0) TO (9);
+        CREATE TABLE attached (id int); CREATE TABLE dropped (id int);
+        CREATE TABLE released (id int) WITH (constraints = 'zone=a')";
+    rows(&client, setup).await;
+    let earlier = rows(&client, "SELECT clock_timestamp()").await;
+
+    for statement in [
+        "ALTER TABLE p SET (constraints = 'zone=a'); ALTER TABLE p ATTACH PARTITION attached DEFAULT",
+        "TRUNCATE dropped",
+        "ALTER TABLE dropped SET (constraints = 'zone=a'); ALTER TABLE released RESET (constraints)",
+        "DROP TABLE dropped",
+        &format!("CREATE DATABASE past TEMPLATE postgres AS OF SYSTEM TIME '{earlier}'"),
+    ] {
+        rows(&client, statement).await;
+    }
+
+    let branch = connect_to(&cluster, "past").await;
+    let own = "SELECT relname FROM pg_class WHERE reloptions = '{constraints=zone=a}' ORDER BY 1";
+    assert_eq!(rows(&branch, own).await, "attached\ndropped\np");
+    let placed = "SELECT table_name FROM flaredb.placement WHERE constraints = 'zone=a' ORDER BY 1";
+    assert_eq!(rows(&branch, placed).await, "attached\ndropped\np\npart");
 }
 
 #[tokio::test]

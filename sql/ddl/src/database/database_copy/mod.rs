@@ -13,6 +13,7 @@
 //! prefix. The exception is a backup's table whose values mean something else in this cluster (`foreign_values`). A
 //! branch leaves the keys of its large tables for later (`origins`), and gets its template's `properties`.
 
+mod constraints;
 mod foreign_values;
 mod loader;
 mod origins;
@@ -31,15 +32,9 @@ use catalog::{
     error::{SqlError, SqlResult},
     large_object::{self, Metadata},
     role::protection::{Protection, ProtectionChange},
-    snapshot::placement::CONSTRAINTS,
     store::{self, COLUMN_STATISTICS, OBJECT_STATISTICS, PARTITIONED_ROWS, SAMPLES, SUMMARIES, statistics_key},
-    summary::Feature,
 };
-use gateway::{
-    Gateway,
-    backend::Backend,
-    placement::{OnMisplaced, with_restore_hint},
-};
+use gateway::{Gateway, backend::Backend, placement::OnMisplaced};
 use kv::{SortedRun, SortedRunBuilder, Txn};
 use pg::ObjectKind;
 use proto::{
@@ -48,7 +43,7 @@ use proto::{
 };
 
 use self::{loader::RawLoader, roles::RoleMapping};
-use crate::{PendingDdl, table::placement::place_copies};
+use crate::PendingDdl;
 
 pub use self::{
     properties::TemplateProperties,
@@ -151,7 +146,7 @@ pub async fn copy(
     match original.kind {
         SourceKind::Template => {}
         SourceKind::Branch(ts) => {
-            job.take_present_constraints().await?;
+            job.take_last_constraints().await?;
             job.choose_origins(ts).await?;
         }
         SourceKind::Backup => {
@@ -160,9 +155,7 @@ pub async fn copy(
         }
     }
 
-    let tables = Vec::from_iter(job.tables.iter().map(|table| (Arc::clone(&table.new), table.loaded_storage_id)));
-    let placed = place_copies(gateway, job.pending, original.catalog, &tables, on_misplaced).await;
-    placed.map_err(|error| if is_backup { with_restore_hint(error) } else { error })?;
+    job.place_tables(on_misplaced).await?;
     job.copy_records(records).await?;
     match original.kind {
         SourceKind::Template => job.check_rows_kept().await?,
@@ -254,23 +247,6 @@ impl DatabaseCopy<'_> {
         for (old, value_id) in sequences.into_iter().zip(first_sequence..) {
             let new = SequenceDescriptor { value_id, published: false, ..SequenceDescriptor::clone(old) };
             self.sequences.push((Arc::clone(old), Arc::new(new)));
-        }
-        Ok(())
-    }
-
-    /// Gives the tables of a branch the placement constraints that their originals have got since its time.
-    async fn take_present_constraints(&mut self) -> SqlResult<()> {
-        let template = self.source.database.id;
-        if !self.gateway.known_catalog().database_has(template, Feature::Placement) {
-            return Ok(());
-        }
-
-        let present = self.gateway.database_catalog(template).await?;
-        for table in &mut self.tables {
-            let constraints = present.by_id(table.old.id).and_then(|now| present.declared_constraints(now));
-            if constraints.is_some() && constraints != self.source.catalog.declared_constraints(&table.old) {
-                Arc::make_mut(&mut table.new).set_placement(CONSTRAINTS, constraints)?;
-            }
         }
         Ok(())
     }

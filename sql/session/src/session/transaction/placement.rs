@@ -5,6 +5,8 @@
 //! may repeat its writes. So COMMIT behaves as under PostgreSQL's synchronous replication: it ignores
 //! `statement_timeout`, and succeeds with a warning if it is cancelled.
 
+use std::sync::Arc;
+
 use catalog::error::{Severity, SqlError, SqlResult, SqlState};
 use gateway::{
     cancel::StatementGuard,
@@ -24,6 +26,15 @@ pub(super) struct AwaitedMoves {
 }
 
 impl Session {
+    /// Records that the open transaction is that of one statement, although its event triggers have run in it too.
+    pub(crate) fn mark_moves_as_single(&mut self) {
+        if let TransactionState::Open(open) = &mut self.transaction.state
+            && let Some(pending) = &mut open.pending
+        {
+            Arc::make_mut(pending).moves.is_single = true;
+        }
+    }
+
     /// Returns the rows that the commit of the open transaction must wait for, if there are any.
     #[inline]
     pub(super) fn moves_to_await(&self) -> Option<Box<AwaitedMoves>> {

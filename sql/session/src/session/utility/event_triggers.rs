@@ -243,6 +243,7 @@ impl EventTriggerRunner<'_> {
 
         self.fire_event(DdlEvent::CommandEnd).await?;
         if single {
+            self.session.mark_moves_as_single();
             self.session.commit().await?;
         }
         Ok(statement)
