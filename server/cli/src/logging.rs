@@ -24,11 +24,14 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
+/// The default of `--log`, which an empty value means too.
+const DEFAULT_FILTER: &str = "info";
+
 /// Flags of every command that runs a node.
 #[derive(Args, Clone, Debug)]
 pub struct LogOptions {
     /// The log filter: a level, or targets with levels (`info,raftstore=debug`).
-    #[arg(long, value_name = "FILTER", default_value = "info")]
+    #[arg(long, value_name = "FILTER", default_value = DEFAULT_FILTER)]
     pub log: String,
     /// The format of log lines.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
@@ -84,7 +87,9 @@ impl Write for AuditWriter {
 /// and turn all other lines off.
 fn parse_filter(text: &str) -> anyhow::Result<EnvFilter> {
     let directives = Vec::from_iter(text.split(',').map(str::trim).filter(|directive| !directive.is_empty()));
-    ensure!(!directives.is_empty(), "it is empty: write a level, such as info or off");
+    if directives.is_empty() {
+        return Ok(EnvFilter::new(DEFAULT_FILTER));
+    }
 
     for directive in &directives {
         let (target, level) = directive.rsplit_once('=').unwrap_or(("", directive));
@@ -135,13 +140,13 @@ mod tests {
     fn a_misspelt_level_is_refused() {
         assert!(parse_filter("warn,raftstore=debug").is_ok());
         assert!(parse_filter(" warn, kv::client=debug,").is_ok());
+        assert_eq!(parse_filter("").unwrap().to_string(), "info");
         for (filter, cause) in [
             ("warning", "no level"),
             ("raftstore=", "no level"),
             ("info raftstore=debug", "commas"),
             ("info;raftstore=debug", "commas"),
             ("kv=info raftstore=debug", "commas"),
-            ("", "empty"),
         ] {
             assert!(parse_filter(filter).unwrap_err().to_string().contains(cause), "{filter}");
         }

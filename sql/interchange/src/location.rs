@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt::Display, fs, path::PathBuf, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use futures::StreamExt;
+use futures::TryStreamExt;
 use object_store::{
     ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder,
     gcp::GoogleCloudStorageBuilder, local::LocalFileSystem, path::Path,
@@ -43,10 +43,15 @@ pub(crate) fn io_error(error: impl Display) -> SqlError {
     SqlError::new(SqlState::IO_ERROR, error.to_string())
 }
 
-/// Returns whether a listing has met the file in which macOS keeps a folder's icon. The library refuses its name.
-fn is_folder_icon(error: &object_store::Error) -> bool {
-    let object_store::Error::InvalidPath { source } = error else { return false };
-    matches!(source, object_store::path::Error::BadSegment { path, .. } if path.ends_with("/Icon\r"))
+/// The library ends a listing at a name with a control character, so such a file cannot be skipped.
+fn listing_error(error: object_store::Error) -> SqlError {
+    let object_store::Error::InvalidPath { source: object_store::path::Error::BadSegment { path, .. } } = &error else {
+        return io_error(error);
+    };
+    SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, format!("the file {path:?} has a name that cannot be listed"))
+        .with_hint(
+            "Rename or delete it. macOS keeps a folder's icon in a file whose name ends with a control character.",
+        )
 }
 
 /// A file or folder in a bucket or on this node.
@@ -84,14 +89,8 @@ impl Location {
 
     /// Returns the files in this folder and below it, sorted by path.
     pub async fn list(&self) -> SqlResult<Vec<ObjectMeta>> {
-        let mut listing = self.store.list(Some(&self.path));
-        let mut files = Vec::new();
-        while let Some(file) = listing.next().await {
-            if !file.as_ref().is_err_and(is_folder_icon) {
-                files.push(file.map_err(io_error)?);
-            }
-        }
-
+        let mut files: Vec<ObjectMeta> =
+            self.store.list(Some(&self.path)).try_collect().await.map_err(listing_error)?;
         // Some tools mark a folder with an empty object of the same name.
         files.retain(|file| file.location != self.path);
         files.sort_by(|a, b| a.location.cmp(&b.location));

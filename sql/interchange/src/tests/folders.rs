@@ -45,7 +45,7 @@ async fn load(folder: &TempDir, below: &str, names: &[&str]) -> SqlResult<String
 async fn all_parquet_files_are_read_and_markers_are_not() {
     let data = ["000000_0", "a.parquet", "b.PARQUET", "c.snappy.parquet", "d.parquet.gzip", "e/f.parq"];
     let markers = ["_SUCCESS", "_metadata", ".a.parquet.crc", "e/.DS_Store", "__MACOSX/._a.parquet", "e_$folder$"];
-    let folder = folder_of(&[&data[..], &markers, &["Icon\r"]].concat());
+    let folder = folder_of(&[data, markers].concat());
     assert_eq!(load(&folder, "", &["x"]).await.unwrap(), "0\n1\n2\n3\n4\n5\n");
     assert!(open(&folder, "").await.unwrap().notice().is_none());
 }
@@ -120,6 +120,13 @@ async fn a_missing_file_is_noticed_below_the_folder_too() {
     assert_eq!(load(&exports, "", &["x"]).await.unwrap(), "0\n");
     std::fs::write(&manifest, r#"{"parts": [{"name": "part-000001.parquet", "rows": 1, "bytes": 9}]}"#).unwrap();
     assert!(load(&exports, "", &["x"]).await.unwrap_err().message.contains("is damaged"));
+}
+
+#[tokio::test]
+async fn a_name_that_ends_the_listing_is_refused() {
+    let folder = folder_of(&["a.parquet", "Icon\r", "z.parquet"]);
+    let error = load(&folder, "", &["x"]).await.unwrap_err();
+    assert!(error.sqlstate.0 == "22P04" && error.message.contains(r"Icon\r"), "{error:?}");
 }
 
 #[tokio::test]
