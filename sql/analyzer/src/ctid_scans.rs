@@ -1,8 +1,11 @@
 //! The statements by which tools copy or change a table in parts. They take `ctid` for a row's position in a file, so
 //! their comparisons, and the texts that they take apart, get the meaning that [`pg::row_locator`] describes.
+//!
+//! A statement that updates or deletes gets 0A000 for both instead. It cannot be told from one that stands alone, and
+//! means only the few rows of some pages.
 
 use pg::{
-    oid, oids, row_locator,
+    Result, WriteKind, oid, oids, row_locator,
     tree::{self, BoolOp, Expr, ExprKind, Query, Relation, SortGroup, Target},
 };
 
@@ -19,6 +22,8 @@ const TID_LE: u32 = 2793;
 const TID_INEQUALITIES: [u32; 4] = [TID_GT, TID_LT, TID_GE, TID_LE];
 /// The `pg_proc.oid` of `tideq`.
 const TID_EQ: u32 = 1292;
+/// The `pg_proc.oid` of `tideq` and `tidne`.
+const TID_EQUALITIES: [u32; 2] = [TID_EQ, 1265];
 /// An ascending sort key of the type `tid`, with the oids of `<`, `tidlt` and `tideq`.
 const TID_ORDER: SortGroup =
     SortGroup { target: 0, operator: 2799, sort: TID_LT, equal: TID_EQ, nulls_first: false, hashable: true };
@@ -48,26 +53,35 @@ fn is_ctid(expr: &Expr) -> bool {
     expr.ty == oid::TID && matches!(&expr.kind, ExprKind::Var(var) if var.attnum == CTID)
 }
 
-/// Rewrites a statement that has values of the type `tid`.
-pub(super) fn adapt_to_locators(statement: &mut Query) {
+fn changes_rows(query: &Query) -> bool {
+    query.write.as_ref().is_some_and(|write| write.kind != WriteKind::Insert)
+}
+
+/// Rewrites a statement that has values of the type `tid`. Fails with 0A000 if it changes rows, and takes a `ctid` apart.
+pub(super) fn adapt_to_locators(statement: &mut Query) -> Result<()> {
     let mut reads_ctid = false;
     let mut seeks_ctid = false;
     let mut has_bounds = false;
-    tree::visit_exprs(statement, &mut |expr| {
+    let mut has_change = false;
+    tree::visit_all(statement, &mut |query| has_change |= changes_rows(query), &mut |expr| {
         let function = tree::called_function(expr).unwrap_or_default();
         reads_ctid |= is_ctid(expr);
-        seeks_ctid |= function == TID_EQ && expr.children().into_iter().any(is_ctid);
+        seeks_ctid |= TID_EQUALITIES.contains(&function) && expr.children().into_iter().any(is_ctid);
         has_bounds |= TID_INEQUALITIES.contains(&function);
     });
 
     // Without bounds, a `tid` that is made from a text can only be meant to name a row, wherever it stands.
-    let rewriter = Rewriter { reads_ctid, guards_made_values: seeks_ctid && !has_bounds };
-    tree::visit_queries_mut(statement, &mut |query| {
+    let refuses_pages = reads_ctid && has_change;
+    let guards_made_values = refuses_pages || (seeks_ctid && !has_bounds);
+    let rewriter = Rewriter { reads_ctid, refuses_pages, guards_made_values };
+    tree::try_visit_queries_mut(statement, &mut |query| -> Result<()> {
         let tid_columns = Vec::from_iter(query.relations.iter().map(columns_with_tid));
-        query.exprs_mut().into_iter().for_each(|expr| rewriter.rewrite(expr, &tid_columns));
+        query.exprs_mut().into_iter().try_for_each(|expr| rewriter.rewrite(expr, &tid_columns))?;
         add_range_tests(query);
-    });
+        Ok(())
+    })?;
     add_ctid_order(statement);
+    Ok(())
 }
 
 /// Returns for each column of a subquery whether it is computed from a `tid`. Returns nothing for other relations.
@@ -112,24 +126,29 @@ struct Rewriter {
     /// Whether the statement reads a table's `ctid`. If not, a column of the type `tid` keeps its operators, and so
     /// its indexes.
     reads_ctid: bool,
+    /// Whether a place is an error also as a bound, and so is taking a `tid` apart.
+    refuses_pages: bool,
     /// Whether each constant `tid`, and each that is read from a text, must be a locator.
     guards_made_values: bool,
 }
 
 impl Rewriter {
     /// Rewrites the nodes of `expr` outside subqueries.
-    fn rewrite(&self, expr: &mut Expr, tid_columns: &[Vec<bool>]) {
+    fn rewrite(&self, expr: &mut Expr, tid_columns: &[Vec<bool>]) -> Result<()> {
         // The comparisons of the fields of rows must stay operators.
         if let ExprKind::RowCompare(rows) = &mut expr.kind {
             for field in &mut rows.ops {
-                field.children_mut().into_iter().for_each(|operand| self.rewrite(operand, tid_columns));
+                field.children_mut().into_iter().try_for_each(|operand| self.rewrite(operand, tid_columns))?;
                 self.guard_operands(field);
             }
-            return;
+            return Ok(());
         }
 
-        expr.children_mut().into_iter().for_each(|operand| self.rewrite(operand, tid_columns));
+        expr.children_mut().into_iter().try_for_each(|operand| self.rewrite(operand, tid_columns))?;
         if let Some(text) = parsed_text(expr).filter(|text| has_tid(text, tid_columns)) {
+            if self.refuses_pages {
+                return Err(row_locator::guard_error());
+            }
             *text = row_locator::on_first_page(text.take());
         }
 
@@ -139,16 +158,21 @@ impl Rewriter {
             }
             ExprKind::Func(call) if TID_INEQUALITIES.contains(&call.oid) => {
                 let or_equal = matches!(call.oid, TID_LE | TID_GE);
+                let is_ascending = matches!(call.oid, TID_LT | TID_LE);
                 if let [left, right] = &mut call.args[..]
                     && self.may_compare_with_place([&*left, &*right])
                 {
-                    let (first, second) =
-                        if matches!(call.oid, TID_LT | TID_LE) { (left, right) } else { (right, left) };
-                    *expr = row_locator::comparison(first.take(), second.take(), or_equal);
+                    let (first, second) = if is_ascending { (left, right) } else { (right, left) };
+                    *expr = row_locator::comparison(self.bound(first.take()), self.bound(second.take()), or_equal);
                 }
             }
             _ => self.guard_operands(expr),
         }
+        Ok(())
+    }
+
+    fn bound(&self, operand: Expr) -> Expr {
+        if self.refuses_pages && !is_ctid(&operand) { row_locator::guarded(operand) } else { operand }
     }
 
     /// Returns whether one of two values of the type `tid` may be a locator while the other is a place.
@@ -162,10 +186,10 @@ impl Rewriter {
     fn guard_operands(&self, expr: &mut Expr) {
         let (function, operands) = match &mut expr.kind {
             ExprKind::Func(call) => (call.oid, &mut call.args),
-            ExprKind::ScalarArrayOp { func, args, .. } => (*func, args),
+            ExprKind::ScalarArrayOp { func, args, .. } | ExprKind::Distinct { equal: func, args, .. } => (*func, args),
             _ => return,
         };
-        let compares_tids = function == TID_EQ || TID_INEQUALITIES.contains(&function);
+        let compares_tids = TID_EQUALITIES.contains(&function) || TID_INEQUALITIES.contains(&function);
         if !(self.reads_ctid && compares_tids && operands.iter().any(|operand| operand.as_var().is_some())) {
             return;
         }

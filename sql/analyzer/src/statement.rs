@@ -124,7 +124,7 @@ impl Analyzer<'_> {
             query.exprs_mut().into_iter().try_for_each(|expr| self.fill_all_arguments(expr, true))
         })?;
         if self.has_met_tid {
-            ctid_scans::adapt_to_locators(&mut query);
+            ctid_scans::adapt_to_locators(&mut query)?;
         }
 
         let of_tables =

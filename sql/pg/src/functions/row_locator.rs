@@ -127,6 +127,12 @@ pub fn guarded(expr: Expr) -> Expr {
     if is_guarded { expr } else { Expr::call(function, vec![expr], ty) }
 }
 
+/// Returns the error 0A000 for a place where only the `ctid` of a row will do.
+pub fn guard_error() -> crate::Error {
+    not_yet("finding single rows, or changing rows, by their place on a page")
+        .with_hint("A row's ctid tells nothing about its position. Use the primary key.")
+}
+
 /// Returns whether a value has a `tid` below those of all rows. `(0,0)` is exempt: it precedes PostgreSQL's rows too.
 fn is_place_on_page(value: &Value) -> bool {
     match value {
@@ -138,5 +144,5 @@ fn is_place_on_page(value: &Value) -> bool {
 
 pub(crate) fn call_guard(arguments: &[Value]) -> Result<Value> {
     let value = arguments.first().cloned().unwrap_or(Value::Null);
-    if is_place_on_page(&value) { Err(place_error("finding a row by its place on a page")) } else { Ok(value) }
+    if is_place_on_page(&value) { Err(guard_error()) } else { Ok(value) }
 }
