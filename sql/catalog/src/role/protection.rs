@@ -115,17 +115,17 @@ pub struct Protection {
     #[prost(message, repeated, tag = "6")]
     pub defaults: Vec<DefaultAcl>,
     /// For a function or a table in a branch of the past: whether a trigger, or a foreign key's action, that uses it as
-    /// another role checks the privileges of whoever has set it off. For such a branch itself: whether it refuses
-    /// the roles that pass all ACLs.
+    /// another role checks the privileges of whoever has set it off. For such a branch itself: whether it admits
+    /// only some roles.
     #[prost(bool, tag = "7")]
     pub is_guarded: bool,
     /// In a branch of the past: the grants that the object gets when the branch takes its template's name, if those
     /// differ. They follow GRANT and REVOKE, but give no privilege yet, and do not keep a role from being dropped.
     #[prost(message, optional, boxed, tag = "8")]
     pub rewound: Option<Box<Grants>>,
-    /// For a guarded database: the roles that get no CONNECT from PUBLIC or from a group.
+    /// For a guarded database: the only roles that get CONNECT from PUBLIC or from a group.
     #[prost(uint32, repeated, tag = "9")]
-    pub barred: Vec<u32>,
+    pub admitted: Vec<u32>,
 }
 
 /// The fields of a [`Protection`] in which a rewind differs from another branch of the past.
@@ -140,9 +140,16 @@ pub struct Grants {
     /// See [`Protection::is_guarded`].
     #[prost(bool, tag = "3")]
     pub is_guarded: bool,
-    /// See [`Protection::barred`].
+    /// See [`Protection::admitted`].
     #[prost(uint32, repeated, tag = "4")]
-    pub barred: Vec<u32>,
+    pub admitted: Vec<u32>,
+}
+
+impl Grants {
+    /// Returns true if the role appears in one of the ACLs.
+    pub fn mentions(&self, role: u32) -> bool {
+        self.acl.iter().chain(self.columns.values()).any(|acl| acl.mentions(role))
+    }
 }
 
 impl Protection {
@@ -185,14 +192,14 @@ impl Protection {
             acl: self.acl.clone(),
             columns: self.columns.clone(),
             is_guarded: self.is_guarded,
-            barred: self.barred.clone(),
+            admitted: self.admitted.clone(),
         }
     }
 
     /// Returns the record as a rewind will make it; `None` if that changes nothing.
     pub fn after_rewind(&self) -> Option<Protection> {
-        let Grants { acl, columns, is_guarded, barred } = self.rewound.as_deref()?.clone();
-        Some(Protection { acl, columns, is_guarded, barred, rewound: None, ..self.clone() })
+        let Grants { acl, columns, is_guarded, admitted } = self.rewound.as_deref()?.clone();
+        Some(Protection { acl, columns, is_guarded, admitted, rewound: None, ..self.clone() })
     }
 
     /// Notes the grants of `rewound` as those that a rewind will give.

@@ -464,7 +464,15 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
         pending.put_roles(roles);
     }
 
-    for (object, protection) in catalog.protected_for(role) {
+    // The grants that wait for a rewind are in no index.
+    let mut records = catalog.protected_for(role);
+    if catalog.database_by_id(catalog.database_id()).is_some_and(|database| database.pending_rewind.is_some()) {
+        let is_waiting = |record: &Protection| record.rewound.as_ref().is_some_and(|grants| grants.mentions(role));
+        let all = catalog.protected_in_database().into_iter();
+        records.extend(all.filter(|(_, record)| is_waiting(record) && !record.mentions(role)));
+    }
+
+    for (object, protection) in records {
         let mut protection = Protection::clone(&protection);
         let grantors = Grantors { owner: protection.owner, inherited: &|role| catalog.roles_of(role, true) };
         for acl in protection.acls_mut().filter(|_| role != grantors.owner) {

@@ -25,6 +25,12 @@ pub fn narrowing_warning(database: &str, narrowed: &str) -> SqlError {
         )
 }
 
+/// Builds the notice that a branch has become a rewind by its name.
+pub fn notice(database: &str) -> SqlError {
+    let message = format!("the branch \"{database}\" takes the place of its template, with its privileges");
+    SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
+}
+
 /// Returns the database `name` if it is a branch that has its template's name, and is no rewind yet.
 pub fn due(catalog: &CatalogSnapshot, name: &str) -> Option<Database> {
     let database = catalog.database(name).ok()?;
@@ -52,10 +58,21 @@ pub async fn run(
 
     let mut contents = CatalogSnapshot::clone(&*gateway.database_catalog(branch.id).await?);
     contents.set_roles(Arc::clone(present.roles()));
+    let newest = branch.predecessors.last();
+    let replaced =
+        newest.filter(|newest| present.database_by_id(newest.id).is_some_and(|it| it.as_predecessor() == **newest));
+    let replaced = match replaced {
+        Some(replaced) => Some(gateway.database_catalog(replaced.id).await?),
+        None => None,
+    };
+
     for (object, before) in contents.protected_in_database() {
         if object.class != Class::Database
-            && let Some(after) = contents.rewound_protection(&object)
+            && let Some(mut after) = contents.rewound_protection(&object)
         {
+            if let Some(replaced) = &replaced {
+                contents.follow_revocations(&object, &mut after, replaced);
+            }
             let change = ProtectionChange { before: Some(before), after: Some(Arc::new(after)) };
             let changes = pending.changes.other_databases.entry(branch.id).or_default();
             changes.protections.insert(contents.protection_key(&object), change);
@@ -73,8 +90,7 @@ pub async fn run(
     }
     take_back_settings(pending, branch.id, &rewind.interim_settings);
 
-    let message = format!("the branch \"{}\" takes the place of its template, with its privileges", branch.name);
-    let mut notices = vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)];
+    let mut notices = vec![notice(&branch.name)];
     if !rewind.narrowed.is_empty() {
         notices.push(narrowing_warning(&branch.name, &rewind.narrowed));
     }

@@ -136,7 +136,8 @@ impl<'a> RoleMapping<'a> {
         for acl in protection.acls_mut() {
             self.map_acl(acl);
         }
-        for role in protection.policies.iter_mut().flat_map(|policy| &mut policy.roles).chain(&mut protection.barred) {
+        for role in protection.policies.iter_mut().flat_map(|policy| &mut policy.roles).chain(&mut protection.admitted)
+        {
             *role = self.oid(*role);
         }
         for default in &mut protection.defaults {

@@ -445,7 +445,10 @@ pub(crate) async fn reassign_or_drop_large_objects(
     heir: Option<u32>,
 ) -> SqlResult<()> {
     let catalog = access.snapshot();
-    for (oid, _) in large_objects_at_statement_snapshot(access).await?.list(|metadata| metadata.mentions(role)).await? {
+    let mentions_role = |metadata: &Metadata| {
+        metadata.mentions(role) || metadata.rewound.as_ref().is_some_and(|grants| grants.mentions(role))
+    };
+    for (oid, _) in large_objects_at_statement_snapshot(access).await?.list(mentions_role).await? {
         let objects = lock_large_object(access, oid).await?;
         let Some(mut metadata) = objects.metadata(oid).await? else { continue };
         let is_owner = metadata.owner == role;
@@ -459,6 +462,9 @@ pub(crate) async fn reassign_or_drop_large_objects(
             }
             None => {
                 let grantors = Grantors { owner: metadata.owner, inherited: &|role| catalog.roles_of(role, true) };
+                if let Some(waiting) = metadata.rewound.as_mut().and_then(|grants| grants.acl.as_mut()) {
+                    waiting.items.retain(|item| item.grantee != role && item.grantor != role);
+                }
                 let mut acl = metadata.effective_acl();
                 for item in acl.items.clone() {
                     if item.grantee == role || item.grantor == role {

@@ -201,6 +201,7 @@ impl Session {
         let names = vec![template.then.own_database().name, template.record_today.name.clone()];
         if purpose == Purpose::Past && names.contains(name) && present.may_rewind(present.user(), &original.owners()) {
             original.purpose = Purpose::Rewind;
+            self.outbox.add_notice(rewind::notice(name));
         }
 
         let mut branch = present.database(name)?;

@@ -46,7 +46,7 @@ impl CatalogSnapshot {
         let mut items = database.acl.iter().flat_map(|acl| &acl.items);
         let is_named =
             role == database.owner || items.any(|item| item.grantee == role && item.privileges & acl::CONNECT != 0);
-        self.passes_all_acls(role) || (database.barred.contains(&role) && !is_named && !self.has_past_privilege(role))
+        self.passes_all_acls(role) || !(is_named || database.admitted.contains(&role) || self.has_past_privilege(role))
     }
 
     /// Returns whether the function or table with this oid is guarded.

@@ -121,14 +121,14 @@ impl Original {
             owner: last.owner,
             acl: last.acl.as_ref().map(|acl| filter.without_dropped_roles(acl, last.owner)),
             is_guarded: last.is_guarded || self.shows_past(),
-            barred: last.barred.clone(),
+            admitted: last.admitted.clone(),
             ..Protection::default()
         };
         if !self.shows_past() {
             return (protection, false);
         }
 
-        // PUBLIC and the groups keep their grants. Those of their members who had no CONNECT then are barred.
+        // PUBLIC and the groups keep their grants. They admit only those members who had CONNECT then.
         let todays_acl = effective_acl(&database, &protection);
         let mut acl = Acl::default();
         for item in &todays_acl.items {
@@ -140,11 +140,11 @@ impl Original {
             protection.acl = Some(acl);
         }
 
-        let loses_connect = |role: &u32| {
-            self.today.granted(*role, &database).privileges & !self.allowed_on_database(*role) & acl::CONNECT != 0
-        };
-        protection.barred.extend(self.today.roles().stored().map(|role| role.oid).filter(loses_connect));
-        let is_narrowed = is_cut || protection.barred != last.barred;
+        let mut connecting = Vec::from_iter(self.today.roles().stored().map(|role| role.oid));
+        connecting.retain(|role| self.today.granted(*role, &database).privileges & acl::CONNECT != 0);
+        protection.admitted.clone_from(&connecting);
+        protection.admitted.retain(|role| self.allowed_on_database(*role) & acl::CONNECT != 0);
+        let is_narrowed = is_cut || protection.admitted != connecting;
         (protection, is_narrowed)
     }
 

@@ -6,11 +6,15 @@
 
 use std::sync::Arc;
 
-use super::{BranchRights, acl_filter::AclFilter};
+use super::{BranchRights, acl_filter::AclFilter, effective_acl};
 use crate::{
     CatalogSnapshot,
     access::Securable,
-    role::{acl::Acl, large_object::Metadata, protection::Protection},
+    role::{
+        acl::{Acl, AclItem, Privileges},
+        large_object::Metadata,
+        protection::Protection,
+    },
 };
 
 impl BranchRights {
@@ -53,6 +57,38 @@ impl CatalogSnapshot {
                 .retain(|id, acl| !acl.items.is_empty() && columns.iter().any(|(column, _)| column == id));
         }
         Some(protection)
+    }
+
+    /// Takes out of an object's `rewound` record what it would add to this branch's, and what has been revoked
+    /// meanwhile in the database that the branch replaces.
+    pub fn follow_revocations(&self, object: &Securable, rewound: &mut Protection, replaced: &CatalogSnapshot) {
+        if replaced.securable(object.oid).is_none() {
+            return;
+        }
+        let owner = rewound.owner;
+        let kept_part = |acl: &Acl, held: &dyn Fn(&CatalogSnapshot, u32) -> Privileges| {
+            let mut kept = Acl::default();
+            for item in &acl.items {
+                let in_force = held(self, item.grantee) | held(replaced, item.grantee);
+                let allowed = if item.grantee == owner { Privileges::MAX } else { in_force };
+                kept.add(AclItem { privileges: item.privileges & allowed, options: item.options & allowed, ..*item });
+            }
+            kept
+        };
+
+        let whole = effective_acl(object, rewound);
+        let kept = kept_part(&whole, &|catalog, role| catalog.granted(role, object).privileges);
+        if kept != whole {
+            rewound.acl = Some(kept);
+        }
+
+        if !rewound.columns.is_empty() {
+            for (column, _) in replaced.columns_of(object) {
+                let Some(acl) = rewound.columns.get_mut(&column) else { continue };
+                *acl = kept_part(acl, &|catalog, role| catalog.granted_on_column(role, object, column).privileges);
+            }
+            rewound.columns.retain(|_, acl| !acl.items.is_empty());
+        }
     }
 
     /// Like [`Self::rewound_protection`], for a large object.

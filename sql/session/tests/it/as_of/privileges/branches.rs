@@ -120,7 +120,7 @@ async fn a_rewind_has_the_last_privileges() {
 }
 
 #[tokio::test]
-async fn a_dropped_rule_hands_out_nothing() {
+async fn only_a_rewind_brings_a_dropped_rule_back_for_its_earlier_writers() {
     let mut world = World::new().await;
     world
         .play(
@@ -136,7 +136,7 @@ async fn a_dropped_rule_hands_out_nothing() {
             insert into w values (1) => !42501
             select count(*) from rc => 0
             insert into kept values (1)
-            bob@c: insert into rc values (1)
+            bob@c: insert into rc values (1) => SECRET
             insert into kept values (1)
             eve@c: insert into rc values (1) => !42501",
         )
@@ -165,7 +165,7 @@ async fn only_a_rewind_keeps_the_earlier_writers_of_a_definer_trigger() {
             select count(*) from rd => 0
             bob@c: insert into rd values ('')
             insert into dropped values ('')
-            insert into disabled values ('')
+            insert into disabled values ('') returning v => SECRET
             eve@c: insert into rd values ('') => !42501",
         )
         .await;
@@ -247,7 +247,7 @@ async fn no_role_gets_a_grant_of_its_own_in_place_of_a_groups() {
             mark
             grant staff to eve; create role late login
             create database b template shop AS OF THEN
-            revoke staff from bob
+            revoke staff from bob; create role later login
             bob@b: table t => !42501
             postgres@b: revoke select on t from middle cascade
             stranger@b: table t => !42501
@@ -255,6 +255,7 @@ async fn no_role_gets_a_grant_of_its_own_in_place_of_a_groups() {
         )
         .await;
     assert!(log_in(&world.node, "late", "b").is_err());
+    assert!(log_in(&world.node, "later", "b").is_err());
 
     world.play("grant connect on database b to late; grant pg_read_all_data to bob").await;
     assert!(log_in(&world.node, "late", "b").is_ok());

@@ -179,3 +179,17 @@ async fn the_views_of_an_extension_are_no_obstacle_to_the_owner() {
         eve@direct: table t => ()";
     World::new().await.play(script).await;
 }
+
+#[tokio::test]
+async fn a_rename_gives_nothing_that_the_template_has_revoked_meanwhile() {
+    let script = "postgres: create table t as select 1 as k; create table u as select 2 as k
+        mark
+        grant select on t to bob, eve; grant select (k) on u to bob, eve
+        create database rewound template shop AS OF THEN
+        revoke all on t, u from eve";
+    let checks = "bob: select * from t, u => 1|2
+        eve: table t => !42501
+        table u => !42501";
+    let mut world = World::new().await;
+    world.play(&[script, SWAP, checks].join("\n")).await;
+}
