@@ -6,11 +6,6 @@ pub fn duration(value: &str) -> Option<u64> {
     (ms <= f64::from(i32::MAX)).then_some(ms as u64)
 }
 
-/// Returns whether a duration is positive, and yet too short to count as a millisecond.
-pub fn rounds_to_zero(value: &str) -> bool {
-    duration(value) == Some(0) && exact_milliseconds(value).is_some_and(|ms| ms > 0.0)
-}
-
 fn exact_milliseconds(value: &str) -> Option<f64> {
     let value = value.trim();
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());

@@ -117,12 +117,7 @@ async fn a_positive_limit_is_never_off() {
     let client = connect(&cluster).await;
     assert_eq!(rows(&client, "SHOW flaredb.verify_every").await, "1ms");
 
-    for statement in ["SET", "ALTER SYSTEM SET", "ALTER ROLE postgres SET"] {
-        assert_eq!(refusal(&client, &format!("{statement} lock_timeout = '100us'")).await, "0A000", "{statement}");
-    }
-    assert_eq!(rows(&client, "SET lock_timeout = '600us'; SHOW lock_timeout").await, "1ms");
-
-    rows(&client, "RESET ALL; ALTER DATABASE postgres SET flaredb.memory_limit = '1GiB'").await;
+    rows(&client, "ALTER DATABASE postgres SET flaredb.memory_limit = '1GiB'").await;
     assert_eq!(rows(&client, "SELECT max(memory_limit) FROM flaredb.usage").await, "1073741824");
 }
 

@@ -1165,11 +1165,6 @@ impl Settings {
                     format!("0 ms is outside the valid range for parameter \"{}\" (1 ms .. {} ms)", row.name, i32::MAX);
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
             }
-            // PostgreSQL rounds such a timeout to 0, which turns it off.
-            SettingKind::Duration if units::rounds_to_zero(value) => {
-                return Err(SqlError::unsupported(format!("{} = {value}", row.name))
-                    .with_hint("Give at least 1ms, or 0 to turn it off."));
-            }
             SettingKind::Duration | SettingKind::PositiveDuration | SettingKind::DurationOrOff => {
                 format_duration(duration(value).ok_or_else(invalid)?)
             }
