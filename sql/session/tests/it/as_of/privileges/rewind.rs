@@ -91,12 +91,14 @@ async fn only_a_role_that_may_rewind_does_so_by_a_rename() {
 
 #[tokio::test]
 async fn a_rename_ends_the_audit_that_made_up_for_missing_grants() {
-    let audited = "postgres@postgres: alter database shop set pgaudit.role = staff
+    let audited = "postgres: create role auditor; alter database shop set pgaudit.role = auditor; create table t ()
+        mark
+        grant select on t to auditor
         create database rewound template shop AS OF THEN
         postgres@rewound: select current_setting('pgaudit.log') ilike '%read%' => t";
     let settings = "postgres: select setconfig from pg_db_role_setting s join pg_database d on d.oid = setdatabase \
-        where datname = 'shop' => {pgaudit.role=staff}";
-    world_after(&[audited, SWAP, settings]).await;
+        where datname = 'shop' => {pgaudit.role=auditor}";
+    World::new().await.play(&[audited, SWAP, settings].join("\n")).await;
 }
 
 #[tokio::test]
