@@ -210,7 +210,8 @@ fn check_named_tests(cell: &str, files: &[SourceFile]) -> anyhow::Result<()> {
             last_file = find(span);
             ensure!(last_file.is_some(), "there is no file {span}");
         } else {
-            let test = Regex::new(&format!(r"(?m)^(#\[(tokio::)?test\]\n(async )?fn|@(flaredb_)?case\ndef) {span}\("))?;
+            let test =
+                Regex::new(&format!(r"(?m)^(#\[(tokio::)?test\b.*\n(async )?fn|@(flaredb_)?case\ndef) {span}\("))?;
             ensure!(last_file.is_some_and(|file| test.is_match(&file.text)), "there is no test {span}");
             test_count += 1;
         }

@@ -93,7 +93,8 @@ async fn the_book_loads_a_whole_file_or_none_of_it() {
         };
         let text = format!("{first}\r\n{second}\r\n");
         let latin1 = Vec::from_iter(text.chars().map(|letter| letter as u8));
-        assert!(load(&latin1).unwrap_err().contains("UTF8"), "{file}");
+        let in_latin1 = load(&latin1).unwrap_err();
+        assert!(in_latin1.contains("UTF8") || in_latin1.contains("invalid multibyte"), "{file}: {in_latin1}");
 
         let with_nul = load(format!("{first}\n\0{second}").as_bytes()).unwrap_err();
         assert!(with_nul.contains("0x00") || with_nul.contains("NUL"), "{file}: {with_nul}");
