@@ -29,6 +29,8 @@ pub fn narrowing_warning(database: &str, narrowed: &str) -> SqlError {
 pub fn notice(database: &str) -> SqlError {
     let message = format!("the branch \"{database}\" takes the place of its template, with its privileges");
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
+        .with_detail("What was dropped has the grants that it had last, and tables of memberships have their old rows.")
+        .with_hint("If you have taken access away from a role since, do so again.")
 }
 
 /// Returns the database `name` if it is a branch that has its template's name, and is no rewind yet.

@@ -61,13 +61,17 @@ pub async fn observe(
 
         run(&mut session, &[begin, "savepoint probe"]).await;
         for probe in probes {
-            let text = match rows(&mut session, probe).await {
+            let answer = rows(&mut session, probe).await;
+            if answer.is_err() || !(probe.starts_with("select") || probe.starts_with("table")) {
+                run(&mut session, &["rollback to probe"]).await;
+            }
+
+            let text = match answer {
                 Ok(found) => found.join(","),
                 Err(error) if error.sqlstate.0.starts_with("XX") => panic!("{probe}: {error:?}"),
                 Err(error) => format!("{} {:?}", error.message, error.detail),
             };
             seen.insert((role, *probe), tokens_in(&text));
-            run(&mut session, &["rollback to probe"]).await;
         }
         run(&mut session, &["rollback"]).await;
     }
