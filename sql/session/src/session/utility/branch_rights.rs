@@ -13,6 +13,7 @@ use catalog::{
         past::branch::{Drops, Original, Purpose, lost_columns},
     },
     database::{InterimSetting, PendingRewind, Predecessor},
+    dependency,
     error::{Severity, SqlError, SqlResult, SqlState},
     planted::PlantedSlot,
     role::SettingDefault,
@@ -87,7 +88,7 @@ impl Template {
                 kept.insert(object.oid);
             }
             drops.add_protections(&self.last, &kept);
-            drops.add_restrictions(&self.last, &lost_columns(&self.last, successor));
+            drops.add_restrictions(&self.last, &policies_using(&self.last, &lost_columns(&self.last, successor)));
         }
 
         let today = self.today().clone();
@@ -164,7 +165,7 @@ impl Template {
             if taken.is_empty() {
                 return Err(SqlError::internal("the drop of a column was not found"));
             }
-            drops.add_columns(&before, &taken);
+            drops.add_columns(&before, &taken, &policies_using(&before, &taken));
             lost = &lost - &taken;
             (before, before_ts) = (after, after_ts);
         }
@@ -247,6 +248,18 @@ impl Session {
         }
         Ok(rights.catalog)
     }
+}
+
+/// Returns the ids of the policies that use one of the `columns`.
+fn policies_using(catalog: &CatalogSnapshot, columns: &BTreeSet<(u32, u32)>) -> BTreeSet<u32> {
+    let mut users = BTreeSet::new();
+    for policy in catalog.tables().flat_map(|table| catalog.policies_of(table.id)) {
+        let dependencies = dependency::of(catalog, policy.conditions());
+        if dependencies.iter().any(|row| columns.contains(&(row.referenced.oid, row.referenced.column))) {
+            users.insert(policy.id);
+        }
+    }
+    users
 }
 
 /// Returns the settings of a database in `roles` that differ from those in `rewound`.

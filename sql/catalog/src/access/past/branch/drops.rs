@@ -11,7 +11,7 @@ use std::{
 use pg::ObjectKind;
 
 use crate::{
-    CatalogSnapshot, dependency,
+    CatalogSnapshot,
     role::{
         acl::Acl,
         protection::{Policy, Protection},
@@ -88,20 +88,20 @@ impl Drops {
         self.objects.contains_key(&relation) && !self.last_columns.contains(&(relation, column))
     }
 
-    /// Notes that these columns were dropped from the catalog `before`.
-    pub fn add_columns(&mut self, before: &CatalogSnapshot, columns: &BTreeSet<(u32, u32)>) {
+    /// Notes that these columns were dropped from the catalog `before`, with the policies whose ids are in `users`.
+    pub fn add_columns(&mut self, before: &CatalogSnapshot, columns: &BTreeSet<(u32, u32)>, users: &BTreeSet<u32>) {
         for &(relation, column) in columns {
             let Some(last) = LastProtection::of(before, relation) else { continue };
             let acl = last.record.columns.get(&column).cloned().unwrap_or_default();
             self.column_acls.insert((relation, column), (acl, last.record.owner));
         }
-        self.add_policies(before, &|policy| uses_column(before, policy, columns));
+        self.add_policies(before, &|policy| users.contains(&policy.id));
     }
 
     /// Like [`Self::add_columns`], where `earlier` may have grants and policies that were revoked before the drop. So only
     /// restrictive policies are noted.
-    pub fn add_restrictions(&mut self, earlier: &CatalogSnapshot, columns: &BTreeSet<(u32, u32)>) {
-        self.add_policies(earlier, &|policy| !policy.permissive && uses_column(earlier, policy, columns));
+    pub fn add_restrictions(&mut self, earlier: &CatalogSnapshot, users: &BTreeSet<u32>) {
+        self.add_policies(earlier, &|policy| !policy.permissive && users.contains(&policy.id));
     }
 
     fn add_policies(&mut self, before: &CatalogSnapshot, is_taken: &dyn Fn(&Policy) -> bool) {
@@ -128,9 +128,4 @@ impl Drops {
             protection.columns.insert(*column, acl);
         }
     }
-}
-
-fn uses_column(catalog: &CatalogSnapshot, policy: &Policy, columns: &BTreeSet<(u32, u32)>) -> bool {
-    let dependencies = dependency::of(catalog, policy.conditions());
-    dependencies.iter().any(|row| columns.contains(&(row.referenced.oid, row.referenced.column)))
 }

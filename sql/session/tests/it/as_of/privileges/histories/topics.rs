@@ -102,7 +102,7 @@ pub const COMMON: Topic = Topic {
         "grant select on members to public",
         "create function token(regclass, text, int8) returns text return format('x%s_%s%s', $1::oid, $2, $3)",
         "create function is_member(int) returns bool language plpgsql immutable
-            as 'begin return exists (select from members where usr = session_user and k = $1); end'",
+            as 'begin return exists (select from public.members where usr = session_user and k = $1); end'",
         "create function is_shown(k int) returns bool return true",
         new_table!("t0"),
         new_table!("t1"),
