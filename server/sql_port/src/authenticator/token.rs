@@ -192,6 +192,12 @@ mod tests {
     }
 
     #[test]
+    fn an_address_without_email_verified_is_refused_with_advice() {
+        let claims = json!({ "email": "ann@example.com", "xms_edov": true });
+        assert!(matches!(identity(&claims, "email"), Err(Failure::Rejected(reason)) if reason.contains("claim=oid")));
+    }
+
+    #[test]
     fn only_the_start_of_a_token_allows_for_clock_skew() {
         for (claims, is_valid) in [
             (json!({ "exp": 1000.5 }), true),

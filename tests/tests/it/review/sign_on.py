@@ -233,7 +233,6 @@ def check_entra_claims(checks, node, issuer):
     token = issuer.token("pairwise", oid=object_id, email="ann@example.com", xms_edov=True)
     checks.holds("claim=oid admits a token of Entra ID", by_password(node, "by_oid", token))
     checks.holds("claim=email does not", not by_password(node, "by_email", token))
-    checks.holds("the refusal names claim=oid", node.audit_lines(event="refusal", user="by_email", reason="claim=oid"))
 
     stranger = issuer.token(object_id, oid="another", email="ann@example.com", xms_edov=True)
     checks.holds("another object id is refused", not by_password(node, "by_oid", stranger))
