@@ -6,6 +6,7 @@
 mod case_rules;
 pub mod database_copy;
 pub mod rewind;
+pub mod sequences;
 
 use analyzer::ddl::{DatabaseStatement, RoleName};
 use catalog::{

@@ -82,7 +82,9 @@ impl UtilityStatement for CreateBranch {
             session.warn_of_namesake(&present, &template.record_today, &database.name);
             let catalog = session.protect_branch(&create, (&*self.time, ts), template).boxed().await?;
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
+            let branch = session.snapshot().database(&name)?;
             session.copy_database(&name, original, &mut records).boxed().await?;
+            database::sequences::advance(&gateway, &branch).boxed().await?;
             session.warn_of_short_room(&name).boxed().await;
             Ok(RunningStatement::new_completed(TAG))
         })

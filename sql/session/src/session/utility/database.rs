@@ -103,6 +103,12 @@ impl Session {
             let txn = self.transaction().txn().await?;
             notices.extend(rewind::run(&gateway, txn, pending, branch).boxed().await?);
         }
+        if let DatabaseStatement::Rename { to, .. } = statement {
+            let renamed = pending.catalog.database(to)?;
+            if renamed.pending_rewind.is_none() {
+                database::sequences::advance(&gateway, &renamed).boxed().await?;
+            }
+        }
         Ok(notices)
     }
 

@@ -195,3 +195,17 @@ async fn a_rename_gives_nothing_that_the_template_has_revoked_meanwhile() {
     let mut world = World::new().await;
     world.play(&[script, SWAP, checks].join("\n")).await;
 }
+
+#[tokio::test]
+async fn a_rewind_hands_out_no_number_again() {
+    let script = "postgres: create sequence kept; create sequence falling increment -1; create table t (k serial)
+        mark
+        select setval('kept', 1000), setval('falling', -1000), setval('t_k_seq', 1000)
+        drop table t
+        create database direct template shop rewind true AS OF THEN
+        create database rewound template shop AS OF THEN
+        select setval('kept', 2000)
+        postgres@direct: select nextval('kept'), nextval('falling'), nextval('t_k_seq') => 1001|-1001|1001";
+    let checks = "postgres: select nextval('kept'), nextval('falling'), nextval('t_k_seq') => 2001|-1001|1001";
+    World::new().await.play(&[script, SWAP, checks].join("\n")).await;
+}
