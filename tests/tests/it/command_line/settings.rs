@@ -116,6 +116,7 @@ async fn a_positive_limit_is_never_off() {
     let cluster = Cluster::launch_with(1, &["--verify-every=100us"], false);
     let client = connect(&cluster).await;
     assert_eq!(rows(&client, "SHOW flaredb.verify_every").await, "1ms");
+    assert_eq!(rows(&client, "SELECT setting FROM pg_settings WHERE name = 'flaredb.verify_every'").await, "1");
 
     rows(&client, "ALTER DATABASE postgres SET flaredb.memory_limit = '1GiB'").await;
     assert_eq!(rows(&client, "SELECT max(memory_limit) FROM flaredb.usage").await, "1073741824");

@@ -80,7 +80,9 @@ pub(crate) fn convert_to_unit(value: &str, unit: &str) -> String {
     let setting_unit = size(unit);
     match (digits.parse::<f64>(), size(value_unit), setting_unit) {
         (Ok(number), Some(value_unit), Some(setting_unit)) if !unit.is_empty() && value.len() > digits.len() => {
-            (number * value_unit / setting_unit).round().to_string()
+            // A fraction of a second must not read as 0, which means off.
+            let least = if unit == "s" && number > 0.0 { 1.0 } else { f64::MIN };
+            (number * value_unit / setting_unit).round().max(least).to_string()
         }
         _ => value.to_owned(),
     }
