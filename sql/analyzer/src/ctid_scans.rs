@@ -75,6 +75,7 @@ pub(super) fn adapt_to_locators(statement: &mut Query) -> Result<()> {
     let guards_made_values = refuses_pages || (seeks_ctid && !has_bounds);
     let rewriter = Rewriter { reads_ctid, refuses_pages, guards_made_values };
     tree::try_visit_queries_mut(statement, &mut |query| -> Result<()> {
+        add_batch_order(query);
         let tid_columns = Vec::from_iter(query.relations.iter().map(columns_with_tid));
         query.exprs_mut().into_iter().try_for_each(|expr| rewriter.rewrite(expr, &tid_columns))?;
         add_range_tests(query);
@@ -229,15 +230,7 @@ fn add_range_tests(query: &mut Query) {
 /// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,
 /// and tools resume an interrupted copy after the last `ctid` that they have received.
 fn add_ctid_order(query: &mut Query) {
-    let is_plain_scan = matches!(&query.relations[..], [table] if oids::is_user_defined(table.oid))
-        && query.write.is_none()
-        && query.limit_clause.count.is_none()
-        && !query.grouping.is_grouped
-        && query.sort.is_empty()
-        && query.distinct_clause.keys.is_empty()
-        && query.windows.is_empty()
-        && query.row_marks.is_empty();
-    if !is_plain_scan {
+    if !is_plain_scan(query) || query.limit_clause.count.is_some() || !query.row_marks.is_empty() {
         return;
     }
 
@@ -245,8 +238,44 @@ fn add_ctid_order(query: &mut Query) {
         ExprKind::CoerceViaIo(value, _) => is_ctid(value).then(|| Expr::clone(value)),
         _ => is_ctid(&target.expr).then(|| target.expr.clone()),
     });
-    if let Some(expr) = returned {
-        query.sort.push(SortGroup { target: query.targets.len(), ..TID_ORDER });
-        query.targets.push(Target { name: "ctid".into(), expr, origin: None, junk: true });
+    if let Some(ctid) = returned {
+        sort_by(query, ctid);
     }
+}
+
+/// Adds `ORDER BY ctid` to a scan like `WHERE ctid > last LIMIT n`. The next batch begins behind this one's greatest
+/// `ctid`, so it would skip the rows that another order has left out.
+fn add_batch_order(query: &mut Query) {
+    if is_plain_scan(query)
+        && query.limit_clause.count.is_some()
+        && let Some(ctid) = query.filter.as_ref().and_then(bounded_from_below).cloned()
+    {
+        sort_by(query, ctid);
+    }
+}
+
+/// Returns the `ctid` of the query's own table, if `condition` may give that a lower bound.
+fn bounded_from_below(condition: &Expr) -> Option<&Expr> {
+    let greater = match &condition.kind {
+        ExprKind::Bool(BoolOp::And | BoolOp::Or, parts) => return parts.iter().find_map(bounded_from_below),
+        ExprKind::Func(call) if matches!(call.oid, TID_GT | TID_GE) => call.args.first()?,
+        ExprKind::Func(call) if matches!(call.oid, TID_LT | TID_LE) => call.args.get(1)?,
+        _ => return None,
+    };
+    let is_own = matches!(&greater.kind, ExprKind::Var(var) if var.levels_up == 0);
+    (is_ctid(greater) && is_own).then_some(greater)
+}
+
+fn is_plain_scan(query: &Query) -> bool {
+    matches!(&query.relations[..], [table] if oids::is_user_defined(table.oid))
+        && query.write.is_none()
+        && !query.grouping.is_grouped
+        && query.sort.is_empty()
+        && query.distinct_clause.keys.is_empty()
+        && query.windows.is_empty()
+}
+
+fn sort_by(query: &mut Query, ctid: Expr) {
+    query.sort.push(SortGroup { target: query.targets.len(), ..TID_ORDER });
+    query.targets.push(Target { name: "ctid".into(), expr: ctid, origin: None, junk: true });
 }
