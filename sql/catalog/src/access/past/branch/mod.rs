@@ -176,7 +176,9 @@ impl Original {
             return Err(refusal().with_detail(detail).with_hint(hint));
         }
         if self.allowed_on_database(maker) & acl::CONNECT == 0 {
-            return Err(refusal().with_detail("A branch needs the CONNECT privilege, at its time and today."));
+            return Err(refusal().with_detail(
+                "A branch needs the CONNECT privilege at its time and today, and no new name or role to set since.",
+            ));
         }
         Ok(())
     }
@@ -189,11 +191,21 @@ impl Original {
             all_privileges(Class::Database)
         } else if !self.shows_past() || self.today.has_past_privilege(role) {
             granted(&self.today)
-        } else if !has_same_name(&self.then, &self.today, role) {
+        } else if self.has_new_identity(role) {
             0
         } else {
             granted(&self.then) & granted(&self.today)
         }
+    }
+
+    /// Returns whether `role` can act today under a name under which it could not act then. It would get the rows that
+    /// policies and views show to that name, by any grant.
+    fn has_new_identity(&self, role: u32) -> bool {
+        let Original { then, today, .. } = self;
+        let is_inheriting = false;
+        let mut settable =
+            today.roles_of(role, is_inheriting).into_iter().filter(|other| today.can_set_role(role, *other));
+        settable.any(|other| !has_same_name(then, today, other) || !then.can_set_role(role, other))
     }
 
     /// Returns the last owners of the database, and of all that it had with values.

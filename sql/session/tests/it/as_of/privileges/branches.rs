@@ -31,7 +31,7 @@ async fn a_superusers_branch_reopens_nothing() {
             postgres@b: table dropped => 3
             postgres: grant staff to late
             create database c template shop AS OF THEN
-            late@c: table kept => !42501",
+            postgres@c: set role late; table kept => !42501",
         )
         .await;
 }
@@ -259,5 +259,19 @@ async fn no_role_gets_a_grant_of_its_own_in_place_of_a_groups() {
 
     world.play("grant connect on database b to late; grant pg_read_all_data to bob").await;
     assert!(log_in(&world.node, "late", "b").is_ok());
+    assert!(log_in(&world.node, "bob", "b").is_err());
+}
+
+#[tokio::test]
+async fn a_new_member_does_not_read_the_rows_of_the_groups_name() {
+    let script =
+        "postgres: create role staff; create table t as select 'staff'::name as usr; grant select on t to public
+        alter table t enable row level security; create policy own on t using (usr = current_user)
+        mark
+        grant staff to bob
+        create database b template shop AS OF THEN
+        eve@b: table t => ()";
+    let mut world = World::new().await;
+    world.play(script).await;
     assert!(log_in(&world.node, "bob", "b").is_err());
 }

@@ -183,14 +183,16 @@ impl History {
     async fn check_branch(&mut self, [then, today]: [&Moment; 2], tally: &mut Tally) -> Result<(), String> {
         let maker = self.pick(&["none", "ann"]);
         let create = format!("create database b template shop {}", then.clause);
-        run(&mut self.admin, &[&format!("set role {maker}"), &create, "reset role"]).await;
+        run(&mut self.admin, &[&format!("set role {maker}")]).await;
+        let created = rows(&mut self.admin, &create).await;
+        run(&mut self.admin, &["reset role"]).await;
+        if let Err(error) = created {
+            assert_eq!((*maker, error.sqlstate.0), ("ann", "42501"), "{error:?}");
+            run(&mut self.admin, &[&create]).await;
+        }
 
         for user in USERS {
-            let Some(got) = observe(&self.node, (user, "b"), "begin", &self.probes).await else {
-                let reads_all = format!("select pg_has_role('{user}', 'pg_read_all_data', 'member')");
-                assert_eq!(rows(&mut self.admin, &reads_all).await.unwrap(), ["t"], "{user} cannot connect");
-                continue;
-            };
+            let Some(got) = observe(&self.node, (user, "b"), "begin", &self.probes).await else { continue };
             self.judge(user, &got, [then, today], &format!("in a branch by {maker}")).await?;
             tally.from_branches += all_of(&got).len();
         }
