@@ -292,7 +292,7 @@ mod planted {
 
     #[tokio::test]
     async fn a_function_over_renamed_fields_is_found() {
-        must_be_found(Planted::IgnoreChangedFields, "types", 36).await;
+        must_be_found(Planted::IgnoreChangedFields, "types", 50).await;
     }
 
     #[tokio::test]
