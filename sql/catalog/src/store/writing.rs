@@ -212,8 +212,11 @@ impl CatalogCommit {
             self.writes.insert(storage_key(STORAGE_OWNERS, table.storage_id), Some(owner));
         }
 
-        let changed_table_ids = Vec::from_iter(changes.put.iter().chain(&changes.dropped).map(|table| table.id));
-        self.set_summary(database, Summary::after(old, new, &changed_table_ids, self.old.version + 1));
+        // For a change of the cluster part alone, `old` need not have the database's objects.
+        if !records.is_empty() {
+            let changed_table_ids = Vec::from_iter(changes.put.iter().chain(&changes.dropped).map(|table| table.id));
+            self.set_summary(database, Summary::after(old, new, &changed_table_ids, self.old.version + 1));
+        }
         self.count_role_mentions(old, new, changes);
         records
     }

@@ -50,6 +50,29 @@ async fn each_firing_runs_once_and_jobs_outlive_their_node() {
 }
 
 #[tokio::test]
+async fn jobs_go_on_after_changes_that_belong_to_no_database() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.expect("the cluster is ready");
+    let await_new_runs = async || {
+        let count = rows(&client, "SELECT count(*) FROM tick").await;
+        wait_for(&client, &format!("SELECT count(*) > {count} + 2 FROM tick")).await;
+    };
+
+    let setup = "CREATE EXTENSION pg_cron; CREATE TABLE tick (i int);
+        CREATE TABLE filled_later AS SELECT generate_series(1, 8000) n;
+        SELECT cron.schedule('1 second', 'INSERT INTO tick VALUES (1)')";
+    rows(&client, setup).await;
+    rows(&client, "ALTER SYSTEM SET flaredb.branch_fill_delay = 0").await;
+    rows(&client, "CREATE DATABASE branch TEMPLATE postgres AS OF SYSTEM TIME '-0s'").await;
+    wait_for(&client, "SELECT bool_and(state = 'succeeded') FROM flaredb.jobs WHERE branch = 'branch'").await;
+    await_new_runs().await;
+
+    output(node.command("backup").args(["schedule", "set", "--to"]).arg(cluster.dir().join("backups"))).unwrap();
+    await_new_runs().await;
+}
+
+#[tokio::test]
 #[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn dumps_and_backups_carry_the_jobs() {
     let cluster = Cluster::start_ready(1).await;
