@@ -32,7 +32,7 @@ from tests.harness.checks import Checks, in_background, wait_for
 from tests.harness.servers import READY_SECONDS, Postgres
 
 # The SQLSTATEs that a kill may cause: those that promise a rollback, and those that leave the outcome open.
-ROLLBACK_ERRORS, AMBIGUOUS_ERRORS = {"40001", "40P01", "57P03"}, {"connection", "57P01", "40003", "08007"}
+ROLLBACK_ERRORS, AMBIGUOUS_ERRORS = {"40001", "40P01", "57P03"}, {"connection", "57P01", "08007"}
 # The share of the kills that wait for the answer, and how long after it they may come.
 LATE_KILL_SHARE, LATE_KILL_SECONDS = 0.3, 0.2
 # The assumed speed of a kind of write, until one has been answered before its kill.

@@ -27,7 +27,8 @@ sqlstates! {
     WARNING = "01000";
     /// connection_failure: a connection has failed.
     CONNECTION_FAILURE = "08006";
-    /// transaction_resolution_unknown: a prepared transaction may or may not be finished.
+    /// transaction_resolution_unknown: a commit may or may not have happened. The standard's 40003 would not do,
+    /// because clients retry all of class 40.
     TRANSACTION_RESOLUTION_UNKNOWN = "08007";
     /// protocol_violation: a message breaks the wire protocol.
     PROTOCOL_VIOLATION = "08P01";
@@ -101,8 +102,6 @@ sqlstates! {
     SERIALIZATION_FAILURE = "40001";
     /// deadlock_detected: this transaction was chosen as the victim.
     DEADLOCK_DETECTED = "40P01";
-    /// statement_completion_unknown: the response to the commit was lost, so the commit may have happened.
-    STATEMENT_COMPLETION_UNKNOWN = "40003";
     /// syntax_error: the statement is not valid SQL.
     SYNTAX_ERROR = "42601";
     /// invalid_grant_operation: a GRANT or REVOKE is not valid, such as a grant option for PUBLIC.
@@ -614,7 +613,7 @@ impl From<kv::Error> for SqlError {
                 Self::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
             }
             E::CommitUnknown(reason) => {
-                Self::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the outcome of the commit is unknown")
+                Self::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, "the outcome of the commit is unknown")
                     .with_detail(reason)
                     .with_hint("Read back what the transaction wrote before you repeat it.")
             }
@@ -716,4 +715,15 @@ pub fn outside(error: SqlError) -> pg::Error {
         converted = redaction.attach_to(converted);
     }
     converted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_outside_of_the_class_that_clients_retry() {
+        let error = SqlError::from(kv::Error::CommitUnknown("no answer".to_owned()));
+        assert_eq!(error.sqlstate.0, "08007");
+    }
 }

@@ -96,7 +96,7 @@ impl PreparedTransactions<'_> {
             match client.decide_prepared(preparing.prepared(), false).await {
                 Ok(outcome) => {
                     self.try_clean_up(&record, outcome).await;
-                    let is_in_doubt = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+                    let is_in_doubt = error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN;
                     match outcome {
                         Some(_) => Ok(()),
                         None if is_in_doubt => Err(SqlError::from(kv::Error::Aborted).into()),
@@ -165,7 +165,7 @@ impl PreparedTransactions<'_> {
 
     /// Commits or rolls back the prepared transaction `gid`, once `authorize` has accepted its record. Returns that record.
     ///
-    /// Fails with 42704 if there is no such transaction, also because another session has just finished it. After 40003
+    /// Fails with 42704 if there is no such transaction, also because another session has just finished it. After 08007
     /// the statement can be repeated.
     pub fn finish<'a>(
         &'a self,

@@ -493,7 +493,7 @@ impl<'a> RowCopier<'a> {
 /// statement discards the rewritten table either way.
 async fn commit(txn: &Txn) -> SqlResult<()> {
     store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
-        error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
+        error if error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {
             SqlError::serialization(error.message.clone())
         }
         error => error,

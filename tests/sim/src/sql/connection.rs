@@ -203,6 +203,5 @@ impl Connection {
 
 /// Returns whether `error` means that the outcome of the commit is unknown.
 pub(super) fn is_commit_unknown(error: &SqlError) -> bool {
-    error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN
-        || error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN
+    error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN
 }

@@ -322,7 +322,7 @@ impl Session {
 
             // After a speculative read from a follower, the error may be spurious. That retry needs no pause.
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && is_possible_stale_read_error(&error);
-            let is_outcome_unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+            let is_outcome_unknown = error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN;
             debug_assert!(!is_stale || !is_outcome_unknown, "a statement that may have committed never runs again");
             let may_retry = self.transaction.may_retry(&error)
                 || (is_outcome_unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
@@ -910,7 +910,7 @@ fn run_key_plan<'a>(
 /// Returns whether an error may be due to an outdated row read from a follower. That holds for all errors except a lost
 /// connection, an unknown commit outcome, a lack of resources and a cancel.
 fn is_possible_stale_read_error(error: &SqlError) -> bool {
-    !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
+    !["08", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
 /// Creates a statement that has run to its end, with all its result `rows` ready for the client.

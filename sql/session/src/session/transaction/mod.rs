@@ -505,7 +505,7 @@ impl Transaction {
 }
 
 impl Session {
-    /// Commits the open transaction, if there is one. The transaction ends even if the commit fails. Fails with 40003
+    /// Commits the open transaction, if there is one. The transaction ends even if the commit fails. Fails with 08007
     /// if it is unknown whether the commit succeeded.
     pub(in crate::session) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
@@ -517,7 +517,7 @@ impl Session {
                 Ok(outcome) => outcome.map_err(|error| catalog.redacted(error)),
                 Err(_) => {
                     let message = "internal error during the commit: the transaction may or may not have happened";
-                    Err(SqlError::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).fatal())
+                    Err(SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, message).fatal())
                 }
             }
         } else {
@@ -650,7 +650,7 @@ impl Session {
             Err(error) => {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
-                let may_have_committed = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+                let may_have_committed = error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN;
                 if may_have_committed {
                     self.gateway.settle_temporary_storage(self.backend.pid, |_| true, &[]);
                 }

@@ -191,7 +191,7 @@ impl SubscriptionCommand<'_> {
 
         // Undo the slot after a failure, unless the subscription may have been committed and then needs it.
         if let (Err(error), Some(slot)) = (&result, slot)
-            && error.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
+            && error.sqlstate != SqlState::TRANSACTION_RESOLUTION_UNKNOWN
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
