@@ -227,7 +227,12 @@ impl Admin for Services {
         Ok(Response::new(self.pd()?.find_region(request.into_inner()).await.map_err(pd_error_status)?))
     }
     async fn plan(&self, request: Request<PlanRequest>) -> RpcResult<PlanResponse> {
-        Ok(Response::new(self.pd()?.plan(request.into_inner()).await.map_err(pd_error_status)?))
+        let request = request.into_inner();
+        // An unchecked border could part a row from its versions.
+        if matches!(&request.kind, Some(proto::wire::plan_request::Kind::Split(split)) if split.are_keys_checked) {
+            return Err(Status::invalid_argument("are_keys_checked is only for the nodes: leave it out"));
+        }
+        Ok(Response::new(self.pd()?.plan(request).await.map_err(pd_error_status)?))
     }
     async fn list_operators(&self, request: Request<OperatorsRequest>) -> RpcResult<OperatorsResponse> {
         Ok(Response::new(self.pd()?.operators(request.into_inner()).await.map_err(pd_error_status)?))
