@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
+    ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{
@@ -16,6 +17,9 @@ use rustix::{fs::FallocateFlags, io::Errno};
 
 use crate::engine::ledger::{SyncLedger, sync_parent_directory};
 
+/// The size of one read and write of [`write_again`].
+const REWRITE_BYTES: usize = 1 << 20;
+
 /// raft-engine's access to its files. Without a ledger it is plain file I/O.
 pub(super) struct LogFileSystem(pub(super) Option<Arc<SyncLedger>>);
 
@@ -27,6 +31,8 @@ pub(super) struct LogFile {
     write_end_offset: AtomicU64,
     /// Whether a read has failed. Recovery takes that for a bad record.
     has_failed_read: AtomicBool,
+    /// Whether a sync has failed. A later one, as when the file is closed, succeeds without writing the same bytes.
+    has_failed_sync: AtomicBool,
     synced_length_ledger: Option<Arc<SyncLedger>>,
 }
 
@@ -44,6 +50,7 @@ impl LogFileSystem {
             file,
             write_end_offset: AtomicU64::new(0),
             has_failed_read: AtomicBool::new(false),
+            has_failed_sync: AtomicBool::new(false),
             synced_length_ledger: self.0.clone(),
         })
     }
@@ -119,10 +126,17 @@ impl Handle for LogFile {
     fn sync(&self) -> io::Result<()> {
         // The end is read first, because the sync need not cover a write that comes during it.
         let end = self.write_end_offset.load(Ordering::Acquire);
-        self.file.sync_data()?;
+        if let Err(error) = self.file.sync_data() {
+            self.has_failed_sync.store(true, Ordering::Release);
+            return Err(error);
+        }
 
-        let Some(ledger) = &self.synced_length_ledger else { return Ok(()) };
-        ledger.record_synced_prefix(&self.path, &self.file, end)
+        match &self.synced_length_ledger {
+            Some(ledger) if !self.has_failed_sync.load(Ordering::Acquire) => {
+                ledger.record_synced_prefix(&self.path, &self.file, end)
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -201,9 +215,28 @@ pub(super) fn record_recovered_files(ledger: &SyncLedger, directory: &Path) -> i
         // These are raft-engine's two kinds of log file: appended records, and old ones that a purge has rewritten.
         if path.extension().is_some_and(|extension| extension == "raftlog" || extension == "rewrite") {
             let file = File::open(&path)?;
+            let length = file.metadata()?.len();
+            write_again(&path, ledger.synced_bytes(&path)..length)?;
             file.sync_data()?;
-            ledger.record_synced_prefix(&path, &file, file.metadata()?.len())?;
+            ledger.record_synced_prefix(&path, &file, length)?;
         }
+    }
+    Ok(())
+}
+
+/// Writes a range of a file's bytes over themselves. After a failed sync, Linux keeps their pages in memory and marks
+/// them as clean. So recovery finds their records, but no later sync would bring them to the disk.
+fn write_again(path: &Path, range: Range<u64>) -> io::Result<()> {
+    if range.is_empty() {
+        return Ok(());
+    }
+
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    let mut buffer = vec![0; REWRITE_BYTES];
+    for offset in range.clone().step_by(REWRITE_BYTES) {
+        let chunk = &mut buffer[..REWRITE_BYTES.min((range.end - offset) as usize)];
+        file.read_exact_at(chunk, offset)?;
+        file.write_all_at(chunk, offset)?;
     }
     Ok(())
 }
