@@ -84,7 +84,7 @@ impl UtilityStatement for CreateBranch {
             let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
             let branch = session.snapshot().database(&name)?;
             session.copy_database(&name, original, &mut records).boxed().await?;
-            database::sequences::advance(&gateway, &branch).boxed().await?;
+            session.advance_sequences(&branch).boxed().await;
             session.warn_of_short_room(&name).boxed().await;
             Ok(RunningStatement::new_completed(TAG))
         })
@@ -189,6 +189,18 @@ impl Session {
                 .with_detail("The branch has the privileges and settings that it had when it was dropped.");
             self.outbox.add_notice(warning);
         }
+    }
+
+    /// Advances the sequences of a committed branch. An error would tell the client that there is no branch.
+    async fn advance_sequences(&mut self, branch: &Database) {
+        let gateway = Arc::clone(&self.gateway);
+        let Err(error) = self.guard().run(database::sequences::advance(&gateway, branch).boxed()).await else { return };
+
+        let message = format!("the sequences of the branch \"{}\" may repeat numbers of its template", branch.name);
+        let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message)
+            .with_detail(format!("They were not advanced: {}.", error.message))
+            .with_hint("Renaming the branch advances them again.");
+        self.outbox.add_notice(warning);
     }
 
     /// Warns if the new branch `name` lacks rows, and there is no room to fill them.
