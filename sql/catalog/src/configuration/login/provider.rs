@@ -108,7 +108,13 @@ pub fn is_protected_url(url: &str) -> bool {
 
 /// Returns the bytes that name the first option in `rules` whose value may hold a password. The rules need not be valid
 /// or complete, because a statement is also logged if it fails.
+#[inline]
 pub fn find_secret_option(rules: &str) -> Option<Range<usize>> {
+    // Every statement comes here, and `contains` is several times as fast as a search for positions.
+    if !rules.contains(BIND_PASSWORD_OPTION) && !rules.contains(RADIUS_SECRET_OPTION) && !rules.contains(URL_OPTION) {
+        return None;
+    }
+
     let passwords = [BIND_PASSWORD_OPTION, RADIUS_SECRET_OPTION].map(|name| rules.match_indices(name).next());
 
     let mut urls = rules.match_indices(URL_OPTION).zip(rules.split(URL_OPTION).skip(1));
