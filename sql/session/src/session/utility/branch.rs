@@ -199,7 +199,7 @@ impl Session {
         let message = format!("the sequences of the branch \"{}\" may repeat numbers of its template", branch.name);
         let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message)
             .with_detail(format!("They were not advanced: {}.", error.message))
-            .with_hint("Renaming the branch advances them again.");
+            .with_hint("Make the branch again, or advance them with setval.");
         self.outbox.add_notice(warning);
     }
 
