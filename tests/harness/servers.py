@@ -1,18 +1,24 @@
 """Starts the systems under test: a cluster of FlareDB processes, and PostgreSQL with synchronous standbys."""
 
+import fcntl
 import glob
+import itertools
 import json
 import os
 import pathlib
 import shutil
 import socket
 import subprocess
+import tempfile
 import time
 from collections.abc import Collection, Iterable
 from typing import Any, Self
 
 READY_SECONDS = 60
 TICKS = os.sysconf("SC_CLK_TCK")
+# Below Linux's ephemeral range, from which the sockets of clients take their ports.
+PORTS = range(14_000, 31_000)
+PORT_LOCKS = pathlib.Path(tempfile.gettempdir(), "flaredb-test-ports")
 
 # What `flaredb ctl` prints, parsed. Its shape depends on the verb.
 Json = Any
@@ -39,11 +45,26 @@ def reference_bin() -> pathlib.Path:
     return pathlib.Path(os.environ["FLAREDB_POSTGRES_BIN"])
 
 
+def reserve_port(port: int) -> bool:
+    """Takes the lock of `tests/src/ports.rs` on a port that nobody listens on, until this process ends."""
+    PORT_LOCKS.mkdir(exist_ok=True)
+    lock = os.open(PORT_LOCKS / str(port), os.O_CREAT | os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        os.close(lock)
+        return False
+    return True
+
+
 def free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in sockets]
-    for s in sockets:
-        s.close()
+    """Ports that no other test and no client's socket takes, also while their node is down."""
+    start = os.getpid() % len(PORTS)
+    candidates = itertools.chain(PORTS[start:], PORTS[:start])
+    ports = list(itertools.islice(filter(reserve_port, candidates), count))
+    if len(ports) < count:
+        raise SystemExit(f"fewer than {count} ports are free between {PORTS.start} and {PORTS.stop}")
     return ports
 
 
@@ -220,7 +241,8 @@ class FlareDB:
         for n in range(self.count):
             output, reason = self.ask(n, "cluster", "wait-ready", "--timeout", str(READY_SECONDS))
             if output is None:
-                raise SystemExit(f"FlareDB: node {n + 1}: {reason}")
+                log = (self.folder / f"node{n + 1}.log").read_text(errors="replace")
+                raise SystemExit(f"FlareDB: node {n + 1}: {reason}\nits log ends with:\n{log[-2000:]}")
 
     def ctl(self, *verb: object) -> Json:
         """Runs `flaredb ctl` through the first node that answers. Ends the program if none does."""
