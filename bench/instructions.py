@@ -1,4 +1,4 @@
-"""The instructions that one node runs for a transaction of pgbench, compared with another build. Needs valgrind.
+"""The instructions that one node runs for a transaction of pgbench, compared with another build.
 
     ./dev bench instructions --baseline BINARY [--transactions 200] [--rounds 5] [--limit 1.02]
 
@@ -17,7 +17,6 @@ import pathlib
 import platform
 import re
 import shlex
-import shutil
 import struct
 import subprocess
 import tempfile
@@ -130,9 +129,6 @@ def least_without_idle(rounds, idle):
 
 def main():
     options = arguments()
-    if not shutil.which("valgrind"):
-        raise SystemExit("valgrind is missing: install it")
-
     use_proc_auxv()
     checks = Checks()
     with counted_node(options.baseline) as baseline, counted_node(os.environ["FLAREDB_BIN"]) as node:

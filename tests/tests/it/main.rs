@@ -26,6 +26,7 @@ mod overload;
 mod public_kv;
 mod replication;
 mod review;
+mod search;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
