@@ -81,6 +81,8 @@ pub struct Membership {
     address: String,
     stamp: Arc<OwnStamp>,
     state: Mutex<BootstrapState>,
+    /// PD's last word on whether a store that this one has replaced awaits its rebuild; `None` before PD's first answer.
+    awaits_rebuild: Mutex<Option<bool>>,
 }
 
 /// The next bootstrap action, which is decided under the state mutex and performed after releasing it.
@@ -99,7 +101,8 @@ impl Membership {
         let record = identity.record.clone();
         let started = identity.store.is_some();
         let founding = FoundingState::new(me, join, proposal, record, started);
-        Membership { address, stamp: Arc::default(), state: Mutex::new(BootstrapState { founding, identity }) }
+        let state = Mutex::new(BootstrapState { founding, identity });
+        Membership { address, stamp: Arc::default(), state, awaits_rebuild: Mutex::default() }
     }
 
     /// Returns this node's gRPC address, as other nodes know it.
@@ -159,6 +162,24 @@ impl Membership {
     /// Persists that this store's predecessors are removed from the cluster.
     pub fn forget_predecessors(&self) -> Result<(), EngineError> {
         self.state.lock().identity.forget_predecessors()
+    }
+
+    /// Records PD's answer to a heartbeat that it has accepted.
+    pub(crate) fn confirm(&self, awaits_rebuild: bool) {
+        *self.awaits_rebuild.lock() = Some(awaits_rebuild);
+    }
+    /// Returns whether PD has accepted a heartbeat of this process.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.awaits_rebuild.lock().is_some()
+    }
+    /// Returns whether this store has taken the place of one whose replicas are not all rebuilt yet.
+    pub fn awaits_rebuild(&self) -> bool {
+        *self.awaits_rebuild.lock() == Some(true)
+    }
+
+    /// Returns why this node must stop, if `request` shows that it founds a cluster in the place of a member of another.
+    pub(crate) fn forgotten_cluster(&self, request: &ProbeRequest) -> Option<String> {
+        self.state.lock().founding.forgotten_cluster(request)
     }
 
     /// Answers another node's request for this node's identity and bootstrap state.

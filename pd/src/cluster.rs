@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proto::{
     KeyRange, Region, RegionId, StoreId,
+    store::EncryptionCounts,
     wire::{self, DiskRoom, RegionStatus, StoreState, StoreStatus},
 };
 
@@ -84,12 +85,33 @@ impl StoreDamage {
 struct StoreView {
     record: wire::Store,
     report: Option<StoreHeartbeat>,
+    claim: Option<AddressClaim>,
+}
+
+/// When a new data directory has first and last asked for a store's address, in ms on PD's monotonic clock.
+#[derive(Clone, Copy, Debug)]
+struct AddressClaim {
+    first_ms: u64,
+    last_ms: u64,
+}
+
+impl AddressClaim {
+    /// Returns whether the new directory still asks.
+    fn is_recent(&self, now: ClockReading) -> bool {
+        now.monotonic_ms.saturating_sub(self.last_ms) <= DISCONNECTED_AFTER_MS
+    }
 }
 
 impl StoreView {
     /// Returns whether PD expects heartbeats from the store: it was neither removed nor replaced.
     fn is_expected(&self) -> bool {
-        !matches!(self.record.state(), StoreState::Removed | StoreState::Down)
+        !matches!(self.record.state(), StoreState::Removed | StoreState::Down) && !self.record.is_replaced()
+    }
+
+    /// Returns whether a new data directory asks for the store's address, and the store has been silent since.
+    fn is_claimed(&self, now: ClockReading) -> bool {
+        let is_unanswered = |claim: &AddressClaim| self.report.as_ref().is_none_or(|r| r.at_ms <= claim.first_ms);
+        self.is_expected() && self.claim.is_some_and(|claim| claim.is_recent(now) && is_unanswered(&claim))
     }
 }
 
@@ -238,7 +260,7 @@ impl Cluster {
     pub fn put_store(&mut self, record: wire::Store) {
         let id = StoreId(record.id);
         let report = self.stores.remove(&id).and_then(|s| s.report);
-        self.stores.insert(id, StoreView { record, report });
+        self.stores.insert(id, StoreView { record, report, claim: None });
     }
 
     /// A store's durable record.
@@ -249,14 +271,37 @@ impl Cluster {
     pub fn store_with_uuid(&self, uuid: &[u8]) -> Option<&wire::Store> {
         self.stores.values().map(|s| &s.record).find(|s| s.uuid == uuid)
     }
-    /// Returns the stores registered at `address`, each with how long it has been silent, in ms.
-    pub fn stores_at<'a>(
-        &'a self,
-        now: ClockReading,
-        address: &'a str,
-    ) -> impl Iterator<Item = (&'a wire::Store, u64)> {
-        let here = self.stores.values().filter(move |s| s.record.address == address);
-        here.map(move |s| (&s.record, self.ms_since_heartbeat(now, s)))
+    /// The records of all stores, by id.
+    pub fn records(&self) -> impl Iterator<Item = &wire::Store> {
+        self.stores.values().map(|view| &view.record)
+    }
+    /// The records of all stores but those that were removed, by id.
+    pub fn members(&self) -> impl Iterator<Item = &wire::Store> {
+        self.records().filter(|store| store.state() != StoreState::Removed)
+    }
+    /// Counts the members by their encryption.
+    pub fn encryption(&self) -> EncryptionCounts {
+        EncryptionCounts::of(self.records())
+    }
+    /// Returns for how many milliseconds this PD has not heard from the store; 0 for an unknown one.
+    pub fn silent_ms(&self, now: ClockReading, store: StoreId) -> u64 {
+        self.stores.get(&store).map_or(0, |view| self.ms_since_heartbeat(now, view))
+    }
+
+    /// Records that a new data directory asks for the store's address, and has to wait for it.
+    pub fn observe_claim(&mut self, now: ClockReading, store: StoreId) {
+        let Some(view) = self.stores.get_mut(&store) else { return };
+        let first_ms = view.claim.filter(|claim| claim.is_recent(now)).map_or(now.monotonic_ms, |claim| claim.first_ms);
+        view.claim = Some(AddressClaim { first_ms, last_ms: now.monotonic_ms });
+    }
+
+    /// Returns whether another data directory has taken the store's place or is about to, until the store is retired.
+    pub fn is_superseded(&self, now: ClockReading, store: StoreId) -> bool {
+        self.stores.get(&store).is_some_and(|view| view.record.is_replaced() || view.is_claimed(now))
+    }
+    /// Returns the stores for which [`Self::is_superseded`] holds.
+    pub fn superseded_ids(&self, now: ClockReading) -> Vec<StoreId> {
+        self.store_ids().filter(|id| self.is_superseded(now, *id)).collect()
     }
 
     /// Records a store's heartbeat.
@@ -428,8 +473,7 @@ impl Cluster {
     }
     /// All stores but those that were removed.
     pub fn member_ids(&self) -> Vec<StoreId> {
-        let members = self.stores.iter().filter(|(_, view)| view.record.state() != StoreState::Removed);
-        members.map(|(id, _)| *id).collect()
+        self.members().map(|store| StoreId(store.id)).collect()
     }
     /// How many regions are known.
     pub fn region_count(&self) -> usize {
@@ -442,13 +486,14 @@ impl Cluster {
 
     fn state(&self, now: ClockReading, view: &StoreView) -> StoreState {
         match view.record.state() {
+            _ if view.record.is_replaced() => StoreState::Down,
             StoreState::Draining => StoreState::Draining,
             StoreState::Removed => StoreState::Removed,
             // The store was replaced, or is about to be.
             StoreState::Down => StoreState::Down,
             _ => match self.ms_since_heartbeat(now, view) {
                 silent_ms if silent_ms > self.down_after_ms => StoreState::Down,
-                silent_ms if silent_ms > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
+                silent_ms if silent_ms > DISCONNECTED_AFTER_MS || view.is_claimed(now) => StoreState::Disconnected,
                 _ if view.report.as_ref().is_some_and(|r| r.damage == StoreDamage::NeedsReplacement) => {
                     StoreState::Damaged
                 }
@@ -606,9 +651,13 @@ impl Cluster {
         self.regions.values().filter(|v| !has_live_leader(v)).count()
     }
 
-    /// Returns whether enough stores have reported, the known regions cover all keys, and each has a connected leader.
+    /// Returns whether enough stores have reported, the known regions cover all keys, each has a connected leader, and
+    /// no replicas of a replaced store await their rebuild.
     pub fn is_ready(&self, now: ClockReading) -> bool {
-        self.has_settled(now) && self.covers_all_keys() && self.without_leader(now) == 0
+        self.has_settled(now)
+            && self.covers_all_keys()
+            && self.without_leader(now) == 0
+            && self.superseded_ids(now).is_empty()
     }
 
     fn covers_all_keys(&self) -> bool {

@@ -125,6 +125,10 @@ pub struct Counts {
     pub regions_under_replicated: u64,
     /// The current number of stores in each state.
     pub stores: BTreeMap<wire::StoreState, u64>,
+    /// The stores whose place another data directory has taken, until their replicas are rebuilt.
+    pub stores_replaced: u64,
+    /// The number of stores with and without a key.
+    pub encryption: proto::store::EncryptionCounts,
 }
 
 /// PD's in-memory state, except the timestamp oracle. It is under one lock, which is never held across an `await`.
@@ -280,6 +284,8 @@ impl Service {
             regions_without_leader: cluster.without_leader(now) as u64,
             regions_under_replicated: violations::under_replicated(cluster, &state.rules, now) as u64,
             stores,
+            stores_replaced: cluster.superseded_ids(now).len() as u64,
+            encryption: cluster.encryption(),
         }
     }
 
@@ -405,6 +411,7 @@ impl Service {
 
     fn cluster_status(&self, now: ClockReading) -> ClusterStatusResponse {
         let state = self.state.lock();
+        let replaced = state.cluster.superseded_ids(now);
         ClusterStatusResponse {
             cluster_id: self.settings.cluster.0,
             pd_leader: Some(self.settings.me.into()),
@@ -413,6 +420,8 @@ impl Service {
             regions: state.cluster.region_count() as u64,
             regions_without_leader: state.cluster.without_leader(now) as u64,
             ready: state.cluster.is_ready(now),
+            replaced_stores: replaced.iter().map(|store| store.0).collect(),
+            replicas_to_rebuild: replaced.iter().map(|store| state.cluster.replicas_on(*store) as u64).sum(),
             version: Some(state.version),
             last_timestamp: self.oracle.lock().tso.last().0,
             ..ClusterStatusResponse::default()

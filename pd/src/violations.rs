@@ -22,7 +22,9 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
     let is_outside = |selector: &LabelSelector, store: StoreId| {
         cluster.store(store).is_some_and(|store| !selector.matches(&store.labels))
     };
-    let is_lost = |store| matches!(cluster.store_state(now, store), None | Some(StoreState::Down));
+    let is_lost = |store| {
+        matches!(cluster.store_state(now, store), None | Some(StoreState::Down)) || cluster.is_superseded(now, store)
+    };
     let voters = view.region.peers.iter().filter(|peer| matches!(peer.role, PeerRole::Voter | PeerRole::IncomingVoter));
     let voters = voters.filter(|peer| !is_lost(peer.store)).count();
 

@@ -63,6 +63,7 @@ pub mod keyspace;
 pub mod placement;
 pub mod region;
 pub mod settings;
+pub mod store;
 pub mod timestamp;
 pub mod units;
 pub mod version;

@@ -162,6 +162,9 @@ pub struct SecurityOptions {
     /// Like --encryption-key-file, with a shell command that prints the master key.
     #[arg(long, value_name = "COMMAND")]
     pub encryption_key_command: Option<String>,
+    /// Lets this node join a cluster with encrypted nodes, although it has no key and stores rows in plain text.
+    #[arg(long)]
+    pub allow_unencrypted: bool,
     /// A shell command that prints the key for a backup schedule that was set with --key-from-nodes.
     #[arg(long, value_name = "COMMAND")]
     pub backup_key_command: Option<String>,
@@ -200,6 +203,8 @@ pub struct Security {
     pub insecure: bool,
     /// Where the master key of the data directory comes from; `None` if that is not encrypted.
     pub master_key: Option<KeySource>,
+    /// What the node tells PD about its encryption.
+    pub encryption: proto::wire::StoreEncryption,
     /// The shell command that prints the key of scheduled backups.
     pub backup_key_command: Option<String>,
 }
@@ -226,8 +231,14 @@ impl Security {
 
         let master_key = KeySource::from_flags(options.encryption_key_file, options.encryption_key_command)
             .context("--encryption-key-file and --encryption-key-command")?;
+        let encryption = match master_key {
+            Some(_) => proto::wire::StoreEncryption::On,
+            None if options.allow_unencrypted => proto::wire::StoreEncryption::Waived,
+            None => proto::wire::StoreEncryption::Off,
+        };
+
         let backup_key_command = options.backup_key_command;
-        Ok(Security { node_tls, sql_tls, sql_tls_required, insecure, master_key, backup_key_command })
+        Ok(Security { node_tls, sql_tls, sql_tls_required, insecure, master_key, encryption, backup_key_command })
     }
 }
 

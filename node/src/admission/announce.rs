@@ -140,6 +140,11 @@ impl Admission {
 
             let now = self.drivers.clock.now();
             settled_at.retain(|_, time| now.since(*time) < RENEWAL_INTERVAL);
+            // A sole founder that was wiped must hear of its cluster before clients use the one that it has founded.
+            if let [sole_founder] = &self.join[..] {
+                settled_at.remove(sole_founder);
+            }
+
             let mut addresses = self.peer_addresses();
             addresses.retain(|address| !settled_at.contains_key(address));
 

@@ -274,7 +274,12 @@ impl Admission {
 
     /// Probes `address`. With `incarnation`, it asks the node there to admit that process.
     async fn probe(&self, address: &str, incarnation: Option<Incarnation>) -> Result<ProbeResponse, CallError> {
-        let request = ProbeRequest { incarnation, ..self.membership.question() };
+        // A process that PD has never answered may be left over from a cluster that was given up.
+        let is_at_address = |store: StoreId| self.book.address(store).as_deref() == Some(address);
+        let calls_member = self.membership.is_confirmed() && self.book.stores().into_iter().any(is_at_address);
+        let member_address = if calls_member { address.to_owned() } else { String::new() };
+
+        let request = ProbeRequest { incarnation, member_address, ..self.membership.question() };
         let timeout = self.probe_timeouts.lock().get(address).copied().unwrap_or(PROBE_TIMEOUT_MIN);
         let sent_at = self.drivers.clock.now();
         let answer = match select(self.drivers.rpc.probe(address, request), self.drivers.clock.sleep(timeout)).await {

@@ -19,6 +19,9 @@
 //! 3. A data directory is identified by its random UUID, not by its address. A wiped founder becomes a new store, and
 //!    never reuses its old peer ids, whose votes it has forgotten.
 //!
+//! A sole founder has nobody to ask, so after a wipe it does found again. The members of its former cluster keep calling
+//! its address, and the first call stops it.
+//!
 //! `FoundingState` takes the other nodes' answers once per round, and returns the next step. It does no I/O:
 //! `Membership` probes, syncs and sends records. After its store has started, a node never takes part in a bootstrap
 //! again.
@@ -233,6 +236,24 @@ impl FoundingState {
             ))
         };
         answers.iter().find_map(foreign)
+    }
+
+    /// Returns an error message if this node is a sole founder, and the caller's running cluster has a store at its address.
+    pub fn forgotten_cluster(&self, request: &ProbeRequest) -> Option<String> {
+        let me = &self.me.address;
+        let cluster_id = request.incarnation.as_ref()?.cluster_id;
+        let is_member = self.stored_record.as_ref().is_some_and(|record| record.cluster_id == cluster_id);
+        let is_sole_founder = self.founders.iter().all(|founder| founder == me);
+        if is_member || !is_sole_founder || request.member_address != *me {
+            return None;
+        }
+
+        let caller = &request.address;
+        Some(format!(
+            "{me} is a member of the running cluster {cluster_id:x}, but has lost its data directory, and must not found \
+             another cluster. Start it with its old directory, or with an empty one and --join {caller}. To begin anew, \
+             stop {caller} and the other nodes of that cluster first"
+        ))
     }
 
     fn step_without_record(&self, answers: &ProbeResults) -> Step {

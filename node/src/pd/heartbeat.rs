@@ -335,7 +335,10 @@ impl Heartbeat {
                 if let Some(grant) = &answer.safe_point {
                     self.old_versions.granted(requested_at, grant);
                 }
-                self.learn_settings(&answer);
+                if answer.refusal.is_empty() {
+                    self.membership.confirm(answer.awaits_rebuild);
+                    self.learn_settings(&answer);
+                }
                 if answer.may_replace {
                     self.store.damage().allow_replacement();
                 }
@@ -390,11 +393,8 @@ impl Heartbeat {
         }
     }
 
-    /// Takes the cluster's settings from PD's response, unless that is a refusal.
+    /// Takes the cluster's settings from PD's response.
     fn learn_settings(&self, answer: &HeartbeatResponse) {
-        if !answer.refusal.is_empty() {
-            return;
-        }
         self.pd.settings().learn(answer, self.record.flags.unwrap_or_default());
 
         let split_bytes = self.pd.settings().in_force().value(Setting::SplitSize);

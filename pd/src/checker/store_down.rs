@@ -33,7 +33,13 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         return repair(steps, format!("a learner on {}, which is down", lost.store));
     }
 
-    let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
+    let best = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
+    let crowding_with =
+        |store: StoreId| placement::crowding(scheduling_view, kept_stores.iter().copied().chain([store]));
+    // A successor that is busy with other replicas is worth waiting for if the region would otherwise lose a zone.
+    let successor = successor_of(scheduling_view, view, lost.store);
+    let to = successor.filter(|store| crowding_with(*store) < crowding_with(best)).unwrap_or(best);
+
     let steps = placement::replace(scheduling_view, view, &[to], &[lost.store])?;
     if view.is_on(to) {
         return repair(steps, format!("{} is down; the learner on {to} takes its place", lost.store));
@@ -42,4 +48,12 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     let left = kept_stores.len();
     let all = stores.len();
     repair(steps, format!("{} is down; {left} of {all} replicas are left, {to} is to have one", lost.store))
+}
+
+/// Returns the store that has taken the place of `lost`, if it can take a replica of the region and has none.
+fn successor_of(scheduling_view: &SchedulingView<'_>, view: &RegionView, lost: StoreId) -> Option<StoreId> {
+    let cluster = scheduling_view.cluster;
+    let replaced = cluster.store(lost).filter(|store| store.is_replaced())?;
+    let successor = StoreId(cluster.members().find(|store| store.address == replaced.replaced_at)?.id);
+    (scheduling_view.may_hold(view, successor) && !view.is_on(successor)).then_some(successor)
 }

@@ -42,7 +42,13 @@ pub fn look(op: &Operator, cluster: &Cluster) -> OperatorProgress {
     if let Some(reason) = unexpected_change(op, step_index, view) {
         return OperatorProgress::Astray(reason);
     }
-    OperatorProgress::At(step_index)
+
+    // Otherwise the operator would hold up the region's repair until its step times out.
+    let is_replaced = |store: &StoreId| cluster.store(*store).is_some_and(|record| record.is_replaced());
+    match op.plan.arrivals().chain(op.plan.promotions()).find(is_replaced) {
+        Some(store) if step_index < steps.len() => OperatorProgress::Astray(format!("{store} was replaced")),
+        _ => OperatorProgress::At(step_index),
+    }
 }
 
 fn is_done(step: &Step, op: &Operator, view: &RegionView) -> bool {

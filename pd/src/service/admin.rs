@@ -13,7 +13,7 @@ use proto::{
     },
 };
 
-use super::{RequestError, Service, State, stores::record_write};
+use super::{RequestError, Service, State};
 use crate::{
     ClockReading,
     checker::merge_regions,
@@ -97,11 +97,10 @@ impl Service {
             updated_store_record(&state, now, id, change).map_err(RequestError::Refused)?
         };
 
-        // The record is durable before PD acts on it, so that a new PD finds the same state.
         if let Some(record) = updated_record {
-            self.write(vec![record_write(&record)]).await?;
-            tracing::info!(store = id.0, state = record.state().as_str_name(), "a store's state was set");
-            self.state.lock().cluster.put_store(record);
+            let state_name = record.state().as_str_name();
+            self.put_store(record).await?;
+            tracing::info!(store = id.0, state = state_name, "a store's state was set");
         }
 
         let state = self.state.lock();
@@ -175,7 +174,12 @@ fn updated_store_record(
         StoreChange::Remove => StoreState::Removed,
     };
 
-    if current_state == to {
+    // PD may have retired the store a moment before the request. It is drained then, but could still return.
+    let is_retired = current_state == StoreState::Removed && !known_store.replaced_at.is_empty();
+    if is_retired && to == StoreState::Removed {
+        return Ok(Some(wire::Store { replaced_at: String::new(), ..known_store.clone() }));
+    }
+    if current_state == to || (is_retired && to == StoreState::Draining) {
         return Ok(None);
     }
     if current_state == StoreState::Removed {
@@ -198,7 +202,9 @@ fn updated_store_record(
         }
         _ => {}
     }
-    Ok(Some(wire::Store { state: to as i32, ..known_store.clone() }))
+
+    let replaced_at = if to == StoreState::Removed { String::new() } else { known_store.replaced_at.clone() };
+    Ok(Some(wire::Store { state: to as i32, replaced_at, ..known_store.clone() }))
 }
 
 /// Checks that enough other stores can take the replicas of store `id`, before it is drained.

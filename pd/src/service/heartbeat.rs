@@ -2,11 +2,11 @@
 
 use proto::{
     PD_REGION, PeerId, RegionId, StoreId,
-    wire::{HeartbeatRequest, HeartbeatResponse, StaleReplica, Store},
+    wire::{HeartbeatRequest, HeartbeatResponse, StaleReplica, Store, StoreState},
 };
 
-use super::{Service, State, stores::record_write};
-use crate::{ClockReading, Cluster, MetaError, cluster::ReportOutcome, operator::OperatorId, replacement};
+use super::{Service, State};
+use crate::{ClockReading, Cluster, MetaError, cluster::ReportOutcome, operator::OperatorId, replacement, succession};
 
 impl Service {
     /// Processes a store's heartbeat and responds with the steps to execute. Fails if this node is no longer PD.
@@ -28,6 +28,7 @@ impl Service {
                 let safe_point = self.on_gc_report(now, store, request.safe_point.as_ref());
                 self.apply_heartbeat(now, request);
                 self.permit_replacement(now, store).await?;
+                self.advance_successions(now).await?;
                 (String::new(), stale, Some(safe_point))
             }
         };
@@ -41,6 +42,7 @@ impl Service {
         let gone = stale.iter().filter_map(|replica| region_if_replica_removed(&state.cluster, replica)).collect();
         // Until its first report, a new PD knows only the region's initial peers. Nodes must not search for PD there.
         let pd_region = state.cluster.region(PD_REGION).filter(|view| view.term > proto::Term(0));
+        let address = state.cluster.store(store).map_or("", |record| record.address.as_str());
         Ok(HeartbeatResponse {
             pd_term: self.settings.term.0,
             refusal,
@@ -51,6 +53,7 @@ impl Service {
             store_count: state.cluster.store_count() as u64,
             removed,
             may_replace: is_admitted && replacement::is_given_up(&state.cluster, store),
+            awaits_rebuild: succession::awaits_rebuild(&state.cluster, address),
             safe_point,
             version: Some(state.version),
             settings: Some(state.settings_in_force()),
@@ -115,14 +118,14 @@ impl Service {
                 "store {} has another data directory: its UUID does not match the registered one",
                 reported_store.id
             )),
-            Some(known_store) if known_store.state() == proto::wire::StoreState::Removed => {
+            Some(known_store) if stays_removed(&state.cluster, known_store, reported_store) => {
                 Some(format!("store {} was removed from the cluster", reported_store.id))
             }
             Some(_) => reported_store.reported_build().check(state.version).err(),
         }
     }
 
-    /// Returns whether the heartbeat comes from a store that an administrator has removed.
+    /// Returns whether the heartbeat comes from a store that was removed, and may not return.
     fn was_removed(&self, request: &HeartbeatRequest) -> bool {
         let Some(reported_store) = reported_store_of(request).filter(|_| request.cluster_id == self.settings.cluster.0)
         else {
@@ -131,39 +134,31 @@ impl Service {
         let state = self.state.lock();
         let known_store =
             state.cluster.store(StoreId(reported_store.id)).filter(|store| store.uuid == reported_store.uuid);
-        known_store.is_some_and(|store| store.state() == proto::wire::StoreState::Removed)
+        known_store.is_some_and(|store| stays_removed(&state.cluster, store, reported_store))
     }
 
     /// Persists the store's record if the heartbeat shows new addresses, labels, flags or a new boot id.
     async fn update_store_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(reported_store) = reported_store_of(request) else { return Ok(()) };
-        let updated_record = |store: &Store| {
-            // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
-            let is_replaced = store.state() == proto::wire::StoreState::Down;
-            let new = Store {
-                address: reported_store.address.clone(),
-                sql_address: reported_store.sql_address.clone(),
-                http_address: reported_store.http_address.clone(),
-                labels: proto::placement::separate_labels(&reported_store.labels),
-                flags: reported_store.flags,
-                boot_id: reported_store.boot_id,
-                build: reported_store.build.clone(),
-                synced_version: reported_store.synced_version,
-                state: if is_replaced { proto::wire::StoreState::Up as i32 } else { store.state },
-                ..store.clone()
-            };
-            let is_current_process = reported_store.boot_id >= store.boot_id.saturating_add(u64::from(is_replaced));
-            (is_current_process && new != *store).then_some(new)
+        let check_store = || {
+            let cluster = &self.state.lock().cluster;
+            let known_store = cluster.store(StoreId(reported_store.id))?;
+            let new = updated_record(cluster, known_store, reported_store)?;
+            Some((new, succession::replaced_by_return(cluster, known_store, reported_store)))
         };
-
-        let check_store = || self.state.lock().cluster.store(StoreId(reported_store.id)).and_then(updated_record);
         if check_store().is_none() {
             return Ok(());
         }
 
         // Check again under the lock, because another request may have changed the record meanwhile.
         let _writer = self.write_lock.lock().await;
-        let Some(new) = check_store() else { return Ok(()) };
+        let Some((new, replaced)) = check_store() else { return Ok(()) };
+
+        // The store's own record goes last: until it is written, the next heartbeat repeats all of this.
+        for record in replaced {
+            tracing::warn!(store = record.id, by = new.id, "a store loses its address to the one that it had replaced");
+            self.put_store(record).await?;
+        }
         tracing::info!(store = new.id, address = new.address, "a store's record changed");
         self.write_and_adopt_flags(Some(new)).await
     }
@@ -173,7 +168,7 @@ impl Service {
         let check_store = || {
             let cluster = &self.state.lock().cluster;
             let known_store = cluster.store(store).filter(|_| replacement::may_replace(cluster, now, store))?;
-            Some(Store { state: proto::wire::StoreState::Down as i32, ..known_store.clone() })
+            Some(Store { state: StoreState::Down as i32, ..known_store.clone() })
         };
         if check_store().is_none() {
             return Ok(());
@@ -183,9 +178,8 @@ impl Service {
         // replicas.
         let _writer = self.write_lock.lock().await;
         let Some(new) = check_store() else { return Ok(()) };
-        self.write(vec![record_write(&new)]).await?;
-        tracing::warn!(store = new.id, "a damaged store may be replaced");
-        self.state.lock().cluster.put_store(new);
+        self.put_store(new).await?;
+        tracing::warn!(store = store.0, "a damaged store may be replaced");
         Ok(())
     }
 
@@ -227,6 +221,41 @@ impl Service {
             self.notify_change();
         }
     }
+}
+
+/// Returns whether the store `known` was removed, and does not return with the heartbeat `reported`.
+fn stays_removed(cluster: &Cluster, known: &Store, reported: &Store) -> bool {
+    known.state() == StoreState::Removed && !succession::returns(cluster, known, reported)
+}
+
+/// Returns the record of the store `known` after the heartbeat `reported`, unless that changes nothing.
+fn updated_record(cluster: &Cluster, known: &Store, reported: &Store) -> Option<Store> {
+    // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
+    let is_given_up = known.state() == StoreState::Down;
+    let is_current_process = reported.boot_id >= known.boot_id.saturating_add(u64::from(is_given_up));
+    if !is_current_process || stays_removed(cluster, known, reported) {
+        return None;
+    }
+
+    let mut new = Store {
+        address: reported.address.clone(),
+        sql_address: reported.sql_address.clone(),
+        http_address: reported.http_address.clone(),
+        labels: proto::placement::separate_labels(&reported.labels),
+        flags: reported.flags,
+        encryption: reported.encryption,
+        boot_id: reported.boot_id,
+        build: reported.build.clone(),
+        synced_version: reported.synced_version,
+        ..known.clone()
+    };
+    if is_given_up || known.state() == StoreState::Removed {
+        new.set_state(StoreState::Up);
+    }
+    if succession::returns(cluster, known, reported) {
+        new.replaced_at.clear();
+    }
+    (new != *known).then_some(new)
 }
 
 /// Returns the region's current metadata if `replica` has been removed from it, that is, if the leader has reported a

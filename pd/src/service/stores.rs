@@ -1,4 +1,4 @@
-//! Loads the stores' records, and registers new stores.
+//! Loads the stores' records, registers new stores, and retires those that they have replaced.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,10 @@ use proto::{
 };
 
 use super::{RequestError, Service};
-use crate::{ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
+use crate::{
+    ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, encryption, ids::Sequence, keys,
+    succession,
+};
 
 /// The maximum number of stores in a cluster, not counting removed ones. It is below [`StoreId::PID_PREFIXES`].
 const MAX_STORES: usize = 1_000;
@@ -102,7 +105,7 @@ impl Service {
         requested_store: wire::Store,
         predecessors: &[u64],
     ) -> Result<u64, RequestError> {
-        let evicted = self.stores_to_evict(now, &requested_store.address, predecessors)?;
+        let evicted = self.stores_to_evict(now, &requested_store, predecessors)?;
         let allocated = {
             let mut state = self.state.lock();
             let live_stores = state.cluster.member_ids();
@@ -125,40 +128,78 @@ impl Service {
         Ok(id)
     }
 
-    /// Frees `address` for a new store, for example after a data directory was wiped. Returns the records of the old
-    /// stores at that address, with the address cleared. Fails if such a store is still sending heartbeats.
+    /// Makes room for `newcomer`, for example after a data directory was wiped. Returns the new records of the stores
+    /// that it replaces: those at its address, and its damaged `predecessors`, which are known to have stopped.
     ///
-    /// The new store's `predecessors` are known to have stopped. They are returned too, marked as down.
+    /// Fails if a store at that address is still sending heartbeats, or if the newcomer may not join.
     fn stores_to_evict(
         &self,
         now: ClockReading,
-        address: &str,
+        newcomer: &wire::Store,
         predecessors: &[u64],
     ) -> Result<Vec<wire::Store>, RequestError> {
-        let state = self.state.lock();
-        if state.cluster.member_ids().len() >= MAX_STORES {
+        let cluster = &mut self.state.lock().cluster;
+        if cluster.members().count() >= MAX_STORES {
             return Err(RequestError::Refused(format!("the cluster has {MAX_STORES} stores already")));
         }
 
-        let mut evicted = Vec::new();
-        let replaced = predecessors.iter().filter_map(|id| state.cluster.store(StoreId(*id)));
-        for store in replaced.filter(|store| store.state() != wire::StoreState::Removed) {
-            tracing::warn!(store = store.id, address, "a damaged store is replaced");
-            evicted.push(wire::Store { address: String::new(), state: wire::StoreState::Down as i32, ..store.clone() });
+        let address = newcomer.address.as_str();
+        let is_predecessor = |store: &wire::Store| predecessors.contains(&store.id);
+        let replaced =
+            Vec::from_iter(cluster.members().filter(|store| store.address == address || is_predecessor(store)));
+        encryption::check_newcomer(cluster, newcomer, &replaced).map_err(RequestError::Refused)?;
+
+        let occupants = cluster.records().filter(|store| store.address == address && !is_predecessor(store));
+        let silences = Vec::from_iter(occupants.map(|store| (store.id, cluster.silent_ms(now, StoreId(store.id)))));
+        if let Some((id, silent_ms)) = silences.into_iter().find(|(_, ms)| *ms <= DISCONNECTED_AFTER_MS) {
+            cluster.observe_claim(now, StoreId(id));
+            return Err(RequestError::Busy(format!(
+                "the address {address}: store {id} was heard of there {silent_ms} ms ago, a new store may have it after \
+                 {DISCONNECTED_AFTER_MS} ms"
+            )));
         }
 
-        let others = state.cluster.stores_at(now, address).filter(|(store, _)| !predecessors.contains(&store.id));
-        for (store, silent_ms) in others {
-            if silent_ms <= DISCONNECTED_AFTER_MS {
-                return Err(RequestError::Busy(format!(
-                    "the address {address}: store {} was heard of there {silent_ms} ms ago, a new store may have it \
-                     after {DISCONNECTED_AFTER_MS} ms",
-                    store.id
-                )));
+        let mut evicted = Vec::new();
+        for store in replaced {
+            let mut record = succession::replaced(store, address);
+            if is_predecessor(store) {
+                record.set_state(wire::StoreState::Down);
+                tracing::warn!(store = store.id, address, "a damaged store is replaced");
+            } else {
+                tracing::warn!(store = store.id, address, "a store loses its address to another data directory");
             }
-            tracing::warn!(store = store.id, address, "a store loses its address to another data directory");
-            evicted.push(wire::Store { address: String::new(), ..store.clone() });
+            evicted.push(record);
         }
+
+        let removed = cluster.records().filter(|store| store.state() == wire::StoreState::Removed);
+        let removed_here = removed.filter(|store| store.address == address);
+        evicted.extend(removed_here.map(|store| wire::Store { address: String::new(), ..store.clone() }));
         Ok(evicted)
+    }
+
+    /// Retires the replaced stores whose replicas are rebuilt.
+    pub(super) async fn advance_successions(&self, now: ClockReading) -> Result<(), MetaError> {
+        let due_records = || succession::due_records(&self.state.lock().cluster, now);
+        if due_records().is_empty() {
+            return Ok(());
+        }
+
+        // Check again under the lock, because a store may have returned meanwhile.
+        let _writer = self.write_lock.lock().await;
+        for record in due_records() {
+            if record.state() == wire::StoreState::Removed {
+                tracing::info!(store = record.id, "all replicas of a replaced store are rebuilt, and it is removed");
+            }
+            self.put_store(record).await?;
+        }
+        Ok(())
+    }
+
+    /// Persists a store's record before PD acts on it, so that a new PD finds the same. The caller must hold
+    /// `write_lock`.
+    pub(super) async fn put_store(&self, record: wire::Store) -> Result<(), MetaError> {
+        self.write(vec![record_write(&record)]).await?;
+        self.state.lock().cluster.put_store(record);
+        Ok(())
     }
 }

@@ -72,6 +72,13 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
         findings.push(Finding { severity: Severity::Warning, text, page: "stores" });
     }
 
+    if snapshot.stores.iter().any(|store| store.is_encrypted == Some(true)) {
+        for store in snapshot.stores.iter().filter(|store| store.is_encrypted == Some(false)) {
+            let text = format!("Store {} is not encrypted, although others are", store.id);
+            findings.push(Finding { severity: Severity::Warning, text, page: "stores" });
+        }
+    }
+
     let lost_stores: Vec<u64> = snapshot.stores.iter().filter(|s| s.is_unreachable()).map(|store| store.id).collect();
     let missing = |region: &RegionView| region.voters.iter().filter(|store| lost_stores.contains(store)).count();
     let has_quorum = |region: &RegionView| 2 * missing(region) < region.voters.len();
@@ -103,6 +110,10 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
 fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
     let finding =
         |severity, condition: &str, page| Finding { severity, text: format!("Store {} {condition}", store.id), page };
+    if store.is_replaced {
+        let condition = "has lost its data directory: stop no other node until its replicas are rebuilt";
+        return vec![finding(Severity::Critical, condition, "stores")];
+    }
     if store.is_unreachable() {
         return vec![finding(Severity::Critical, &format!("is {}", store.state), "stores")];
     }
@@ -156,6 +167,19 @@ mod tests {
         let texts = texts(&snapshot, Activity::default());
         assert_eq!(texts[0], "Store 1 has a clock that is 60 s behind the cluster's time");
         assert!(texts[1].starts_with("The clocks have jumped 3600 s ahead"), "{texts:?}");
+    }
+
+    #[test]
+    fn a_replaced_store_and_one_without_a_key_are_reported() {
+        let mut snapshot = test_snapshot(0, &[1]);
+        snapshot.stores[0].is_encrypted = Some(false);
+        assert!(texts(&snapshot, Activity::default()).is_empty());
+
+        snapshot.stores[1].is_encrypted = Some(true);
+        snapshot.stores[1].is_replaced = true;
+        let texts = texts(&snapshot, Activity::default());
+        assert!(texts[0].starts_with("Store 2 has lost its data directory"), "{texts:?}");
+        assert_eq!(texts[1..], ["Store 1 is not encrypted, although others are"]);
     }
 
     #[test]

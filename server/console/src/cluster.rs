@@ -55,6 +55,10 @@ pub struct StoreView {
     pub relayed_stores: Vec<u64>,
     /// The node's wall clock minus cluster time, in milliseconds; 0 unless the clock is far off.
     pub clock_skew_ms: i64,
+    /// Whether another data directory has taken the store's place, so that its replicas are being rebuilt.
+    pub is_replaced: bool,
+    /// Whether the store's files are encrypted, if it has told.
+    pub is_encrypted: Option<bool>,
 }
 
 impl StoreView {
@@ -77,6 +81,8 @@ impl StoreView {
             slow_score: status.slow_score,
             relayed_stores: status.relayed_stores.clone(),
             clock_skew_ms: status.clock_skew_ms,
+            is_replaced: store.is_replaced(),
+            is_encrypted: store.is_encrypted(),
         })
     }
 

@@ -12,6 +12,7 @@ use platform::{
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
+    store::EncryptionCounts,
     wire::{
         ClusterStatusRequest, ClusterStatusResponse, ConfirmTimeRequest, FinalizeUpgradeRequest, PurgeRequest,
         StoreState,
@@ -27,7 +28,8 @@ use crate::output::{Output, Table};
 pub(super) enum ClusterCommand {
     /// Shows whether the cluster is ready, its numbers of stores and regions, and the PD leader.
     Status,
-    /// Waits until every region has a leader and the node at --endpoint serves SQL.
+    /// Waits until every region has a leader, the replicas of replaced stores are rebuilt, and the node at --endpoint
+    /// serves SQL.
     WaitReady {
         /// The maximum time to wait.
         #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
@@ -153,6 +155,7 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         "stores",
         "regions",
         "regions_without_leader",
+        "replicas_to_rebuild",
         "pd_leader_store",
         "pd_term",
         "last_timestamp",
@@ -160,6 +163,7 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         "unconfirmed_jump_ms",
         "gc_safe_point",
         "cluster_version",
+        "encryption",
     ]);
     table.row(vec![
         json!(format!("{:016x}", status.cluster_id)),
@@ -168,6 +172,7 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         json!(status.stores.len()),
         json!(status.regions),
         json!(status.regions_without_leader),
+        json!(status.replicas_to_rebuild),
         leader_value(status.pd_leader.as_ref()),
         json!(status.pd_term),
         json!(status.last_timestamp),
@@ -175,6 +180,7 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         json!(history.unconfirmed_jump_ms()),
         json!(status.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
         json!(status.version.unwrap_or_default().active),
+        json!(EncryptionCounts::of(status.stores.iter().filter_map(|status| status.store.as_ref())).name()),
     ]);
     table
 }
@@ -197,6 +203,11 @@ async fn wait_ready(
                 return Ok(table.render_one(output));
             }
             Ok(cluster) if cluster.ready => "this node does not serve SQL yet".to_owned(),
+            Ok(cluster) if cluster.replicas_to_rebuild > 0 => format!(
+                "{} replicas of the replaced stores {:?} are not rebuilt yet, and {} regions have no leader; see \
+                 `flaredb ctl operator list` and `flaredb ctl region list`",
+                cluster.replicas_to_rebuild, cluster.replaced_stores, cluster.regions_without_leader
+            ),
             Ok(cluster) if cluster.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
             Ok(cluster) => format!("{} of {} regions have no leader", cluster.regions_without_leader, cluster.regions),
             Err(status)
