@@ -77,8 +77,8 @@ impl StandbyView {
 
 /// The states of a slot.
 pub const SLOT_STATES: [&str; 3] = ["active", "inactive", "lost"];
-/// The states of a subscription.
-pub const SUBSCRIPTION_STATES: [&str; 4] = ["applying", "copying", "disabled", "failing"];
+/// The states of a subscription. It is `starting` while it is enabled and has no error, but no node runs it.
+pub const SUBSCRIPTION_STATES: [&str; 5] = ["applying", "copying", "disabled", "failing", "starting"];
 
 /// The slots, subscriptions and backups of the whole cluster.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -94,16 +94,18 @@ pub struct ReplicationStatus {
 }
 
 impl ReplicationStatus {
-    /// Returns a warning for each lost slot, failing subscription and failing backup schedule, and for a standby that
-    /// is behind.
+    /// Returns a warning for each lost slot and each subscription that fails or does not run, for a failing backup
+    /// schedule, and for a standby that is behind.
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         let slots = self.slots.iter().filter(|slot| slot.state == "lost");
         let subscriptions = self.subscriptions.iter().filter(|subscription| subscription.state == "failing");
+        let unattended = self.subscriptions.iter().filter(|subscription| subscription.state == "starting");
         let backups = self.backup.iter().filter(|backup| backup.error.is_some());
         let warning = |text: String, page: &'static str| Finding { severity: Severity::Warning, text, page };
         slots
             .map(|slot| format!("Replication slot {} is lost", slot.name))
             .chain(subscriptions.map(|subscription| format!("Subscription {} is failing", subscription.name)))
+            .chain(unattended.map(|subscription| format!("No node runs subscription {}", subscription.name)))
             .map(move |text| warning(text, "replication"))
             .chain(backups.map(move |_| warning("Scheduled backups are failing".to_owned(), "backups")))
             .chain(self.standby.iter().filter_map(StandbyView::problem).map(move |text| warning(text, "backups")))

@@ -40,11 +40,14 @@ async fn slots(gateway: &Arc<Gateway>) -> SqlResult<Vec<SlotView>> {
 }
 
 async fn subscriptions(gateway: &Arc<Gateway>) -> SqlResult<Vec<SubscriptionView>> {
+    // A standby runs its subscriptions only after its promotion.
+    let is_standby = gateway.known_catalog().is_standby();
     let views = system::cluster::subscriptions::status_of_all(gateway).await?.into_iter().map(|subscription| {
         SubscriptionView {
             state: match (&subscription.error, subscription.enabled, subscription.tables_copying) {
                 (Some(_), ..) => "failing",
                 (None, false, _) => "disabled",
+                (None, true, _) if !subscription.is_running && !is_standby => "starting",
                 (None, true, 0) => "applying",
                 (None, true, _) => "copying",
             },

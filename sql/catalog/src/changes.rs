@@ -64,6 +64,8 @@ pub struct CatalogChanges {
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
     pub ended_values: Vec<u64>,
+    /// Whether the commit derives the database's whole summary anew, instead of following these changes.
+    pub renews_summary: bool,
     /// What the transaction saw when it made the changes.
     pub base: ChangeBase,
 }

@@ -38,6 +38,7 @@ mod seen_catalogs;
 pub mod sequence;
 pub mod split;
 pub mod statement_statistics;
+pub mod summary_repair;
 pub mod supervisor;
 mod table_loads;
 pub mod table_locks;

@@ -125,10 +125,21 @@ impl Summary {
         if concerns(TableDescriptor::has_placement) {
             summary.placement = new.placed_tables();
         }
-        summary.has_subscriptions = new.subscriptions().next().is_some();
-        summary.has_cron = new.extension(pg::extensions::pg_cron::NAME).is_some();
-        summary.has_statement_statistics = new.extension(STATEMENT_STATISTICS_EXTENSION).is_some();
-        Some(summary).filter(|summary| *summary != Summary::default())
+        summary.with_objects_of(new)
+    }
+
+    /// Derives the summary of a database from all of its `catalog`, at catalog `version`.
+    pub(crate) fn of(catalog: &CatalogSnapshot, version: u64) -> Option<Summary> {
+        let ttl_version = if catalog.tables_with_ttl().next().is_some() { version } else { 0 };
+        Summary { ttl_version, placement: catalog.placed_tables(), ..Summary::default() }.with_objects_of(catalog)
+    }
+
+    /// Returns this summary with the subscriptions and extensions of `catalog`; `None` if it is empty then.
+    fn with_objects_of(mut self, catalog: &CatalogSnapshot) -> Option<Summary> {
+        self.has_subscriptions = catalog.subscriptions().next().is_some();
+        self.has_cron = catalog.extension(pg::extensions::pg_cron::NAME).is_some();
+        self.has_statement_statistics = catalog.extension(STATEMENT_STATISTICS_EXTENSION).is_some();
+        Some(self).filter(|summary| *summary != Summary::default())
     }
 
     fn has(&self, feature: Feature) -> bool {
@@ -146,6 +157,21 @@ impl CatalogSnapshot {
     pub fn databases_with(&self, feature: Feature) -> impl Iterator<Item = &Database> {
         let summaries = self.cluster.summaries.by_database.iter();
         summaries.filter(move |(_, summary)| summary.has(feature)).filter_map(|(id, _)| self.database_by_id(*id))
+    }
+
+    /// Names what this database's stored summary has wrong. The catalog must be a committed one, at the
+    /// [cluster's version](crate::LeasedCatalog::load_at_cluster_version).
+    pub fn summary_faults(&self) -> Vec<&'static str> {
+        let stored = self.cluster.summaries.get(self.database_id()).cloned().unwrap_or_default();
+        let derived = Summary::of(self, self.version).unwrap_or_default();
+        let parts = [
+            ("row-level TTL", stored.has(Feature::Ttl) == derived.has(Feature::Ttl)),
+            ("subscriptions", stored.has_subscriptions == derived.has_subscriptions),
+            ("placement", stored.placement == derived.placement),
+            (pg::extensions::pg_cron::NAME, stored.has_cron == derived.has_cron),
+            (STATEMENT_STATISTICS_EXTENSION, stored.has_statement_statistics == derived.has_statement_statistics),
+        ];
+        parts.into_iter().filter(|(_, agrees)| !agrees).map(|(name, _)| name).collect()
     }
 
     /// Returns true if any database has the extension `pg_stat_statements`, so that the statements of all are counted.

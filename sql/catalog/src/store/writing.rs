@@ -213,7 +213,9 @@ impl CatalogCommit {
         }
 
         // For a change of the cluster part alone, `old` need not have the database's objects.
-        if !records.is_empty() {
+        if changes.renews_summary {
+            self.set_summary(database, Summary::of(new, self.old.version + 1));
+        } else if !records.is_empty() {
             let changed_table_ids = Vec::from_iter(changes.put.iter().chain(&changes.dropped).map(|table| table.id));
             self.set_summary(database, Summary::after(old, new, &changed_table_ids, self.old.version + 1));
         }

@@ -41,6 +41,8 @@ pub struct SubscriptionStatus {
     pub database: String,
     /// False after DISABLE, or after an error with `disable_on_error`.
     pub enabled: bool,
+    /// Whether a node runs its worker.
+    pub is_running: bool,
     /// The number of tables whose first copy is not complete.
     pub tables_copying: u32,
     /// How far the tables are behind the publisher, by the two servers' clocks. `None` before the first stream.
@@ -292,11 +294,11 @@ pub(crate) async fn subscription_states(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<Vec<SubscriptionStatus>> {
     let txn = client.begin().await?;
-    let overviews = SubscriptionOverview::read_all(&txn, catalog).await?;
-    let status = |overview: &SubscriptionOverview<'_>| SubscriptionStatus {
+    let status = |overview: &SubscriptionOverview<'_>, is_running: bool| SubscriptionStatus {
         name: overview.object.name.clone(),
         database: catalog.own_database().name,
         enabled: overview.is_enabled,
+        is_running,
         tables_copying: overview.tables_copying() as u32,
         lag: overview.lag(client, &txn),
         error: overview.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
@@ -304,7 +306,13 @@ pub(crate) async fn subscription_states(
             detail => format!("{}: {detail}", failure.message),
         }),
     };
-    Ok(overviews.iter().map(status).collect())
+
+    let mut statuses = Vec::new();
+    for overview in SubscriptionOverview::read_all(&txn, catalog).await? {
+        let is_running = overview.pid(client).await?.is_some();
+        statuses.push(status(&overview, is_running));
+    }
+    Ok(statuses)
 }
 
 /// Returns the state of the subscriptions of all databases. Asks no store if there are none.

@@ -104,8 +104,24 @@ impl Session {
         }
     }
 
-    /// Checks the integrity of the table `name`, or of all permanent tables if `name` is empty. Each table is checked
-    /// in a separate transaction.
+    /// Compares the database's stored summary, by which background services find their work, with its catalog.
+    async fn check_summary(&mut self, response: &mut CheckTablesResponse) -> SqlResult<()> {
+        let catalog = self.catalog.load_at_cluster_version(self.backend.database.id).await?;
+        for part in catalog.summary_faults().into_iter().take(MAX_FAULTS - response.faults.len()) {
+            response.faults.push(TableFault {
+                database: self.backend.database.name.clone(),
+                table: String::new(),
+                kind: "summary".to_owned(),
+                object: part.to_owned(),
+                detail: "the database's summary, by which background services find it, contradicts its catalog"
+                    .to_owned(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Checks the integrity of the table `name`, or of the database's summary and all permanent tables if `name` is
+    /// empty. Each table is checked in a separate transaction.
     async fn check_database_integrity(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
         self.catalog.held().await?;
         self.await_database().await?;
@@ -114,6 +130,10 @@ impl Session {
             "" => catalog.tables().filter(|table| table.family.partition.is_none() && !table.is_temporary()).collect(),
             _ => vec![table_by_oid(&catalog, oids::relation(&catalog, name)?)?],
         };
+
+        if name.is_empty() {
+            self.check_summary(response).await?;
+        }
 
         for table in tables {
             self.begin_statement(CHECK_TABLE_FUNCTION)?;
