@@ -102,6 +102,8 @@ pub struct NodeConfig {
     pub caches: kv::CacheLimits,
     /// The settings of the cluster that this node's flags name.
     pub flags: wire::ClusterSettings,
+    /// Whether the data directory is encrypted.
+    pub encryption: wire::StoreEncryption,
     /// PD's scheduling rules, before the cluster's settings are applied. They must be the same on every node.
     pub rules: ::pd::Rules,
     /// A bug to inject into PD on purpose, for tests. Has no effect without the feature `planted-bugs`.
@@ -359,6 +361,7 @@ impl Node {
             labels: self.config.labels.clone().into_iter().collect(),
             build: Some(self.drivers.version.build().clone()),
             flags: Some(self.config.flags),
+            encryption: self.config.encryption.into(),
             ..wire::Store::default()
         }
     }
@@ -613,6 +616,10 @@ impl Node {
     pub fn is_rebuilding(&self) -> bool {
         !self.membership.predecessors().is_empty()
     }
+    /// Whether this node's store has taken the place of a wiped or damaged one, whose replicas are not all rebuilt yet.
+    pub fn awaits_rebuild(&self) -> bool {
+        self.membership.awaits_rebuild()
+    }
     /// The build of this node, and the cluster version that it knows.
     pub fn version(&self) -> &crate::NodeVersion {
         &self.drivers.version
@@ -715,6 +722,11 @@ impl Node {
     /// Answers another node's request for this node's identity. Nodes send such probes to bootstrap or join a cluster, and
     /// to find PD.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
+        // A cluster that others have joined is no accident.
+        if let Some(reason) = self.membership.forgotten_cluster(request).filter(|_| self.book.stores().len() <= 1) {
+            self.stop_reason.send_replace(Some(reason));
+        }
+
         let mut answer = self.membership.probe(request);
         self.admission.answer_probe(request, &mut answer);
 

@@ -228,6 +228,10 @@ fn add_pd_metrics(scrape: &ScrapeRegistry, counts: &pd::Counts) {
     ];
     let stores = states.map(|(name, state)| (vec![name], counts.stores.get(&state).copied().unwrap_or(0)));
     scrape.gauges("pd_stores", "Stores of the cluster by state.", &["state"], &stores);
+    let help = "Stores whose place another data directory has taken, until their replicas are rebuilt.";
+    scrape.gauge("pd_stores_replaced", help, counts.stores_replaced);
+    let encryption = [(vec!["on"], counts.encryption.on), (vec!["off"], counts.encryption.off)];
+    scrape.gauges("pd_stores_by_encryption", "Stores with and without a key.", &["encryption"], &encryption);
 
     let running: Vec<_> = counts.operators_running.iter().map(|(rule, n)| (vec![*rule], *n)).collect();
     scrape.gauges("pd_operators_running", "Operators under way.", &["rule"], &running);

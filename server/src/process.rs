@@ -293,6 +293,7 @@ impl Server {
 
         self.node.serve_gateway(gateway.clone());
         self.tasks.run("CPU shares", share_cpu(&gateway));
+        self.tasks.run("summary repair", gateway::summary_repair::run(Arc::downgrade(&gateway)));
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
 
         // Subscription workers end with the clients' sessions, so that they can still release their origins.
@@ -351,6 +352,10 @@ impl Server {
         }
         if gateway.check_connected().is_err() {
             return Err("cut off: PD has not renewed this node's catalog lease");
+        }
+
+        if self.node.awaits_rebuild() {
+            return Err("rebuilding: the replicas of this node's former data directory are not all rebuilt yet");
         }
 
         self.sql_listener.readiness()?;
@@ -516,6 +521,7 @@ fn node_config(settings: &NodeSettings, location: proto::wire::DirectoryLocation
         client: kv::ClientConfig { seed, ..Default::default() },
         caches: settings.memory.caches(),
         flags: settings.cluster_flags,
+        encryption: settings.security.encryption,
         rules: node::Rules::default(),
         planted: None,
     }

@@ -203,6 +203,7 @@ impl Host {
             store,
             client: kv::ClientConfig::default(),
             flags: proto::settings::ClusterSettings { verify_every_ms: Some(200), ..Default::default() },
+            encryption: proto::wire::StoreEncryption::Off,
             rules: Default::default(),
             planted: None,
         };

@@ -211,6 +211,7 @@ impl<T: Application> Nodes<T> {
                 .into_iter()
                 .collect(),
             join: (0..cluster.software.founder_count).map(address).collect(),
+            encryption: proto::wire::StoreEncryption::Off,
             user_regions: USER_REGIONS,
             fresh_uuid: rng.random(),
             fresh_cluster_id: rng.random_range(1..=u64::MAX),
